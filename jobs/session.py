@@ -1,12 +1,13 @@
 """Connect a job to a Ray cluster: the one in ``RAY_ADDRESS``, or a private one that ends with the job.
 
-A plain ``ray.init()`` would join any cluster on the machine, write an authentication token into the home directory, and
-print much. So its defaults are set here.
+A plain ``ray.init()`` would join any cluster on the machine, write an authentication token into the home directory,
+send requests to cloud metadata addresses, and print much. So its defaults are set here.
 """
 
 import json
 import logging
 import os
+import site
 import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -14,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 import gblend
+from gblend.storage.machine_limits import CLUSTER_CONFIG_FILE
 from gblend.storage.scratch import make_scratch
 
 JOB_CONFIG = "RAY_JOB_CONFIG_JSON_ENV_VAR"
@@ -60,12 +62,15 @@ def connect(*, num_cpus: int | None = None) -> Iterator[None]:
             environment["PYTHONPATH"] = os.pathsep.join(filter(None, [os.environ.get("PYTHONPATH"), str(CHECKOUT)]))
         # Ray puts sockets below this directory, and a socket path may have 107 bytes.
         scratch = make_scratch(SCRATCH_PREFIX, root="/tmp" if os.path.isdir("/tmp") else tempfile.gettempdir())
-        # Variables in `runtime_env` would not reach the workers that Ray starts in advance.
+        environment |= offline_head_environment(scratch.path)
+        # Workers need the user's credentials and cached models.
+        of_workers = {"HOME": os.path.expanduser("~")}
         with _connection_errors("cannot start a private Ray cluster"), _set_environment(environment):
             ray.init(
                 address="local",
                 include_dashboard=False,
                 num_cpus=num_cpus,
+                runtime_env={"env_vars": of_workers},
                 _temp_dir=scratch.path,
                 # Without a dashboard nobody reads metrics, and their thread has crashed a driver of Ray 2.60.
                 _system_config={"enable_metrics_collection": False},
@@ -77,6 +82,19 @@ def connect(*, num_cpus: int | None = None) -> Iterator[None]:
         ray.shutdown()
         if scratch is not None:
             scratch.remove()
+
+
+def offline_head_environment(directory: str | os.PathLike[str]) -> dict[str, str]:
+    """Return environment variables with which a Ray head sends nothing to other hosts. Its home is in ``directory``.
+
+    Even with usage statistics off, the head of Ray 2.60 asks the metadata addresses of three clouds where it runs,
+    unless its home directory has the configuration file of a cluster. An empty one is enough.
+    """
+    home = Path(directory, "home")
+    home.mkdir()
+    (home / CLUSTER_CONFIG_FILE).write_text("{}")
+    # Python looks for the packages of `pip install --user` in the home directory.
+    return {"HOME": str(home), "PYTHONUSERBASE": site.getuserbase(), "RAY_USAGE_STATS_ENABLED": "0"}
 
 
 @contextmanager

@@ -28,6 +28,8 @@ sys.dont_write_bytecode = False
 check_types()
 
 os.environ.setdefault("RAY_AUTH_MODE", "disabled")
+# Without credentials, the S3 client would ask the metadata address of EC2 for some.
+os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
 # Ray Train looks at its workers every 2 s, and nobody announces that a machine here will be taken away.
 os.environ.setdefault("RAY_TRAIN_HEALTH_CHECK_INTERVAL_S", "0.2")
 os.environ.setdefault("RAY_TRAIN_ENABLE_PREEMPTION_WATCHER", "0")

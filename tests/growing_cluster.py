@@ -15,6 +15,7 @@ from pathlib import Path
 
 from benchmarks.shared.job import environment
 from benchmarks.shared.processes import descendants
+from gblend.jobs.session import offline_head_environment
 from tests.jobs.job_server import RAY, free_port
 
 OBJECT_STORE_BYTES = 80 * 2**20
@@ -82,8 +83,8 @@ def growing_cluster() -> Iterator[GrowingCluster]:
         "rsync_filter": [],
         **{name: [] for name in unused},
     }
-    home = scratch / "home"
-    home.mkdir()
+    offline = offline_head_environment(scratch)
+    home = Path(offline["HOME"])
     (home / "ray_bootstrap_config.yaml").write_text(json.dumps(cluster))
     settings = {
         "AUTOSCALER_UPDATE_INTERVAL_S": "1",
@@ -91,7 +92,6 @@ def growing_cluster() -> Iterator[GrowingCluster]:
         "RAY_enable_autoscaler_v2": "1",
         "RAY_CLOUD_INSTANCE_ID": HEAD_ID,
         "RAY_OVERRIDE_NODE_ID_FOR_TESTING": HEAD_ID,
-        "RAY_USAGE_STATS_ENABLED": "0",
         # Otherwise, a machine that answers late because the cores are busy counts as lost, and another one is added.
         "RAY_health_check_failure_threshold": "1000",
     }
@@ -100,7 +100,7 @@ def growing_cluster() -> Iterator[GrowingCluster]:
     command += [f"--autoscaling-config={home}/ray_bootstrap_config.yaml"]
     with (scratch / "start.log").open("wb") as log:
         head = subprocess.Popen(
-            command, env={**environment(), **settings}, stdout=log, stderr=log, start_new_session=True
+            command, env={**environment(), **offline, **settings}, stdout=log, stderr=log, start_new_session=True
         )
     try:
         deadline_s = time.monotonic() + 60

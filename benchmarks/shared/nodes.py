@@ -26,6 +26,7 @@ from typing import IO, Any
 
 from benchmarks.shared.job import ROOT, environment
 from benchmarks.shared.processes import Process, descendants, read_process
+from gblend.jobs.session import offline_head_environment
 
 OBJECT_STORE_BYTES = 100 * 2**20
 """Object store of a node. By default, every simulated node would reserve a share of the whole machine's memory."""
@@ -128,13 +129,15 @@ def main() -> None:
     # directory.
     has_option = "enable_token_auth" in inspect.signature(Cluster).parameters
     options: dict[str, Any] = {"enable_token_auth": False} if has_option else {}
-    cluster = Cluster(initialize_head=True, head_node_args=settings, **options)
-    for _ in range(count - 1):
-        cluster.add_node(num_cpus=1, object_store_memory=OBJECT_STORE_BYTES)
-    print(cluster.address, flush=True)
-    for _ in sys.stdin:
-        cluster.add_node(num_cpus=1, object_store_memory=OBJECT_STORE_BYTES)
-    cluster.shutdown()
+    with tempfile.TemporaryDirectory(dir=os.environ.get("RAY_TMPDIR")) as scratch:
+        os.environ.update(offline_head_environment(scratch))
+        cluster = Cluster(initialize_head=True, head_node_args=settings, **options)
+        for _ in range(count - 1):
+            cluster.add_node(num_cpus=1, object_store_memory=OBJECT_STORE_BYTES)
+        print(cluster.address, flush=True)
+        for _ in sys.stdin:
+            cluster.add_node(num_cpus=1, object_store_memory=OBJECT_STORE_BYTES)
+        cluster.shutdown()
 
 
 if __name__ == "__main__":

@@ -15,7 +15,6 @@ import os
 import shutil
 import subprocess
 import sys
-import tempfile
 from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import pairwise
@@ -124,25 +123,13 @@ def _torchcodec_share(videos: Path, out: Path, share: int, shares: int) -> None:
 
 
 def _run_read_videos(videos: Path, out: Path, processes: int) -> None:
-    import ray
     import ray.data
 
-    scratch = tempfile.mkdtemp(prefix="gbr-", dir="/tmp")
-    environment = {"OMP_NUM_THREADS": "1", "PYTHONPATH": os.environ.get("PYTHONPATH", "")}
-    ray.init(
-        address="local",
-        num_cpus=processes,
-        include_dashboard=False,
-        _temp_dir=scratch,
-        runtime_env={"env_vars": environment},
-        log_to_driver=False,
-    )
-    try:
+    from gblend.jobs.session import connect
+
+    with connect(num_cpus=processes):
         frames = ray.data.read_videos(str(videos), include_timestamps=False, include_paths=True)
         frames.map_batches(_shrink, batch_size=64).write_parquet(str(out))
-    finally:
-        ray.shutdown()
-        shutil.rmtree(scratch, ignore_errors=True)
 
 
 def _shrink(batch: Any) -> Any:

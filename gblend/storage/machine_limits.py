@@ -53,8 +53,8 @@ def _read(path: Path) -> str:
         return ""
 
 
-NODE_TYPES_FILE = "~/ray_bootstrap_config.yaml"
-"""Where ``ray up`` writes the configuration of the cluster, as JSON."""
+CLUSTER_CONFIG_FILE = "ray_bootstrap_config.yaml"
+"""File in the home directory in which ``ray up`` writes the configuration of the cluster, as JSON."""
 
 
 GPU_LABEL = "gblend-gpu"
@@ -104,16 +104,15 @@ def can_add_nodes() -> bool:
     if not os.environ.get("RAY_ADDRESS"):
         return False
     # KubeRay runs its autoscaler beside the head node, and tells the head node to run none.
-    return _started_by_ray_up() or "--no-monitor" in os.environ.get("KUBERAY_GEN_RAY_START_CMD", "")
+    return _read_cluster_config() is not None or "--no-monitor" in os.environ.get("KUBERAY_GEN_RAY_START_CMD", "")
 
 
 def read_node_limits() -> NodeLimits | None:
     """Return the limits of the cluster in ``RAY_ADDRESS``; None if it cannot grow, or if its node types are unknown."""
-    if not can_add_nodes() or not _started_by_ray_up():
-        return None
-    with open(os.path.expanduser(NODE_TYPES_FILE), encoding="utf-8") as file:
-        return NodeLimits.of(json.load(file))
+    cluster = _read_cluster_config() if can_add_nodes() else None
+    return None if cluster is None else NodeLimits.of(cluster)
 
 
-def _started_by_ray_up() -> bool:
-    return os.path.exists(os.path.expanduser(NODE_TYPES_FILE))
+def _read_cluster_config() -> Mapping[str, Any] | None:
+    """Return the configuration of a cluster of ``ray up``. Other heads have no such file, or an empty one."""
+    return json.loads(_read(Path.home() / CLUSTER_CONFIG_FILE) or "{}") or None

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from benchmarks.shared.processes import descendants
+from gblend.jobs.session import offline_head_environment
 from tests.paths import ROOT
 
 RAY = str(Path(sys.executable).with_name("ray"))
@@ -65,11 +66,9 @@ def answers(url: str) -> bool:
 @contextmanager
 def cluster_of_two() -> Iterator[JobServer]:
     """Two nodes of one core each."""
-    environment = {k: v for k, v in os.environ.items() if k != "RAY_ADDRESS"} | {
-        "RAY_AUTH_MODE": "disabled",
-        "RAY_USAGE_STATS_ENABLED": "0",
-    }
     with tempfile.TemporaryDirectory(prefix="gb-", dir="/tmp", ignore_cleanup_errors=True) as scratch:
+        environment = {k: v for k, v in os.environ.items() if k != "RAY_ADDRESS"}
+        environment |= {"RAY_AUTH_MODE": "disabled", **offline_head_environment(scratch)}
         dashboard, port = free_port(), free_port()
         nodes: list[subprocess.Popen] = []
 

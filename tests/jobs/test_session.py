@@ -1,5 +1,9 @@
 import json
 import os
+import select
+import socket
+import subprocess
+import sys
 from typing import Any
 
 import pytest
@@ -7,6 +11,7 @@ import ray
 from ray.exceptions import AuthenticationError
 
 from gblend.jobs.session import connect
+from tests.paths import ROOT
 
 
 @pytest.fixture
@@ -83,3 +88,31 @@ def test_a_cluster_that_cannot_be_joined_is_named(init, monkeypatch, error):
         connect(),
     ):
         raise AssertionError("connected")
+
+
+PRIVATE_CLUSTER = """
+import os, pathlib, time
+import ray
+from gblend.jobs.session import connect
+
+with connect(num_cpus=1):
+    print(ray.get(ray.remote(lambda: os.path.expanduser("~")).remote()))
+    log = pathlib.Path(ray._private.worker._global_node.get_logs_dir_path(), "dashboard.log")
+    while "Usage reporting is" not in (text := log.read_text()):  # The requests come before this line.
+        time.sleep(0.1)
+    print("Usage reporting is disabled" in text)
+"""
+
+
+@pytest.mark.slow
+def test_a_private_cluster_sends_no_request_and_its_workers_have_the_home_of_the_user(tmp_path):
+    with socket.create_server(("127.0.0.1", 0)) as proxy:  # Any HTTP request would come here instead of leaving.
+        environment = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
+        environment.pop("RAY_ADDRESS", None)
+        address = f"http://127.0.0.1:{proxy.getsockname()[1]}"
+        environment |= {"http_proxy": address, "https_proxy": address, "HOME": str(tmp_path)}
+        environment["RAY_USAGE_STATS_ENABLED"] = "1"
+        command = [sys.executable, "-c", PRIVATE_CLUSTER]
+        ended = subprocess.run(command, env=environment, cwd=ROOT, capture_output=True, text=True, check=False)
+        assert ended.stdout.split() == [str(tmp_path), "True"], ended.stderr
+        assert select.select([proxy], [], [], 0)[0] == []

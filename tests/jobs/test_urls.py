@@ -72,7 +72,6 @@ def test_missing_credentials_are_one_line(lost, tmp_path, capsys, monkeypatch):
         monkeypatch.delenv(name)
     for name in ("AWS_SHARED_CREDENTIALS_FILE", "AWS_CONFIG_FILE"):
         monkeypatch.setenv(name, str(tmp_path / "none"))
-    monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
     fsspec.get_filesystem_class("s3").clear_instance_cache()
     assert main(command("train", data="s3://bucket/data", out=str(tmp_path / "out"))) == 1
     assert "s3://bucket/data cannot be used: there are no credentials; give them" in told(capsys)
