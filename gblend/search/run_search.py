@@ -33,7 +33,15 @@ from gblend.durations import Step
 from gblend.runs.plan import Plan
 from gblend.runs.run_files import RAY_PREFIX, STATE_DIRECTORY, delete_ray_directories
 from gblend.search.population_based_training import train_population
-from gblend.search.sampling import Domain, Sample, random_grid_points, random_point, random_points, sample_space
+from gblend.search.sampling import (
+    Domain,
+    Sample,
+    is_same_point,
+    random_grid_points,
+    random_point,
+    random_points,
+    sample_space,
+)
 from gblend.search.search_config import SchedulerName, Search, SearchOptions
 from gblend.search.trial_callback import TRIALS_FILE, TrialCallback, trial_number
 from gblend.search.trial_desk import EPOCH, OBJECTIVE, TrialDesk
@@ -77,10 +85,13 @@ def choose_points(
     points = choose(search.draw_trial, seed=search.seed, count=options.samples)
     for number, sample in known.items():
         # Population based training changes the points.
-        if options.scheduler != "pbt" and number < len(points) and points[number].point != sample.point:
+        if options.scheduler == "pbt" or number >= len(points):
+            continue
+        if not is_same_point(points[number].point, sample.point):
             raise ValueError(
                 f"{trial_directory(search.out, number)} is not trial {number} of this search; choose another --out"
             )
+        points[number] = sample  # A trial keeps the very values that it began with.
     return points, None
 
 

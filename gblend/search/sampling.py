@@ -13,6 +13,7 @@ Optuna's suggestions use the same functions (`gblend.search.run_search`).
 """
 
 import itertools
+import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal, TypeVar
@@ -171,6 +172,22 @@ class Sample:
     domains: Mapping[str, Domain]
     output: Any
     """What the space returned."""
+
+
+def is_same_point(first: Point, second: Point) -> bool:
+    """Return whether two points are equal but for rounding.
+
+    The last digits of NumPy's ``exp`` and ``log`` depend on the processor, and a search may continue on another one.
+
+    >>> is_same_point({"rate": 0.1 + 0.2, "n": 3}, {"rate": 0.3, "n": 3}), is_same_point({"n": 3}, {"n": 4})
+    (True, False)
+    """
+    return first.keys() == second.keys() and all(
+        math.isclose(value, second[name])
+        if isinstance(value, float) and isinstance(second[name], float)
+        else value == second[name]
+        for name, value in first.items()
+    )
 
 
 def sample_space(space: Space[Any], choose: Callable[[Domain], Any]) -> Sample:

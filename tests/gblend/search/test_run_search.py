@@ -1,5 +1,6 @@
 """Searches with Ray Tune whose trials report given objectives instead of training."""
 
+import math
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -119,6 +120,20 @@ def test_trials_of_another_search_are_refused(tmp_path, algorithm, message):
     options = SearchOptions(search=algorithm, scheduler="none", samples=2, max_concurrent=1)
     with pytest.raises(ValueError, match=message):
         run_search(search, options, say=[].append)
+
+
+def test_a_search_continues_on_a_processor_whose_last_digits_differ(tmp_path):
+    search = make_search(tmp_path)
+    samples = random_points(search.draw_trial, seed=search.seed, count=4)
+    for number, sample in enumerate(samples):
+        real = {name for name, domain in sample.domains.items() if domain.kind == "real"}
+        point = {name: math.nextafter(value, 0) if name in real else value for name, value in sample.point.items()}
+        directory = trial_directory(search.out, number)
+        begin_trial(directory, number=number, point=point, trial_config=search.at(point).output, seed=0)
+    begun = load_trials(search.out)
+    options = SearchOptions(search="random", scheduler="none", samples=4, max_concurrent=1)
+    points, _ = module.choose_points(search, options, begun)
+    assert [sample.point for sample in points] == [trial.point for trial in begun] != [s.point for s in samples]
 
 
 @pytest.mark.parametrize(("ending", "is_kept"), [("failed", True), ("stopped", False)])
