@@ -28,6 +28,8 @@ LEARNS = replace(CONFIG, epochs=30, modalities=("rgb", "logmel"), optim=OptimCon
 CLASSES = (0, 2, 1, 0, 2)
 """What happens in the film, for `SPAN_S` each."""
 SPAN_S = 2.4
+ROUNDING = float(np.finfo(np.float16).eps)
+"""Largest difference of probabilities for the same window. Its log-mel is stored as float16, so rounding may differ."""
 
 
 def write_scenes(path: Path, *, sound: bool = True) -> Path:
@@ -69,15 +71,16 @@ def test_a_step_says_what_the_clip_of_its_window_says(trained, film):
     job = replace(decode_job(trained, limits=DecodeLimits()), videos=str(film.parent))
     length_s = window_s(trained)
     for step in (3, 4, 12):
-        start_s = round((step + 0.5) * 0.6 - length_s / 2, 6)
-        clip = ClipRequest(clip_id="", start_s=start_s, end_s=start_s + length_s)
+        # The log-mel at the ends of a clip is computed from padding. With a margin, the network gets the same input.
+        centre_s, half_s = (step + 0.5) * 0.6, length_s / 2 + 0.2
+        clip = ClipRequest(clip_id="", start_s=round(centre_s - half_s, 6), end_s=round(centre_s + half_s, 6))
         request = SourceRequest(uri=film.name, clips=(clip,), modalities=job.features.modalities)
         (result,) = shared_decoder().clips(request, job)
         assert not isinstance(result.outcome, ClipFailure)
         rows = {str(name): row for name, row in result.outcome.batches.items()}
         alone = clip_from_rows(rows, trained, frames=result.outcome.presence["frames"])
         expected = predict(trained, alone, Views(windows_in_time=1)).probabilities["stack"]
-        np.testing.assert_allclose(curves.probabilities[""][step], expected, atol=0.02)
+        np.testing.assert_allclose(curves.probabilities[""][step], expected, atol=ROUNDING)
 
 
 def test_the_length_of_the_parts_changes_nothing(trained, film, monkeypatch):
@@ -87,7 +90,7 @@ def test_the_length_of_the_parts_changes_nothing(trained, film, monkeypatch):
     parts = curves_of(trained, film, every_s=0.5, report=lambda done_s, film_s: seen.append((done_s, film_s)))
     assert isinstance(whole, Curves)
     assert isinstance(parts, Curves)
-    np.testing.assert_allclose(parts.probabilities[""], whole.probabilities[""], atol=0.02)
+    np.testing.assert_allclose(parts.probabilities[""], whole.probabilities[""], atol=ROUNDING)
     assert seen == [(pytest.approx(min(12.0, 2.0 * part)), pytest.approx(12.0, abs=0.1)) for part in range(1, 7)]
 
 
