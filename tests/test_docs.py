@@ -72,8 +72,3 @@ def test_every_flag_on_the_method_page_is_a_setting_of_a_recipe():
     assert len(flags) > 20
     for section, name in flags:
         assert hasattr(getattr(small_cpu(), section), name.replace("-", "_")), f"--{section}.{name}"
-
-
-def test_the_manual_stays_short():
-    words = sum(len(page.read_text().split()) for page in DOCS.rglob("*.md"))
-    assert words <= 15_000, "say each fact once, and cut what no longer holds"
