@@ -52,6 +52,7 @@ from gblend.scoring.records import (
 )
 from gblend.storage.documents import to_json, write_json, write_lines
 from gblend.storage.files import Store
+from gblend.training.mixed_precision import slow_bf16_warning
 from gblend.training.snapshots import LOSSES_FILE, save_snapshots
 from gblend.training.train_state import TrainState
 
@@ -177,6 +178,8 @@ class Runner:
             return
         if state is not None:
             self.say(f"{title} was stopped and goes on: {trainer.status}")
+        if trainer.config.precision == "bf16" and (warning := slow_bf16_warning(self.device)):
+            self.say(warning)
         trainer.reporter = ProgressReporter(title=title, whole=whole, say=self.say, report=self.step)
         log = open_log(self.compute.log, directory, run=trainer.spec.name, settings=settings, say=self.say)
 

@@ -23,6 +23,7 @@ from gblend.data.batches import Batch
 from gblend.networks import distributed
 from gblend.scoring.combine_heads import head_mask
 from gblend.training.loss import as_vector, labelled, trained_heads, weighted_losses
+from gblend.training.mixed_precision import bf16_autocast
 from gblend.training.train_state import RATE_FACTOR, Learner
 
 
@@ -227,7 +228,7 @@ def _forward(active: ActiveLearner, piece: Batch, config: TrainConfig) -> dict[s
             torch._dynamo.maybe_mark_dynamic(piece.arrays[name], 0)
     if config.precision == "fp32":
         return active.network(piece.arrays, *masks)
-    with torch.autocast(active.randomness.device.type, dtype=torch.bfloat16):
+    with bf16_autocast(active.randomness.device):
         return active.network(piece.arrays, *masks)
 
 
