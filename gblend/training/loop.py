@@ -126,7 +126,7 @@ def train_networks(
         batches = _choose_batches(positions, config, entropy)
         epochs = [train_state.epoch + step / len(batches) for step in range(len(batches))]
         rates = [learning_rate_at(config.optim, epoch * epoch_range.stretch, config.epochs) for epoch in epochs]
-        # Within an epoch, generators are seeded anew only if another number of workers resumes the training.
+        # Within an epoch, generators are seeded anew only if another number of workers or kind of device resumes.
         seeds = (*entropy, train_state.step) if train_state.step else entropy
         states = train_state.generators or [[] for _ in learners]
         active_learners = [

@@ -117,7 +117,8 @@ class ActiveLearner:
     ) -> "ActiveLearner":
         """Set the network to training mode, but parts with only frozen parameters to eval mode.
 
-        Restore the generators from the result of `generators`, or seed them with ``entropy`` if there is none.
+        Restore the generators from the result of `generators`, or seed them with ``entropy`` if there is none. They
+        are also seeded if another kind of device has saved the states: CPUs and GPUs have different generators.
         """
         network.train()
         for part in learner.model.modules():
@@ -126,6 +127,8 @@ class ActiveLearner:
                 part.eval()
         device = next(learner.model.parameters()).device
         noise = torch.Generator(device).manual_seed(seed_of((*entropy, ALL_RANKS)))
+        if states and states[0].shape != noise.get_state().shape:
+            states = []
         if states:
             noise.set_state(states[0])
         worker_entropy = (*entropy, distributed.rank())
