@@ -18,13 +18,13 @@ from typing import Any, cast
 
 import ray.train
 import ray.train.torch
-from pyarrow.fs import FSSpecHandler, PyFileSystem
 from ray.exceptions import RayActorError, RayError
 from ray.train.v2._internal.callbacks.datasets import DatasetsCallback
 from ray.train.v2._internal.execution.callback import ControllerCallback
 
 from gblend.cluster.group_desk import GroupDesk
 from gblend.cluster.placement import resources_of
+from gblend.cluster.ray_storage import ray_storage
 from gblend.cluster.ray_worker import RayWorker, count_sharers
 from gblend.cluster.worker import Worker, WorkerProcess, WorkerTask, set_up_process
 from gblend.cluster.worker_log import Listener, Presence, Progress, WorkerLog, error_reason, start_on_this_node
@@ -32,7 +32,7 @@ from gblend.config import ComputeConfig
 from gblend.durations import Report
 from gblend.networks import distributed
 from gblend.runs.run_files import RAY_PREFIX
-from gblend.storage.files import delete, open_fs
+from gblend.storage.files import delete
 
 STOP_TIMEOUT_S = 30.0
 """Time that Ray Train has to end a group."""
@@ -110,7 +110,7 @@ class RayGroup:
     def _fit_once(self, desk: Any, restarts: int) -> None:
         """Run Ray Train, which may restart the group this often."""
         compute, log = self._compute, self._listener.log
-        fs, root = open_fs(self._storage)
+        filesystem, root = ray_storage(self._storage)
         directory = f"{RAY_PREFIX}{time.time_ns()}"  # New each time: it holds the state of Ray Train, not the progress.
         trainer = GroupTrainer(
             _work_on_tasks,
@@ -125,7 +125,7 @@ class RayGroup:
             run_config=ray.train.RunConfig(
                 name=directory,
                 storage_path=root,
-                storage_filesystem=PyFileSystem(FSSpecHandler(fs)),
+                storage_filesystem=filesystem,
                 failure_config=ray.train.FailureConfig(max_failures=restarts),
                 callbacks=[
                     cast(Any, _SendController(desk)),

@@ -18,13 +18,13 @@ from functools import partial
 from typing import Any, cast
 
 import ray
-from pyarrow.fs import FSSpecHandler, PyFileSystem
 from ray import tune
 from ray.tune.schedulers import ASHAScheduler, FIFOScheduler, MedianStoppingRule, TrialScheduler
 from ray.tune.search import Searcher
 
 from gblend.cluster.placement import amounts_text, count_fitting_workers, fitting_runs, resources_of, without_clips
 from gblend.cluster.ray_group import make_ray_workers
+from gblend.cluster.ray_storage import ray_storage
 from gblend.cluster.run_queue import at_work
 from gblend.cluster.worker import Worker
 from gblend.cluster.worker_log import listen_to_workers, start_on_this_node
@@ -47,7 +47,7 @@ from gblend.search.trial_callback import TRIALS_FILE, TrialCallback, trial_numbe
 from gblend.search.trial_desk import EPOCH, OBJECTIVE, TrialDesk
 from gblend.search.trial_files import RUN_DIRECTORY, load_trials, trial_directory
 from gblend.search.trial_results import Trial, write_trials
-from gblend.storage.files import delete, open_fs
+from gblend.storage.files import delete
 
 REDUCTION_FACTOR = 3
 """At every rung, ASHA (asynchronous successive halving) continues the best third of the trials."""
@@ -232,7 +232,7 @@ def _run_tuner(
 ) -> None:
     """Have Tune run the trials at these points, or those that ``searcher`` suggests, until they end or pause."""
     callback.pause_epoch, callback.expected = pause_epoch, set(points or range(options.samples))
-    fs, root = open_fs(search.out)
+    filesystem, root = ray_storage(search.out)
     trials = [{"number": number, "point": dict(sample.point)} for number, sample in points.items()]
     tuner = tune.Tuner(
         make_trainable(callback.desk),
@@ -250,7 +250,7 @@ def _run_tuner(
         run_config=tune.RunConfig(
             name=f"{RAY_PREFIX}{time.time_ns()}",
             storage_path=root,
-            storage_filesystem=PyFileSystem(FSSpecHandler(fs)),
+            storage_filesystem=filesystem,
             failure_config=tune.FailureConfig(max_failures=search.compute.restarts),
             callbacks=[callback],
             verbose=0,
