@@ -208,6 +208,9 @@ class BlendModel(nn.Module):
         self.compiled = True
         # The trunks share their code, and PyTorch counts every kind of trunk as a recompilation of it.
         torch._dynamo.config.recompile_limit = max(RECOMPILE_LIMIT, torch._dynamo.config.recompile_limit)
+        # A backward pass that overwrites saved tensors cannot be repeated, which MMPareto does. This holds for every
+        # method, because the runs of a worker share their compiled graphs.
+        torch._functorch.config.donated_buffer = False
         for part in (*self.encoders.values(), *self.ends.values(), *filter(None, [self.fusion])):
             part.compile()
         for expert in self.experts.values():

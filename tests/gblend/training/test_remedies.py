@@ -3,12 +3,13 @@
 import copy
 import math
 from dataclasses import replace
+from functools import partialmethod
 
 import pytest
 import torch
 from torch import nn
 
-from gblend.config import OptimConfig
+from gblend.config import EncodersConfig, OptimConfig
 from gblend.config.heads import FUSED
 from gblend.data.batches import Batch, training_loader
 from gblend.data.inputs import to_inputs
@@ -45,9 +46,11 @@ def without_batch_norm(model):
     return model
 
 
-def one_step(model, *remedies: Remedy, config=CONFIG) -> dict[str, torch.Tensor]:
+def one_step(model, *remedies: Remedy, config=CONFIG, compiled=False) -> dict[str, torch.Tensor]:
     """Return the gradient of every parameter in the only step of an epoch."""
     model = copy.deepcopy(model)
+    if compiled:
+        model.compile_parts()
     before = {name: values.detach().clone() for name, values in model.named_parameters()}
     weights = dict.fromkeys(model.head_names, 1.0)
     learner = Learner(model=model, weights=weights, optimizer=make_optimizer(model, config), remedies=remedies)
@@ -221,3 +224,27 @@ def test_the_same_generator_gives_the_same_noise():
         OgmGe(alpha=0.5).after_backward(model, batch(), torch.Generator().manual_seed(2))
         gradients.append([parameter.grad for parameter in model.parameters()])
     assert all(torch.equal(one, other) for one, other in zip(*gradients, strict=True))
+
+
+class TwoLayers(nn.Module):
+    """Encoder that compiles quickly, and saves a tensor of its own for the backward pass."""
+
+    output_dim = 3
+
+    def __init__(self, channels: int) -> None:
+        super().__init__()
+        self.layers = nn.Sequential(nn.Linear(channels, 4), nn.Tanh(), nn.Linear(4, 3))
+
+    def forward(self, x):
+        return self.layers(x.flatten(2).mean(dim=2))
+
+
+@pytest.mark.slow
+def test_mmpareto_trains_a_compiled_model_also_after_another_method_has_compiled_it(monkeypatch):
+    # AOTAutograd decides which buffers are donated. Generating code would only take time.
+    monkeypatch.setattr(nn.Module, "compile", partialmethod(nn.Module.compile, backend="aot_eager"))
+    encoders = EncodersConfig(**dict.fromkeys(MODALITIES[:2], f"{__name__}:TwoLayers"))
+    model = make_model(MODALITIES[:2], len(CLASSES), replace(CONFIG.model, encoders=encoders), seed=0)
+    expected = one_step(model, MMPareto(gain=1.5))
+    one_step(model, compiled=True)
+    torch.testing.assert_close(one_step(model, MMPareto(gain=1.5), compiled=True), expected)
