@@ -58,7 +58,7 @@ class LocalWorker:
 
     def run(self, task: WorkerTask, report: Report) -> Any:
         """Return the result of a task. If the process is lost, a new one repeats the task, ``compute.restarts`` times
-        at most.
+        at most. After a task that has failed, the next one gets a new process.
         """
         for restarts_left in range(self._compute.restarts, -1, -1):
             try:
@@ -73,6 +73,9 @@ class LocalWorker:
     def stop(self) -> None:
         """End the process."""
         self._stopped = True
+        self._kill()
+
+    def _kill(self) -> None:
         process = self._process
         if process is not None:
             process.terminate()
@@ -88,6 +91,8 @@ class LocalWorker:
             if isinstance(message, Result):
                 return message.value
             if isinstance(message, Failure):
+                self._kill()
+                self._end()
                 raise message.as_error()
             if isinstance(message, str):
                 self._say(message)
@@ -106,7 +111,7 @@ class LocalWorker:
         return ours
 
     def _end(self) -> str:
-        """Clean up after a lost process, and return why it was lost."""
+        """Clean up after the end of the process, and return why it has ended."""
         assert self._process is not None
         assert self._connection is not None
         self._connection.close()

@@ -45,7 +45,7 @@ class RayWorker:
 
     def run(self, task: WorkerTask, report: Report) -> Any:
         """Return the result of a task. If the actor is lost, a new one repeats the task, ``compute.restarts`` times at
-        most.
+        most. After a task that has failed, the next one gets a new actor.
         """
         for restarts_left in range(self._compute.restarts, -1, -1):
             if self._actor is None:
@@ -55,6 +55,8 @@ class RayWorker:
                 with self._listener.expect(report) as number:
                     return ray.get(actor.run.remote(task, number))
             except RayTaskError as error:
+                self._actor = None
+                ray.kill(actor)
                 raise RuntimeError(error_reason(error)) from error
             except RayError as error:
                 self._actor = None

@@ -13,6 +13,9 @@ importing PyTorch and opening clips takes longer than a small run. A task says a
 a process is lost, the task is given out again, and a run continues from its last save. `gblend.cluster.run_queue`
 decides which worker gets which task, also in a search. Workers send lines, and how far they are as a share and a note;
 only the terminal estimates the time left.
+
+No process outlives a task that has failed in it. After an illegal memory access, for example, every call of CUDA fails
+until the process ends, so the worker would take one task after another from the queue, and fail them all.
 """
 
 import ctypes

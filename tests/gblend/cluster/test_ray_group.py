@@ -15,9 +15,10 @@ import ray.train
 from ray.exceptions import ActorDiedError, RayTaskError
 from ray.train.torch import TorchTrainer
 
+from gblend.cluster.local_worker import LocalWorker
 from gblend.cluster.ray_group import GroupTrainer, RayGroup, fit_with_restarts
 from gblend.cluster.ray_worker import RayWorker
-from gblend.cluster.worker import WorkerProcess
+from gblend.cluster.worker import Worker, WorkerProcess
 from gblend.cluster.worker_log import Presence, WorkerLog, listen_to_workers
 from gblend.config import ComputeConfig
 from gblend.networks import distributed
@@ -177,3 +178,39 @@ def test_directories_of_ray_train_are_deleted_and_no_others(tmp_path):
     delete_ray_directories(str(tmp_path))
     assert sorted(path.name for path in tmp_path.iterdir()) == ["ray-notes", "runs"]
     delete_ray_directories(str(tmp_path / "nothing"))
+
+
+@dataclass(frozen=True, kw_only=True)
+class UseDevice:
+    """A task on a device that, like CUDA, stays broken in a process after one illegal access."""
+
+    is_illegal: bool
+    title: str = "use the device"
+
+    def work(self, process: WorkerProcess) -> str:
+        if self.is_illegal:
+            os.environ["DEVICE_IS_BROKEN"] = "1"
+        if "DEVICE_IS_BROKEN" in os.environ:
+            raise RuntimeError("CUDA error: an illegal memory access was encountered")
+        return "done"
+
+
+def require_recovery(worker: Worker) -> None:
+    worker.start()
+    try:
+        with pytest.raises(RuntimeError, match="illegal memory access"):
+            worker.run(UseDevice(is_illegal=True), print)
+        assert worker.run(UseDevice(is_illegal=False), print) == "done"
+    finally:
+        worker.stop()
+
+
+@pytest.mark.slow
+def test_a_task_that_breaks_the_device_does_not_fail_the_next_one_of_a_local_worker():
+    require_recovery(LocalWorker(0, sharers=1, compute=ComputeConfig(restarts=0), say=print))
+
+
+def test_a_task_that_breaks_the_device_does_not_fail_the_next_one_of_an_actor(ray_session):
+    compute = ComputeConfig(restarts=0)
+    with listen_to_workers(print, compute) as listener:
+        require_recovery(RayWorker("", compute=compute, listener=listener))
