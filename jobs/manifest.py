@@ -6,8 +6,6 @@ ray job submit --working-dir . -- \
 The report is printed with long lists shortened. The full report is written beside the manifest (clips.report.json).
 """
 
-import csv
-import io
 import sys
 from dataclasses import replace
 
@@ -19,6 +17,7 @@ from gblend.jobs.paths import absolute
 from gblend.jobs.progress import progress
 from gblend.jobs.terminal import Result, say
 from gblend.pipelines.annotations import CutConfig, CutFilms, cut_clips, from_csv, from_folder, read_events
+from gblend.pipelines.annotations.csv_cells import format_csv
 from gblend.pipelines.annotations.text_beside import add_texts_beside
 from gblend.pipelines.manifest import earlier_splits
 from gblend.schemas.task import UNCLEAR_EVENT
@@ -125,17 +124,15 @@ def events_csv(films: CutFilms) -> str:
 
     The time of events that are left out has rows, too, so that nobody takes it for time between events.
     """
-    text = io.StringIO()
-    writer = csv.writer(text, lineterminator="\n")
-    writer.writerow(["file", "split", "start", "end", "label"])
+    table = [("file", "split", "start", "end", "label")]
     for path, events in films.events.items():
         unclear = [replace(each, label=UNCLEAR_EVENT) for each in films.unclear[path]]
         rows = [
             (f"{each.start_s:.3f}", "" if each.end_s == float("inf") else f"{each.end_s:.3f}", each.label)
             for each in sorted([*events, *unclear], key=lambda each: each.start_s)
         ] or [("", "", "")]
-        writer.writerows((path, films.splits[path], *row) for row in rows)
-    return text.getvalue()
+        table += [(path, films.splits[path], *row) for row in rows]
+    return format_csv(table)
 
 
 manifest = {"folder": _folder, "csv": _csv, "events": _events, **BENCHMARK_SETS, **LARGE_SETS}

@@ -5,8 +5,6 @@ find . -name '*.mkv' | gblend predict --run runs/online -
 gblend predict --run runs/online match.mp4 --every 1 --out match.csv      # when, not only what
 """
 
-import csv
-import io
 import json
 import sys
 from collections import Counter, deque
@@ -29,6 +27,7 @@ from gblend.jobs.progress import progress
 from gblend.jobs.terminal import Result, asks_for_document, say_aside
 from gblend.over_time.curves import window_s
 from gblend.over_time.find_events import rules_for
+from gblend.pipelines.annotations.csv_cells import format_csv
 from gblend.pipelines.annotations.events.films import LABEL_STUDIO_RATE
 from gblend.pipelines.annotations.text_beside import read_text_beside
 from gblend.pipelines.decoding.clip_types import (
@@ -307,20 +306,18 @@ def likeliest(name: str, prediction: Prediction, trained: TrainedNetwork, top: i
 def csv_text(lines: Sequence[Mapping[str, Any]], trained: TrainedNetwork) -> str:
     """Format the JSON lines of all files as a table: the answer of the main predictor, with every probability."""
     tasks = trained.inputs.by_key
-    text = io.StringIO()
-    writer = csv.writer(text, lineterminator="\n")
     columns = [
         (key, name, f"{key}/" if key else "") for key, task in tasks.items() for name in ("class", *task.classes)
     ]
-    writer.writerow(["file", *(f"{prefix}{name}" for _, name, prefix in columns), "error"])
+    rows = [["file", *(f"{prefix}{name}" for _, name, prefix in columns), "error"]]
     for line in lines:
         row = [line["file"]]
         for key, task in tasks.items():
             answer = line.get("predictions", {}).get(head_name(key, trained.result.primary), [])
             probabilities = {each["class"]: each["probability"] for each in answer}
             row += [answer[0]["class"] if answer else "", *(probabilities.get(name, "") for name in task.classes)]
-        writer.writerow([*row, line.get("error", "")])
-    return text.getvalue()
+        rows.append([*row, line.get("error", "")])
+    return format_csv(rows)
 
 
 def line_text(line: dict[str, Any], *, heads: bool) -> str:

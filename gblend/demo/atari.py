@@ -10,9 +10,7 @@ A frame of the clip is the maximum of two successive frames of the console, as u
 ale-py is GPL-2.0 and optional (`gblend[demo]`). The games come with its wheel. gblend contains neither games nor clips.
 """
 
-import csv
 import functools
-import io
 import os
 import signal
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -29,6 +27,7 @@ from typing import Any
 import av
 import numpy as np
 
+from gblend.pipelines.annotations.csv_cells import format_csv
 from gblend.storage.documents import write_text
 from gblend.storage.machine_limits import count_cores
 
@@ -239,12 +238,8 @@ def make_clips(plans: Sequence[ClipPlan], root: Path) -> int:
 
 def write_annotations(plans: Sequence[ClipPlan], path: Path) -> Path:
     """Write a CSV file with one row per clip. Paths are relative to the directory of the file, and times in seconds."""
-    text = io.StringIO()
-    writer = csv.writer(text, lineterminator="\n")
-    writer.writerow(["id", "path", "start", "end", "label", "split", "group"])
-    for plan in plans:
-        writer.writerow([Path(plan.path).stem, plan.path, 0.0, CLIP_S, plan.action, plan.split, plan.group])
-    write_text(str(path), text.getvalue())
+    rows = [[Path(plan.path).stem, plan.path, 0.0, CLIP_S, plan.action, plan.split, plan.group] for plan in plans]
+    write_text(str(path), format_csv([["id", "path", "start", "end", "label", "split", "group"], *rows]))
     return path
 
 

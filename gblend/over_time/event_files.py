@@ -4,19 +4,18 @@
     .jsonl   the same, as a line of JSON for each event
     .srt     subtitles for players; .vtt for browsers, too
     .txt     labels of Audacity
-    .json    predictions for Label Studio, for ``<TimelineLabels name="timelineLabels" toName="video">``
+    .json    predictions for Label Studio, with the tags of its template "Video Frame Classification"
 
 Labels are text of the user, and stay text: no line break, tab or tag in them can become a part of the format.
 """
 
-import csv
 import html
-import io
 import json
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
+from gblend.pipelines.annotations.csv_cells import format_csv
 from gblend.pipelines.annotations.events.films import LABEL_STUDIO_RATE
 from gblend.schemas.task import Event
 
@@ -66,11 +65,8 @@ def event_row(event: Event) -> dict[str, Any]:
 
 
 def _csv(events: Sequence[Event]) -> str:
-    text = io.StringIO()
-    writer = csv.DictWriter(text, ["file", "start", "end", "class", "probability"], lineterminator="\n")
-    writer.writeheader()
-    writer.writerows(event_row(event) for event in events)
-    return text.getvalue()
+    header = ["file", "start", "end", "class", "probability"]
+    return format_csv([header, *([row[name] for name in header] for row in map(event_row, events))])
 
 
 def _srt(events: Sequence[Event]) -> str:
@@ -106,7 +102,7 @@ def _label_studio(events: Sequence[Event], *, frame_rate: float) -> str:
         results.append(
             {
                 "id": f"event{len(results) + 1}",
-                "from_name": "timelineLabels",
+                "from_name": "videoLabels",
                 "to_name": "video",
                 "type": "timelinelabels",
                 "score": event.probability,

@@ -21,6 +21,7 @@ from typing import Any
 import pyarrow as pa
 
 from gblend.pipelines.annotations.columns import pc
+from gblend.pipelines.annotations.csv_cells import unescaped
 from gblend.storage.open_file import open_file
 
 Text = str | io.TextIOBase
@@ -157,7 +158,7 @@ def csv_rows(text: Text, *, what: str, widths: Sequence[int] = ()) -> Iterator[t
     try:
         for row in reader:
             if any(map(str.strip, row)):
-                yield reader.line_num + skipped, without_empty_end(row, widths) if widths else row
+                yield reader.line_num + skipped, unescaped(without_empty_end(row, widths) if widths else row)
     except csv.Error as error:
         cut = "; it ends inside a quoted cell: is the file whole?" if "unexpected end" in str(error) else ""
         raise ValueError(f"{what}, line {reader.line_num + skipped} is not CSV: {error}{cut}") from None

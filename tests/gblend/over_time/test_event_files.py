@@ -62,10 +62,21 @@ def test_players_show_every_label_as_text(tmp_path, ending, label):
 def test_a_table_and_lines_of_json_keep_every_label():
     events = [event(0.0, 1.0, label) for label in AWKWARD]
     rows = list(csv.DictReader(io.StringIO(format_events(events, "csv"), newline="")))
-    assert [row["class"] for row in rows] == list(AWKWARD)
+    assert [row["class"].removeprefix("'") for row in rows] == list(AWKWARD)
     assert rows[0] == {"file": "a, b.mp4", "start": "0.0", "end": "1.0", "class": AWKWARD[0], "probability": "0.75"}
     lines = [json.loads(line) for line in format_events(events, "jsonl").splitlines()]
     assert [line["class"] for line in lines] == list(AWKWARD)
+
+
+@pytest.mark.parametrize("label", ["=1+1", "+A1", "-2+3", "@SUM(A1)", "'=quoted", "a\r=1+1", "'tis", "-1"])
+def test_a_spreadsheet_finds_no_formula_in_a_table_and_gblend_reads_the_original_text(tmp_path, label):
+    path = tmp_path / "events.csv"
+    path.write_text(format_events([Event(file="-0A1.mp4", start_s=0.0, end_s=1.0, label=label)], "csv"), newline="")
+    with path.open(newline="") as table:
+        cells = [cell for row in csv.reader(table) for cell in row]
+    assert not [cell for cell in cells if cell.startswith(("=", "+", "-", "@")) and cell != "-1"]
+    (read,) = read_events(str(path), films=Films(["-0A1.mp4"])).events
+    assert (read.file, read.label) == ("-0A1.mp4", " ".join(label.split()))
 
 
 def test_audacity_gets_a_line_for_each_event():
@@ -79,6 +90,8 @@ def test_label_studio_gets_predictions_in_its_frames():
     assert task["data"] == {"video": "a, b.mp4", "fps": 24}
     (result,) = task["predictions"][0]["result"]
     assert result["value"] == {"ranges": [{"start": 1, "end": 48}], "timelinelabels": ["dog"]}
+    # The tags of its template "Video Frame Classification". The validator of label-studio-sdk 2.1 refuses other names.
+    assert (result["from_name"], result["to_name"]) == ("videoLabels", "video")
 
 
 @pytest.mark.parametrize("format", ["csv", "jsonl", "srt", "vtt", "audacity"])
