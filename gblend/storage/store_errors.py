@@ -34,9 +34,17 @@ PACKAGES = {
 REMEDIES = {
     "NoSuchBucket": "there is no such bucket; make it or correct the URL (AWS_ENDPOINT_URL and AWS_DEFAULT_REGION say "
     "where it is looked for)",
+    "ContainerNotFound": "there is no such container; make it or correct the URL",
     "InvalidAccessKeyId": "the access key is not known there; check AWS_ACCESS_KEY_ID, on Ray's nodes too",
     "SignatureDoesNotMatch": "the secret key is wrong; check AWS_SECRET_ACCESS_KEY, on Ray's nodes too",
     "ExpiredToken": "the credentials have expired; renew them and run again: what is finished is kept",
+    "TokenRefreshRequired": "the credentials have expired; renew them and run again: what is finished is kept",
+    "InvalidToken": "the session token is not valid; renew it or unset AWS_SESSION_TOKEN, on Ray's nodes too",
+    # A reply to HEAD has no body, so its status stands in for the code.
+    "400": "S3 rejects the request (HTTP 400), mostly because the credentials have expired; renew them, check "
+    "AWS_DEFAULT_REGION, and run again: what is finished is kept",
+    "403": "access is denied (HTTP 403); check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and that they allow "
+    "s3:ListBucket, s3:GetObject, s3:PutObject and s3:DeleteObject there",
     "NoCredentialsError": "there are no credentials; give them in the environment or as a role, on Ray's nodes too",
     "ParamValidationError": "the store takes no such name; correct the URL",
     "InvalidBucketName": "a bucket cannot have this name; correct the URL",
@@ -98,15 +106,20 @@ def missing_client_text(url: str, error: ImportError) -> str:
 
 
 def _error_code(error: BaseException) -> str:
-    """Return S3's error code if there is one, otherwise the name of the exception class."""
+    """Return the store's error code if there is one, otherwise the name of the exception class."""
     cause = error if hasattr(error, "response") else error.__cause__
+    if getattr(cause, "error_code", None) == "ContainerNotFound":  # Azure's class is the same for a missing blob.
+        return "ContainerNotFound"
     response = getattr(cause, "response", None)
     code = response.get("Error", {}).get("Code") if isinstance(response, dict) else None
     return str(code or type(error).__name__)
 
 
 def is_missing(error: BaseException) -> bool:
-    """Whether an error means that a file does not exist. A missing bucket is another error: the URL is wrong."""
+    """Whether an error means that a file does not exist. A missing bucket is another error: the URL is wrong.
+
+    Only s3fs tells the two apart in every request. With gcsfs and adlfs, a missing bucket shows at the first write.
+    """
     return isinstance(error, FileNotFoundError | NotADirectoryError) and _error_code(error) != "NoSuchBucket"
 
 
@@ -140,6 +153,8 @@ def error_text(error: BaseException) -> str:
     code = _error_code(error)
     if code in REMEDIES:
         return REMEDIES[code]
+    if isinstance(error, FileNotFoundError):  # Callers handle missing files, and gcsfs drops the reason of a 404.
+        return "there is no such bucket or container; make it or correct the URL"
     if _is_denied(error):
         status = _http_status(error)
         return (

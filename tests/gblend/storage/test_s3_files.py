@@ -3,8 +3,10 @@
 import json
 import multiprocessing
 import socket
+import threading
 import time
 import urllib.request
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
@@ -131,3 +133,34 @@ def test_a_network_that_fails_is_unavailable_for_input_and_an_error_for_output(r
     monkeypatch.setattr("time.sleep", lambda seconds: None)
     with pytest.raises(StoreError, match=r"s3://bucket/data cannot be used, 4 attempts failed: EndpointConnectionErr"):
         Store("s3://bucket/data").write("x", b"1")
+
+
+@pytest.mark.parametrize(
+    ("status", "code", "cause"),
+    [(400, "ExpiredToken", "credentials have expired"), (403, "InvalidAccessKeyId", "check AWS_ACCESS_KEY_ID")],
+)
+def test_bad_credentials_are_named_at_once_also_where_the_reply_has_no_body(monkeypatch, status, code, cause):
+    """moto lets no token expire, so this server replies with the status and the code of S3's list of errors."""
+
+    class Reject(BaseHTTPRequestHandler):
+        def do_HEAD(self):
+            self.send_response(status)
+            self.end_headers()
+
+        def do_GET(self):
+            self.do_HEAD()
+            self.wfile.write(f"<Error><Code>{code}</Code></Error>".encode())
+
+    fs = type(Store("s3://bucket").fs)
+    monkeypatch.setattr("gblend.storage.store_errors.WAITS_S", ())
+    with ThreadingHTTPServer(("127.0.0.1", 0), Reject) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://127.0.0.1:{server.server_port}")
+        fs.clear_instance_cache()
+        try:
+            for request in (Store("s3://bucket/data").info, Store("s3://bucket/data").read):
+                with pytest.raises(StoreError, match=f"^s3://bucket/data cannot be used: .*{cause}"):
+                    request("dataset.json")
+        finally:
+            fs.clear_instance_cache()
+            server.shutdown()

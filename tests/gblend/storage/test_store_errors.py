@@ -1,5 +1,6 @@
 """Requests to a remote store are repeated when they fail, and errors that last are one line that says what to do."""
 
+import errno
 import sys
 from types import SimpleNamespace
 
@@ -105,6 +106,21 @@ def test_what_asking_again_cannot_mend_is_told_at_once(flaky, error):
     with pytest.raises(StoreError, match=r"^memory://flaky/a cannot be used: (access is denied|there are no cred)"):
         read_json("memory://flaky/a")
     assert (flaky.requests, flaky.waits_s) == (1, [])
+
+
+@pytest.mark.parametrize(
+    "error",
+    [  # As gcsfs 2026.12 and adlfs 2026.8 raise them when the server replies that the bucket does not exist.
+        FileNotFoundError("b/bucket/o"),
+        FileNotFoundError(errno.ENOENT, "No such container", "bucket"),
+        client_error("ResourceNotFoundError", response=object(), status_code=404, error_code="ContainerNotFound"),
+    ],
+)
+def test_a_write_to_a_missing_bucket_of_gcs_or_azure_names_the_cause_at_once(flaky, error):
+    flaky.period, flaky.error = 1, error
+    with pytest.raises(StoreError, match=r"cannot be used: there is no such .*container; make it or correct the URL"):
+        write_bytes("memory://flaky/a", b"1")
+    assert flaky.waits_s == []
 
 
 def test_that_a_file_is_not_there_is_an_answer(flaky):
