@@ -1,4 +1,4 @@
-"""Formats durations for messages and tables, measures how fast work is, and says how much of it is left.
+"""Formats durations and sizes for messages and tables, measures how fast work is, and how much of it is left.
 
 On a terminal, `gblend.jobs.progress` shows the same words beside a bar.
 """
@@ -18,6 +18,21 @@ RECENT_S = 300.0
 
 FEW = 20
 """The rate is measured over at least this many steps, because workers report in bursts."""
+
+
+BYTE_UNITS = ("B", "KiB", "MiB", "GiB", "TiB")
+
+
+def bytes_text(count: int | float) -> str:
+    """Format a number of bytes in the largest suitable unit.
+
+    >>> bytes_text(512), bytes_text(1536), bytes_text(3 * 2**30)
+    ('512 B', '1.5 KiB', '3.0 GiB')
+    """
+    power = 0
+    while count >= 1024 and power < len(BYTE_UNITS) - 1:
+        count, power = count / 1024, power + 1
+    return f"{count:.0f} B" if power == 0 else f"{count:.1f} {BYTE_UNITS[power]}"
 
 
 def duration_text(seconds: float) -> str:

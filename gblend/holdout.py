@@ -74,6 +74,20 @@ def hold_out(
     return held
 
 
+def sample_groups(groups: Int[np.ndarray, " clips"], clips: int, *, seed: int) -> Int[np.ndarray, " chosen"]:
+    """Return the positions of the clips of random groups, in order: the fewest groups that have ``clips`` clips.
+
+    >>> groups = np.array([0, 0, 1, 1, 2, 2])
+    >>> np.bincount(groups[sample_groups(groups, 3, seed=0)], minlength=3).tolist().count(2)
+    2
+    """
+    sizes = np.bincount(groups)
+    order = np.random.default_rng(seed).permutation(len(sizes))
+    is_chosen = np.zeros(len(sizes), dtype=bool)
+    is_chosen[order[: np.searchsorted(np.cumsum(sizes[order]), clips) + 1]] = True
+    return np.flatnonzero(is_chosen[groups])
+
+
 def _hold_out_single_label(
     labels: Int[np.ndarray, " clips"], members: list[list[int]], share: float, rng: np.random.Generator
 ) -> Bool[np.ndarray, " clips"]:

@@ -13,7 +13,7 @@ from typing import Any
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.methods import ESTIMATORS, METHODS_BY_SETTING, WITH_FUSED_HEAD, method_of, unread_settings
 from gblend.config.settings import changed_settings, parse_change, with_defaults, with_settings
-from gblend.data.shard_reader import resolve_modalities
+from gblend.data.clip_index import resolve_modalities
 from gblend.data.split import open_split, strata
 from gblend.estimation.estimate_weights import MIN_CLIPS
 from gblend.holdout import hold_out

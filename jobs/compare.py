@@ -12,7 +12,7 @@ from functools import partial
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.methods import ENSEMBLES, RunSpec, with_needed_runs
 from gblend.data.annotations import read_folds, with_annotations
-from gblend.data.shard_reader import resolve_modalities
+from gblend.data.clip_index import resolve_modalities
 from gblend.jobs.cli import Flat, JobError, Unchanged, main
 from gblend.jobs.commands import as_typed_here, command_line, next_commands
 from gblend.jobs.paths import absolute, with_cache

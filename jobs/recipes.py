@@ -2,11 +2,13 @@
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from typing import Any
 
 from gblend.config import BlendConfig, InputConfig, ModelConfig, OptimConfig, TrainConfig
 from gblend.config.blend_config import ROBUST
 from gblend.config.methods import METHODS_BY_SETTING, unread_settings
-from gblend.runs.run_files import CONFIG_FILE
+from gblend.config.settings import flatten_settings
+from gblend.runs.run_files import CONFIG_FILE, HOLDOUT_LIMIT
 from gblend.search.trial_files import SEARCH_FILE
 from gblend.storage.dataset_files import find_dataset_info, read_dataset_info
 from gblend.storage.documents import read_object
@@ -114,18 +116,29 @@ def with_larger_batches(config: TrainConfig, data: str, out: str) -> TrainConfig
     clips, batch_size = sum(shard.clips for shard in info.shards), config.batch_size
     while batch_size < MAX_BATCH and clips >= 2 * batch_size * MIN_STEPS:
         batch_size *= 2
-    if batch_size > config.batch_size and _begun_batch_size(out) == config.batch_size:
+    if batch_size > config.batch_size and _begun_settings(out).get("batch_size") == config.batch_size:
         return config
     return replace(config, batch_size=batch_size)
 
 
-def _begun_batch_size(out: str) -> int | None:
-    """Return the batch size of the run, comparison or search that has begun in a directory, if any."""
+def with_begun_holdout(config: TrainConfig, data: str, out: str) -> TrainConfig:
+    """Return the settings without a limit on V if the work in ``out`` has begun without one, as in earlier releases."""
+    info = find_dataset_info(data)
+    if info is None or not config.blend.holdout_limit(sum(shard.clips for shard in info.shards)):
+        return config
+    begun = _begun_settings(out)
+    if not begun or begun.get(f"blend.{HOLDOUT_LIMIT}"):
+        return config
+    return replace(config, blend=replace(config.blend, holdout_max_clips=0))
+
+
+def _begun_settings(out: str) -> dict[str, Any]:
+    """Return the settings, by dotted name, of the run, comparison or search that has begun in a directory, if any."""
     base = out.rstrip("/")
     folders = (f"{base}/runs", f"{base}/probes")  # A run begins with those that it builds on.
     runs = (f"{folder}/{name}/{CONFIG_FILE}" for folder in folders for name in list_directory(folder))
     begun = next(filter(exists, (f"{base}/{CONFIG_FILE}", f"{base}/{SEARCH_FILE}", *runs)), None)
-    return None if begun is None else read_object(begun).get("batch_size")
+    return {} if begun is None else flatten_settings(read_object(begun))
 
 
 def with_features(config: TrainConfig, data: str) -> TrainConfig:

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from gblend.cluster.train_runs import can_train_here, result_text, train_here, train_on_cluster
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.methods import ENSEMBLES
-from gblend.data.shard_reader import resolve_modalities
+from gblend.data.clip_index import resolve_modalities
 from gblend.jobs.cli import Flat, JobError, main
 from gblend.jobs.commands import as_typed_here, command_line, use_command
 from gblend.jobs.paths import absolute, with_cache

@@ -122,13 +122,15 @@ class DatasetInfo:
     """Modalities that `gblend column` was extending when it was stopped. Running it again completes them."""
     annotations: str = ""
     """File with the labels, splits, groups and other columns of all clips. They win over ``clips.arrow``."""
+    index: str = ""
+    """SHA-256 of ``index.parquet`` (`gblend.schemas.indexes`); empty if the dataset has none."""
     format_version: int = FORMAT_VERSION
     """Format of the directory. That of `features` says how media files were decoded."""
 
     def dumps(self) -> str:
         """Return the document as deterministic JSON."""
         values = {**asdict(self), "features": self.features.without_places().to_json()}
-        for name in ("columns", "partial_columns", "annotations"):
+        for name in ("columns", "partial_columns", "annotations", "index"):
             if not values[name]:
                 del values[name]
         return json.dumps(values, sort_keys=True, indent=1) + "\n"
@@ -160,6 +162,7 @@ class DatasetInfo:
                 columns={name: TensorSpec.from_json(spec) for name, spec in values.get("columns", {}).items()},
                 partial_columns=tuple(values.get("partial_columns", ())),
                 annotations=require_annotations_name(values.get("annotations", "")),
+                index=str(values.get("index", "")),
                 format_version=values["format_version"],
             )
         except KeyError as error:

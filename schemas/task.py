@@ -73,7 +73,7 @@ def class_names(labels: pa.Array, task: Task) -> pa.Array:
     classes = pa.array(task.classes)
     if task.kind == "single":
         return classes.take(labels)
-    lengths = [0 if labels is None else len(labels) for labels in labels.to_pylist()]
+    lengths = labels.value_lengths().fill_null(0).to_pylist()
     offsets = pa.array([0, *accumulate(lengths)], pa.int32())
     return pa.ListArray.from_arrays(offsets, classes.take(labels.flatten()), mask=labels.is_null())
 

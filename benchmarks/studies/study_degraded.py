@@ -41,9 +41,10 @@ from benchmarks.studies.study_tables import spread
 from gblend.config import EncodersConfig, TrainConfig
 from gblend.config.methods import RunSpec, needed_runs
 from gblend.data.annotations import read_annotations, rows_by_shard
+from gblend.data.clip_index import resolve_modalities
 from gblend.data.inputs import stretch
 from gblend.data.run_data import load_run_data
-from gblend.data.shard_reader import ClipReader, resolve_modalities
+from gblend.data.shard_reader import ClipReader
 from gblend.embedding.column import ColumnConfig, add_column
 from gblend.networks.encoders import TENSOR_WIDTH
 from gblend.runs.run_files import WEIGHTS_FILE

@@ -28,7 +28,7 @@ import torch
 
 from gblend.config import ComputeConfig
 from gblend.data.run_data import RunData, load_run_data, without_test
-from gblend.data.shared_loader import LoaderSettings, cache_warning
+from gblend.data.shared_loader import LoaderSettings, describe_reading
 from gblend.durations import Report
 from gblend.estimation.probes import SubmitProbes
 from gblend.networks import distributed
@@ -73,9 +73,8 @@ class WorkerProcess:
 
     def _open_clips(self, plan: Plan) -> RunData:
         data = load_run_data(plan.data, plan.config, self.loader_settings)
-        warning = cache_warning([data.train, data.heldout, *data.splits.values()])
-        if warning is not None and distributed.rank() == 0:
-            self.say(warning)
+        if distributed.rank() == 0 and (line := describe_reading(data.train)) is not None:
+            self.say(line)
         data = data if plan.test == "scored" else without_test(data, plan.data)
         if self.compute.ingest == "ray":
             from gblend.cluster.placement import readers_each

@@ -22,6 +22,9 @@ class BlendConfig:
 
     holdout_share: float = 0.2
     """Share of the training clips that are held out as V. No run trains on them, whatever its method."""
+    holdout_max_clips: int = 20_000
+    """Largest size of V and of T', which are measured after every epoch; the other clips are trained on. 0: no limit.
+    The paper's V on Kinetics has about 19,000 clips."""
     holdout_seed: int = 0
     """Seed for the choice of V. It is separate from the seed of a run, so that all runs hold out the same clips."""
     first_epochs: int = 10
@@ -87,7 +90,7 @@ class BlendConfig:
 
     def __post_init__(self) -> None:
         require(0.0 < self.holdout_share < 0.5, "blend.holdout_share", "in (0, 0.5)", self.holdout_share)
-        for name, least in (("holdout_seed", 0), ("first_epochs", 1), ("next_epochs", 1)):
+        for name, least in (("holdout_max_clips", 0), ("holdout_seed", 0), ("first_epochs", 1), ("next_epochs", 1)):
             require(getattr(self, name) >= least, f"blend.{name}", f"at least {least}", getattr(self, name))
         valid = all(0.0 <= weight < math.inf for weight in self.fixed_weights)
         require(valid, "blend.fixed_weights", "finite and not negative", list(self.fixed_weights))
@@ -108,6 +111,14 @@ class BlendConfig:
         for name in ("ogm_alpha", "pareto_gain", "teacher_strength"):
             require(0.0 < getattr(self, name) < math.inf, f"blend.{name}", "positive", getattr(self, name))
         require_choices(self, "blend.")
+
+    def holdout_limit(self, clips: int) -> int:
+        """Return ``holdout_max_clips`` if it makes V smaller for this number of training clips, and otherwise 0.
+
+        >>> BlendConfig().holdout_limit(100_000), BlendConfig().holdout_limit(2_000_000)
+        (0, 20000)
+        """
+        return self.holdout_max_clips if round(self.holdout_share * clips) > self.holdout_max_clips else 0
 
     def check_heads(self, count: int) -> None:
         """Raise ``ValueError`` if the weights of ``count`` heads cannot sum to 1 under the cap."""

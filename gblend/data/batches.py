@@ -12,7 +12,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from gblend.data.stored_clip_dataset import BatchIndex, Sample, StoredClipDataset, WindowDataset
+from gblend.data.stored_clip_dataset import BatchIndex, Sample, StoredClipDataset, WindowDataset, window_indices
 
 _DICT_FIELDS = ("labels", "arrays", "present")
 
@@ -122,13 +122,25 @@ def measuring_loader(
     return _load(data, [(share[start : start + batch_size], None) for start in starts])
 
 
-def read_batch(data: WindowDataset, index: BatchIndex) -> Batch:
-    """Read the clips of a batch in this process."""
+BATCHES_AHEAD = 2
+"""Number of its next batches whose bytes a process requests from a store while it decodes one."""
+
+
+def upcoming(batches: Sequence[BatchIndex], at: int, *, processes: int = 1) -> Sequence[BatchIndex]:
+    """Return the batches that a process reads after one, if several processes take turns.
+
+    >>> upcoming([([i], None) for i in range(8)], 1, processes=3)
+    [([4], None), ([7], None)]
+    """
+    return batches[at + processes : at + BATCHES_AHEAD * processes + 1 : processes]
+
+
+def read_batch(data: WindowDataset, index: BatchIndex, ahead: Sequence[BatchIndex] = ()) -> Batch:
+    """Read the clips of a batch in this process. ``ahead`` are the batches that it reads next (`upcoming`)."""
     if isinstance(data, StoredClipDataset):
-        stacked = data.stacked(index)
+        stacked = data.stacked(index, ahead)
     else:
-        positions, entropy = index
-        stacked = _stack([data[i, None if entropy is None else (*entropy, i)] for i in positions])
+        stacked = _stack([data[window] for window in window_indices(index)])
     count = len(stacked["position"])
     return Batch(
         position=torch.as_tensor(stacked["position"]),
@@ -153,4 +165,4 @@ def _stack(samples: Sequence[Sample]) -> Sample:
 def _load(data: WindowDataset, batches: Sequence[BatchIndex]) -> Iterator[Batch]:
     if isinstance(data, StoredClipDataset) and data.feed is not None:
         return data.feed(data.modalities, batches)
-    return (read_batch(data, index) for index in batches)
+    return (read_batch(data, index, upcoming(batches, at)) for at, index in enumerate(batches))

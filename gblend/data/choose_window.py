@@ -18,6 +18,7 @@ the random draw does not depend on sizes. Its span follows the rule of ``torchau
 ends are rounded down, so every mask is narrower than the maximum width.
 """
 
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
@@ -25,11 +26,11 @@ import numpy as np
 from jaxtyping import Bool, Float, Float32
 
 from gblend.config import InputConfig
-from gblend.data.shard_reader import StoredClip
+from gblend.data.stored_clip import StoredClip
 from gblend.schemas import FeatureSpec
 from gblend.schemas.checks import require, require_choices
 from gblend.storage.flac import read_levels, to_sound
-from gblend.windows import audio_mask, mel_positions, start_count
+from gblend.windows import audio_mask, frame_indices, mel_positions, start_count
 
 Crops = Literal["centre", "three"]
 
@@ -183,6 +184,29 @@ def window_mel_positions(window: Window, config: InputConfig, spec: FeatureSpec)
         frames=config.mel_frames,
         alignment=config.mel_alignment,
     )
+
+
+def window_parts(
+    clip: StoredClip, windows: Sequence[Window], config: InputConfig, spec: FeatureSpec, modalities: Collection[str]
+) -> dict[str, range]:
+    """Return the consecutive images and log-mel frames that some windows read, for the modalities that the clip has.
+
+    >>> clip = StoredClip(rgb=[b""] * 30, logmel=np.zeros((200, 40)))
+    >>> window, config = Window(start_frame=3, top=0.5, left=0.5, mirrored=False), InputConfig(frames=6, mel_frames=40)
+    >>> window_parts(clip, [window], config, FeatureSpec(), ("rgb", "flow", "logmel"))  # 15 frames/s: 0.2 to 0.6 s
+    {'rgb': range(3, 9), 'logmel': range(20, 61)}
+    """
+    parts = {}
+    for name, images in (("rgb", clip.rgb), ("flow", clip.flow)):
+        if images is not None and name in modalities:
+            steps = {"stored": len(images), "frames": config.frames, "step": config.frame_step}
+            indices = np.concatenate([frame_indices(window.start_frame, **steps) for window in windows])
+            parts[name] = range(indices.min(), indices.max() + 1)
+    if clip.logmel is not None and "logmel" in modalities:
+        positions = np.concatenate([window_mel_positions(window, config, spec) for window in windows])
+        # A position is interpolated between its frame and the next.
+        parts["logmel"] = range(len(clip.logmel))[int(positions.min()) : int(positions.max()) + 2]
+    return parts
 
 
 def sound_mask(

@@ -17,17 +17,19 @@ from itertools import accumulate
 from typing import Any, Literal
 
 import numpy as np
+import pyarrow as pa
 from jaxtyping import Float32, Int
 
 from gblend.config import InputConfig
+from gblend.data.clip_index import ClipIndex, clip_numbers, require_file
 from gblend.data.inputs import custom_inputs, read_image, resize, scaled_size, stretch
-from gblend.data.shard_reader import ClipIndex, Encoded, StoredClip, require_file
+from gblend.data.stored_clip import Encoded, StoredClip
 from gblend.schemas import DatasetInfo, FeatureSpec, TensorSpec, feature_file
 from gblend.schemas.layout import DATASET_FILE
 from gblend.schemas.tables import pc
-from gblend.storage.dataset_files import ShardFiles
 from gblend.storage.files import is_local, open_fs, read_bytes
 from gblend.storage.flac import count_levels, read_levels
+from gblend.storage.shard_files import ShardFiles
 from gblend.storage.shared_memory import SharedMemory, SharedRow, SharedRows, make_row
 
 Share = Callable[[str, int, int], SharedRow]
@@ -138,7 +140,11 @@ class ClipMemory:
 
     def numbers(self, clips: ClipIndex) -> Int[np.ndarray, " clips"]:
         """Return the number of each clip."""
-        return clips.rows + np.array([self._first_rows[shard] for shard in clips.shards], dtype=np.int64)
+        return clip_numbers(self._shards, list(clips.shards.counts()), clips.shards.codes(), clips.rows)
+
+    def buffer(self, name: str, make: Callable[[], pa.Buffer]) -> pa.Buffer:
+        """Return bytes that follow from the dataset and their name, which one process of this machine makes."""
+        return self._memory.buffer(name, make)
 
     def share(self, clip: int, config: InputConfig, modality: str, count: int, size: int) -> SharedRow:
         """Return what keeps the decoded images or the sound of a clip: ``count`` rows of ``size`` bytes."""
@@ -176,9 +182,8 @@ class ClipMemory:
         return self._memory.array(f"{name} {spec.shape}", (self.clips, *spec.shape), fill)
 
     def _read_shard(self, shard: str, name: str, tensors: np.ndarray) -> None:
-        file = self._files.open(shard, feature_file(name))
-        require_file(file.schema, name, self._info, self._files.path(shard, feature_file(name)))
-        table = file.read_all()
+        table = self._files.read_table(shard, feature_file(name))
+        require_file(table.schema, name, self._info, self._files.path(shard, feature_file(name)))
         has = table[f"has_{name}"].to_numpy()
         values = pc.list_flatten(table["values"]).to_numpy()
         lengths = pc.list_value_length(table["values"]).drop_null().to_numpy()

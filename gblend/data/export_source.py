@@ -11,12 +11,15 @@ import pyarrow as pa
 
 from gblend.config import ComputeConfig
 from gblend.config.heads import tasks_by_key
-from gblend.data.shard_reader import ClipReader, StoredClip, decode_clip_rows, resolve_modalities
+from gblend.data.clip_index import resolve_modalities
+from gblend.data.shard_reader import ClipReader
 from gblend.data.split import open_split
+from gblend.data.stored_clip import StoredClip, decode_clip_rows
 from gblend.schemas import FeatureSpec
 from gblend.schemas.layout import CLIPS_FILE
-from gblend.storage.dataset_files import ShardFiles, read_dataset_info
+from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.shard_cache import GIB, ShardCache
+from gblend.storage.shard_files import ShardFiles
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -85,7 +88,7 @@ class ExportSource:
         """The clips of each split, sorted by shard."""
         for split in self.info.splits:
             index = open_split(self._files, self.info, split, (), missing="keep", unlabelled="keep").clips
-            self.splits[split] = index.take(np.argsort(index.shards, kind="stable"))
+            self.splits[split] = index.take(np.argsort(list(index.shards), kind="stable"))
         self.after_clip: Callable[[int], object] = lambda _: None
         """Called with the number of exported clips after each."""
         self._done = 0
@@ -101,7 +104,7 @@ class ExportSource:
     def clips(self, split: str, positions: range) -> Iterator[ExportedClip]:
         """Read the clips of one of the `shards`."""
         index, tasks = self.splits[split], tasks_by_key(self.info.tasks)
-        stored = self._files.open(index.shards[positions[0]], CLIPS_FILE).read_all()
+        stored = self._files.read_table(index.shards[positions[0]], CLIPS_FILE)
         times = stored.select(["start_s", "end_s", "duration_s"]).to_pylist()
         for i in positions:
             row = int(index.rows[i])

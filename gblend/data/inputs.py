@@ -17,7 +17,7 @@ from torch import Tensor
 from gblend.channel_statistics import RGB_MEAN, RGB_STD
 from gblend.config import InputConfig
 from gblend.data.choose_window import Window, apply_masks, cut_sound, window_mel_positions
-from gblend.data.shard_reader import Encoded, StoredClip
+from gblend.data.stored_clip import Encoded, StoredClip
 from gblend.schemas import FeatureSpec, TensorSpec
 from gblend.windows import frame_indices, mel_window
 

@@ -5,10 +5,10 @@ a share of the cache, so that new files do not push out files that are still nee
 """
 
 import threading
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
-from gblend.storage.dataset_files import ShardFiles
 from gblend.storage.shard_cache import StoredFile
+from gblend.storage.shard_files import ShardFiles
 
 THREADS = 4
 """Threads per worker. They keep a network connection busy without slowing down other workers much."""
@@ -17,7 +17,7 @@ THREADS = 4
 class Prefetch:
     """Threads that fetch the files of an epoch. They start at once."""
 
-    def __init__(self, files: ShardFiles, steps: Sequence[Sequence[tuple[str, str]]], *, ahead_bytes: int) -> None:
+    def __init__(self, files: ShardFiles, steps: Iterable[Sequence[tuple[str, str]]], *, ahead_bytes: int) -> None:
         """Start the threads for the files (shard, name) that each batch reads.
 
         Fetched files that no batch has read yet take at most ``ahead_bytes`` together, but one file is always allowed.
@@ -57,7 +57,7 @@ class Prefetch:
             thread.join()
 
     def _work(self) -> None:
-        cache = self._files.cache
+        cache = self._files.copies
         assert cache is not None, "there is nothing to prefetch without a cache"
         try:
             while (file := self._next_file()) is not None:

@@ -10,8 +10,8 @@ from typing import Any
 
 from gblend.config.heads import tasks_by_key
 from gblend.config.settings import setting_differences
+from gblend.data.clip_index import resolve_modalities
 from gblend.data.embedding_source import EmbeddingSource, read_embedding_sources
-from gblend.data.shard_reader import resolve_modalities
 from gblend.schemas import DatasetInfo, FeatureSpec, Task, TensorSpec
 from gblend.schemas.task import tasks_from_json
 from gblend.storage.dataset_files import read_dataset_info

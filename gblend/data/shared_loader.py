@@ -18,7 +18,7 @@ import os
 import pickle
 import threading
 import traceback
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
@@ -26,19 +26,26 @@ from multiprocessing.reduction import ForkingPickler
 from typing import cast
 
 import cv2
+import numpy as np
 import torch
 from torch.utils.data import DataLoader, Dataset
 
 from gblend.config import ComputeConfig
-from gblend.data.batches import Batch, read_batch
+from gblend.data.batches import Batch, read_batch, upcoming
 from gblend.data.prefetch import Prefetch
+from gblend.data.shard_reader import INDEX_BYTES
 from gblend.data.stored_clip_dataset import BatchIndex, StoredClipDataset, WindowDataset
+from gblend.durations import bytes_text
 from gblend.schemas import feature_file
+from gblend.storage.range_file import RangeFile
 from gblend.storage.shard_cache import GIB, ShardCache
 from gblend.storage.shared_memory import leave_memory
 
-Request = tuple[str, tuple[str, ...], BatchIndex]
-"""Name of a dataset, modalities, and the index of a batch."""
+Request = tuple[str, tuple[str, ...], BatchIndex, Sequence[BatchIndex]]
+"""Name of a dataset, modalities, the index of a batch, and those of the batches that the same process reads next."""
+
+SAMPLED_WINDOWS = 8
+"""Number of windows from which the bytes of an epoch are estimated."""
 
 _REMEDY = "use fewer --loader-processes, or a smaller batch"
 
@@ -52,7 +59,7 @@ class LoaderSettings:
     device: torch.device = field(default_factory=lambda: torch.device("cpu"))
     """Device that the batches are for. Batches for a GPU are in pinned memory."""
     cache: ShardCache | None = None
-    """Cache for datasets that are not on a local file system. None: ranges of the remote files are read."""
+    """Cache for datasets that are not on a local file system. None: remote files are read by byte ranges."""
     memory_bytes: int | None = None
     """Memory of this machine for what all processes read (`gblend.storage.shared_memory`). None: a part of what is
     free."""
@@ -68,24 +75,26 @@ class LoaderSettings:
         return cls(processes=compute.loader_processes, device=device, cache=cache, memory_bytes=compute.memory_bytes)
 
 
-def cache_warning(datasets: Iterable[WindowDataset]) -> str | None:
-    """Return a warning if the cache is smaller than the files that an epoch reads in shuffled order."""
-    stored = [dataset for dataset in datasets if isinstance(dataset, StoredClipDataset)]
-    if not stored or (cache := stored[0].reader.files.cache) is None:
+def describe_reading(dataset: WindowDataset) -> str | None:
+    """Return a line on how a remote dataset is read, and what that transfers. None for a local one."""
+    if not isinstance(dataset, StoredClipDataset) or (cache := (files := dataset.reader.files).cache) is None:
         return None
-    names = {
-        (shard, feature_file(modality))
-        for dataset in stored
-        for shard in dataset.index.shards
-        for modality in dataset.modalities_read
-    }
-    needed, limit = stored[0].reader.files.total_bytes(names), cache.limit_bytes
-    if needed <= limit:
-        return None
-    return (
-        f"the cache of a node may hold {limit / GIB:.3g} GiB and an epoch reads {needed / GIB:.3g} GiB in shuffled "
-        "order: files will be fetched again and again; raise --cache-gib if the disk has room"
+    size, limit = bytes_text(files.total_bytes), bytes_text(cache.limit_bytes)
+    if not files.by_ranges:
+        return f"each node copies {files.data} ({size}) into its cache of {limit} once; later epochs transfer nothing"
+    larger = f"{files.data} ({size}) is larger than the cache ({limit})"
+    if not dataset.modalities_read:
+        return f"{larger}, so each node reads it into its memory once"
+    positions = np.unique(np.linspace(0, len(dataset) - 1, SAMPLED_WINDOWS).astype(int)).tolist()
+    epoch_bytes = len(dataset) * sum(map(dataset.window_bytes, positions)) / len(positions)
+    line = (
+        f"{larger}, so windows are read by byte ranges: about {bytes_text(epoch_bytes)} per epoch on all nodes together"
     )
+    sampled = [dataset.reader.file(dataset.index.shards[0], name) for name in dataset.modalities_read]
+    per_clip = sum(file.index_bytes / file.num_record_batches for file in sampled if isinstance(file, RangeFile))
+    if (index_bytes := per_clip * len(dataset)) > max(cache.limit_bytes, INDEX_BYTES):
+        line += f"; its indexes ({bytes_text(index_bytes)}) will be fetched again and again: raise --cache-gib"
+    return line
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -151,15 +160,25 @@ class SharedLoader:
         """
         dataset = self._source.select(name, modalities)
         # An index into memory takes less time than a message.
-        load = self._load_elsewhere if self._settings.processes and dataset.modalities_read else self._load_here
+        processes = self._settings.processes if dataset.modalities_read else 0
+        load = self._load_elsewhere if processes else self._load_here
+        requests: list[Request] = [
+            (
+                name,
+                modalities,
+                index,
+                upcoming(indices, at, processes=processes or 1) if dataset.reader.by_ranges else (),
+            )
+            for at, index in enumerate(indices)
+        ]
         with self._prefetch(dataset, indices) as report_read:
-            for step, batch in enumerate(load([(name, modalities, index) for index in indices])):
+            for step, batch in enumerate(load(requests)):
                 report_read(step)
                 yield batch
 
     def _load_here(self, requests: list[Request]) -> Iterator[Batch]:
-        for name, modalities, index in requests:
-            batch = read_batch(self._source.select(name, modalities), index)
+        for name, modalities, index, ahead in requests:
+            batch = read_batch(self._source.select(name, modalities), index, ahead)
             yield batch.pin_memory() if self._settings.device.type == "cuda" else batch
 
     def _load_elsewhere(self, requests: list[Request]) -> Iterator[Batch]:
@@ -189,11 +208,13 @@ class SharedLoader:
     @contextmanager
     def _prefetch(self, dataset: StoredClipDataset, indices: Sequence[BatchIndex]) -> Iterator[Callable[[int], object]]:
         """Fetch files of coming batches inside the context. Call what it yields with the number of each batch read."""
-        if (cache := dataset.reader.files.cache) is None:
+        if (cache := dataset.reader.files.copies) is None or not dataset.modalities_read:
             yield lambda step: None
             return
         files = [feature_file(modality) for modality in dataset.modalities_read]
-        steps = [[(dataset.shard_of(i), file) for i in positions for file in files] for positions, _ in indices]
+        steps = (
+            [(shard, file) for shard in dataset.shards_of(positions) for file in files] for positions, _ in indices
+        )
         prefetch = Prefetch(dataset.reader.files, steps, ahead_bytes=cache.mapped_bytes)
         try:
             yield prefetch.reached
@@ -232,9 +253,9 @@ class _DatasetsByName:
         return selection
 
     def __getitem__(self, request: Request) -> PickledBatch | Failure:
-        name, modalities, index = request
+        name, modalities, index, ahead = request
         try:
-            batch = read_batch(self.select(name, modalities), index)
+            batch = read_batch(self.select(name, modalities), index, ahead)
         except Exception as error:
             return Failure.of(error)
         try:

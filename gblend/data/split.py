@@ -14,10 +14,11 @@ import pyarrow as pa
 from jaxtyping import Bool, Float
 
 from gblend.config.heads import tasks_by_key
-from gblend.data.shard_reader import ClipIndex, read_index
+from gblend.data.clip_index import ClipIndex, read_index
 from gblend.holdout import Label
 from gblend.schemas import DatasetInfo, Task
-from gblend.storage.dataset_files import ShardFiles
+from gblend.schemas.tables import pc
+from gblend.storage.shard_files import ShardFiles
 
 SHOWN_NAMES = 5
 """Largest number of classes in a sentence."""
@@ -91,7 +92,7 @@ def choose_clips(
     """Leave out the clips that cannot be used. The arguments are those of `open_split`."""
     clips, left_out = stored, []
     if unlabelled == "drop" and not (labelled := stored.labelled()).all():
-        ids = tuple(stored.clip_ids[i] for i in np.flatnonzero(~labelled))
+        ids = tuple(stored.clip_ids.take(np.flatnonzero(~labelled)))
         left_out.append(LeftOut(reason="unlabelled", lacks=(), clip_ids=ids))
         clips = stored.take(labelled)
     if missing != "keep":
@@ -189,7 +190,7 @@ def translate_clips(
         return tuple(names)
 
     def ids_of(clips: Bool[np.ndarray, " clips"]) -> tuple[str, ...]:
-        return tuple(stored.clip_ids[i] for i in np.flatnonzero(clips))
+        return tuple(stored.clip_ids.take(np.flatnonzero(clips)))
 
     unknown = own.labelled() & ~index.labelled()
     left_out = []
@@ -274,7 +275,16 @@ def label_values(labels: pa.Array, task: Task) -> np.ndarray:
     """
     if task.kind == "single":
         return labels.fill_null(-1).to_numpy().astype(np.int64)
-    return np.stack([label_value(clip, task) for clip in labels.to_pylist()])
+    values = np.zeros((len(labels), len(task.classes)), dtype=np.float32)
+    values[_clips_and_classes(labels)] = 1.0
+    values[labels.is_null().to_numpy(zero_copy_only=False)] = -1.0
+    return values
+
+
+def _clips_and_classes(labels: pa.Array) -> tuple[np.ndarray, np.ndarray]:
+    """Return the position of the clip and the class, for every label of a multi-label task."""
+    lengths = pc.list_value_length(labels).fill_null(0).to_numpy()
+    return np.repeat(np.arange(len(labels)), lengths), pc.list_flatten(labels).to_numpy()
 
 
 def count_classes(labels: pa.Array, classes: int) -> list[int]:
@@ -285,8 +295,8 @@ def count_classes(labels: pa.Array, classes: int) -> list[int]:
     """
     if not pa.types.is_list(labels.type):
         return np.bincount(labels.drop_null().to_numpy(), minlength=classes).tolist()
-    present = [label for clip in labels.to_pylist() for label in set(clip or ())]
-    return np.bincount(np.array(present, dtype=np.int64), minlength=classes).tolist()
+    clips, of_clips = _clips_and_classes(labels)
+    return np.bincount(np.unique(clips * classes + of_clips) % classes, minlength=classes).tolist()
 
 
 def strata(index: ClipIndex) -> Sequence[int] | Sequence[Collection[Label]]:

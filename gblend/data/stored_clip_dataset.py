@@ -5,7 +5,8 @@ process reads it, or when.
 """
 
 import copy
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import Future
 from dataclasses import replace
 from functools import partial
 from typing import Any, Protocol, runtime_checkable
@@ -15,12 +16,16 @@ import pyarrow as pa
 from torch.utils.data import Dataset
 
 from gblend.config import InputConfig
-from gblend.data.choose_window import CENTRAL, Views, choose_window
+from gblend.data.choose_window import CENTRAL, Views, Window, choose_window, window_parts
+from gblend.data.clip_index import ClipIndex
 from gblend.data.clip_memory import ClipMemory, decode_once, decoded_bytes
 from gblend.data.inputs import cut_window, enlargement
-from gblend.data.shard_reader import ClipIndex, ClipReader, StoredClip
+from gblend.data.shard_reader import ClipReader
 from gblend.data.split import label_value, label_values
+from gblend.data.stored_clip import StoredClip
+from gblend.data.text_column import TextColumn
 from gblend.schemas import FeatureSpec, Task, TensorSpec
+from gblend.storage.range_file import RangeFile, request_pool
 
 WindowIndex = tuple[int, tuple[int, ...] | None]
 """Position in the dataset, and the entropy of the random window; None for the central window."""
@@ -34,6 +39,19 @@ BatchIndex = tuple[Sequence[int], tuple[int, ...] | None]
 
 Feed = Callable[[tuple[str, ...], Sequence[BatchIndex]], Iterator[Any]]
 """Maps modalities and the indices of batches to batches (`gblend.data.batches.Batch`)."""
+
+_Request = tuple[tuple[WindowIndex, ...], tuple[str, ...]]
+"""Windows of one clip, and the modalities to read for them."""
+
+
+def window_indices(batch: BatchIndex) -> list[WindowIndex]:
+    """Return the index of each window of a batch.
+
+    >>> window_indices(([4, 2], (7,))), window_indices(([4], None))
+    ([(4, (7, 4)), (2, (7, 2))], [(4, None)])
+    """
+    positions, entropy = batch
+    return [(i, None if entropy is None else (*entropy, i)) for i in map(int, positions)]
 
 
 @runtime_checkable
@@ -93,6 +111,7 @@ class StoredClipDataset(Dataset):
         self._memory = memory
         self._inputs: dict[str, np.ndarray | None] = {}
         self._last: tuple[tuple[int, tuple[str, ...]], StoredClip, StoredClip] | None = None
+        self._requested: dict[_Request, Future[StoredClip]] = {}
         self._set_clips(index, tasks)
 
     def _set_clips(self, index: ClipIndex, tasks: Mapping[str, Task]) -> None:
@@ -104,7 +123,7 @@ class StoredClipDataset(Dataset):
 
     def __getstate__(self) -> dict:
         """Leave out what a copy, or another process, reads by itself."""
-        return {**self.__dict__, "_last": None, "_inputs": {}}
+        return {**self.__dict__, "_last": None, "_inputs": {}, "_requested": {}}
 
     def select_modalities(self, modalities: tuple[str, ...]) -> "StoredClipDataset":
         """Return a dataset that decodes only these modalities. Its windows lie where those of the full dataset do."""
@@ -124,7 +143,10 @@ class StoredClipDataset(Dataset):
     def without_metadata(self) -> "StoredClipDataset":
         """Return a copy without ids, groups and sources of the clips, which is small enough to send to a process."""
         small = copy.copy(self)
-        small.feed, small.index = None, replace(self.index, clip_ids=(), groups=(), uris=())
+        small.feed, small.index = (
+            None,
+            replace(self.index, **dict.fromkeys(("clip_ids", "groups", "uris"), TextColumn())),
+        )
         return small
 
     @property
@@ -132,22 +154,30 @@ class StoredClipDataset(Dataset):
         """Modalities whose files are read for every batch."""
         return self._files_of(others) if (others := self._others()) else ()
 
-    def shard_of(self, position: int) -> str:
-        """Return the shard that holds a window."""
-        return self.index.shards[position // self.views.count]
+    def shards_of(self, positions: Sequence[int]) -> TextColumn:
+        """Return the shard that holds each of some windows."""
+        return self.index.shards.take(np.asarray(positions, dtype=np.int64) // self.views.count)
 
     def __len__(self) -> int:
         """Number of windows."""
         return len(self.index.rows) * self.views.count
 
     def __getitem__(self, window_index: WindowIndex) -> Sample:
-        position = window_index[0]
-        labels = self.labels(position // self.views.count)
-        return {"position": position, "labels": labels, **self._cut(window_index, self.modalities)}
+        return self.samples([window_index])[0]
 
-    def stacked(self, batch: BatchIndex) -> Sample:
-        """Return the windows of a batch as one sample, stacked along the first axis."""
-        positions, entropy = np.asarray(batch[0], dtype=np.int64), batch[1]
+    def samples(self, indices: Sequence[WindowIndex]) -> list[Sample]:
+        """Return several samples. From a store, their bytes are requested at the same time."""
+        return [
+            {"position": position, "labels": self.labels(position // self.views.count), **window}
+            for (position, _), window in zip(indices, self._cut_all(indices, self.modalities), strict=True)
+        ]
+
+    def stacked(self, batch: BatchIndex, upcoming: Sequence[BatchIndex] = ()) -> Sample:
+        """Return the windows of a batch as one sample, stacked along the first axis.
+
+        ``upcoming`` are the batches that this process reads next. From a store, their bytes are requested now.
+        """
+        positions = np.asarray(batch[0], dtype=np.int64)
         clips, in_memory, others = positions // self.views.count, self.inputs_in_memory(), self._others()
         sample: Sample = {"position": positions, "labels": {}, "arrays": {}, "present": {}}
         for key, task in self.tasks.items():
@@ -155,9 +185,7 @@ class StoredClipDataset(Dataset):
                 sample["labels"][key] = self._labels[key][clips]
             else:
                 sample["labels"][key] = label_values(self.index.labels[key].take(pa.array(clips)), task)
-        windows = []
-        if others:
-            windows = [self._cut((i, None if entropy is None else (*entropy, i)), others) for i in positions.tolist()]
+        windows = self._cut_all(window_indices(batch), others, map(window_indices, upcoming)) if others else []
         if "flow" in others:
             sample["enlarged"] = np.array([window["enlarged"] for window in windows], dtype=np.float32)
         for name in self.modalities:
@@ -191,25 +219,71 @@ class StoredClipDataset(Dataset):
                 clip_bytes += decoded_bytes(clip, name, self._config)
         return 0 if self._memory is None else clip_bytes * self._memory.clips
 
+    def window_bytes(self, position: int) -> int:
+        """Return the bytes that the central window of a clip takes from a store. It reads them."""
+        files = [self.reader.file(self.index.shards[position], name) for name in self.modalities_read]
+        counted = [file for file in files if isinstance(file, RangeFile)]
+        before = sum(file.bytes_read for file in counted)
+        self._read_part([(position, None)], self._others())
+        return sum(file.bytes_read for file in counted) - before
+
     def _others(self) -> tuple[str, ...]:
         """Return the modalities that are read clip by clip."""
         in_memory = self.inputs_in_memory()
         return tuple(name for name in self.modalities if name not in in_memory)
 
-    def _cut(self, window_index: WindowIndex, modalities: tuple[str, ...]) -> dict[str, Any]:
-        """Cut a window from some modalities of a clip."""
+    def _cut_all(
+        self,
+        indices: Sequence[WindowIndex],
+        modalities: tuple[str, ...],
+        upcoming: Iterable[Sequence[WindowIndex]] = (),
+    ) -> list[dict[str, Any]]:
+        """Cut windows from some modalities of their clips."""
+        if not self.reader.by_ranges:
+            return [self._cut(index, modalities) for index in indices]
+        current = self._by_clip(indices, modalities)
+        requests = [*current.values(), *(r for later in upcoming for r in self._by_clip(later, modalities).values())]
+        earlier, pool = self._requested, request_pool()
+        requested = {r: earlier.get(r) or pool.submit(self._read_part, *r) for r in dict.fromkeys(requests)}
+        self._requested = {request: requested[request] for request in requests[len(current) :]}
+        return [self._cut(i, modalities, requested[current[i[0] // self.views.count]].result()) for i in indices]
+
+    def _by_clip(self, indices: Sequence[WindowIndex], modalities: tuple[str, ...]) -> dict[int, _Request]:
+        """Return a request for each clip, by its number."""
+        by_clip: dict[int, list[WindowIndex]] = {}
+        for index in indices:
+            by_clip.setdefault(index[0] // self.views.count, []).append(index)
+        return {number: (tuple(of_clip), modalities) for number, of_clip in by_clip.items()}
+
+    def _read_part(self, indices: Sequence[WindowIndex], modalities: tuple[str, ...]) -> StoredClip:
+        """Read what some windows need of their clip, by byte ranges."""
+
+        def choose(clip: StoredClip) -> dict[str, range]:
+            return window_parts(clip, [self._window(clip, i) for i in indices], self._config, self._spec, modalities)
+
+        number = indices[0][0] // self.views.count
+        shard, row = self.index.shards[number], int(self.index.rows[number])
+        return self.reader.read_part(shard, row, self._files_of(modalities), choose)
+
+    def _window(self, clip: StoredClip, window_index: WindowIndex) -> Window:
         position, entropy = window_index
-        number, view = divmod(position, self.views.count)
-        if self._last is None or self._last[0] != (number, modalities):
-            clip = self.read(number, modalities)
+        rng, view = None if entropy is None else np.random.default_rng(entropy), position % self.views.count
+        return choose_window(clip, self._config, rng, spec=self._spec, views=self.views, view=view)
+
+    def _cut(
+        self, window_index: WindowIndex, modalities: tuple[str, ...], part: StoredClip | None = None
+    ) -> dict[str, Any]:
+        """Cut a window from some modalities of a clip. ``part`` is what `_read_part` has read for it."""
+        number = window_index[0] // self.views.count
+        if self._last is None or self._last[0] != (number, modalities) or (part and part is not self._last[1]):
+            clip = part or self.read(number, modalities)
             share = None
             # Several views of a clip are cut at once, so that other processes have no use for its images.
             if self._memory is not None and self._numbers is not None and self.views.count == 1:
                 share = partial(self._memory.share, int(self._numbers[number]), self._config)
             self._last = (number, modalities), clip, decode_once(clip, modalities, self._config, self._spec, share)
         _, clip, decoded = self._last
-        rng = None if entropy is None else np.random.default_rng(entropy)
-        window = choose_window(clip, self._config, rng, spec=self._spec, views=self.views, view=view)
+        window = self._window(clip, window_index)
         return {
             "arrays": cut_window(decoded, window, self._config, self._raw_spec, modalities, columns=self.columns),
             # The file decides, not the index: a clip of one frame has a picture, but no flow.
@@ -222,7 +296,7 @@ class StoredClipDataset(Dataset):
         return {key: label_value(self.index.labels[key][number].as_py(), task) for key, task in self.tasks.items()}
 
     def read(self, number: int, modalities: tuple[str, ...]) -> StoredClip:
-        """Read a clip. Here alone, samples come from the files of a dataset."""
+        """Read a whole clip."""
         files = self._files_of(modalities)
         return self.reader.read(self.index.shards[number], int(self.index.rows[number]), files)
 

@@ -24,15 +24,18 @@ from torch.utils.data import Dataset, default_collate
 
 from gblend.config import ComputeConfig, InputConfig
 from gblend.config.heads import tasks_by_key
+from gblend.data.clip_index import resolve_modalities
 from gblend.data.inputs import flow_to_pixels, read_image, require_size, window_spec
-from gblend.data.shard_reader import ClipReader, StoredClip, resolve_modalities
+from gblend.data.shard_reader import ClipReader
 from gblend.data.split import choose_clips, label_value, open_split, translate_clips
+from gblend.data.stored_clip import StoredClip
 from gblend.data.stored_clip_dataset import Sample, StoredClipDataset
 from gblend.schemas import FeatureSpec, Task, TensorSpec
 from gblend.schemas.checks import require_one_of
-from gblend.storage.dataset_files import ShardFiles, read_dataset_info
+from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.flac import from_flac
 from gblend.storage.shard_cache import GIB, ShardCache
+from gblend.storage.shard_files import ShardFiles
 
 COMPUTE = ComputeConfig()
 
@@ -69,7 +72,7 @@ class ClipDataset(Dataset[dict[str, Any]]):
         unlabelled: ``drop`` leaves out clips without any label, ``keep`` returns them too.
         fold: Use this fold as the test split, as "COLUMN=VALUE", the next one as val, and the others as train.
         cache_dir: Directory for copies of remote data. Default: one in the directory for temporary files.
-        cache_gib: Largest size of these copies together.
+        cache_gib: Largest size of these copies together. A larger split is read by byte ranges instead.
 
     Raises:
         ValueError: The dataset is not finished, lacks the split or a modality, or its pictures are smaller than the
@@ -104,7 +107,7 @@ class ClipDataset(Dataset[dict[str, Any]]):
             require_size(info.features, window, selected)
         compute = ComputeConfig(cache_dir=cache_dir, cache_gib=cache_gib)
         cache = ShardCache(compute.cache_dir, limit_bytes=int(compute.cache_gib * GIB), sharers=LOADERS)
-        files = ShardFiles(path, cache)
+        files = ShardFiles.for_reading(path, info, selected, cache, split=split)
         opened = open_split(files, info, split, selected, missing=missing, unlabelled=unlabelled, fold=fold)
         self._clips = StoredClipDataset(
             opened.clips,
@@ -128,7 +131,7 @@ class ClipDataset(Dataset[dict[str, Any]]):
     @property
     def clip_ids(self) -> tuple[str, ...]:
         """Names of the clips, in order."""
-        return self._clips.index.clip_ids
+        return tuple(self._clips.index.clip_ids)
 
     @property
     def labels(self) -> Any:
@@ -144,7 +147,7 @@ class ClipDataset(Dataset[dict[str, Any]]):
     @property
     def groups(self) -> tuple[str, ...]:
         """Source video or participant of each clip. Clips of one group should not be on both sides of a split."""
-        return self._clips.index.groups
+        return tuple(self._clips.index.groups)
 
     def select_modalities(self, modalities: Sequence[str]) -> "ClipDataset":
         """Return a dataset with the same clips and windows that loads only some of the modalities.
@@ -165,28 +168,34 @@ class ClipDataset(Dataset[dict[str, Any]]):
         return len(self._clips)
 
     def __getitem__(self, position: int) -> dict[str, Any]:
-        if not -len(self) <= position < len(self):
-            raise IndexError(f"there is no clip {position}; the dataset has {len(self)}")
-        position %= len(self)
+        return self.__getitems__([position])[0]
+
+    def __getitems__(self, positions: Sequence[int]) -> list[dict[str, Any]]:
+        """Return the clips of a batch, for PyTorch's `DataLoader`. From a store, they are requested together."""
+        for position in positions:
+            if not -len(self) <= position < len(self):
+                raise IndexError(f"there is no clip {position}; the dataset has {len(self)}")
+        positions = [int(position) % len(self) for position in positions]
         if self._window is None:
-            sample, inputs = self._whole_clip(position)
-        else:
-            entropy = (int(torch.randint(2**63 - 1, ())),) if self._windows == "random" else None
-            sample = self._clips[position, entropy]
-            inputs = _window_tensors(sample, window_spec(self.features, self._window))
+            clips = self._clips.reader.files.map(lambda at: self._clips.read(at, self.modalities), positions)
+            return [self._as_dict(at, *self._whole_clip(at, clip)) for at, clip in zip(positions, clips, strict=True)]
+        is_random, spec = self._windows == "random", window_spec(self.features, self._window)
+        indices = [(at, (int(torch.randint(2**63 - 1, ())),) if is_random else None) for at in positions]
+        return [self._as_dict(s["position"], s, _window_tensors(s, spec)) for s in self._clips.samples(indices)]
+
+    def _as_dict(self, position: int, sample: Sample, inputs: dict[str, Tensor]) -> dict[str, Any]:
         labels = {
             key: torch.from_numpy(label) if isinstance(label, np.ndarray) else label
             for key, label in sample["labels"].items()
         }
         return {
-            "clip_id": self.clip_ids[position],
+            "clip_id": self._clips.index.clip_ids[position],
             "label": single_or_dict(labels),
             "inputs": inputs,
             "present": sample["present"],
         }
 
-    def _whole_clip(self, position: int) -> tuple[Sample, dict[str, Tensor]]:
-        clip = self._clips.read(position, self.modalities)
+    def _whole_clip(self, position: int, clip: StoredClip) -> tuple[Sample, dict[str, Tensor]]:
         present = {name: clip.has(name) for name in self.modalities}
         inputs = {name: _whole_tensor(clip, name, self.features, self._clips.columns) for name in self.modalities}
         return {"labels": self._clips.labels(position), "present": present}, inputs

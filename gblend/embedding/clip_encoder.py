@@ -13,7 +13,7 @@ from torch import Tensor
 
 from gblend.data.embedding_source import EmbeddingSource, is_same_model, modality_read_by
 from gblend.data.inputs import read_image
-from gblend.data.shard_reader import StoredClip
+from gblend.data.stored_clip import StoredClip
 from gblend.embedding.picture_encoder import PictureEncoder, load_encoder
 from gblend.embedding.sound_encoder import SoundEncoder, load_sound_encoder
 from gblend.embedding.speech import load_recogniser, spoken_text

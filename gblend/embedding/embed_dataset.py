@@ -9,7 +9,7 @@ from typing import Any, Literal
 
 from gblend.data.clip_texts import TEXTS_KEY, ClipTexts, checksum_of_texts
 from gblend.data.embedding_source import UNKNOWN, EmbeddingSource
-from gblend.data.shard_reader import StoredClip
+from gblend.data.stored_clip import StoredClip
 from gblend.durations import Step
 from gblend.embedding.clip_encoder import load_clip_encoder, load_clip_text_encoder
 from gblend.embedding.finished_dataset import EmbedShards, FinishedDataset, ShardColumn, embed_here

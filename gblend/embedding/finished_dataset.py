@@ -6,13 +6,15 @@ written last. So a job that was stopped leaves the dataset as it was, and contin
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, Protocol, runtime_checkable
 
 import pyarrow as pa
 
 from gblend.data.clip_texts import speech_sources
-from gblend.data.shard_reader import ClipReader, StoredClip
+from gblend.data.shard_reader import ClipReader
 from gblend.data.split import open_split
+from gblend.data.stored_clip import StoredClip
 from gblend.durations import Step
 from gblend.pipelines.shards.shard_writer import write_modalities
 from gblend.schemas import DatasetInfo
@@ -20,6 +22,7 @@ from gblend.schemas.layout import CLIPS_FILE, DATASET_FILE, ShardDone
 from gblend.schemas.tensor import TensorSpec
 from gblend.storage.dataset_files import read_dataset_info, read_shard_table, require_done
 from gblend.storage.files import Store
+from gblend.storage.shard_files import ShardFiles
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -63,8 +66,8 @@ def write_column(work: ShardWork, shard: str) -> ShardDone:
     done = require_done(store, shard)
     if work.is_done(shard, done):
         return done
-    reader = ClipReader(work.config.data, work.info, (work.reads,))  # Its files are mapped while it exists.
-    clips = (reader.read(shard, row) for row in range(done.clips))
+    reader = ClipReader(ShardFiles.by_checked_ranges(work.config.data), work.info, (work.reads,))
+    clips = reader.files.map(partial(reader.read, shard), range(done.clips))
     column = work.make(shard, clips, read_shard_table(store, shard, CLIPS_FILE)["clip_id"])
     with write_modalities(store, shard, done, {name: column.table.schema}) as writer:
         writer.write(name, column.table)

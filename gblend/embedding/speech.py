@@ -19,7 +19,7 @@ import torch
 from jaxtyping import Float32
 
 from gblend.config.settings import import_callable
-from gblend.data.shard_reader import StoredClip
+from gblend.data.stored_clip import StoredClip
 from gblend.networks.backbones.backbone import checksum_of, no_weights
 from gblend.networks.backbones.from_transformers import import_transformers, load_model
 from gblend.schemas.features import FeatureSpec

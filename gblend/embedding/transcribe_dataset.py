@@ -12,7 +12,7 @@ import pyarrow as pa
 from gblend.data.annotations import read_own_columns
 from gblend.data.clip_texts import SPEECH_KEY, TEXT_FIELDS, ClipTexts, speech_sources
 from gblend.data.embedding_source import UNKNOWN, SpeechSource
-from gblend.data.shard_reader import StoredClip
+from gblend.data.stored_clip import StoredClip
 from gblend.durations import Step
 from gblend.embedding.finished_dataset import EmbedShards, FinishedDataset, ShardColumn, embed_here
 from gblend.embedding.speech import load_recogniser

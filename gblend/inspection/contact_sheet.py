@@ -16,8 +16,10 @@ from jaxtyping import UInt8
 from PIL import Image, ImageDraw, ImageFont
 
 from gblend.config.heads import tasks_by_key
-from gblend.data.shard_reader import ClipIndex, ClipReader, StoredClip
+from gblend.data.clip_index import ClipIndex
+from gblend.data.shard_reader import ClipReader
 from gblend.data.split import count_classes, open_split
+from gblend.data.stored_clip import StoredClip
 from gblend.inspection.media_statistics import decode_flow, decode_frame, middle_positions
 from gblend.report.flow_colour import flow_picture, flow_scale_px, wheel_picture
 from gblend.report.sample_clips import label_texts

@@ -13,16 +13,17 @@ import numpy as np
 import pyarrow as pa
 
 from gblend.config.heads import tasks_by_key
+from gblend.data.clip_index import ClipIndex, resolve_modalities
 from gblend.data.dataset_summary import DatasetSummary, MissingClips, leaked_answers, summarize_dataset
-from gblend.data.shard_reader import ClipIndex, resolve_modalities
 from gblend.data.split import choose_clips, count_classes, left_out_notes, open_split
 from gblend.drift import Drift, class_drift, number_drift
 from gblend.inspection.media_statistics import MediaStatistics, measure_media, summary_statistics
 from gblend.pipelines.annotations.source_names import leak_notes
 from gblend.schemas import SPLITS, DatasetInfo, Task, feature_file
 from gblend.schemas.layout import CLIPS_FILE
-from gblend.storage.dataset_files import ShardFiles, read_dataset_info
+from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.files import open_fs, with_retries
+from gblend.storage.shard_files import ShardFiles
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -163,7 +164,7 @@ def take_inventory(data: str) -> Inventory:
         storage=_measure_storage(data, info, indexes),
         media=media,
         drifts=tuple(drift for pair in pairs for drift in _compare_splits(pair, classes, columns, media)),
-        shared_groups={pair: len(set(indexes[pair[0]].groups) & set(indexes[pair[1]].groups)) for pair in pairs},
+        shared_groups={pair: len(indexes[pair[0]].groups.shared_with(indexes[pair[1]].groups)) for pair in pairs},
         notes=(
             *_contradictions(info, summary, splits),
             *_clips_to_drop(info, indexes),
@@ -174,13 +175,14 @@ def take_inventory(data: str) -> Inventory:
 
 
 def _read_columns(data: str, index: ClipIndex) -> ClipColumns:
-    files, tables, shards = ShardFiles(data), [], np.array(index.shards)
-    for shard in dict.fromkeys(index.shards):
-        schema = files.open(shard, CLIPS_FILE).schema
-        fields = sorted(schema.get_field_index(name) for name in ("duration_s", "silent", "still"))
-        table = files.open(shard, CLIPS_FILE, fields=fields).read_all()
-        tables.append(table.take(pa.array(index.rows[shards == shard])))
-    table = pa.concat_tables(tables)
+    files, counts = ShardFiles(data), index.shards.counts()
+
+    def read(shard: str, rows: np.ndarray) -> pa.Table:
+        return files.read_table(shard, CLIPS_FILE).select(["duration_s", "silent", "still"]).take(rows)
+
+    # The clips of an index are in the order of their shards.
+    by_shard = zip(counts, np.split(index.rows, np.cumsum(list(counts.values()))[:-1]), strict=True)
+    table = pa.concat_tables(files.map(lambda part: read(*part), by_shard))
     return {name: table[name].to_numpy() for name in table.column_names}
 
 
@@ -205,7 +207,10 @@ def _count_split(split: str, info: DatasetInfo, index: ClipIndex | None, columns
 
 def _count_classes(key: str, task: Task, indexes: Mapping[str, ClipIndex]) -> ClassCounts:
     labels = {split: index.labels[key] for split, index in indexes.items()}
-    empty = {split: column.to_pylist().count([]) if task.kind == "multi" else 0 for split, column in labels.items()}
+    empty = {
+        split: column.value_lengths().to_pylist().count(0) if task.kind == "multi" else 0
+        for split, column in labels.items()
+    }
     return ClassCounts(
         task=task.name,
         kind=task.kind,
@@ -286,14 +291,11 @@ def _name_leaks(indexes: Mapping[str, ClipIndex]) -> list[str]:
 
     Groups in several splits are a finding of their own, so their clips are left out.
     """
-    splits_by_group: dict[str, set[str]] = {}
+    uris, splits = [], []
     for split, index in indexes.items():
-        for group in index.groups:
-            splits_by_group.setdefault(group, set()).add(split)
-    clips = [
-        (uri, split)
-        for split, index in indexes.items()
-        for uri, group in zip(index.uris, index.groups, strict=True)
-        if len(splits_by_group[group]) == 1
-    ]
-    return leak_notes([uri for uri, _ in clips], [split for _, split in clips])
+        is_shared = np.zeros(len(index), dtype=bool)
+        for other in (other for name, other in indexes.items() if name != split):
+            is_shared |= index.groups.is_in(other.groups)
+        uris += index.uris.take(np.flatnonzero(~is_shared))
+        splits += [split] * (len(uris) - len(splits))
+    return leak_notes(uris, splits)

@@ -13,7 +13,7 @@ import numpy as np
 
 from gblend.data.dataset_summary import noted_clips
 from gblend.drift import CHANCE
-from gblend.durations import duration_text
+from gblend.durations import bytes_text, duration_text
 from gblend.inspection.inventory import ClassCounts, Inventory
 from gblend.inspection.media_statistics import QUANTITIES, summary_statistics
 from gblend.results.text_format import aligned, decimal
@@ -24,9 +24,6 @@ MAX_CLASSES = 20
 MAX_SIZES = 5
 """Maximum number of picture sizes in a line."""
 
-BYTE_UNITS = ("B", "KiB", "MiB", "GiB", "TiB")
-
-
 NO_FINDINGS = "nothing looks wrong: no clip lost or without a label, every class in every split"
 """Printed if there are no findings."""
 
@@ -35,18 +32,6 @@ NO_FINDINGS_BETWEEN_SPLITS = ", no drift beyond chance, no group in two splits"
 
 IF_EMPTY = {"val": "methods cannot be chosen", "test": "final scores cannot be measured"}
 """Consequences of a split without clips."""
-
-
-def bytes_text(count: int | float) -> str:
-    """Format a number of bytes in the largest suitable unit.
-
-    >>> bytes_text(512), bytes_text(1536), bytes_text(3 * 2**30)
-    ('512 B', '1.5 KiB', '3.0 GiB')
-    """
-    power = 0
-    while count >= 1024 and power < len(BYTE_UNITS) - 1:
-        count, power = count / 1024, power + 1
-    return f"{count:.0f} B" if power == 0 else f"{count:.1f} {BYTE_UNITS[power]}"
 
 
 def to_text(inventory: Inventory) -> str:

@@ -11,10 +11,12 @@ from dataclasses import dataclass
 import numpy as np
 from jaxtyping import Float, Float32, UInt8
 
+from gblend.data.clip_index import ClipIndex
 from gblend.data.inputs import flow_to_pixels, read_image
-from gblend.data.shard_reader import ClipIndex, ClipReader, StoredClip
+from gblend.data.shard_reader import ClipReader
+from gblend.data.stored_clip import StoredClip
 from gblend.schemas import DatasetInfo, FeatureSpec, feature_file
-from gblend.storage.dataset_files import ShardFiles
+from gblend.storage.shard_files import ShardFiles
 
 MAX_CLIPS = 256
 """Maximum number of clips to measure in each split."""
@@ -45,9 +47,9 @@ class MediaStatistics:
 def measure_media(data: str, info: DatasetInfo, index: ClipIndex) -> MediaStatistics:
     """Measure a random sample of the clips in ``index``, which come from one split."""
     rng = np.random.default_rng(0)
-    shards = sorted(set(index.shards))
+    shards = sorted(index.shards.counts())
     chosen_shards = {shards[position] for position in rng.permutation(len(shards))[:MAX_SHARDS]}
-    candidates = np.flatnonzero([shard in chosen_shards for shard in index.shards])
+    candidates = np.flatnonzero(index.shards.is_in(chosen_shards))
     sample = index.take(np.sort(rng.permutation(candidates)[:MAX_CLIPS]))
     files, modalities = ShardFiles(data), info.features.network_modalities
     reader = ClipReader(files, info, modalities)

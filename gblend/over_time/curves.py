@@ -13,7 +13,7 @@ from jaxtyping import Float32, Float64
 
 from gblend.config.heads import head_name
 from gblend.data.choose_window import CENTRAL, sound_length_s
-from gblend.data.shard_reader import decode_clip_rows
+from gblend.data.stored_clip import decode_clip_rows
 from gblend.embedding.clip_encoder import ClipEncoder
 from gblend.over_time.film_parts import FilmPart, SlidingWindow, cut_windows, decode_film, frames_read
 from gblend.pipelines.decoding.clip_types import CUT_AT_END, ClipFailure, DecodeJob, EncodedClip

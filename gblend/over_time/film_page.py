@@ -16,7 +16,7 @@ from jaxtyping import Float, UInt8
 
 from gblend.config.heads import head_name
 from gblend.data.inputs import read_image
-from gblend.data.shard_reader import StoredClip, decode_clip_rows
+from gblend.data.stored_clip import StoredClip, decode_clip_rows
 from gblend.over_time.curves import Curves
 from gblend.over_time.event_files import clock
 from gblend.over_time.film_parts import FilmPart

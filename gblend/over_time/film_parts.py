@@ -21,7 +21,7 @@ import numpy as np
 from gblend.config import InputConfig
 from gblend.data.choose_window import CENTRAL
 from gblend.data.clip_memory import decode_once
-from gblend.data.shard_reader import Encoded, StoredClip
+from gblend.data.stored_clip import Encoded, StoredClip
 from gblend.embedding.clip_encoder import ClipEncoder
 from gblend.pipelines.decoding.clip_types import (
     ClipFailure,

@@ -12,7 +12,6 @@ for V only, the clips that it did not train on.
 """
 
 import base64
-import dataclasses
 import io
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -26,9 +25,11 @@ from gblend.config import InputConfig
 from gblend.config.heads import head_name, tasks_by_key
 from gblend.config.methods import ENSEMBLES, method_of
 from gblend.data.choose_window import choose_window
+from gblend.data.clip_index import ClipIndex, resolve_modalities
 from gblend.data.inputs import cut_window, flow_to_pixels, window_spec
-from gblend.data.shard_reader import ClipIndex, ClipReader, StoredClip, resolve_modalities, shards_with_clips
+from gblend.data.shard_reader import ClipReader
 from gblend.data.split import open_split
+from gblend.data.stored_clip import StoredClip
 from gblend.report.page import panel
 from gblend.results.advice import best_method
 from gblend.results.comparison import Comparison
@@ -74,10 +75,9 @@ def load_samples(
     times_shown: Counter[str] = Counter()
     samples = []
     for split in info.splits:
-        shards = shards_with_clips(data, info, split)
-        drawn = rng.permutation(len(shards))[:SHARDS_PER_SPLIT]
-        some = dataclasses.replace(info, shards=tuple(shards[i] for i in sorted(drawn)))
-        index = open_split(data, some, split, (), missing="keep", unlabelled="keep").clips
+        index = open_split(data, info, split, (), missing="keep", unlabelled="keep").clips
+        shards = index.shards.codes()
+        index = index.take(np.isin(shards, rng.permutation(shards.max() + 1)[:SHARDS_PER_SPLIT]))
         texts = label_texts(index, tasks_by_key(info.tasks))
         remaining = [int(i) for i in rng.permutation(len(index))]
         for _ in range(min(per_split, len(remaining))):
@@ -221,13 +221,13 @@ def load_answers(run: Run, data: str, samples: Sequence[SampleClip]) -> SampleAn
             data, info, split, modalities, missing=missing, unlabelled="allow", fold=run.result.fold
         ).clips
         if split == "train":
-            is_heldout = np.isin(index.clip_ids, read_json(f"{run.directory}/{HOLDOUT_FILE}"))
-            trained_on = sample_ids & {*index.take(~is_heldout).clip_ids}
+            is_heldout = index.clip_ids.is_in(read_json(f"{run.directory}/{HOLDOUT_FILE}"))
+            trained_on = set(index.take(~is_heldout & index.clip_ids.is_in(sample_ids)).clip_ids)
             index = index.take(is_heldout)
         positions = {clip_id: i for i, clip_id in enumerate(index.clip_ids) if clip_id in sample_ids}
         stored_split = HELDOUT if split == "train" else split
         for key, task in tasks_by_key(info.tasks).items():
-            outputs = load_outputs(f"{run.directory}/{OUTPUTS_FILE}", key).get(stored_split)
+            outputs = load_outputs(f"{run.directory}/{OUTPUTS_FILE}", key, split=stored_split).get(stored_split)
             if outputs is None or not same_labels(outputs, index.labels[key].to_pylist()):
                 continue
             for clip_id, log_probs in _log_probs(run, outputs, stored_split, key, positions).items():

@@ -156,7 +156,7 @@ def guess_of(runs: Sequence[Run], table: ComparisonTable) -> Guess | None:
         path = f"{run.directory}/{OUTPUTS_FILE}"
         if run.result.fold in by_fold or not run.directory or not exists(path):
             continue
-        tasks = [load_outputs(path, task).get(table.split) for task in table.scored_tasks]
+        tasks = [load_outputs(path, task, split=table.split).get(table.split) for task in table.scored_tasks]
         labels = _joint_labels([outputs for outputs in tasks if outputs is not None])
         if labels is not None and (labels.ndim == 1 or labels.any()):
             by_fold[run.result.fold] = labels

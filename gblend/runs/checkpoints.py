@@ -4,6 +4,7 @@
                      worker-0.pt     state that only worker 0 has
                      worker-1.pt     state that only worker 1 has
                      whole.json      index, written last: size and SHA-256 of every file, and SHA-256 of the index
+    RUN/state/appended/000003.pt     an item of the state's list `APPENDED`, which only grows; written once
 
 A checkpoint can be used if its index exists and all files match it. So the storage need not rename files, which S3
 cannot do, nor show them in the order in which they were written. `torch.distributed.checkpoint` is not used, because
@@ -16,7 +17,7 @@ workers resume from the same one, or all start from the beginning.
 import hashlib
 import io
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
@@ -26,10 +27,13 @@ from gblend.networks import distributed
 from gblend.schemas.features import fingerprint_of
 from gblend.storage.documents import write_json
 from gblend.storage.files import delete, list_directory, make_parent, read_bytes, with_retries, write_bytes
-from gblend.training.train_state import State, merge_per_worker, split_per_worker
+from gblend.training.train_state import APPENDED, State, merge_per_worker, split_per_worker
 
-FORMAT = 2
-"""Version of the file format. Checkpoints of other versions are not used."""
+FORMAT = 3
+"""Version of the file format."""
+
+READABLE_FORMATS = (2, 3)
+"""Format 2 has no `APPENDED`. Checkpoints of other formats are not used."""
 
 INDEX_FILE, SHARED_FILE = "whole.json", "shared.pt"
 
@@ -64,6 +68,8 @@ class CheckpointManager:
     """Numbers of the usable checkpoints, at most two, the newest last; on worker 0 only."""
     obsolete: list[int] = field(default_factory=list)
     """Numbers of the checkpoints to delete after the next save; on worker 0 only."""
+    appended: list[dict[str, Any]] = field(default_factory=list)
+    """Size and SHA-256 of the items of `APPENDED` that are saved; on worker 0 only."""
 
     def newest(self) -> State | None:
         """Load the newest checkpoint that every worker can read; None if there is none.
@@ -77,7 +83,7 @@ class CheckpointManager:
         if self.other_sizes == "refuse" and workers != NONE:
             require_workers(self.directory, workers, distributed.world_size())
         self.number = self._broadcast(max(numbers, default=NONE))
-        self.usable, self.obsolete = [], list(numbers)
+        self.usable, self.obsolete, self.appended = [], list(numbers), []
         while (number := self._broadcast(numbers.pop() if numbers else NONE)) != NONE:
             path, state, reason = checkpoint_path(self.directory, number), None, ""
             try:
@@ -88,7 +94,7 @@ class CheckpointManager:
             if failing is None:
                 if is_first:
                     self.obsolete.remove(number)
-                    self.usable = [number]
+                    self.usable, self.appended = [number], read_index(path, self.settings).get(APPENDED, [])
                 return state
             if failing == distributed.rank():
                 self.say(f"{path} is not used: {reason}")
@@ -101,9 +107,13 @@ class CheckpointManager:
         self.number += 1
         path = checkpoint_path(self.directory, self.number)
         shared, per_worker = split_per_worker(state)
+        items = shared.pop(APPENDED, [])
         worker_files = self._gather(save_state(per_worker, f"{path}/{worker_file(distributed.rank())}"))
         if distributed.rank() != 0:
             return
+        for number in range(len(self.appended), len(items)):
+            size, sha256 = save_state(items[number], f"{self.directory}/{appended_file(number)}")
+            self.appended.append({"bytes": size, "sha256": sha256})
         files = {SHARED_FILE: save_state(shared, f"{path}/{SHARED_FILE}")}
         files |= {worker_file(rank): saved for rank, saved in enumerate(worker_files)}
         index = {
@@ -112,6 +122,7 @@ class CheckpointManager:
             "workers": distributed.world_size(),
             "settings": fingerprint_of(self.settings),
             "files": {name: {"bytes": size, "sha256": sha256} for name, (size, sha256) in files.items()},
+            APPENDED: self.appended,
         }
         write_index(path, index)
         self.obsolete += self.usable[:-1]
@@ -166,11 +177,12 @@ def copy_checkpoint(directory: str, settings: Mapping[str, Any], *, of: str, the
         source, target = checkpoint_path(of, number), checkpoint_path(directory, number)
         try:
             index = read_index(source, their_settings)
-            files = {name: read_checked(source, index, name) for name in index["files"]}
+            files = {f"{target}/{name}": read_checked(source, name, saved) for name, saved in index["files"].items()}
+            files |= {f"{directory}/{name}": stored for name, stored in _read_appended(of, index)}
         except UnusableError:
             continue
-        for name, stored in files.items():
-            write_bytes(f"{target}/{name}", stored)
+        for path, stored in files.items():
+            write_bytes(path, stored)
         write_index(target, {**index, "settings": fingerprint_of(settings)})
         return
     raise ValueError(f"{of} holds no state that can be used, so no other run can resume from it")
@@ -180,9 +192,22 @@ def _load(path: str, settings: Mapping[str, Any]) -> State:
     """Load the state from which this worker resumes."""
     index = read_index(path, settings)
     shared, workers = load_state(path, index, SHARED_FILE), index["workers"]
+    if items := [_parse(stored) for _, stored in _read_appended(path.rpartition("/")[0], index)]:
+        shared[APPENDED] = items
     if workers == distributed.world_size():
         return shared | load_state(path, index, worker_file(distributed.rank()))
     return shared | merge_per_worker([load_state(path, index, worker_file(rank)) for rank in range(workers)])
+
+
+def _read_appended(directory: str, index: Mapping[str, Any]) -> Iterator[tuple[str, bytes]]:
+    """Yield the name and the contents of each appended file of a checkpoint, or raise `UnusableError`."""
+    for number, saved in enumerate(index.get(APPENDED, [])):
+        yield appended_file(number), read_checked(directory, appended_file(number), saved)
+
+
+def appended_file(number: int) -> str:
+    """Return the name of the file with an item of `APPENDED`, relative to the directory of all checkpoints."""
+    return f"{APPENDED}/{number:06d}.pt"
 
 
 def checkpoint_numbers(directory: str) -> list[int]:
@@ -216,13 +241,16 @@ def save_state(state: State, path: str) -> tuple[int, str]:
 
 def load_state(path: str, index: Mapping[str, Any], name: str) -> State:
     """Read the state in one file of a checkpoint, or raise `UnusableError`."""
-    stored = read_checked(path, index, name)
+    return _parse(read_checked(path, name, index["files"][name]))
+
+
+def _parse(stored: bytes) -> State:
     return torch.load(io.BytesIO(stored), weights_only=True, map_location="cpu")
 
 
-def read_checked(path: str, index: Mapping[str, Any], name: str) -> bytes:
-    """Read one file of a checkpoint, or raise `UnusableError` if it does not match the index."""
-    stored, expected = _read(path, name), index["files"][name]
+def read_checked(path: str, name: str, expected: Mapping[str, Any]) -> bytes:
+    """Read one file of a checkpoint, or raise `UnusableError` if it does not match its entry in the index."""
+    stored = _read(path, name)
     if len(stored) != expected["bytes"]:
         raise UnusableError(f"{name} has {len(stored)} bytes instead of {expected['bytes']}")
     if hashlib.sha256(stored).hexdigest() != expected["sha256"]:
@@ -245,7 +273,7 @@ def read_index(path: str, settings: Mapping[str, Any]) -> dict[str, Any]:
         raise UnusableError(f"{INDEX_FILE} is not as it was written") from None
     if written != fingerprint_of(index):
         raise UnusableError(f"the contents of {INDEX_FILE} are not those that were written")
-    if index["format"] != FORMAT:
+    if index["format"] not in READABLE_FORMATS:
         raise UnusableError(f"it has format {index['format']}, and this version reads format {FORMAT}")
     if index["settings"] != fingerprint_of(settings):
         raise UnusableError("it was made with other settings")

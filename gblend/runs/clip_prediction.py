@@ -14,9 +14,12 @@ from jaxtyping import Float, Float32
 
 from gblend.config.heads import FUSED, branch_of, head_name
 from gblend.data.choose_window import Views
+from gblend.data.clip_index import ClipIndex
 from gblend.data.embedding_source import is_same_model
-from gblend.data.shard_reader import ClipIndex, ClipReader, StoredClip, decode_clip_rows
+from gblend.data.shard_reader import ClipReader
+from gblend.data.stored_clip import StoredClip, decode_clip_rows
 from gblend.data.stored_clip_dataset import StoredClipDataset
+from gblend.data.text_column import TextColumn
 from gblend.embedding.clip_encoder import ClipEncoder, load_encoder_of
 from gblend.runs.evaluation import measure_views
 from gblend.runs.finished_runs import TrainedNetwork
@@ -180,17 +183,17 @@ def _as_dataset(
     clips: Sequence[StoredClip], trained: TrainedNetwork, views: Views, spec: FeatureSpec
 ) -> StoredClipDataset:
     """Return clips that no dataset holds as a dataset. Their labels are arbitrary."""
-    tasks, count = trained.inputs.by_key, len(clips)
+    tasks, count, unnamed = trained.inputs.by_key, len(clips), TextColumn([""] * len(clips))
     index = ClipIndex(
-        clip_ids=("",) * count,
-        groups=("",) * count,
+        clip_ids=unnamed,
+        groups=unnamed,
         labels={
             key: pa.array([0 if task.kind == "single" else []] * count, task.arrow_type) for key, task in tasks.items()
         },
         present={},
-        shards=("",) * count,
+        shards=unnamed,
         rows=np.arange(count),
-        uris=("",) * count,
+        uris=unnamed,
     )
     return StoredClipDataset(
         index,
@@ -205,6 +208,8 @@ def _as_dataset(
 
 class _ClipsInMemory(ClipReader):
     """Reader of clips that are in memory."""
+
+    by_ranges = False  # pyright: ignore[reportIncompatibleMethodOverride, reportAssignmentType]
 
     def __init__(self, clips: Sequence[StoredClip], modalities: tuple[str, ...]) -> None:
         self._clips, self.modalities = clips, modalities

@@ -9,8 +9,6 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 from typing import Literal
 
-import numpy as np
-
 from gblend.config.heads import tasks_by_key
 from gblend.data.choose_window import Views
 from gblend.data.clip_memory import ClipMemory
@@ -24,15 +22,14 @@ from gblend.durations import PROGRESS_INTERVAL_S, Report, Timer
 from gblend.networks import distributed
 from gblend.networks.model import BlendModel
 from gblend.runs.finished_runs import TrainedNetwork, load_trained
+from gblend.runs.run_scores import scores_of_first_worker
 from gblend.schemas import FeatureSpec
 from gblend.scoring.head_outputs import HeadOutputs, average_views
 from gblend.scoring.predictors import score_heads, score_predictors
 from gblend.scoring.records import HeadScore
-from gblend.storage.dataset_files import ShardFiles, read_dataset_info
-from gblend.training.measure import MEASURE_BATCH, measure_outputs
-
-PIECE_BYTES = 16 << 20
-"""Memory for the outputs of single windows, which are averaged piece by piece. The averages of all clips are kept."""
+from gblend.storage.dataset_files import read_dataset_info
+from gblend.storage.shard_files import ShardFiles
+from gblend.training.measure import keep_on_first_worker, measure_outputs, pieces_of
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -103,7 +100,7 @@ def open_evaluation(
     inputs, config = trained.inputs, trained.config
     require_compatible(info, inputs, data=data)
     require_size(info.features, config.input, inputs.modalities)
-    files = ShardFiles(data, None if loader is None else loader.cache)
+    files = ShardFiles.for_reading(data, info, inputs.modalities, None if loader is None else loader.cache, split=split)
     fold = trained.fold_on(data, info)
     stored = open_split(files, info, split, inputs.modalities, missing="zero", fold=fold, tasks=inputs.by_key)
     policy = config.missing if missing == "auto" else missing
@@ -188,8 +185,10 @@ def evaluate(
         without=without,
         notes=data.notes,
         predict_by=trained.result.primary,
-        heads=score_heads(outputs),
-        ways=score_predictors(outputs, trained.choices, refitted) if trained.choices else {},
+        heads=scores_of_first_worker(lambda: score_heads(outputs), trained.model),
+        ways=scores_of_first_worker(
+            lambda: score_predictors(outputs, trained.choices, refitted) if trained.choices else {}, trained.model
+        ),
     )
 
 
@@ -202,30 +201,20 @@ def measure_views(
     without: Collection[str] = (),
     after: Callable[[int], object] = lambda _: None,
 ) -> dict[str, HeadOutputs]:
-    """Return the outputs of all heads per task key, averaged over the windows of every clip.
+    """Return the outputs of all heads per task key, averaged over the windows of every clip; on worker 0 only.
 
     ``missing`` and ``without`` are those of `measure_outputs`. ``after`` is called with the number of clips of every
     finished piece, on every worker.
     """
     views, world = clips.views.count, distributed.world_size()
-    bytes_per_clip = 4 * views * sum(model.classes.values()) * len(model.branches)
-    # Pieces are whole batches on every worker. So with one window per clip, the batches equal those of a single pass.
-    group = MEASURE_BATCH * world
-    size = group * max(1, PIECE_BYTES // (bytes_per_clip * group))
-    pieces = []
-    for first in range(0, len(clips.index), size):
-        piece = range(first, min(first + size, len(clips.index)))
-        outputs = measure_outputs(
-            model,
-            clips,
-            shared_order(piece, views=views, world=world),
-            spec=spec,
-            missing=missing,
-            without=without,
-        )
-        pieces.append({key: average_views(of_task, views) for key, of_task in outputs.items()})
+
+    def measure(piece: range) -> dict[str, HeadOutputs]:
+        windows = shared_order(piece, views=views, world=world)
+        outputs = measure_outputs(model, clips, windows, spec=spec, missing=missing, without=without)
         after(len(piece))
-    return {key: _concatenate([piece[key] for piece in pieces]) for key in pieces[0]}
+        return {key: average_views(of_task, views) for key, of_task in outputs.items()}
+
+    return keep_on_first_worker(map(measure, pieces_of(len(clips.index), model, views=views)), len(clips.index))
 
 
 def shared_order(clips: Sequence[int], *, views: int, world: int) -> list[int]:
@@ -243,14 +232,3 @@ def shared_order(clips: Sequence[int], *, views: int, world: int) -> list[int]:
         for view in range(views)
         for clip in clips[first : first + world]
     ]
-
-
-def _concatenate(pieces: Sequence[HeadOutputs]) -> HeadOutputs:
-    """Join pieces with different clips."""
-    return replace(
-        pieces[0],
-        log_probs=np.concatenate([piece.log_probs for piece in pieces], axis=1),
-        counted=np.concatenate([piece.counted for piece in pieces], axis=1),
-        labels=np.concatenate([piece.labels for piece in pieces]),
-        positions=np.concatenate([piece.positions for piece in pieces]),
-    )

@@ -19,9 +19,9 @@ from gblend.config.heads import FUSED
 from gblend.config.methods import BLENDS, ENSEMBLES, FUSED_ONLY, method_config
 from gblend.config.settings import with_settings
 from gblend.data.annotations import fold_of_run, read_annotations
+from gblend.data.clip_index import resolve_modalities
 from gblend.data.inputs import window_spec
 from gblend.data.run_dataset_info import RunDatasetInfo
-from gblend.data.shard_reader import resolve_modalities
 from gblend.networks.model import BlendModel, make_model
 from gblend.runs.run_files import (
     ANNOTATIONS_FILE,
@@ -44,7 +44,7 @@ from gblend.schemas.task import decode_tasks
 from gblend.scoring.compared_by import as_compared, chosen_metric
 from gblend.scoring.head_metrics import ACCURACY
 from gblend.scoring.head_outputs import load_outputs
-from gblend.scoring.predictors import Choice, choice_of, predictors
+from gblend.scoring.predictors import Choice, choice_of, combine_outputs
 from gblend.scoring.records import (
     EpochRecord,
     EstimateRecord,
@@ -348,7 +348,7 @@ class RunPredictions:
 def load_predictions(run: Run, *, split: str, task: str = "") -> RunPredictions | None:
     """Read the predictions of a run. None if it has stored none for this split."""
     try:
-        outputs = load_outputs(f"{run.directory}/{OUTPUTS_FILE}", task).get(split)
+        outputs = load_outputs(f"{run.directory}/{OUTPUTS_FILE}", task, split=split).get(split)
     except ValueError:  # The run directory was copied without this file.
         return None
     if outputs is None:
@@ -358,6 +358,6 @@ def load_predictions(run: Run, *, split: str, task: str = "") -> RunPredictions 
         head = outputs.heads.index(predictor)
         log_probs, answered = outputs.log_probs[head], np.asarray(outputs.usable()[head])
     else:
-        predictions = dict(predictors(outputs, choice_of(scores, outputs.heads, task)))[predictor]
+        predictions = combine_outputs(predictor, outputs, choice_of(scores, outputs.heads, task))
         log_probs, answered = predictions.log_probs, predictions.answered
     return RunPredictions(log_probs=log_probs, answered=answered, labels=outputs.labels)

@@ -16,8 +16,8 @@ from gblend.data.batches import training_batches
 from gblend.data.choose_window import Window
 from gblend.data.inputs import cut_window, to_inputs
 from gblend.data.run_data import RunData, load_run_data
-from gblend.data.shard_reader import StoredClip
 from gblend.data.shared_loader import LoaderSettings
+from gblend.data.stored_clip import StoredClip
 from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.networks.model import make_model
 from gblend.networks.prepare import prepare_for_training, require_sound_rate

@@ -45,8 +45,8 @@ PREDICT_BY, MEASURE_BY = "predict_by", "measure_by"
 because this score chooses the epoch that is kept."""
 
 ANNOTATIONS = "annotations"
-"""Hash of the labels, groups and splits (`gblend.data.run_data.annotations_fingerprint`). It does not identify a run
-either, because ``data_fingerprint`` does, and earlier versions did not store it."""
+"""Hash of the labels, groups and splits (`gblend.data.fingerprints`). It does not identify a run either, because
+``data_fingerprint`` does, and earlier versions did not store it."""
 
 ANNOTATIONS_FILE = "annotations_file"
 """Name of the table with them in the dataset directory. A stopped run can go on with it after a correction."""
@@ -54,6 +54,9 @@ ANNOTATIONS_FILE = "annotations_file"
 PROBES = ("probes", "probe_pass")
 """Current and earlier name of a setting of ``blend`` that does not identify a run: where probes train does not change
 the result."""
+
+HOLDOUT_LIMIT = "holdout_max_clips"
+"""Setting of ``blend`` that does not identify a run: where it changes V, it also changes ``data_fingerprint``."""
 
 
 def run_settings(spec: RunSpec, config: TrainConfig, data: RunData, data_path: str) -> dict[str, Any]:
@@ -72,7 +75,7 @@ def run_settings(spec: RunSpec, config: TrainConfig, data: RunData, data_path: s
 def identifying_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
     """Return the settings that identify a run.
 
-    These are all but `PREDICT_BY`, `MEASURE_BY`, `PROBES` and what says more of the annotations.
+    These are all but `PREDICT_BY`, `MEASURE_BY`, `PROBES`, `HOLDOUT_LIMIT` and what says more of the annotations.
 
     >>> identifying_settings({"epochs": 3, "blend": {"probes": "spread", "smoothing": 0.5}, "predict_by": "stack"})
     {'epochs': 3, 'blend': {'smoothing': 0.5}}
@@ -80,7 +83,8 @@ def identifying_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
     others = (ANNOTATIONS, ANNOTATIONS_FILE, *(() if settings.get("patience") else (PREDICT_BY, MEASURE_BY)))
     identifying = {key: value for key, value in settings.items() if key not in others}
     if "blend" in identifying:
-        identifying["blend"] = {key: value for key, value in identifying["blend"].items() if key not in PROBES}
+        blend = identifying["blend"]
+        identifying["blend"] = {key: value for key, value in blend.items() if key not in (*PROBES, HOLDOUT_LIMIT)}
     return identifying
 
 
@@ -152,7 +156,8 @@ def finished_run(directory: str, settings: dict[str, Any]) -> RunResult | None:
     finished = exists(f"{directory}/{RESULT_FILE}")
     if not finished and not exists(f"{directory}/{CONFIG_FILE}"):
         return None
-    stored = with_defaults(read_object(f"{directory}/{CONFIG_FILE}"))
+    written = read_object(f"{directory}/{CONFIG_FILE}")
+    stored = with_defaults(written)
     before, now = flatten_settings(identifying_settings(stored)), flatten_settings(identifying_settings(settings))
     # If only one of the two runs has patience, only its identity names these settings.
     ignored = () if stored.get("patience") and settings.get("patience") else (PREDICT_BY, MEASURE_BY)
@@ -161,7 +166,7 @@ def finished_run(directory: str, settings: dict[str, Any]) -> RunResult | None:
             flat["data"] = str(flat["data"]).rstrip("/")
         for name in ("data_fingerprint", *ignored):
             flat.pop(name, None)
-    data_change, remedy = describe_data_change(stored, settings)
+    data_change, remedy = describe_data_change(written, settings)
     changes = [*setting_differences(before, now), *data_change]
     if changes:
         raise OtherRunsError(
@@ -177,6 +182,9 @@ def describe_data_change(stored: Mapping[str, Any], settings: Mapping[str, Any])
     """
     if stored.get("data_fingerprint") == settings.get("data_fingerprint"):
         return [], ""
+    before, now = (flatten_settings(each).get(f"blend.{HOLDOUT_LIMIT}", 0) for each in (stored, settings))
+    if before != now and stored.get(ANNOTATIONS_FILE) == settings.get(ANNOTATIONS_FILE):
+        return ["the held-out clips or the data have changed"], f", or go on with --blend.holdout-max-clips {before}"
     file, remedy = stored.get(ANNOTATIONS_FILE), ""
     if file and file != settings[ANNOTATIONS_FILE] and exists(f"{settings['data']}/{file}"):
         remedy = f", or go on with the annotations that it began with: --annotations-file {file}"

@@ -5,9 +5,12 @@ single-modality and naive networks anyway, as full-length probes, so this baseli
 the mean of their probabilities. The best network on V, and a stack fitted on V, are scored too.
 """
 
+import json
 import math
-from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections import deque
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import asdict, dataclass, replace
+from functools import partial
 from typing import Literal
 
 import numpy as np
@@ -15,6 +18,7 @@ import numpy as np
 from gblend.config.heads import FUSED, branch_of, head_name, heads_by_task, select_task
 from gblend.data.run_data import RunData
 from gblend.data.stored_clip_dataset import WindowDataset
+from gblend.networks import distributed
 from gblend.networks.model import BlendModel
 from gblend.runs.run_files import OUTPUTS_FILE
 from gblend.scoring.compared_by import measured_by
@@ -36,8 +40,9 @@ from gblend.scoring.records import (
     PredictionScores,
     RunResult,
     ScoresBySplit,
+    read_scores,
 )
-from gblend.training.measure import measure_outputs
+from gblend.training.measure import keep_on_first_worker, measure_outputs, pieces_of
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -62,36 +67,50 @@ def score_run(
     untrained: Collection[str] = (),
     missing: Literal["drop", "zero"] = "drop",
     metric: str = ACCURACY,
-) -> RunScores:
+) -> RunScores | None:
     """Score a trained network, and the branch with the refitted fused head if there is one, on V and on all splits.
 
     No predictor joins the heads in ``untrained``. With ``missing="drop"``, the fused head answers for complete clips
     only (`gblend.config.TrainConfig.missing_in_training`). ``metric`` chooses the best head on V.
+
+    All workers compute outputs. Worker 0 alone keeps and scores them; the others return None.
     """
-    outputs = _measure(model, data, {HELDOUT: data.heldout, **data.splits}, untrained=untrained)
+    several = model.modalities if len(model.modalities) > 1 else ()
+
+    def measure_passes() -> Iterator[dict[str, dict[str, HeadOutputs]]]:
+        """Yield the outputs of the network and of the refitted one: with all modalities, then without each."""
+        for hidden in ((), *((name,) for name in several if missing == "zero")):
+            parts = data.splits if hidden else {HELDOUT: data.heldout, **data.splits}
+            yield _measure(model, data, parts, without=hidden, untrained=() if hidden else untrained)
+            if len(model.branches) > 1:
+                yield {} if refitted is None else _measure(refitted, data, data.splits, without=hidden)
+
+    passes = measure_passes()
+    if distributed.rank() != 0:
+        deque(passes, maxlen=0)
+        return None
+    outputs = next(passes)
     splits = {split: outputs[split] for split in data.splits}
     scores = {split: score_heads(tasks) for split, tasks in splits.items()}
-    several = model.modalities if len(model.modalities) > 1 else ()
     without: dict[str, ScoresBySplit] = {}
     if len(model.branches) == 1:
         for name in several if missing == "zero" else ():
-            lacking = _measure(model, data, data.splits, without=(name,))
-            without[name] = {split: score_heads(tasks) for split, tasks in lacking.items()}
+            without[name] = {split: score_heads(tasks) for split, tasks in next(passes).items()}
         return RunScores(outputs=outputs, scores=scores, predictions=None, without=without)
-    refitted_outputs = {} if refitted is None else _measure(refitted, data, data.splits)
+    refitted_outputs = next(passes)
     predictions = fit_and_score(outputs[HELDOUT], splits, refitted_outputs, metric)
     choices = {key: choice_of(predictions, model.branches, key) for key in data.tasks}
+
+    def score_lacking(lacking: Mapping[str, SplitOutputs], refit: Mapping[str, SplitOutputs]) -> ScoresBySplit:
+        by_split = {split: score_predictors(tasks, choices, refit.get(split)) for split, tasks in lacking.items()}
+        return {split: {name: score for name, score in by.items() if score.count} for split, by in by_split.items()}
+
     for name in several:
         if missing == "drop":  # The other heads answer as before.
-            lacking = _without_heads(splits, (name, FUSED))
             lacking_refitted = _without_heads(refitted_outputs, (FUSED,))
+            without[name] = score_lacking(_without_heads(splits, (name, FUSED)), lacking_refitted)
         else:
-            lacking = _measure(model, data, data.splits, without=(name,))
-            lacking_refitted = {} if refitted is None else _measure(refitted, data, data.splits, without=(name,))
-        without[name] = {}
-        for split, tasks in lacking.items():
-            by_predictor = score_predictors(tasks, choices, lacking_refitted.get(split))
-            without[name][split] = {predictor: score for predictor, score in by_predictor.items() if score.count}
+            without[name] = score_lacking(next(passes), next(passes))
     return RunScores(outputs=outputs, scores=scores, predictions=predictions, without=without)
 
 
@@ -103,14 +122,24 @@ def score_split(
     The network can still be in training. The predictor is fitted on V if it needs fitting.
     """
     if predictor in model.branches:
-        return score_heads(_measure(model, data, {split: data.splits[split]})[split])[predictor]
+        outputs = _measure(model, data, {split: data.splits[split]})
+        return scores_of_first_worker(lambda: score_heads(outputs[split]), model)[predictor]
     outputs = _measure(model, data, {HELDOUT: data.heldout, split: data.splits[split]}, untrained=untrained)
-    return fit_and_score(outputs[HELDOUT], {split: outputs[split]}, metric=metric).scores[split][predictor]
+    fitted = partial(fit_and_score, outputs[HELDOUT], {split: outputs[split]}, metric=metric)
+    return scores_of_first_worker(lambda: fitted().scores[split], model)[predictor]
 
 
 def score_heldout(model: BlendModel, data: RunData) -> dict[str, HeadScore]:
     """Score every head on V by all metrics. Between epochs, `gblend.training.measure.measure` has only some of them."""
-    return score_heads(_measure(model, data, {HELDOUT: data.heldout})[HELDOUT])
+    outputs = _measure(model, data, {HELDOUT: data.heldout})
+    return scores_of_first_worker(lambda: score_heads(outputs[HELDOUT]), model)
+
+
+def scores_of_first_worker(score: Callable[[], Mapping[str, HeadScore]], model: BlendModel) -> dict[str, HeadScore]:
+    """Compute scores on worker 0, which alone has the outputs of the model, and return them on every worker."""
+    values = {name: asdict(each) for name, each in score().items()} if distributed.rank() == 0 else {}
+    shared = distributed.broadcast_object(json.dumps(values), device=next(model.parameters()).device)
+    return read_scores(json.loads(shared))
 
 
 def _measure(
@@ -121,14 +150,19 @@ def _measure(
     without: Collection[str] = (),
     untrained: Collection[str] = (),
 ) -> dict[str, dict[str, HeadOutputs]]:
-    """Return the outputs of all heads on some splits, with the names of those that were never trained."""
-    return {
-        split: {
+    """Return the outputs of all heads on some splits, with the names of those that were never trained.
+
+    Only worker 0 gets any.
+    """
+
+    def measure(clips: WindowDataset) -> dict[str, HeadOutputs]:
+        of_piece = partial(measure_outputs, model, clips, spec=data.spec, without=without)
+        return {
             key: replace(task, untrained=tuple(select_task(dict.fromkeys(untrained), key)))
-            for key, task in measure_outputs(model, clips, spec=data.spec, without=without).items()
+            for key, task in keep_on_first_worker(map(of_piece, pieces_of(len(clips), model)), len(clips)).items()
         }
-        for split, clips in splits.items()
-    }
+
+    return {split: measure(clips) for split, clips in splits.items()}
 
 
 def _without_heads(outputs: Mapping[str, SplitOutputs], hidden: Collection[str]) -> dict[str, dict[str, HeadOutputs]]:

@@ -3,10 +3,11 @@
 Starting a stopped run again in the same directory resumes it from its newest saved state.
 """
 
+import json
 import time
 from collections.abc import Callable, Mapping
 from contextlib import closing
-from dataclasses import dataclass, field, replace
+from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
 import torch
@@ -49,6 +50,7 @@ from gblend.scoring.records import (
     EstimateRecord,
     RunResult,
     read_result,
+    run_result,
 )
 from gblend.storage.documents import to_json, write_json, write_lines
 from gblend.storage.files import Store
@@ -126,7 +128,7 @@ class Runner:
             write_json(f"{directory}/{CONFIG_FILE}", settings)
         trainer, metric = None, chosen_metric(settings)
         if spec.method in ENSEMBLES:
-            scores = join_runs(needed, self.data.tasks, metric)
+            scores = join_runs(needed, self.data.tasks, metric) if distributed.rank() == 0 else None
         else:
             trainer = self._trainer(spec, needed, checkpoints, started_s)
             self._train(trainer, checkpoints, directory, settings)
@@ -139,12 +141,14 @@ class Runner:
                 metric=metric,
             )
             started_s = trainer.started_s
-        result = as_compared(self._result(spec, scores, trainer, needed, started_s), settings)
-        if distributed.rank() == 0:
+        result, text = None, ""
+        if scores is not None:
+            result = as_compared(self._result(spec, scores, trainer, needed, started_s), settings)
             _write_run(directory, self.data, scores, trainer, result)
+            text = json.dumps(asdict(result))
         checkpoints.delete()
-        distributed.barrier()
-        return result
+        text = distributed.broadcast_object(text, device=self.device)  # The others wait here until the run is written.
+        return result or run_result(json.loads(text))
 
     def _trainer(
         self, spec: RunSpec, needed: Mapping[str, str], checkpoints: CheckpointManager, started_s: float

@@ -38,7 +38,7 @@ from gblend.scoring.records import (
 )
 from gblend.training.loop import EpochRange, begin_refit, continue_refit, train_networks
 from gblend.training.snapshots import LossSnapshot, snapshots_from_state, snapshots_to_state, take_snapshot
-from gblend.training.train_state import State, TrainState, with_prefix, without_prefix
+from gblend.training.train_state import APPENDED, State, TrainState, with_prefix, without_prefix
 
 Stage = Literal["start", "weights", "epochs", "refit", "scores"]
 """What a run does next: measure the untrained network, decide the loss weights of a super-epoch, train its epochs,
@@ -89,6 +89,7 @@ class Trainer:
     reporter: ProgressReporter | None = None
     """Reports the progress; on worker 0 only."""
     after_record: Callable[[EpochRecord | EstimateRecord], object] | None = None
+    _snapshot_states: list[State] = field(default_factory=list, init=False)
 
     def __post_init__(self) -> None:
         if self.spec.method == "uncertainty":
@@ -217,7 +218,7 @@ class Trainer:
         return {
             "records": json.dumps(records),
             "kept": self.kept_parameters,
-            **with_prefix("moments", snapshots_to_state(self.snapshots)),
+            APPENDED: list(self._snapshot_states),
             **with_prefix("lesson", self.train_state.state_dict()),
             **with_prefix("weights", self.weight_scheduler.state_dict()),
             **with_prefix("refit", {} if self.refit_state is None else self.refit_state.state_dict()),
@@ -231,7 +232,10 @@ class Trainer:
         self.workers = [*records["workers"], *(size for size in self.workers if size != records["workers"][-1])]
         self.kept_epoch, self.kept_parameters = records["kept_epoch"], state["kept"]
         self.started_s -= records["seconds"]
-        self.snapshots = snapshots_from_state(without_prefix(state, "moments"))
+        self.snapshots, self._snapshot_states = [], []
+        for stored in state.get(APPENDED) or [without_prefix(state, "moments")]:  # The latter in earlier releases.
+            for snapshot in snapshots_from_state(stored):
+                self._add_snapshot(snapshot)
         self.train_state.load_state_dict(without_prefix(state, "lesson"))
         self.weight_scheduler.load_state_dict(without_prefix(state, "weights"))
         if self.spec.method == "fixed" and self.train_state.step == 0:
@@ -321,7 +325,7 @@ class Trainer:
 
     def _record(self, epoch: int, weights: Mapping[str, float], learning_rate: float) -> None:
         snapshot = take_snapshot(self.model, self.data, self.config.loss)
-        self.snapshots.append(snapshot)
+        self._add_snapshot(snapshot)
         heldout = {head: losses.score() for head, losses in snapshot.heldout.items()}
         metric = chosen_metric(self.config.to_json())
         if self.spec.method == "early-stop" and metric != ACCURACY:
@@ -343,6 +347,11 @@ class Trainer:
             record = self.history[-1] = replace(record, val=self.score_main_predictor("val"))
         if self.after_record is not None:
             self.after_record(record)
+
+    def _add_snapshot(self, snapshot: LossSnapshot) -> None:
+        """Keep a snapshot as a state, which is what is saved, and as arrays in the same memory."""
+        self._snapshot_states.append(snapshots_to_state([snapshot]))
+        self.snapshots += snapshots_from_state(self._snapshot_states[-1])
 
     def _count_step(self) -> None:
         if self.reporter is not None:

@@ -27,6 +27,9 @@ from gblend.scoring.records import BEST_HEAD, MEAN, STACK
 
 Array = TypeVar("Array", np.ndarray, Tensor)
 
+COMBINED = (BEST_HEAD, MEAN, STACK)
+"""Predictors that combine several heads."""
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class MaskedLogProbs:
@@ -85,18 +88,26 @@ def combine_heads(
     if FUSED in heads:
         fused = heads.index(FUSED)
         yield FUSED, MaskedLogProbs(log_probs=log_probs[fused], answered=counted[fused])
+    for name in COMBINED:
+        yield name, combine_by(name, log_probs, counted, ranking=ranking, weights=weights, logits=logits)
+
+
+def combine_by(
+    predictor: str, log_probs: Array, counted: Array, *, ranking: Sequence[int], weights: Array, logits: Array | None
+) -> MaskedLogProbs:
+    """Return the predictions of one of `COMBINED`. The other arguments are those of `combine_heads`."""
     usable = usable_outputs(log_probs, counted)
-    if len(ranking) < len(heads):
+    if len(ranking) < len(log_probs):
         usable = _library(usable).stack([has_head & (head in ranking) for head, has_head in enumerate(usable)])
-    answered = _library(usable).any(usable, axis=0)
-    yield BEST_HEAD, MaskedLogProbs(log_probs=best_available(log_probs, usable, ranking), answered=answered)
-    combined = mean(log_probs, usable) if logits is None else log_sigmoid(mean_of_logits(logits, usable))
-    yield MEAN, MaskedLogProbs(log_probs=combined, answered=answered)
-    if logits is None:
+    if predictor == BEST_HEAD:
+        combined = best_available(log_probs, usable, ranking)
+    elif predictor == MEAN:
+        combined = mean(log_probs, usable) if logits is None else log_sigmoid(mean_of_logits(logits, usable))
+    elif logits is None:
         combined = stack(log_probs, usable, weights)
     else:
         combined = log_sigmoid(stack_of_logits(logits, usable, weights))
-    yield STACK, MaskedLogProbs(log_probs=combined, answered=answered)
+    return MaskedLogProbs(log_probs=combined, answered=_library(usable).any(usable, axis=0))
 
 
 def best_available(log_probs: Array, usable: Array, ranking: Sequence[int]) -> Array:
@@ -189,11 +200,18 @@ def logits_of(log_probs: np.ndarray) -> np.ndarray:
     >>> logits_of(np.log(np.array([0.5, 0.8]))).round(4)  # ln 1, ln 4
     array([0.    , 1.3863])
     """
-    # If p rounds to 1, use the largest logit that can be represented.
-    clipped = np.minimum(log_probs, -np.finfo(log_probs.dtype).tiny)
-    with np.errstate(divide="ignore"):
-        # Choose the form of log(1 - p) that is precise for this p. For p = 0, the logit is -inf.
-        return clipped - np.where(clipped > -np.log(2.0), np.log(-np.expm1(clipped)), np.log1p(-np.exp(clipped)))
+    return log_probs - log_complement(log_probs)
+
+
+def log_complement(log_probs: np.ndarray) -> np.ndarray:
+    """Return log(1 - p) for log(p), in the same precision. Its absolute error is that of rounding 1 - p.
+
+    >>> np.exp(log_complement(np.log(np.array([0.5, 0.8])))).round(4)
+    array([0.5, 0.2])
+    """
+    # If p rounds to 1, use the largest p that can be represented. PyTorch's functions are vectorized on every CPU.
+    clipped = torch.from_numpy(np.minimum(log_probs, -np.finfo(log_probs.dtype).tiny))
+    return clipped.expm1_().neg_().log_().numpy()
 
 
 def log_sigmoid(logits: Array) -> Array:
@@ -202,7 +220,8 @@ def log_sigmoid(logits: Array) -> Array:
     >>> log_sigmoid(np.array([0.0])).round(4)
     array([-0.6931])
     """
-    return F.logsigmoid(logits) if isinstance(logits, Tensor) else -np.logaddexp(0.0, -logits)
+    # PyTorch's function is several times faster than NumPy's `logaddexp`.
+    return F.logsigmoid(logits) if isinstance(logits, Tensor) else F.logsigmoid(torch.tensor(logits)).numpy()
 
 
 def log_softmax(values: Array) -> Array:

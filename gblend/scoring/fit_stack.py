@@ -11,18 +11,17 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 import numpy as np
+import torch
 from jaxtyping import Bool, Float, Int
 
-from gblend.scoring.combine_heads import log_softmax, logits_of
+from gblend.scoring.combine_heads import log_sigmoid, log_softmax, logits_of
+from gblend.scoring.metrics import chunks
 
 Point = Float[np.ndarray, " weights"]
 HeadValues = Float[np.ndarray, "heads clips classes"]
 
 MAX_STEPS = 100
 QUADRATIC_STEPS = 2000
-
-CHUNK_BYTES = 32 * 2**20
-"""Size of the double-precision copies of all heads' outputs that are processed at once."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -82,8 +81,10 @@ def fit_stack(
         weights[heads] = 1 / heads.size
         return Stack(weights=weights, loss_nats=np.nan, gap_nats=np.nan, clips=0)
     if labels.ndim == 2:
-        logits = logits_of(log_probs[np.ix_(heads, clips)])
-        minimum = minimise_on_simplex(lambda point: _binary_cross_entropy(point, logits, labels[clips]), heads.size)
+        logits, truth = log_probs[np.ix_(heads, clips)], labels[clips]
+        for part in chunks(clips.size, heads.size * truth.shape[1]):
+            logits[:, part] = logits_of(logits[:, part])
+        minimum = minimise_on_simplex(lambda point: _binary_cross_entropy(point, logits, truth), heads.size)
     else:
         minimum = minimise_on_simplex(
             lambda point: _cross_entropy(point, log_probs, heads, clips, labels[clips]), heads.size
@@ -101,9 +102,7 @@ def _cross_entropy(
     """
     size, classes = heads.size, log_probs.shape[2]
     value, gradient, hessian = 0.0, np.zeros(size), np.zeros((size, size))
-    rows = max(1, CHUNK_BYTES // (8 * size * classes))
-    for start in range(0, clips.size, rows):
-        part = slice(start, start + rows)
+    for part in chunks(clips.size, size * classes):
         values = log_probs[np.ix_(heads, clips[part])].astype(np.float64)  # (heads, clips, classes)
         combined = log_softmax(np.tensordot(weights, values, axes=1))
         probabilities = np.exp(combined)
@@ -126,13 +125,11 @@ def _binary_cross_entropy(
     """
     size, clips, classes = logits.shape
     value, gradient, hessian = 0.0, np.zeros(size), np.zeros((size, size))
-    rows = max(1, CHUNK_BYTES // (8 * size * classes))
-    for start in range(0, clips, rows):
-        part = slice(start, start + rows)
+    for part in chunks(clips, size * classes):
         values = logits[:, part].astype(np.float64).reshape(size, -1)
         combined, targets = weights @ values, truth[part].reshape(-1)
-        value += np.logaddexp(0.0, combined).sum() - combined[targets].sum()
-        probabilities = np.exp(-np.logaddexp(0.0, -combined))
+        value -= log_sigmoid(-combined).sum() + combined[targets].sum()
+        probabilities = torch.from_numpy(combined).sigmoid().numpy()
         gradient += values @ (probabilities - targets)
         hessian += (values * (probabilities * (1 - probabilities))) @ values.T
     count = clips * classes

@@ -17,17 +17,18 @@ of task. In float32, the logit can be recovered up to 87. The file takes 4 bytes
 20,000 clips, 400 classes and four heads.
 """
 
-import io
 import os
-from collections.abc import Mapping
-from dataclasses import dataclass
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, replace
 
 import numpy as np
 from jaxtyping import Bool, Float, Int
 
 from gblend.config.heads import head_name
 from gblend.scoring.combine_heads import log_sigmoid, logits_of, usable_outputs
-from gblend.storage.files import read_bytes, write_bytes
+from gblend.scoring.metrics import chunks
+from gblend.storage.files import Store
+from gblend.storage.open_file import open_file
 
 PARTS = ("log_probs", "counted", "labels", "positions")
 """Arrays that are stored for every split."""
@@ -63,7 +64,34 @@ class HeadOutputs:
 
     def usable(self) -> Bool[np.ndarray, "heads clips"]:
         """Return where the output of a head is counted and finite. A diverged head has no usable output."""
-        return usable_outputs(self.log_probs, self.counted)
+        heads, clips, classes = self.log_probs.shape
+        parts = chunks(clips, heads * classes) or [slice(None)]
+        return np.concatenate([usable_outputs(self.log_probs[:, at], self.counted[:, at]) for at in parts], axis=1)
+
+
+def concatenate_outputs(pieces: Iterable[Mapping[str, HeadOutputs]], clips: int) -> dict[str, HeadOutputs]:
+    """Join the outputs for consecutive pieces of ``clips`` clips, by task key. One piece at a time is in memory."""
+    joined: dict[str, HeadOutputs] = {}
+    part = slice(0, 0)
+    for piece in pieces:
+        part = slice(part.stop, part.stop + len(next(iter(piece.values())).positions))
+        for key, outputs in piece.items():
+            if key not in joined:
+                joined[key] = _allocate_like(outputs, clips)
+            joined[key].log_probs[:, part], joined[key].counted[:, part] = outputs.log_probs, outputs.counted
+            joined[key].labels[part], joined[key].positions[part] = outputs.labels, outputs.positions
+    return joined
+
+
+def _allocate_like(outputs: HeadOutputs, clips: int) -> HeadOutputs:
+    heads, _, classes = outputs.log_probs.shape
+    return replace(
+        outputs,
+        log_probs=np.empty((heads, clips, classes), outputs.log_probs.dtype),
+        counted=np.empty((heads, clips), bool),
+        labels=np.empty((clips, *outputs.labels.shape[1:]), outputs.labels.dtype),
+        positions=np.empty(clips, np.int64),
+    )
 
 
 def average_views(outputs: HeadOutputs, views: int) -> HeadOutputs:
@@ -150,26 +178,27 @@ def save_outputs(path: str, tasks: Mapping[str, Mapping[str, HeadOutputs]]) -> N
             arrays[head_name(key, UNTRAINED)] = np.array(untrained)
     if len(tasks) > 1:
         arrays["tasks"] = np.array(list(tasks))
-    buffer = io.BytesIO()
-    np.savez(buffer, heads=heads, **arrays)
-    write_bytes(path, buffer.getvalue())
+    directory, _, name = path.rpartition("/")
+    with Store(directory or ".").publish([name]) as paths, open(paths[name], "wb") as file:
+        np.savez(file, heads=heads, **arrays)
 
 
-def load_outputs(path: str | os.PathLike[str], task: str = "") -> dict[str, HeadOutputs]:
+def load_outputs(path: str | os.PathLike[str], task: str = "", *, split: str | None = None) -> dict[str, HeadOutputs]:
     """Read the outputs of one task, per split. Nothing is unpickled.
 
     Args:
         path: ``predictions.npz`` of a run.
         task: Name of the task; empty if there is only one.
+        split: The only split to read. None: all.
 
     Raises:
         ValueError: The file does not exist, or it has no such task.
     """
     try:
-        stored = read_bytes(os.fspath(path))
+        file = open_file(os.fspath(path))
     except FileNotFoundError:
         raise ValueError(f"{path} does not exist; is the directory above it a finished run of this version?") from None
-    with np.load(io.BytesIO(stored), allow_pickle=False) as arrays:
+    with file, np.load(file, allow_pickle=False) as arrays:
         tasks = arrays["tasks"].tolist() if "tasks" in arrays.files else [""]
         if task not in tasks:
             raise ValueError(f"{path} has no task {task!r}; it has {', '.join(tasks) or 'one, without a name'}")
@@ -179,8 +208,9 @@ def load_outputs(path: str | os.PathLike[str], task: str = "") -> dict[str, Head
         splits = [name.removeprefix(prefix).removesuffix(suffix) for name in names]
         untrained = tuple(arrays[prefix + UNTRAINED].tolist()) if prefix + UNTRAINED in arrays.files else ()
         return {
-            split: HeadOutputs(
-                heads=heads, untrained=untrained, **{part: arrays[f"{prefix}{split}.{part}"] for part in PARTS}
+            name: HeadOutputs(
+                heads=heads, untrained=untrained, **{part: arrays[f"{prefix}{name}.{part}"] for part in PARTS}
             )
-            for split in splits
+            for name in splits
+            if split in (None, name)
         }

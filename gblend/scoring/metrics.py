@@ -2,8 +2,9 @@
 tasks; top-k over several tasks.
 
 Top-k and LRAP have a value per clip, so they can be paired and averaged like a loss. Average precision and the area
-under the ROC curve exist per class only. They come from torchmetrics, which sorts the clips once for each. Clips and
-classes are independent, so workers can divide the computation (`gblend.training.measure`).
+under the ROC curve exist per class only. Both follow from where the few clips of a class lie among the sorted others,
+which takes a small part of the time that general implementations need. Clips and classes are independent, so workers
+can divide the computation (`gblend.training.measure`).
 
 Classes with equal scores are ranked by index, as in argmax. A prediction that contains NaN is never right: it is in no
 top-k, its LRAP is 0, and its clip is ranked on the wrong side of all others.
@@ -22,11 +23,11 @@ Scores = Float[np.ndarray, "clips classes"]
 Labels = Int[np.ndarray, " clips"]
 Truth = Bool[np.ndarray, "clips classes"]
 
-CHUNK_BYTES = 32 * 2**20
-"""Size of the double-precision copies of scores that are processed at once."""
+CHUNK_VALUES = 2**20
+"""Number of scores that are processed at once, so that temporary arrays stay small."""
 
-DECIMALS = 6
-"""Number of decimals of a class's metrics, which single precision can represent."""
+CLASSES_AT_ONCE = 16
+"""Number of columns of scores that are copied together. They share a cache line."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -109,10 +110,10 @@ def class_averages(scores: Scores, labels: Labels) -> tuple[float, float]:
     (0.5, 0.428...)
     """
     classes = scores.shape[1]
-    has_answer = ~np.isnan(scores).any(axis=1)
+    has_answer = ~np.isnan(scores.max(axis=1))
     labelled, answered, right = (
         np.bincount(chosen, minlength=classes)
-        for chosen in (labels, scores[has_answer].argmax(axis=1), labels[top_k_right(scores, labels, k=1)])
+        for chosen in (labels, scores.argmax(axis=1)[has_answer], labels[top_k_right(scores, labels, k=1)])
     )
     recall, f1 = right[labelled > 0] / labelled[labelled > 0], 2 * right / np.maximum(labelled + answered, 1)
     return float(recall.mean()), float(f1[labelled + answered > 0].mean())
@@ -167,21 +168,24 @@ def label_ranking(scores: Scores, truth: Truth) -> Float[np.ndarray, " clips"]:
     >>> label_ranking(np.array([[0.9, 0.8, 0.1]] * 2), np.array([[True, False, True], [False] * 3])).round(3)
     array([0.833, 1.   ])
     """
-    precision = np.ones(len(scores))
-    rows = max(1, CHUNK_BYTES // (8 * max(1, scores.shape[1])))
-    for start in range(0, len(scores), rows):
-        part = slice(start, start + rows)
-        values = scores[part].astype(np.float64)
-        order = np.argsort(-values, axis=1, kind="stable")
-        values, has_class = np.take_along_axis(values, order, axis=1), np.take_along_axis(truth[part], order, axis=1)
-        # Classes with equal scores all get the rank of the last of them.
-        index = np.arange(values.shape[1])
-        ends_tie = np.concatenate([values[:, 1:] != values[:, :-1], np.ones((len(values), 1), dtype=bool)], axis=1)
-        last_of_tie = np.minimum.accumulate(np.where(ends_tie, index, index.size)[:, ::-1], axis=1)[:, ::-1]
-        fraction = np.take_along_axis(np.cumsum(has_class, axis=1), last_of_tie, axis=1) / (last_of_tie + 1)
-        count = has_class.sum(axis=1)
-        precision[part] = np.where(count > 0, (fraction * has_class).sum(axis=1) / np.maximum(count, 1), 1.0)
-    return np.where(np.isnan(scores).any(axis=1), 0.0, precision)
+    clips, classes = np.nonzero(truth)
+    precision = np.empty(len(clips))
+    for part in chunks(len(clips), scores.shape[1]):
+        is_above = scores[clips[part]] >= scores[clips[part], classes[part], None]
+        precision[part] = (is_above & truth[clips[part]]).sum(axis=1) / np.maximum(is_above.sum(axis=1), 1)
+    count, total = (np.bincount(clips, weights, minlength=len(scores)) for weights in (None, precision))
+    has_nan = np.isnan(scores.max(axis=1, initial=-np.inf))
+    return np.where(has_nan, 0.0, np.where(count > 0, total / np.maximum(count, 1), 1.0))
+
+
+def chunks(rows: int, values_per_row: int) -> list[slice]:
+    """Divide rows into parts of about `CHUNK_VALUES` values.
+
+    >>> chunks(3, 2**19)
+    [slice(0, 2, None), slice(2, 4, None)]
+    """
+    step = max(1, CHUNK_VALUES // max(1, values_per_row))
+    return [slice(start, start + step) for start in range(0, rows, step)]
 
 
 def rank_clips(scores: Scores, truth: Truth) -> ClassRanking:
@@ -192,15 +196,12 @@ def rank_clips(scores: Scores, truth: Truth) -> ClassRanking:
     >>> result.average_precision.round(3), result.roc_auc
     (array([0.833,   nan]), array([0.5, nan]))
     """
-    from torchmetrics.functional.classification import binary_auroc, binary_average_precision  # slow import
-
     precision, auc = np.full((2, scores.shape[1]), np.nan)
-    for label in np.flatnonzero(truth.any(axis=0)):
-        inputs = _relative_ranks(scores[:, label], truth[:, label])
-        # torchmetrics computes in single precision: without rounding, the area of a perfect class could exceed 1.
-        precision[label] = round(float(binary_average_precision(*inputs, validate_args=False)), DECIMALS)
-        if not truth[:, label].all():
-            auc[label] = round(float(binary_auroc(*inputs, validate_args=False)), DECIMALS)
+    for first in range(0, scores.shape[1], CLASSES_AT_ONCE):
+        columns = (np.ascontiguousarray(values[:, first : first + CLASSES_AT_ONCE]).T for values in (scores, truth))
+        for label, (of_class, has_class) in enumerate(zip(*columns, strict=True), first):
+            if has_class.any():
+                precision[label], auc[label] = _rank_class(of_class[has_class], of_class[~has_class])
     return ClassRanking(average_precision=precision, roc_auc=auc)
 
 
@@ -228,9 +229,11 @@ def ranks(scores: Scores, labels: Labels) -> Int[np.ndarray, " clips"]:
             f"labels must be in 0..{classes - 1}, got {labels.min()} to {labels.max()}; leave unlabelled clips out"
         )
     label_scores = np.take_along_axis(scores, labels[:, None], axis=1)
-    lower_index = np.arange(classes) < labels[:, None]
-    better_count = (scores > label_scores).sum(axis=1) + ((scores == label_scores) & lower_index).sum(axis=1)
-    return np.where(np.isfinite(label_scores[:, 0]) & ~np.isnan(scores).any(axis=1), better_count, classes)
+    better_count = np.empty(len(labels), dtype=np.int64)
+    for part in chunks(len(labels), classes):
+        wins_tie = (scores[part] == label_scores[part]) & (np.arange(classes) < labels[part, None])
+        better_count[part] = ((scores[part] > label_scores[part]) | wins_tie).sum(axis=1)
+    return np.where(np.isfinite(label_scores[:, 0]) & ~np.isnan(scores.max(axis=1)), better_count, classes)
 
 
 def _possible_combinations(k: int, last: Sequence[int]) -> list[tuple[int, ...]]:
@@ -243,19 +246,18 @@ def _possible_combinations(k: int, last: Sequence[int]) -> list[tuple[int, ...]]
     return [ranks for ranks in grid if math.prod(rank + 1 for rank in ranks) <= k]
 
 
-def _relative_ranks(
-    scores: Float[np.ndarray, " clips"], has_class: Bool[np.ndarray, " clips"]
-) -> tuple[torch.Tensor, torch.Tensor]:
-    """Return the relative rank of every clip in [0, 1], and its class membership, as torchmetrics needs them.
+def _rank_class(positive: Float[np.ndarray, " some"], negative: Float[np.ndarray, " others"]) -> tuple[float, float]:
+    """Return average precision and the area under the ROC curve, from the scores of clips with and without a class.
 
-    To scores outside [0, 1], torchmetrics would apply a sigmoid, which can make close ones equal. NaN ranks below all
-    other scores if the clip has the class, and above them if it has not.
+    NaN ranks below all other scores if the clip has the class, and above them if it has not.
     """
-    is_nan = np.isnan(scores)
-    values, rank = np.unique(scores[~is_nan], return_inverse=True)
-    relative_ranks = np.where(has_class, 0, values.size + 1)
-    relative_ranks[~is_nan] = rank + 1
-    return torch.from_numpy(relative_ranks / (values.size + 1)), torch.from_numpy(has_class.astype(np.int64))
+    positives, negatives = positive.size, negative.size
+    thresholds, negative = np.sort(positive[~np.isnan(positive)]), np.sort(negative)  # NaN is sorted last.
+    below, up_to = (np.searchsorted(negative, thresholds, side=side) for side in ("left", "right"))
+    hits = thresholds.size - np.searchsorted(thresholds, thresholds)
+    of_nan = (positives - thresholds.size) * positives / (positives + negatives)
+    precision = ((hits / (hits + negatives - below)).sum() + of_nan) / positives
+    return float(precision), float((below + up_to).sum() / (2 * positives * negatives)) if negatives else math.nan
 
 
 def _mean(values: Float[np.ndarray, " values"]) -> float:

@@ -23,15 +23,17 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 import numpy as np
+import torch
 from jaxtyping import Bool, Float, Int
 
 from gblend.config.heads import FUSED, head_name
-from gblend.scoring.combine_heads import MaskedLogProbs, combine_heads, log_sigmoid, logits_of
+from gblend.scoring.combine_heads import COMBINED, MaskedLogProbs, combine_by, log_complement, logits_of
 from gblend.scoring.compared_by import measured_by
 from gblend.scoring.fit_stack import fit_stack
 from gblend.scoring.head_metrics import ACCURACY, MEAN_OF_TASKS, joint_metrics, metrics_of
 from gblend.scoring.head_outputs import HeadOutputs
-from gblend.scoring.records import REFIT, HeadScore, PredictionScores
+from gblend.scoring.metrics import chunks
+from gblend.scoring.records import BEST_HEAD, REFIT, HeadScore, PredictionScores
 
 LogProbs = Float[np.ndarray, "clips classes"]
 Truth = Int[np.ndarray, " clips"] | Bool[np.ndarray, "clips classes"]
@@ -77,16 +79,35 @@ def predictors(
     outputs: HeadOutputs, choice: Choice, refitted: HeadOutputs | None = None
 ) -> Iterator[tuple[str, MaskedLogProbs]]:
     """Yield the name and the predictions of every predictor. ``refitted`` has the outputs of a refitted fused head."""
-    yield from combine_heads(
-        outputs.heads,
-        outputs.log_probs,
-        outputs.counted,
-        ranking=choice.ranking,
-        weights=choice.stack_weights,
-        logits=logits_of(outputs.log_probs) if outputs.several else None,
-    )
+    if FUSED in outputs.heads:
+        yield FUSED, prediction_of_head(outputs, FUSED)
+    for name in COMBINED:
+        yield name, combine_outputs(name, outputs, choice)
     if refitted is not None:
         yield REFIT, prediction_of_head(refitted, FUSED)
+
+
+def combine_outputs(predictor: str, outputs: HeadOutputs, choice: Choice) -> MaskedLogProbs:
+    """Return the predictions of a predictor that combines heads, in the precision of the outputs.
+
+    They are computed in double precision, for some clips at a time.
+    """
+    heads, clips, classes = outputs.log_probs.shape
+    log_probs, answered = np.empty((clips, classes), outputs.log_probs.dtype), np.empty(clips, dtype=bool)
+    weights = torch.tensor(choice.stack_weights, dtype=torch.float64)
+    needs_logits = outputs.several and predictor != BEST_HEAD
+    for part in chunks(clips, heads * classes):
+        values = outputs.log_probs[:, part]
+        combined = combine_by(
+            predictor,
+            torch.tensor(values, dtype=torch.float64),
+            torch.tensor(outputs.counted[:, part]),
+            ranking=choice.ranking,
+            weights=weights,
+            logits=torch.from_numpy(logits_of(values)).double() if needs_logits else None,
+        )
+        log_probs[part], answered[part] = combined.log_probs, combined.answered
+    return MaskedLogProbs(log_probs=log_probs, answered=answered)
 
 
 def head_predictions(outputs: HeadOutputs) -> Iterator[tuple[str, MaskedLogProbs]]:
@@ -106,7 +127,7 @@ def score(log_probs: LogProbs, labels: Truth, counted: Bool[np.ndarray, " clips"
     >>> score(np.log([[0.5, 0.5], [0.75, 0.25]]), np.array([0, 1]), np.array([True, True])).value
     0.5
     """
-    selected, truth = log_probs[counted], labels[counted]
+    selected, truth = (log_probs, labels) if counted.all() else (log_probs[counted], labels[counted])
     loss = clip_losses(selected, truth)
     return HeadScore(
         loss_nats=float(loss.mean()) if loss.size else float("nan"),
@@ -125,8 +146,11 @@ def clip_losses(log_probs: LogProbs, labels: Truth) -> Float[np.ndarray, " clips
     """
     if labels.ndim == 1:
         return -log_probs[np.arange(len(labels)), labels].astype(np.float64)
-    logits = logits_of(log_probs).astype(np.float64)
-    return -log_sigmoid(np.where(labels, logits, -logits)).mean(axis=1)
+    losses = np.empty(len(labels))
+    for part in chunks(len(labels), labels.shape[1]):
+        of_outcome = np.where(labels[part], log_probs[part], log_complement(log_probs[part]))
+        losses[part] = -of_outcome.mean(axis=1, dtype=np.float64)
+    return losses
 
 
 def rank_heads(valid: HeadOutputs, metric: str = ACCURACY) -> list[int]:

@@ -21,6 +21,7 @@ from gblend.runs.run_files import (
     ANNOTATIONS_FILE,
     CHECKPOINT_FILE,
     CONFIG_FILE,
+    HOLDOUT_LIMIT,
     STATE_DIRECTORY,
     describe_data_change,
     identifying_settings,
@@ -45,10 +46,11 @@ def require_same_search(out: str, settings: Mapping[str, Any]) -> None:
     if not exists(path):
         return
     defaults = {name: value for name, value in flatten_settings(with_defaults({})).items() if name in current}
-    stored = {**defaults, **read_object(path)}
-    data_change, remedy = describe_data_change(stored, current)
+    written = read_object(path)
+    stored = {**defaults, **written}
+    data_change, remedy = describe_data_change(written, current)
     for settings in (stored, current):
-        for name in ("data_fingerprint", ANNOTATIONS_FILE):
+        for name in ("data_fingerprint", ANNOTATIONS_FILE, f"blend.{HOLDOUT_LIMIT}"):
             settings.pop(name, None)
     if differences := [*setting_differences(stored, current), *data_change]:
         raise ValueError(

@@ -1,16 +1,18 @@
-"""Reads the files of a dataset: ``dataset.json``, its tables, the ``done.json`` of its shards, and their Arrow files.
+"""Reads the documents and tables of a dataset: ``dataset.json``, its Parquet files, and ``done.json`` of its shards.
 
-Local Arrow files are memory-mapped. Remote files go through a `ShardCache`, which checks them against the shard's
-``done.json``. Without a cache they are read by byte ranges, which suits readers of a few clips.
+`gblend.storage.shard_files` reads the clips.
 """
 
-from collections.abc import Iterable
-from concurrent.futures import ThreadPoolExecutor
+import hashlib
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import lru_cache
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 
 from gblend.schemas.checks import require_schema
+from gblend.schemas.indexes import DATASET_INDEX_FILE
 from gblend.schemas.layout import (
     CLIPS_FILE,
     DATASET_FILE,
@@ -21,15 +23,10 @@ from gblend.schemas.layout import (
     ShardDone,
 )
 from gblend.schemas.tables import LEDGER_SCHEMA
-from gblend.storage.files import Store, is_local, open_fs
-from gblend.storage.open_file import open_file
-from gblend.storage.shard_cache import ShardCache, StoredFile
+from gblend.storage.files import Store
 
 REMEDY = "rerun `gblend preprocess`"
 """Remedy for missing or damaged shard files."""
-
-THREADS = 8
-"""Number of simultaneous requests. For small files, the round trip takes longer than the transfer."""
 
 
 def read_dataset_info(data: str) -> DatasetInfo:
@@ -122,61 +119,27 @@ def _find_table(data: str, file: str, *, remedy: str) -> pa.Table | None:
         raise ValueError(f"{data.rstrip('/')}/{file} is not a Parquet file ({error}); {remedy}") from None
 
 
-class ShardFiles:
-    """The Arrow files of a dataset's shards: on a local disk, through the cache of a node, or directly at their URL."""
+@dataclass(frozen=True, kw_only=True, slots=True)
+class IndexedFile:
+    """A row of ``index.parquet`` (`gblend.schemas.indexes`)."""
 
-    def __init__(self, data: str, cache: ShardCache | None = None) -> None:
-        self.data = data.rstrip("/")
-        self.cache = None if is_local(data) else cache
-        """Cache for remote files; None if the files are local or read directly at their URL."""
-        self._done: dict[str, ShardDone] = {}
+    size: int
+    sha256: str
+    missing: list[int]
 
-    def path(self, shard: str, file: str) -> str:
-        """Return the path or URL of a file of a shard."""
-        return f"{self.data}/{shard}/{file}"
 
-    def open(self, shard: str, file: str, *, fields: list[int] | None = None) -> pa.RecordBatchFileReader:
-        """Open an Arrow IPC file of a shard. ``fields`` are the indices of the columns to read; by default, all.
+def read_dataset_index(data: str, info: DatasetInfo) -> Mapping[tuple[str, str], IndexedFile]:
+    """Read ``index.parquet``, by shard and file name. It is empty unless it is the one that ``info`` names."""
+    return _read_dataset_index(data.rstrip("/"), info.index) if info.index else {}
 
-        A file that is missing or damaged, or does not fit into the cache, is a ``ValueError``.
-        """
-        path = self.path(shard, file)
-        options = pa.ipc.IpcReadOptions(included_fields=fields)
-        try:
-            if self.cache is not None:
-                mapped = self.cache.open(self.stored(shard, file))
-                return pa.ipc.open_file(pa.BufferReader(mapped), options=options)
-            if is_local(path):
-                # The file is closed and stays mapped: a large dataset has more files than a process may have open.
-                with pa.memory_map(open_fs(path)[1]) as source:
-                    return pa.ipc.open_file(pa.BufferReader(source.read_buffer()), options=options)
-            return pa.ipc.open_file(pa.PythonFile(open_file(path), mode="r"), options=options)
-        except FileNotFoundError:
-            raise ValueError(f"{path} is missing; {REMEDY}") from None
-        except pa.ArrowInvalid as error:
-            raise ValueError(f"{path} is not a whole Arrow file ({error}); {REMEDY}") from None
 
-    def stored(self, shard: str, file: str) -> StoredFile:
-        """Return the size and checksum of a file, as the shard's ``done.json`` states them."""
-        if shard not in self._done:
-            stored = read_done(Store(self.data), shard)
-            if stored is None:
-                raise ValueError(f"{self.path(shard, DONE_FILE)} is missing: the shard is not finished; {REMEDY}")
-            self._done[shard] = stored
-        done = self._done[shard]
-        if file not in done.checksums:
-            raise ValueError(f"{self.path(shard, DONE_FILE)} does not name {file}; {REMEDY}")
-        return StoredFile(url=self.path(shard, file), sha256=done.checksums[file], size=done.sizes[file])
-
-    def fetch(self, names: Iterable[tuple[str, str]]) -> None:
-        """Download files, each given by shard and file name, into the cache. Without a cache, do nothing."""
-        cache = self.cache
-        if cache is not None:
-            with ThreadPoolExecutor(THREADS) as pool:
-                for _ in pool.map(lambda name: cache.fetch(self.stored(*name)), list(names)):
-                    pass
-
-    def total_bytes(self, names: Iterable[tuple[str, str]]) -> int:
-        """Return the total size of files, each given by shard and file name."""
-        with ThreadPoolExecutor(THREADS) as pool:
-            return sum(pool.map(lambda name: self.stored(*name).size, list(names)))
+@lru_cache(maxsize=1)
+def _read_dataset_index(data: str, sha256: str) -> Mapping[tuple[str, str], IndexedFile]:
+    stored = Store(data).read(DATASET_INDEX_FILE)
+    if stored is None or hashlib.sha256(stored).hexdigest() != sha256:
+        return {}
+    rows = pq.ParquetFile(pa.BufferReader(stored)).read(use_threads=False).to_pylist()
+    return {
+        (row["shard"], row["file"]): IndexedFile(size=row["bytes"], sha256=row["sha256"], missing=row["missing"])
+        for row in rows
+    }

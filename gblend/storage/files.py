@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 import fsspec
+import fsspec.config
 from fsspec.implementations.local import LocalFileSystem
 
 from gblend.storage.scratch import process_scratch
@@ -37,10 +38,8 @@ from gblend.storage.store_errors import (
 
 Answer = TypeVar("Answer")
 
-FS_OPTIONS = {"s3": {"max_concurrency": 1}, "s3a": {"max_concurrency": 1}}
-"""Arguments for the file system, by URL scheme. By default, s3fs transfers ten parts of 50 MiB at once, and every
-worker of a node would need that memory. The workers transfer at the same time anyway. It would also ask for the size of
-every object before reading it."""
+REQUESTS_IN_FLIGHT = 32
+"""Requests of a process to a store at a time. With a latency of 50 ms, that allows 640 a second."""
 
 TEMPORARY = ".tmp-"
 """Start of the names of unfinished files."""
@@ -60,9 +59,21 @@ def open_fs(url: str) -> tuple[Any, str]:
     """Return the file system of a path or URL, and the path within that file system. Refuse a URL with credentials."""
     refuse_credentials(url)
     try:
-        return fsspec.core.url_to_fs(url, use_listings_cache=False, **FS_OPTIONS.get(url.partition("://")[0], {}))
+        return fsspec.core.url_to_fs(url, use_listings_cache=False, **_fs_options(url.partition("://")[0]))
     except ImportError as error:
         raise StoreError(missing_client_text(url, error)) from error
+
+
+def _fs_options(scheme: str) -> dict[str, Any]:
+    """Return the arguments for a file system.
+
+    By default, s3fs transfers ten parts of 50 MiB at once, and every worker of a node would need that memory. It would
+    also ask for the size of every object before reading it, and have only ten connections.
+    """
+    if scheme not in ("s3", "s3a"):
+        return {}
+    of_user = fsspec.config.conf.get("s3", {}).get("config_kwargs", {})
+    return {"max_concurrency": 1, "config_kwargs": {"max_pool_connections": REQUESTS_IN_FLIGHT, **of_user}}
 
 
 @dataclass(slots=True)

@@ -10,6 +10,9 @@ process that is killed leaves nothing that has to be cleaned up:
   evicted.
 - The modification time of a checked file is set to a constant (`CHECKED_NS`), and any write changes it. A file with
   another time or size is checked again before use, and downloaded again if it is damaged.
+- The file ``lock`` holds an upper bound for the size of all files, so only a full directory is listed.
+
+A dataset that is larger than the cache is read by byte ranges. The cache then keeps its indexes (`open_derived`).
 """
 
 import errno
@@ -20,8 +23,8 @@ import os
 import stat
 import tempfile
 import time
-from collections.abc import Iterator
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 
 import pyarrow as pa
@@ -41,6 +44,9 @@ DOWNLOAD_ATTEMPTS = 3
 POLL_S = 0.02
 """Seconds between two attempts to get a lock or room in the cache."""
 
+SPARE_FRACTION = 0.05
+"""Fraction of the files that a full cache evicts in addition, so that the next downloads need not list it again."""
+
 GIB = 2**30
 
 
@@ -51,6 +57,17 @@ class StoredFile:
     url: str
     sha256: str
     size: int
+
+    def missing_error(self) -> ValueError:
+        """Return the error for the case that the file does not exist."""
+        return ValueError(f"{self.url} is missing; rerun `gblend preprocess`")
+
+    def changed_error(self) -> ValueError:
+        """Return the error for the case that the file has other contents."""
+        return ValueError(
+            f"{self.url} is not what its shard's done.json says (SHA-256 {self.sha256[:12]}..., {self.size} bytes); "
+            "it has changed or is damaged: delete its directory and rerun `gblend preprocess`"
+        )
 
 
 class ShardCache:
@@ -86,31 +103,53 @@ class ShardCache:
 
     def fetch(self, file: StoredFile) -> None:
         """Download a file unless the cache has it. If several processes need it, one of them downloads it."""
-        part = f"{self._path(file)}.part"
         while (copy := self._open_copy(file)) is None:
-            self._make_directory()
-            descriptor = os.open(part, os.O_RDWR | os.O_CREAT, 0o644)
-            try:
-                if not _lock_part(descriptor, part):
-                    continue  # The process that had the lock has finished the file or given up.
-                if (finished := self._open_copy(file)) is not None:  # It was finished just before this one was created.
-                    os.close(finished)
-                    os.unlink(part)
-                    continue
-                self._make_room(file, descriptor)
-                self._download(file, descriptor)
-                os.utime(descriptor, ns=(time.time_ns(), CHECKED_NS))
-                os.replace(part, self._path(file))
-            except OSError as error:
-                if error.errno != errno.ENOSPC:
-                    raise
-                raise ValueError(
-                    f"no space left on the disk of the cache {self.directory}; lower --cache-gib "
-                    f"({self.limit_bytes / GIB:g}) or choose another --cache-dir"
-                ) from error
-            finally:
-                os.close(descriptor)
+            with self._writing(self._path(file)) as part:
+                if part is not None:
+                    self._wait_for_room(file, part)
+                    self._download(file, part)
+                    _publish(part, self._path(file))
         os.close(copy)
+
+    def open_derived(self, name: str, make: Callable[[], bytes]) -> pa.Buffer:
+        """Return a small file that one process of the node makes. Without room, it is returned and not kept.
+
+        The buffer holds no lock. It stays valid if the file is evicted.
+        """
+        path = os.path.join(self.directory, name)
+        while (mapped := _map_checked(path)) is None:
+            with self._writing(path) as part:
+                if part is not None:
+                    data = make()
+                    if self._reserve(len(data), part):
+                        _write(part, data)
+                        os.fsync(part)
+                        _publish(part, path)
+                    return pa.py_buffer(data)
+        return mapped
+
+    @contextmanager
+    def _writing(self, path: str) -> Iterator[int | None]:
+        """Yield the locked unfinished file for a path; None if another process has written the file or given up."""
+        self._make_directory()
+        part = f"{path}.part"
+        descriptor = os.open(part, os.O_RDWR | os.O_CREAT, 0o644)
+        is_locked = False
+        try:
+            is_locked = _lock_part(descriptor, part)
+            # The file may have been finished just before this unfinished one was created.
+            yield descriptor if is_locked and not os.path.exists(path) else None
+        except OSError as error:
+            if error.errno != errno.ENOSPC:
+                raise
+            raise ValueError(
+                f"no space left on the disk of the cache {self.directory}; lower --cache-gib "
+                f"({self.limit_bytes / GIB:g}) or choose another --cache-dir"
+            ) from error
+        finally:
+            if is_locked and is_at(descriptor, part):
+                os.unlink(part)
+            os.close(descriptor)
 
     def _path(self, file: StoredFile) -> str:
         return os.path.join(self.directory, f"{file.sha256}.arrow")
@@ -133,25 +172,15 @@ class ShardCache:
         os.close(descriptor)
         return None
 
-    def _make_room(self, file: StoredFile, descriptor: int) -> None:
-        """Evict files until this one fits, and reserve its size."""
+    def _wait_for_room(self, file: StoredFile, part: int) -> None:
+        """Reserve the size of a file, as soon as enough other files are not in use."""
         if file.size > self.limit_bytes:
             raise ValueError(
                 f"{file.url} has {file.size / GIB:.3g} GiB, more than the cache may hold ({self.limit_bytes / GIB:.3g} "
                 "GiB); raise --cache-gib, so that it holds all files that are read at a time"
             )
         deadline_s = time.monotonic() + self._max_wait_s
-        part_inode = os.fstat(descriptor).st_ino
-        while True:
-            with locked(os.path.join(self.directory, "lock")):  # Only one process at a time adds up sizes.
-                copies = [(path, info) for path, info in self._copies() if info.st_ino != part_inode]
-                excess = sum(info.st_size for _, info in copies) + file.size - self.limit_bytes
-                for path, info in copies:
-                    if excess > 0 and _evict(path):
-                        excess -= info.st_size
-                if excess <= 0:
-                    os.ftruncate(descriptor, file.size)
-                    return
+        while not self._reserve(file.size, part):
             if time.monotonic() > deadline_s:
                 raise ValueError(
                     f"the cache {self.directory} may hold {self.limit_bytes / GIB:.3g} GiB, all of it in use, and "
@@ -159,11 +188,38 @@ class ShardCache:
                 )
             time.sleep(POLL_S)
 
+    def _reserve(self, size: int, part: int) -> bool:
+        """Evict files until an unfinished one fits, and give it its size. Return whether it fits."""
+        if size > self.limit_bytes:
+            return False
+        with locked(os.path.join(self.directory, "lock")) as counter:  # Only one process at a time adds up sizes.
+            text = os.pread(counter, 20, 0).strip()
+            used = int(text) if text.isdigit() else self.limit_bytes + 1
+            if used + size > self.limit_bytes:
+                used = self._evict_until(self.limit_bytes - size, part)
+            fits = used + size <= self.limit_bytes
+            os.pwrite(counter, f"{used + size * fits:20d}".encode(), 0)
+            if fits:
+                os.ftruncate(part, size)
+        return fits
+
+    def _evict_until(self, allowed_bytes: int, part: int) -> int:
+        """Evict files until the others take at most so much, if possible. Return how much they take."""
+        part_inode = os.fstat(part).st_ino
+        copies = [(path, info) for path, info in self._copies() if info.st_ino != part_inode]
+        used = sum(info.st_size for _, info in copies)
+        spare = int(SPARE_FRACTION * len(copies)) if used > allowed_bytes else 0
+        for path, info in copies:
+            is_needed = used > allowed_bytes
+            if (is_needed or spare > 0) and _evict(path):
+                used, spare = used - info.st_size, spare - (not is_needed)
+        return used
+
     def _copies(self) -> list[tuple[str, os.stat_result]]:
         """List the files in the order of eviction: unfinished ones, then the least recently used."""
         copies = []
         for entry in os.scandir(self.directory):
-            if entry.name.endswith((".arrow", ".part")):
+            if entry.name.endswith((".arrow", ".index", ".part")):
                 with suppress(FileNotFoundError):
                     copies.append((entry.path, entry.stat()))
         return sorted(copies, key=lambda copy: 0 if copy[0].endswith(".part") else copy[1].st_atime_ns)
@@ -172,7 +228,7 @@ class ShardCache:
         for _ in range(DOWNLOAD_ATTEMPTS):
             os.lseek(descriptor, 0, os.SEEK_SET)
             digest, size = hashlib.sha256(), 0
-            for chunk in _chunks(file.url):
+            for chunk in _chunks(file):
                 size += len(chunk)
                 if size > file.size:
                     break
@@ -181,10 +237,7 @@ class ShardCache:
             if size == file.size and digest.hexdigest() == file.sha256:
                 os.fsync(descriptor)
                 return
-        raise ValueError(
-            f"{file.url} is not what its shard's done.json says (SHA-256 {file.sha256[:12]}..., {file.size} bytes); "
-            "rerun `gblend preprocess`"
-        )
+        raise file.changed_error()
 
     def _make_directory(self) -> None:
         os.makedirs(self.directory, mode=0o700, exist_ok=True)
@@ -198,14 +251,32 @@ def default_directory() -> str:
     return os.path.join(tempfile.gettempdir(), f"gblend-shards-{os.getuid()}")
 
 
-def _chunks(url: str) -> Iterator[bytes]:
+def _chunks(file: StoredFile) -> Iterator[bytes]:
     """Yield the bytes of a remote file."""
     try:
-        with open_file(url, block_size=CHUNK_BYTES) as source:
+        with open_file(file.url, block_size=CHUNK_BYTES) as source:
             while chunk := source.read(CHUNK_BYTES):
                 yield chunk
     except FileNotFoundError:
-        raise ValueError(f"{url} is missing; rerun `gblend preprocess`") from None
+        raise file.missing_error() from None
+
+
+def _publish(part: int, path: str) -> None:
+    """Give a checked file its final name."""
+    os.utime(part, ns=(time.time_ns(), CHECKED_NS))
+    os.replace(f"{path}.part", path)
+
+
+def _map_checked(path: str) -> pa.Buffer | None:
+    """Map a file; None if there is none. One that has changed since it was checked is deleted."""
+    with suppress(FileNotFoundError):
+        if os.stat(path).st_mtime_ns != CHECKED_NS:
+            os.unlink(path)
+            return None
+        os.utime(path, ns=(time.time_ns(), CHECKED_NS))
+        with pa.memory_map(path) as file:
+            return file.read_buffer()
+    return None
 
 
 def _evict(path: str) -> bool:

@@ -19,6 +19,7 @@ from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass
 
 import numpy as np
+import pyarrow as pa
 
 from gblend.storage.machine_limits import free_memory_bytes
 from gblend.storage.scratch import Scratch, clean_up, locked, share_scratch
@@ -28,6 +29,9 @@ PREFIX = "gblend-memory-"
 
 MEMORY_FOLDER = "/dev/shm"
 """Where Linux keeps files in memory. Other systems use the directory for temporary files."""
+
+HEADER_BYTES = 64
+"""Bytes before those of `SharedMemory.buffer`, which keep them aligned for Arrow."""
 
 FREE_SHARE = 0.5
 """Part of the free memory that the arrays may take if the user sets no limit."""
@@ -58,6 +62,23 @@ class SharedMemory:
                 fill(np.frombuffer(mmap.mmap(descriptor, size), np.float32).reshape(shape))
                 os.pwrite(descriptor, b"\1", size)
             return np.frombuffer(mmap.mmap(descriptor, size, access=mmap.ACCESS_COPY), np.float32).reshape(shape)
+
+    def buffer(self, name: str, make: Callable[[], pa.Buffer]) -> pa.Buffer:
+        """Return bytes that the first process makes, while the others wait. Without room, each makes its own."""
+        if self.limit_bytes == 0:
+            return make()
+        with self.locked(name) as descriptor:
+            # The size comes first, and is written last.
+            size = int.from_bytes(os.pread(descriptor, 8, 0), "little")
+            if size == 0:
+                data = make()
+                size = data.size
+                if not (self.take(size) and _allocate(descriptor, HEADER_BYTES + size)):
+                    return data
+                with mmap.mmap(descriptor, HEADER_BYTES + size) as mapped:
+                    mapped[HEADER_BYTES:] = memoryview(data).cast("B")
+                os.pwrite(descriptor, size.to_bytes(8, "little"), 0)
+            return pa.py_buffer(mmap.mmap(descriptor, HEADER_BYTES + size, access=mmap.ACCESS_READ)).slice(HEADER_BYTES)
 
     def _folder(self) -> str:
         """Join the other processes. What this process used for another data set is left; its arrays stay valid."""

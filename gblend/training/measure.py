@@ -7,10 +7,11 @@ clip.
 
 Metrics that are not means over clips (mAP and mAUC of multi-label tasks) need the outputs for all clips, which are
 gathered in the same way. This takes 4 bytes per clip and class: for all heads on every worker, and for one head at a
-time on the device. The workers then share the classes and clips to rank.
+time on the device. The workers then share the classes and clips to rank. That is for V and T', whose size is limited.
+The outputs for a split of any size are kept by worker 0 alone (`keep_on_first_worker`).
 """
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
@@ -29,7 +30,7 @@ from gblend.networks.model import BlendModel, eager
 from gblend.schemas import FeatureSpec, Task
 from gblend.scoring.combine_heads import head_mask, log_probs_of
 from gblend.scoring.head_metrics import ACCURACY, CLASSES_FOR_TOP5, TOP5, multi_label_metrics
-from gblend.scoring.head_outputs import HeadOutputs
+from gblend.scoring.head_outputs import HeadOutputs, concatenate_outputs
 from gblend.scoring.metrics import ClassRanking, label_ranking, rank_clips, summarise
 from gblend.scoring.records import HeadScore
 from gblend.training.loss import clip_losses, labelled
@@ -40,6 +41,9 @@ MEASURE_BATCH = 16
 VECTORS_AT_ONCE, SEQUENCES_AT_ONCE = 1024, 128
 """Clips per forward pass of a network that reads only tensors of the user. They are small, so starting the operations
 takes most of the time. Both are multiples of `MEASURE_BATCH`."""
+
+PIECE_BYTES = 16 << 20
+"""Memory of every worker for the outputs of a split, which is measured piece by piece."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -169,6 +173,22 @@ def measure_outputs(
         )
         for key, heads in heads_by_task(model.head_names).items()
     }
+
+
+def pieces_of(clips: int, model: BlendModel, *, views: int = 1) -> Iterator[range]:
+    """Divide clips into pieces whose outputs take about `PIECE_BYTES`.
+
+    Pieces are whole batches on every worker. So with one window per clip, the batches equal those of a single pass.
+    """
+    bytes_per_clip = 4 * views * sum(model.classes.values()) * len(model.branches)
+    group = MEASURE_BATCH * distributed.world_size()
+    size = group * max(1, PIECE_BYTES // (bytes_per_clip * group))
+    return (range(first, min(first + size, clips)) for first in range(0, clips, size))
+
+
+def keep_on_first_worker(pieces: Iterable[Mapping[str, HeadOutputs]], clips: int) -> dict[str, HeadOutputs]:
+    """Join the outputs for `pieces_of` some clips on worker 0. The others help to compute them, and return none."""
+    return concatenate_outputs((piece for piece in pieces if distributed.rank() == 0), clips)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

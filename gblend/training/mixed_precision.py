@@ -64,10 +64,10 @@ def _convolution_seconds(dtype: torch.dtype) -> float:
     """Return the shortest time of some forward and backward passes. The first one also prepares the kernels."""
     layout = torch.channels_last_3d
     shapes = ((2, 32, 4, 16, 16), (32, 32, 3, 3, 3))
-    values = [torch.ones(shape, dtype=dtype).to(memory_format=layout).requires_grad_() for shape in shapes]
+    frames, weight = (torch.ones(shape, dtype=dtype).to(memory_format=layout).requires_grad_() for shape in shapes)
 
     def step() -> None:
-        torch.conv3d(*values, padding=1).sum().backward()
+        torch.conv3d(frames, weight, padding=1).sum().backward()
 
     return min(timeit.repeat(step, timer=time.perf_counter, number=1, repeat=4))
 

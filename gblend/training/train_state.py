@@ -23,6 +23,9 @@ from gblend.training.remedies import Remedy
 State = dict[str, Any]
 """Values by dotted name. Tensors are not copied, so write a state before the next step."""
 
+APPENDED = "appended"
+"""Key of a list of states that only grows. Each of its items is saved once."""
+
 PER_WORKER = ("buffers", "generators")
 """Last parts of the names of values that differ between workers."""
 

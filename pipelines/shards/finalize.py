@@ -13,6 +13,7 @@ import pyarrow.parquet as pq
 from gblend.pipelines.decoding.clip_types import ClipFailure
 from gblend.pipelines.manifest import Manifest
 from gblend.pipelines.settings import PreprocessSummary
+from gblend.pipelines.shards.dataset_index import index_of_shards
 from gblend.pipelines.shards.dataset_plan import DatasetPlan
 from gblend.pipelines.shards.finished_shards import FinishedShard, is_made_of
 from gblend.pipelines.shards.plan import ShardPlan
@@ -24,6 +25,7 @@ from gblend.pipelines.shards.tensors import (
     kept_columns,
     unchanged_columns,
 )
+from gblend.schemas.indexes import DATASET_INDEX_FILE
 from gblend.schemas.layout import (
     ANNOTATIONS,
     ANNOTATIONS_FORMAT,
@@ -107,6 +109,7 @@ def finalize_dataset(dataset_plan: DatasetPlan, tally: Tally, *, wall_s: float) 
     annotations = b""
     if features.format_version >= ANNOTATIONS_FORMAT or not _is_told_by_shards(dataset_plan, tally):
         annotations = _to_parquet(_join_annotations(manifest, ledger))
+    index = _to_parquet(index_of_shards(store, features, {plan.name: done[plan.name] for plan in plans}))
     info = DatasetInfo(
         tasks=manifest.tasks,
         features=features,
@@ -118,9 +121,10 @@ def finalize_dataset(dataset_plan: DatasetPlan, tally: Tally, *, wall_s: float) 
         partial_columns=dataset_plan.info.partial_columns if dataset_plan.info else (),
         # Other contents have another name, so no table is replaced.
         annotations=f"{ANNOTATIONS}{hashlib.sha256(annotations).hexdigest()[:16]}.parquet" if annotations else "",
+        index=hashlib.sha256(index).hexdigest(),
         format_version=max(features.format_version, ANNOTATIONS_FORMAT if annotations else 0),
     )
-    _publish(dataset_plan, info, annotations=annotations, ledger=_to_parquet(ledger))
+    _publish(dataset_plan, info, annotations=annotations, ledger=_to_parquet(ledger), index=index)
     if config.on_change == "redo":
         _remove_former_annotations(dataset_plan, info)
     return PreprocessSummary(
@@ -264,7 +268,7 @@ def _is_told_by_shards(dataset_plan: DatasetPlan, tally: Tally) -> bool:
     return all(is_made_of(tally.finished[plan.name], manifest, plan.positions) for plan in dataset_plan.shards)
 
 
-def _publish(dataset_plan: DatasetPlan, info: DatasetInfo, *, annotations: bytes, ledger: bytes) -> None:
+def _publish(dataset_plan: DatasetPlan, info: DatasetInfo, *, annotations: bytes, ledger: bytes, index: bytes) -> None:
     """Replace the old state of the dataset by the new one, then remove what only older states need.
 
     Readers take everything from ``dataset.json`` and the files that it names, so that its replacement changes all at
@@ -273,6 +277,7 @@ def _publish(dataset_plan: DatasetPlan, info: DatasetInfo, *, annotations: bytes
     old, store = dataset_plan.info, dataset_plan.store
     if annotations:
         store.write(info.annotations, annotations)
+    store.write(DATASET_INDEX_FILE, index)
     documents = [(LEDGER_FILE, ledger), (DATASET_FILE, info.dumps().encode())]
     for name, data in documents if old is None or old.annotations else reversed(documents):
         store.write(name, data)

@@ -33,8 +33,9 @@ from gblend.schemas.features import (
 from gblend.schemas.layout import CLIPS_FILE, SHARD_LEDGER_FILE, ShardDone, feature_file
 from gblend.schemas.tables import BREAKS_OFF, REASONS, has_modality, make_clip_id, pc
 from gblend.schemas.task import decode_tasks
-from gblend.storage.dataset_files import ShardFiles, read_shard_table
+from gblend.storage.dataset_files import read_shard_table
 from gblend.storage.files import Store
+from gblend.storage.shard_files import ShardFiles
 
 THREADS = 16
 """Number of shards that are read at a time."""

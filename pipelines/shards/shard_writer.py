@@ -13,6 +13,7 @@ import os
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, replace
+from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -21,10 +22,13 @@ import pyarrow as pa
 from gblend.pipelines.decoding.clip_types import ClipFailure, EncodedClip
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.finished_shards import rows_hash
+from gblend.schemas.features import STORED_MODALITIES
+from gblend.schemas.indexes import range_index_file
 from gblend.schemas.layout import CLIPS_FILE, DONE_FILE, SHARD_LEDGER_FILE, ShardDone, feature_file
 from gblend.schemas.tables import LEDGER_SCHEMA, PRESENCE_COLUMNS, Status, clips_schema
 from gblend.schemas.task import decode_tasks
 from gblend.storage.files import Store, sha256_of
+from gblend.storage.range_index import make_range_index
 
 
 class ShardWriter:
@@ -64,8 +68,8 @@ class ShardWriter:
                 self.write(modality, pa.Table.from_batches([batch]))
         self.outcomes.append(clip)
 
-    def finish(self, files: Mapping[str, str]) -> None:
-        """Complete `done` after the files are closed. ``files`` has their paths by name."""
+    def finish(self, files: Mapping[str, str], checksums: Mapping[str, str]) -> None:
+        """Complete `done` after the files are closed, given their paths and checksums by name."""
         failed = sum(isinstance(clip, ClipFailure) for clip in self.outcomes)
         self.done = replace(
             self.done,
@@ -74,7 +78,7 @@ class ShardWriter:
             present={**self.done.present, **self._present},
             fingerprints={**self.done.fingerprints, **self._fingerprints},
             specs={**self.done.specs, **self._specs},
-            checksums={**self.done.checksums, **{name: sha256_of(path) for name, path in files.items()}},
+            checksums={**self.done.checksums, **checksums},
             sizes={**self.done.sizes, **{name: os.path.getsize(path) for name, path in files.items()}},
             versions=self.versions,
         )
@@ -125,7 +129,9 @@ def _open_files(
     """Open a file for each modality. At the end, write the tables of a new shard of these rows, and ``done.json``."""
     tables = () if rows is None else (CLIPS_FILE, SHARD_LEDGER_FILE)
     names = {f"{shard}/{file}": file for file in (*map(feature_file, modalities), *tables)}
-    with store.publish(list(names)) as paths:
+    # A custom modality is rarely larger than a cache. If it is, its first reader makes its index.
+    indexed = [f"{shard}/{feature_file(modality)}" for modality in modalities if modality in STORED_MODALITIES]
+    with store.publish([*names, *map(range_index_file, indexed)]) as paths:
         files = {file: paths[name] for name, file in names.items()}
         with ExitStack() as stack:
             opened = {
@@ -138,8 +144,17 @@ def _open_files(
             for file, table in ((CLIPS_FILE, _clips_table(rows, writer.outcomes)), (SHARD_LEDGER_FILE, writer.ledger)):
                 with pa.ipc.new_file(files[file], table.schema) as opened_table:
                     opened_table.write_table(table)
-        writer.finish(files)
+        checksums = {names[name]: _write_range_index(paths[name], paths[range_index_file(name)]) for name in indexed}
+        writer.finish(files, {file: checksums.get(file) or sha256_of(path) for file, path in files.items()})
     store.write(f"{shard}/{DONE_FILE}", writer.done.dumps().encode())
+
+
+def _write_range_index(path: str, index_path: str) -> str:
+    """Write the index of a modality's file, and return the SHA-256 of that file."""
+    with open(path, "rb") as source:
+        index, sha256 = make_range_index(source)
+    Path(index_path).write_bytes(index)
+    return sha256
 
 
 def _without_modalities(done: ShardDone, modalities: Collection[str]) -> ShardDone:

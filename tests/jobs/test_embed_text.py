@@ -9,7 +9,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from gblend.data.shard_reader import ClipReader, read_index
+from gblend.data.clip_index import read_index
+from gblend.data.shard_reader import ClipReader
 from gblend.jobs.cli import main
 from gblend.storage.dataset_files import read_dataset_info
 

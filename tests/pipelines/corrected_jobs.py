@@ -1,6 +1,7 @@
 """A dataset whose manifest is corrected: the clips before and afterwards, and what training then reads."""
 
-from gblend.data.shard_reader import ClipReader, read_index
+from gblend.data.clip_index import read_index
+from gblend.data.shard_reader import ClipReader
 from gblend.pipelines.annotations import parse_table
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.dataset import PreprocessConfig

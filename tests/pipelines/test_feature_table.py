@@ -13,8 +13,9 @@ import pyarrow.parquet as pq
 import pytest
 
 from gblend.config import BlendConfig, TrainConfig
+from gblend.data.clip_index import read_index
 from gblend.data.run_data import load_run_data
-from gblend.data.shard_reader import ClipReader, read_index
+from gblend.data.shard_reader import ClipReader
 from gblend.inspection.inventory import take_inventory
 from gblend.inspection.inventory_text import to_text
 from gblend.jobs.cli import main

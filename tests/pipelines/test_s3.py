@@ -6,7 +6,8 @@ from multiprocessing.connection import Connection
 
 import pytest
 
-from gblend.data.shard_reader import ClipReader, read_index
+from gblend.data.clip_index import read_index
+from gblend.data.shard_reader import ClipReader
 from gblend.pipelines.annotations import from_folder, list_files, parse_table
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.dataset import preprocess

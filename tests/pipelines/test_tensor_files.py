@@ -10,8 +10,9 @@ import numpy as np
 import pyarrow.parquet as pq
 import pytest
 
+from gblend.data.clip_index import read_index
 from gblend.data.inputs import custom_input
-from gblend.data.shard_reader import ClipReader, read_index
+from gblend.data.shard_reader import ClipReader
 from gblend.inspection.inventory import take_inventory
 from gblend.pipelines.annotations import parse_table
 from gblend.pipelines.build_manifest import build_manifest

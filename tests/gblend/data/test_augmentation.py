@@ -10,7 +10,7 @@ from gblend.data.batches import measuring_loader, training_batches, training_loa
 from gblend.data.choose_window import Window, choose_window
 from gblend.data.inputs import cut_window, enlargement, to_inputs, window_spec
 from gblend.data.run_data import load_run_data
-from gblend.data.shard_reader import StoredClip
+from gblend.data.stored_clip import StoredClip
 from gblend.jobs.recipes import RECIPES
 from gblend.networks.model import make_model
 from gblend.schemas import FeatureSpec, FlowSpec, RgbSpec

@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 
 from gblend.config import InputConfig
+from gblend.data.clip_index import resolve_modalities
 from gblend.data.run_data import load_run_data
-from gblend.data.shard_reader import resolve_modalities
 from gblend.schemas import FeatureSpec, RgbSpec
 from gblend.storage.dataset_files import read_dataset_info
 from tests.gblend.shards import gradient_clip, write_dataset

@@ -8,7 +8,7 @@ import torch
 from gblend.config import InputConfig
 from gblend.data.choose_window import Views, Window, choose_window, sound_mask
 from gblend.data.inputs import RGB_MEAN, RGB_STD, cut_window, to_inputs, window_spec
-from gblend.data.shard_reader import StoredClip
+from gblend.data.stored_clip import StoredClip
 from gblend.schemas import FeatureSpec, FlowSpec, LogmelSpec, RgbSpec
 from tests.gblend.shards import encode_flow, encode_rgb
 

@@ -3,20 +3,21 @@
 import threading
 import time
 from pathlib import Path
-from types import SimpleNamespace
 
 import fsspec
 import pytest
 
 from gblend.config import InputConfig, TrainConfig
 from gblend.data.batches import training_batches, training_loader
+from gblend.data.clip_index import read_index
 from gblend.data.prefetch import Prefetch
 from gblend.data.run_data import load_run_data
-from gblend.data.shard_reader import ClipReader, read_index
-from gblend.data.shared_loader import LoaderSettings, cache_warning
+from gblend.data.shard_reader import ClipReader
+from gblend.data.shared_loader import LoaderSettings, describe_reading
 from gblend.schemas import FeatureSpec, RgbSpec
-from gblend.storage.dataset_files import ShardFiles, read_dataset_info
+from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.shard_cache import ShardCache, StoredFile
+from gblend.storage.shard_files import ShardFiles
 from tests.gblend.shards import gradient_clip, write_dataset, write_done
 from tests.gblend.small_cache import make_cache, name, names, wait_for
 
@@ -82,14 +83,12 @@ def test_a_cache_smaller_than_the_data_is_enough(local, remote, tmp_path):
     assert sum(path.stat().st_size for path in (tmp_path / "cache").iterdir()) <= 4 * largest
 
 
-@pytest.mark.parametrize(("spare", "warned"), [(0, False), (-1, True)])
-def test_a_cache_that_cannot_hold_an_epoch_is_told_of(remote, tmp_path, spare, warned):
-    files = ShardFiles(remote)
-    needed = sum(files.stored(f"train/{i:05d}", f"{m}.arrow").size for i in range(7) for m in ("rgb", "logmel"))
+@pytest.mark.parametrize(("spare", "choice"), [(0, "each node copies"), (-1, "windows are read by byte ranges: about")])
+def test_a_dataset_is_copied_if_it_fits_into_the_cache(local, remote, tmp_path, spare, choice):
+    needed = sum(path.stat().st_size for name in ("rgb", "logmel") for path in local.glob(f"*/*/{name}.arrow"))
     cache = ShardCache(str(tmp_path / "cache"), limit_bytes=needed + spare)
-    line = cache_warning([load_run_data(remote, CONFIG, LoaderSettings(cache=cache)).train])
-    assert (line is not None) == warned
-    assert not warned or "files will be fetched again and again; raise --cache-gib" in line
+    assert choice in describe_reading(load_run_data(remote, CONFIG, LoaderSettings(cache=cache)).train)
+    assert describe_reading(load_run_data(str(local), CONFIG, LoaderSettings(cache=cache)).train) is None
 
 
 def test_a_shard_that_is_not_finished_is_one_line(remote, tmp_path):
@@ -144,8 +143,8 @@ def died(monkeypatch) -> list:
 
 def test_threads_that_fetch_ahead_agree_on_where_they_are(died):
     fetched: list = []
-    files = ShardFiles("memory://flaky")
-    files.cache = SimpleNamespace(fetch=fetched.append)  # pyright: ignore[reportAttributeAccessIssue]
+    files = ShardFiles("memory://flaky", ShardCache(limit_bytes=1))
+    files.cache.fetch = fetched.append
     files.stored = lambda shard, name: StoredFile(url=name, sha256="", size=1)
     names = [f"{i:03d}.arrow" for i in range(200)]
     Prefetch(files, [[("train/00000", name)] for name in names], ahead_bytes=1000).join()
@@ -154,8 +153,8 @@ def test_threads_that_fetch_ahead_agree_on_where_they_are(died):
 
 def test_a_source_that_does_not_answer_ends_fetching_ahead_without_a_traceback(flaky, died):
     flaky.period = 1
-    files = ShardFiles("memory://flaky")
-    files.cache = SimpleNamespace(fetch=pytest.fail)  # pyright: ignore[reportAttributeAccessIssue]
+    files = ShardFiles("memory://flaky", ShardCache(limit_bytes=1))
+    files.cache.fetch = pytest.fail
     Prefetch(files, [[("train/00000", "rgb.arrow")]], ahead_bytes=10).join()
     assert died == []
     assert flaky.requests == 4

@@ -9,7 +9,9 @@ import pyarrow as pa
 import pytest
 
 from gblend.data.annotations import rows_by_shard
-from gblend.data.shard_reader import ClipReader, StoredClip, read_index, resolve_modalities
+from gblend.data.clip_index import read_index, resolve_modalities
+from gblend.data.shard_reader import ClipReader
+from gblend.data.stored_clip import StoredClip
 from gblend.schemas import FeatureSpec, FlowSpec, RgbSpec, Task
 from gblend.schemas.features import FORMAT_VERSION
 from gblend.storage.dataset_files import read_dataset_info

@@ -15,7 +15,8 @@ from PIL import Image
 from timm.data import create_transform, resolve_data_config
 from timm.models import save_for_hf
 
-from gblend.data.shard_reader import ClipReader, read_index
+from gblend.data.clip_index import read_index
+from gblend.data.shard_reader import ClipReader
 from gblend.embedding.clip_encoder import embed_clips
 from gblend.embedding.embed_dataset import EmbedConfig, ShardEmbedder, embed_dataset
 from gblend.embedding.finished_dataset import write_column

@@ -7,7 +7,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from gblend.data.shard_reader import StoredClip
+from gblend.data.stored_clip import StoredClip
 from gblend.inspection.inventory import take_inventory
 from gblend.inspection.inventory_text import NO_FINDINGS, NO_FINDINGS_BETWEEN_SPLITS, findings, to_text
 from gblend.inspection.media_statistics import recorded_logmel

@@ -9,7 +9,7 @@ import pytest
 
 from gblend.config import OptimConfig
 from gblend.data.choose_window import Views, choose_window
-from gblend.data.shard_reader import StoredClip
+from gblend.data.stored_clip import StoredClip
 from gblend.jobs.predict import decode_job
 from gblend.over_time import film_parts
 from gblend.over_time.curves import Curves, predict_curves, window_s

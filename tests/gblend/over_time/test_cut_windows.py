@@ -4,7 +4,7 @@ import numpy as np
 
 from gblend.config import InputConfig
 from gblend.data.clip_memory import decode_once
-from gblend.data.shard_reader import decode_clip_rows
+from gblend.data.stored_clip import decode_clip_rows
 from gblend.over_time.film_parts import cut_window
 from gblend.pipelines.decoding.clip_types import ClipRequest, DecodeJob, DecodeLimits, EncodedClip, SourceRequest
 from gblend.pipelines.decoding.subprocess_client import shared_decoder

@@ -6,7 +6,6 @@ import scipy.optimize
 import scipy.special
 import torch
 
-from gblend.scoring import fit_stack as module
 from gblend.scoring.combine_heads import combine_heads, logits_of, mean_of_logits, stack, stack_of_logits
 from gblend.scoring.fit_stack import Stack, fit_stack
 
@@ -65,7 +64,7 @@ def test_the_stack_equals_that_of_two_classes_per_label():
 def test_the_fit_does_not_depend_on_the_size_of_chunks(monkeypatch):
     logits, truth = random_logits()
     whole = fitted_stack(logits, truth)
-    monkeypatch.setattr(module, "CHUNK_BYTES", 8 * 3 * CLASSES * 11)
+    monkeypatch.setattr("gblend.scoring.metrics.CHUNK_VALUES", 3 * CLASSES * 11)
     np.testing.assert_allclose(fitted_stack(logits, truth).weights, whole.weights, atol=1e-6)
 
 

@@ -7,7 +7,6 @@ import pytest
 import scipy.optimize
 import scipy.special
 
-from gblend.scoring import fit_stack as module
 from gblend.scoring.combine_heads import best_available, mean, stack
 from gblend.scoring.fit_stack import fit_stack
 from gblend.scoring.head_outputs import HeadOutputs, join_outputs
@@ -82,7 +81,7 @@ def test_no_point_of_a_fine_grid_is_better_than_the_stack():
 
 def test_the_fit_does_not_depend_on_the_size_of_chunks(monkeypatch):
     whole = fitted(outputs())
-    monkeypatch.setattr(module, "CHUNK_BYTES", 8 * 3 * CLASSES * 7)
+    monkeypatch.setattr("gblend.scoring.metrics.CHUNK_VALUES", 3 * CLASSES * 7)
     np.testing.assert_allclose(fitted(outputs()).weights, whole.weights, atol=1e-6)
 
 

@@ -17,7 +17,7 @@ from fsspec.implementations.memory import MemoryFileSystem
 
 from gblend.config import ComputeConfig
 from gblend.storage import shard_cache
-from gblend.storage.shard_cache import ShardCache, StoredFile
+from gblend.storage.shard_cache import SPARE_FRACTION, ShardCache, StoredFile
 from gblend.storage.store_errors import StoreError
 from tests.gblend.small_cache import SIZE, content, make_cache, name, names, put, wait_for
 
@@ -105,9 +105,23 @@ def test_a_download_that_was_killed_leaves_nothing_that_is_taken_for_the_file(so
 def test_what_a_killed_download_left_makes_room_for_other_files(source, tmp_path):
     cache = make_cache(tmp_path, files=2)
     cache.fetch(put(source, "a"))
-    (tmp_path / "cache" / "dead.arrow.part").write_bytes(bytes(SIZE))
+    dead = put(source, "dead")
+    if (process := os.fork()) == 0:
+        ShardCache._download = lambda *_: os.kill(os.getpid(), signal.SIGKILL)
+        cache.fetch(dead)
+    os.waitpid(process, 0)
+    assert f"{name(dead)}.part" in names(tmp_path)
     cache.fetch(put(source, "b"))
     assert names(tmp_path) == {name(put(source, "a")), name(put(source, "b"))}
+
+
+def test_a_full_cache_is_not_listed_for_every_download(source, tmp_path, monkeypatch):
+    cache, listings, scandir = make_cache(tmp_path, files=2), [], os.scandir
+    monkeypatch.setattr(os, "scandir", lambda path: listings.append(path) or scandir(path))
+    for number in range(600):  # The cache has room for 200.
+        cache.open_derived(f"{number}.index", lambda: bytes(SIZE // 100))
+    assert len(listings) <= 1 + 400 / (SPARE_FRACTION * 200)
+    assert 190 <= len(names(tmp_path)) <= 200
 
 
 def test_of_several_processes_that_want_a_file_one_fetches_it(source, tmp_path, monkeypatch):

@@ -5,8 +5,8 @@ from dataclasses import replace
 
 import pytest
 
-from gblend.data.run_data import fingerprint
-from gblend.data.shard_reader import read_index
+from gblend.data.clip_index import read_index
+from gblend.data.fingerprints import fingerprint
 from gblend.pipelines.annotations import parse_table
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.manifest import Manifest

@@ -1,0 +1,250 @@
+"""Which clips a run uses for what: T for training, V and T' for measuring O and G, and the splits for the scores.
+
+The first process of a machine makes this choice. The others map its result from shared memory.
+"""
+
+import json
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+
+import numpy as np
+import pyarrow as pa
+from jaxtyping import Bool, Int
+
+from gblend.channel_statistics import channel_statistics
+from gblend.config import BlendConfig, TrainConfig
+from gblend.config.heads import tasks_by_key
+from gblend.data.clip_index import ClipIndex
+from gblend.data.clip_memory import ClipMemory
+from gblend.data.fingerprints import annotations_fingerprint, fingerprint
+from gblend.data.run_dataset_info import RunDatasetInfo
+from gblend.data.shard_reader import ClipReader
+from gblend.data.split import (
+    MODALITY_TEXTS,
+    UNTRAINED,
+    Split,
+    count_classes,
+    left_out_notes,
+    name_some,
+    open_split,
+    strata,
+)
+from gblend.holdout import hold_out, sample_groups
+from gblend.schemas import SPLITS, DatasetInfo, ShardEntry, Task, TensorSpec
+
+CANDIDATES = 5
+"""If V is limited, V and T' are chosen from a random sample with this many times their clips. That is enough to
+stratify them, and takes the same time for any dataset."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class RunClips:
+    """The clips of a run. `gblend.data.run_data.RunData` describes the other fields."""
+
+    indexes: dict[str, ClipIndex]
+    """T (``train``), V (``heldout``), and the splits that are scored."""
+    train_slice: list[int]
+    probe_part: list[int] | None
+    columns: dict[str, TensorSpec]
+    """Custom modalities, with their statistics over the training split."""
+    fingerprint: str
+    annotations: str
+    excluded: dict[str, int]
+    unlabelled: dict[str, int]
+    notes: list[str]
+    class_counts: dict[str, list[int]]
+
+    def to_arrow(self) -> pa.Buffer:
+        """Return an Arrow IPC file with a record batch for each index, and the rest as JSON in its metadata."""
+        values = {name: getattr(self, name) for name in self.__slots__}
+        values |= {"indexes": list(self.indexes), "columns": {n: spec.to_json() for n, spec in self.columns.items()}}
+        batches, sink = [index.to_arrow() for index in self.indexes.values()], pa.BufferOutputStream()
+        with pa.ipc.new_file(sink, batches[0].schema.with_metadata({"clips": json.dumps(values)})) as writer:
+            for batch in batches:
+                writer.write_batch(batch)
+        return sink.getvalue()
+
+    @classmethod
+    def from_arrow(cls, stored: pa.Buffer) -> "RunClips":
+        """Read the result of `to_arrow`. The indexes point into it."""
+        file = pa.ipc.open_file(stored)
+        values = json.loads(file.schema.metadata[b"clips"])
+        values["indexes"] = {
+            name: ClipIndex.from_arrow(file.get_batch(at)) for at, name in enumerate(values["indexes"])
+        }
+        values["columns"] = {name: TensorSpec.from_json(spec) for name, spec in values["columns"].items()}
+        return cls(**values)
+
+
+def open_run_clips(
+    reader: ClipReader, memory: ClipMemory, info: DatasetInfo, config: TrainConfig, *, shards: Sequence[ShardEntry]
+) -> RunClips:
+    """Choose the clips of a run, unless another process has. ``shards`` are those that ``dataset.json`` names."""
+    blend = config.blend
+    decisive = [info.annotations, config.modalities, config.missing, config.fold, blend.probe_fraction]
+    decisive += [blend.holdout_share, blend.holdout_seed, blend.holdout_max_clips]
+    choose = partial(_choose_clips, reader, memory, info, config, shards)
+    clips = RunClips.from_arrow(memory.buffer(f"run clips {json.dumps(decisive)}", lambda: choose().to_arrow()))
+    pa.default_memory_pool().release_unused()  # Arrow would keep the memory of the annotations for its next table.
+    return clips
+
+
+def _choose_clips(
+    reader: ClipReader, memory: ClipMemory, info: DatasetInfo, config: TrainConfig, shards: Sequence[ShardEntry]
+) -> RunClips:
+    tasks, modalities, blend = tasks_by_key(info.tasks), reader.modalities, config.blend
+    opened = {
+        split: open_split(
+            reader.files,
+            info,
+            split,
+            modalities,
+            missing=config.missing,
+            unlabelled="drop" if split == "train" else "allow",
+            fold=config.fold,
+        )
+        for split in (SPLITS if config.fold else dict.fromkeys(("train", *info.splits)))
+    }
+    pool = opened["train"].clips
+    scored = {name: split.clips for name, split in opened.items() if name != "train" and len(split.clips)}
+    for name, clips in scored.items():
+        require_disjoint(pool, clips, name, fold=config.fold)
+    limit = blend.holdout_limit(len(pool))
+    is_heldout = choose_heldout(pool, blend)
+    train, heldout = pool.take(~is_heldout), pool.take(is_heldout)
+    require_labels({"training": train, "held-out": heldout, **scored}, tasks)
+    probe_part = candidates = choose_probe_clips(train, blend.probe_fraction, seed=blend.holdout_seed)
+    if limit:
+        candidates = probe_part[sample_groups(np.arange(len(probe_part)), CANDIDATES * limit, seed=blend.holdout_seed)]
+    train_slice = candidates[choose_train_eval_positions(train.take(candidates), len(heldout), seed=blend.holdout_seed)]
+    class_counts = {key: count_classes(train.labels[key], len(task.classes)) for key, task in tasks.items()}
+    empty = [] if config.modalities else [name for name in info.modalities if name not in modalities]
+    standardised = standardise(info, opened["train"].stored, reader, memory, shards=shards)
+    columns = dict(RunDatasetInfo.of(standardised, modalities).columns)
+    return RunClips(
+        indexes={"train": train, "heldout": heldout, **scored},
+        train_slice=train_slice.tolist(),
+        probe_part=None if len(probe_part) == len(train) else probe_part.tolist(),
+        columns=columns,
+        fingerprint=fingerprint(info.features, [pool, *scored.values()], columns=columns, holdout_limit=limit),
+        annotations=annotations_fingerprint(
+            {name: split.stored for name, split in opened.items()}, tasks, splits="folds" if config.fold else "given"
+        ),
+        excluded={name: split.count("missing") for name, split in opened.items()},
+        unlabelled={name: split.count("unlabelled") for name, split in opened.items()},
+        notes=list(run_notes(opened, tasks, class_counts, empty=empty)),
+        class_counts=class_counts,
+    )
+
+
+def choose_heldout(pool: ClipIndex, blend: BlendConfig) -> Bool[np.ndarray, " clips"]:
+    """Return the mask of V among the clips of the training split."""
+    limit, seed = blend.holdout_limit(len(pool)), blend.holdout_seed
+    if not limit:
+        return hold_out(strata(pool), pool.groups, blend.holdout_share, seed=seed)
+    is_heldout, positions = np.zeros(len(pool), bool), sample_groups(pool.groups.codes(), CANDIDATES * limit, seed=seed)
+    candidates = pool.take(positions)
+    is_heldout[positions] = hold_out(strata(candidates), candidates.groups, limit / len(candidates), seed=seed)
+    return is_heldout
+
+
+def run_notes(
+    opened: Mapping[str, Split],
+    tasks: Mapping[str, Task],
+    class_counts: Mapping[str, Sequence[int]],
+    *,
+    empty: list[str],
+) -> tuple[str, ...]:
+    """Say what users should know about the clips of a run. ``empty`` are the modalities that no clip has."""
+    notes = [f"No clip has {name_some([MODALITY_TEXTS.get(name, name) for name in empty])}."] if empty else []
+    notes += left_out_notes(opened, tasks)
+    if not any(len(split.clips) for name, split in opened.items() if name != "train"):
+        notes.append("There is no labelled clip in val or test, so the network is not scored.")
+    for key, task in tasks.items():
+        untrained = [name for name, count in zip(task.classes, class_counts[key], strict=True) if count == 0]
+        if untrained:
+            notes.append(f"{UNTRAINED} {task.name}: {name_some(untrained)}.")
+    return tuple(notes)
+
+
+def require_labels(parts: Mapping[str, ClipIndex], tasks: Mapping[str, Task]) -> None:
+    """Raise ``ValueError`` if a task has no label at all in one of the parts (training, held-out, or a split)."""
+    for part, index in parts.items():
+        for key, task in tasks.items():
+            if index.labels[key].null_count == len(index):
+                raise ValueError(
+                    f"task {task.name!r} has no label on any of the {len(index)} {part} clips; label some, or leave "
+                    "the task out of the manifest"
+                )
+
+
+def require_disjoint(train: ClipIndex, other: ClipIndex, split: str, *, fold: str = "") -> None:
+    """Raise ``ValueError`` if train and ``split`` share a source video, because its clips would not be unseen data."""
+    shared = train.uris.shared_with(other.uris)
+    if shared:
+        kind = f"value of {fold.partition('=')[0]}" if fold else "split"
+        raise ValueError(
+            f"{len(shared)} source videos are both in train and in {split}, for example {min(shared)!r}: scores there "
+            f"would not be of unseen data; give every video one {kind} in the manifest"
+        )
+
+
+def standardise(
+    info: DatasetInfo, train: ClipIndex, reader: ClipReader, memory: ClipMemory, *, shards: Sequence[ShardEntry]
+) -> DatasetInfo:
+    """Return the dataset with statistics of its custom modalities over these training clips.
+
+    ``dataset.json`` has them for all clips of its training ``shards``. They differ from the training clips after a
+    change of the splits, with folds, and with former annotations.
+    """
+    if train.shards.counts() == {shard.name: shard.clips for shard in shards if shard.split == "train" and shard.clips}:
+        return info
+    columns = {
+        name: _standardised(name, spec, train.take(train.present[name]), reader, memory)
+        for name, spec in info.columns.items()
+        if name in reader.modalities
+    }
+    return replace(info, columns={**info.columns, **columns})
+
+
+def _standardised(name: str, spec: TensorSpec, clips: ClipIndex, reader: ClipReader, memory: ClipMemory) -> TensorSpec:
+    if not len(clips):
+        raise ValueError(f"no training clip has {name}; leave it out with --modalities, or change the splits")
+    is_stretched = not spec.sha256 and len(spec.shape) > 1
+    stored = None if is_stretched else memory.stored(name, spec)
+
+    def tensors() -> Iterable[np.ndarray]:
+        if stored is None:
+            rows = zip(clips.shards, clips.rows.tolist(), strict=True)
+            return (reader.read(shard, row, (name,)).columns[name] for shard, row in rows)
+        values = stored[memory.numbers(clips)]
+        # One chunk is faster. For several channels, it adds the vectors in the same order, so no bit changes.
+        return [values] if values.ndim == 2 and values.shape[1] > 1 else values
+
+    mean, sd = channel_statistics(tensors, spec.channels)
+    return replace(spec, mean=mean, sd=sd)
+
+
+def choose_probe_clips(train: ClipIndex, fraction: float, *, seed: int) -> Int[np.ndarray, " chosen"]:
+    """Return the positions of the clips that short probes train on.
+
+    They are about ``fraction`` of every class, in whole groups, chosen in the same way as V.
+    """
+    if fraction == 1.0:
+        return np.arange(len(train))
+    try:
+        return np.flatnonzero(hold_out(strata(train), train.groups, fraction, seed=seed))
+    except ValueError:
+        raise ValueError(
+            f"blend.probe_fraction ({fraction:g}) of {len(train)} training clips in {len(set(train.groups))} groups is "
+            "none or all of them; use more clips, or 1"
+        ) from None
+
+
+def choose_train_eval_positions(train: ClipIndex, size: int, *, seed: int) -> Int[np.ndarray, " chosen"]:
+    """Return the positions of T': ``size`` clips of T, stratified by class, the same for every run."""
+    if size >= len(train):
+        return np.arange(len(train))
+    # Groups may be divided, because T' is not held out from anything.
+    return np.flatnonzero(hold_out(strata(train), range(len(train)), size / len(train), seed=seed))

@@ -1,0 +1,104 @@
+"""A clip as its shard stores it, from its rows in the files of its modalities."""
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+
+from gblend.schemas import TensorSpec
+from gblend.schemas.features import STORED_MODALITIES
+
+Encoded = bytes | memoryview | pa.Buffer
+"""One stored image. A buffer points into the memory-mapped file."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class StoredClip:
+    """The stored data of one clip. A modality is None if the clip lacks it or it was not read."""
+
+    rgb: Sequence[Encoded] | None = None
+    """Encoded frames."""
+    flow: Sequence[Encoded] | None = None
+    """Encoded flow images, with the horizontal component above the vertical one."""
+    logmel: np.ndarray | None = None
+    """float16 (time, mel)."""
+    audio_start_s: float = 0.0
+    audio_end_s: float = 0.0
+    """The sound covers [audio_start_s, audio_end_s) of the clip; both are 0 without sound. The rest is padding."""
+    waveform: Encoded | None = None
+    """The sound of the whole clip as a FLAC file (`gblend.storage.flac`)."""
+    levels: np.ndarray | None = None
+    """int16 (sample): the decoded sound. None: ``waveform`` must be decoded."""
+    height: int = 0
+    width: int = 0
+    """Size of a frame in pixels; 0 without a picture."""
+    columns: dict[str, np.ndarray] = field(default_factory=dict)
+    """Custom tensors of the clip, float32, by modality."""
+
+    def has(self, modality: str) -> bool:
+        """Return whether the clip has a modality."""
+        return modality in self.columns or (modality in STORED_MODALITIES and getattr(self, modality) is not None)
+
+
+class StoredImages(Sequence[Encoded]):
+    """The encoded images of a clip. Each is looked up when it is needed, because a window uses few of them."""
+
+    def __init__(self, values: pa.LargeBinaryArray) -> None:
+        self._values = values
+
+    def __len__(self) -> int:
+        return len(self._values)
+
+    def __getitem__(self, at: int) -> pa.Buffer:  # pyright: ignore[reportIncompatibleMethodOverride]
+        return self._values[at].as_buffer()
+
+
+AUDIO_SPAN = ("audio_start_s", "audio_end_s")
+"""Columns of `StoredClip` that both files with sound have."""
+
+
+def _values_in_row(modality: str, row: pa.RecordBatch) -> Any:
+    """Return the images of a clip, or the numbers of its log-mel."""
+    values = row.column(row.num_columns - 1)[0].values
+    if modality == "logmel":
+        return values.to_numpy(zero_copy_only=True)
+    return () if values is None else StoredImages(values)
+
+
+def decode_clip_rows(
+    rows: Mapping[str, pa.RecordBatch],
+    columns: Mapping[str, TensorSpec],
+    values_of: Callable[[str, pa.RecordBatch], Any] = _values_in_row,
+) -> StoredClip:
+    """Return a clip from its row in the file of every modality. ``columns`` holds the specs of custom modalities.
+
+    ``values_of`` returns the images or the log-mel, for rows of an index, which have only the other columns.
+    """
+    values: dict = {"columns": {}}
+    for modality, row in rows.items():
+        if modality in columns:
+            if row.column(f"has_{modality}")[0].as_py():
+                flat = row.column("values")[0].values.to_numpy(zero_copy_only=True)
+                shape = columns[modality].shape
+                # Tensors from files may have any length in time.
+                values["columns"][modality] = flat.reshape(-1, *shape[1:]) if len(shape) > 1 else flat
+            continue
+        if modality == "logmel":
+            count = row.column("n_frames")[0].as_py()
+            if count is not None:
+                values["logmel"] = values_of(modality, row).reshape(count, row.column("n_mels")[0].as_py())
+                values |= {name: row.column(name)[0].as_py() for name in AUDIO_SPAN}
+            continue
+        if modality == "waveform":
+            sound = row.column("sound")[0]
+            if sound.is_valid:
+                values["waveform"] = sound.as_buffer()
+                values |= {name: row.column(name)[0].as_py() for name in AUDIO_SPAN}
+            continue
+        height = row.column("height")[0].as_py()
+        if height is not None and len(images := values_of(modality, row)) > 0:
+            values[modality] = images
+            values["height"], values["width"] = height, row.column("width")[0].as_py()
+    return StoredClip(**values)
