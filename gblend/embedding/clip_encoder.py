@@ -1,5 +1,6 @@
 """Encoders of stored clips: of their pictures, their sound or their text."""
 
+import logging
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -20,6 +21,8 @@ from gblend.embedding.speech import load_recogniser, spoken_text
 from gblend.embedding.text_encoder import load_text_encoder
 from gblend.schemas.features import FeatureSpec, RgbSpec, StoredModality
 from gblend.storage.flac import from_flac
+
+logger = logging.getLogger(__name__)
 
 AHEAD = 3
 """Number of prepared clips that wait for the encoder, besides those that threads are preparing."""
@@ -81,9 +84,9 @@ def load_clip_encoder(
     )
 
 
-def load_clip_text_encoder(name: str, *, device: str, batch_size: int = 32) -> ClipEncoder:
-    """Load an encoder of text. For its name, see `gblend.embedding.text_encoder`."""
-    encoder = load_text_encoder(name, device=torch.device(device))
+def load_clip_text_encoder(name: str, *, device: str, batch_size: int = 32, stored_checksum: str = "") -> ClipEncoder:
+    """Load an encoder of text. For its name and ``stored_checksum``, see `gblend.embedding.text_encoder`."""
+    encoder = load_text_encoder(name, device=torch.device(device), stored_checksum=stored_checksum)
     return ClipEncoder(
         reads="text",
         encode=partial(encoder.encode_clips, batch_size=batch_size),
@@ -95,17 +98,23 @@ def load_clip_text_encoder(name: str, *, device: str, batch_size: int = 32) -> C
 def load_encoder_of(source: EmbeddingSource, features: FeatureSpec, *, device: str) -> ClipEncoder:
     """Load the encoder that made a modality. If it read what was said, a recogniser writes that down first."""
     if source.reads == "text":
-        return load_clip_text_encoder(source.encoder, device=device)
+        return load_clip_text_encoder(source.encoder, device=device, stored_checksum=source.weights_sha256)
     if not source.recogniser:
         return load_clip_encoder(source.encoder, features, device=device, fps=source.fps)
     recogniser = load_recogniser(source.recogniser, features, device=device, language=source.language)
-    if not is_same_model((source.recogniser, recogniser.checksum), (source.recogniser, source.recogniser_sha256)):
+    if source.recogniser_sha256 == recogniser.former_checksum:
+        logger.warning(
+            f"the run was trained on transcripts ({source.column!r}) of an earlier version of gblend, which lost "
+            "words, and now gets corrected ones, so predictions may differ; to train on those, run `gblend transcribe` "
+            "and `gblend embed` with --on-change redo"
+        )
+    elif not is_same_model((source.recogniser, recogniser.checksum), (source.recogniser, source.recogniser_sha256)):
         raise ValueError(
             f"{source.recogniser} has other weights or code (SHA-256 {recogniser.checksum[:12]}) than when it wrote "
             f"{source.column!r} ({source.recogniser_sha256[:12]}); put those back, or run `gblend transcribe` and "
             "`gblend embed` with --on-change redo and train again"
         )
-    words = load_clip_text_encoder(source.encoder, device=device)
+    words = load_clip_text_encoder(source.encoder, device=device, stored_checksum=source.weights_sha256)
 
     def encode(clips: Iterable[StoredClip]) -> Iterator[np.ndarray | None]:
         phrases = recogniser.transcribe_clips(clips, batch_size=1)

@@ -172,6 +172,8 @@ def _remove_other(
         return
     if config.on_change == "refuse" and (others or not sources):
         made = f"by {others[0].text}" if others else "with `gblend column`"
+        if others and source.column and replace(others[0], weights_sha256=source.weights_sha256).text == source.text:
+            made += ", with other weights or code, or by an earlier version of gblend that computed other vectors"
         raise ValueError(
             f"{config.data} has a modality {config.name!r} that was made {made}; choose another --name, or replace it "
             "with --on-change redo"

@@ -3,13 +3,17 @@
     transformers:NAME    a model of the Hugging Face hub or a folder, such as ``sentence-transformers/all-MiniLM-L6-v2``
     module:callable      your own function: a list of n texts to features (n, channels)
 
+A model of sentence-transformers gives the vectors of that library (`gblend.embedding.sentence_model`). Any other gives
+the mean of its last states.
+
 Weights are read from safetensors only, and code of a model's own is never run.
 """
 
-import json
+import logging
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from pathlib import Path
+from functools import partial
+from hashlib import sha256
 from typing import Any
 
 import numpy as np
@@ -18,8 +22,11 @@ from jaxtyping import Float32
 from torch import Tensor
 
 from gblend.config.settings import import_callable
+from gblend.embedding.sentence_model import SentenceModel, UnsupportedModuleError, load_sentence_model, pooling_of
 from gblend.networks.backbones.backbone import checksum_of, clear_unused, no_weights, one_line, used_by
 from gblend.networks.backbones.from_transformers import import_transformers, load_model
+
+logger = logging.getLogger(__name__)
 
 MOST_TOKENS = 512
 """Longer texts are cut into pieces, because attention takes time and memory with the square of the length."""
@@ -36,7 +43,7 @@ class TextEncoder:
     network: Callable[[Sequence[str]], Any]
     """Maps texts to their features."""
     checksum: str
-    """SHA-256 of the weights, or of the code of a function without weights."""
+    """SHA-256 of the weights and the steps around them, or of the code of a function without weights."""
 
     def encode(self, texts: Sequence[str]) -> TextFeatures:
         """Return a vector for each text."""
@@ -58,13 +65,17 @@ class TextEncoder:
         return (None if text is None else next(vectors) for text in given)
 
 
-def load_text_encoder(name: str, *, device: torch.device) -> TextEncoder:
-    """Load an encoder by its name."""
+def load_text_encoder(name: str, *, device: torch.device, stored_checksum: str = "") -> TextEncoder:
+    """Load an encoder by its name.
+
+    ``stored_checksum`` is that of a modality whose vectors are to be reproduced. Earlier versions of gblend applied
+    only the pooling of a sentence-transformers model. If they made the modality, this encoder does the same.
+    """
     library, _, model = name.partition(":")
     if not model or library in ("timm", "torchvision", "torchaudio"):
         raise ValueError(f"encoder {name!r} does not read text; give transformers:NAME or module:callable")
     if library == "transformers":
-        return _load_transformers(name, model, device)
+        return _load_transformers(name, model, device, stored_checksum)
     network = import_callable("encoder", name, purpose="no argument, or with a list of texts")
     if isinstance(network, type):
         network = network()
@@ -73,79 +84,114 @@ def load_text_encoder(name: str, *, device: torch.device) -> TextEncoder:
     return TextEncoder(name=name, network=network, checksum=checksum_of(network, name))
 
 
-def _load_transformers(name: str, model: str, device: torch.device) -> TextEncoder:
+def _load_transformers(name: str, model: str, device: torch.device, stored_checksum: str) -> TextEncoder:
     transformers = import_transformers()
     try:
         network, missing = load_model(model, lambda config: transformers.AutoModel)
         tokenizer = transformers.AutoTokenizer.from_pretrained(model, trust_remote_code=False)
-        pooling = _pooling_of(model)
     except Exception as error:
         raise ValueError(no_weights(name, error)) from error
-    if pooling not in POOLINGS:
-        raise ValueError(f"{name} joins its tokens by {pooling}, which gblend cannot; choose another encoder")
     tower = network.get_encoder() if network.config.is_encoder_decoder else getattr(network, "text_model", network)
-    positions = getattr(tower.config, "max_position_embeddings", MOST_TOKENS)
-    # An empty text has no token at all for models that mark neither its start nor its end.
     tokenizer.pad_token = tokenizer.pad_token or tokenizer.eos_token
     tokenizer.padding_side = "right"
-    blank = "" if tokenizer("")["input_ids"] else tokenizer.pad_token
-
-    def encode(texts: Sequence[str]) -> Tensor:
-        tokens = tokenizer(
-            [text or blank for text in texts],
-            truncation=True,
-            max_length=min(tokenizer.model_max_length, positions, MOST_TOKENS),
-            return_overflowing_tokens=True,
-            padding=True,
-            return_tensors="pt",
-        ).to(tower.device)
-        piece_of = tokens["overflow_to_sample_mapping"]
-        mask = tokens["attention_mask"]
-        states = tower(input_ids=tokens["input_ids"], attention_mask=mask).last_hidden_state
-        vectors, weights = POOLINGS[pooling](states, mask[..., None].float()), mask.sum(dim=1).float()
-        # The vector of a long text is the mean over its pieces, weighted by their lengths.
-        sums = torch.zeros(len(texts), vectors.shape[1] + 1, device=vectors.device)
-        sums.index_add_(0, piece_of, torch.cat([vectors * weights[:, None], weights[:, None]], dim=1))
-        return sums[:, :-1] / sums[:, -1:]
-
     try:
-        features = encode(["text"])
+        features = _encode_in_pieces(["text"], tower=tower, tokenizer=tokenizer, pooling="mean")
     except Exception as error:
         raise ValueError(f"{name} does not encode text ({one_line(error)}); choose another encoder") from error
     if missing:
         clear_unused(network, missing, used_by(features, network), name=name)
-    network = network.eval().requires_grad_(False).to(device)
-    return TextEncoder(name=name, network=encode, checksum=checksum_of(tower))
+    network.eval().requires_grad_(False).to(device)
+
+    checksum = checksum_of(tower)
+    try:
+        steps = None if checksum == stored_checksum else load_sentence_model(model)
+        pooling = pooling_of(model) if steps is None else steps.pooling
+    except UnsupportedModuleError as error:
+        raise ValueError(
+            f"{name} has {error}; gblend applies Transformer, Pooling, and plain Dense and Normalize: choose another "
+            "encoder, or call sentence-transformers in your own module:callable"
+        ) from None
+    except Exception as error:
+        raise ValueError(no_weights(name, error)) from error
+    if pooling not in POOLINGS:
+        raise ValueError(f"{name} joins its tokens by {pooling}, which gblend cannot; choose another encoder")
+    if steps is None:
+        encode = partial(_encode_in_pieces, tower=tower, tokenizer=tokenizer, pooling=pooling)
+        return TextEncoder(name=name, network=encode, checksum=checksum)
+    return TextEncoder(
+        name=name,
+        network=SentenceEncoder(name, tower=tower, tokenizer=tokenizer, steps=steps),
+        checksum=sha256(f"{checksum} {steps.describe()}".encode()).hexdigest(),
+    )
+
+
+def _encode_in_pieces(texts: Sequence[str], *, tower: Any, tokenizer: Any, pooling: str) -> Tensor:
+    """Return the pooled states of texts. That of a long text is the mean over its pieces, weighted by their lengths."""
+    max_tokens = min(_max_tokens(tower, tokenizer), MOST_TOKENS)
+    tokens = _tokenize(texts, tokenizer, max_length=max_tokens, return_overflowing_tokens=True).to(tower.device)
+    mask = tokens["attention_mask"]
+    states = tower(input_ids=tokens["input_ids"], attention_mask=mask).last_hidden_state
+    vectors, weights = POOLINGS[pooling](states, mask[..., None].float()), mask.sum(dim=1, keepdim=True).float()
+    sums = torch.zeros(len(texts), vectors.shape[1] + 1, device=vectors.device)
+    sums.index_add_(0, tokens["overflow_to_sample_mapping"], torch.cat([vectors * weights, weights], dim=1))
+    return sums[:, :-1] / sums[:, -1:]
+
+
+class SentenceEncoder:
+    """Computes what ``SentenceTransformer.encode`` does. It reads only the start of a long text, and warns once."""
+
+    def __init__(self, name: str, *, tower: Any, tokenizer: Any, steps: SentenceModel) -> None:
+        self._name, self._tower, self._tokenizer, self._steps = name, tower, tokenizer, steps
+        self._head = steps.head.to(tower.device)
+        self._max_tokens = steps.max_tokens or _max_tokens(tower, tokenizer)
+        self._has_warned = False
+        self._unpooled_tokens = 0
+        if steps.prompt and not steps.pools_prompt:
+            prompt = tokenizer(self._prompted(""))["input_ids"]
+            self._unpooled_tokens = len(prompt) - (prompt[-1] in tokenizer.all_special_ids)
+
+    def __call__(self, texts: Sequence[str]) -> Tensor:
+        """Return a vector for each text."""
+        prompted = [self._prompted(text) for text in texts]
+        tokens = _tokenize(prompted, self._tokenizer, max_length=self._max_tokens).to(self._tower.device)
+        mask = tokens["attention_mask"]
+        if mask.shape[1] == self._max_tokens and not self._has_warned:
+            self._has_warned = True
+            logger.warning(
+                f"{self._name} reads the first {self._max_tokens} tokens of a text, and some texts reach that length; "
+                "if the rest matters, choose an encoder with a larger max_seq_length, or shorter clips"
+            )
+        states = self._tower(input_ids=tokens["input_ids"], attention_mask=mask).last_hidden_state
+        pooled = mask[..., None].float()
+        pooled[:, : self._unpooled_tokens] = 0.0
+        return self._head(POOLINGS[self._steps.pooling](states, pooled))[:, : self._steps.channels]
+
+    def _prompted(self, text: str) -> str:
+        text = self._steps.prompt + text
+        return text.lower() if self._steps.lower_case else text
+
+
+def _max_tokens(tower: Any, tokenizer: Any) -> int:
+    return min(tokenizer.model_max_length, getattr(tower.config, "max_position_embeddings", MOST_TOKENS))
+
+
+def _tokenize(texts: Sequence[str], tokenizer: Any, **options: Any) -> Any:
+    # An empty text has no token at all for models that mark neither its start nor its end.
+    blank = "" if tokenizer("")["input_ids"] else tokenizer.pad_token
+    return tokenizer([text or blank for text in texts], truncation=True, padding=True, return_tensors="pt", **options)
 
 
 def _mean(states: Tensor, mask: Tensor) -> Tensor:
-    return (states * mask).sum(dim=1) / mask.sum(dim=1)
+    return (states * mask).sum(dim=1) / mask.sum(dim=1).clamp(min=1.0)
 
 
 def _first(states: Tensor, mask: Tensor) -> Tensor:
-    return states[:, 0]
+    return states[torch.arange(len(states)), mask[..., 0].argmax(dim=1)]
 
 
 def _last(states: Tensor, mask: Tensor) -> Tensor:
-    return states[torch.arange(len(states)), mask[..., 0].sum(dim=1).long() - 1]
+    return states[torch.arange(len(states)), mask[..., 0].cumsum(dim=1).argmax(dim=1)]
 
 
 POOLINGS: dict[str, Callable[[Tensor, Tensor], Tensor]] = {"mean": _mean, "cls": _first, "lasttoken": _last}
 """How the vectors of all tokens become one, by the names of sentence-transformers."""
-
-EARLIER_POOLINGS = {"pooling_mode_mean_tokens": "mean", "pooling_mode_cls_token": "cls"}
-"""The same in settings of earlier versions, where the one that is used is true. Others have their name at the end."""
-
-
-def _pooling_of(model: str) -> str:
-    """Return how the authors of a model of sentence-transformers pool its tokens; the mean for all other models."""
-    from transformers.utils.hub import cached_file
-
-    # Without a network, a file that is not in the cache counts as missing.
-    options = {"_raise_exceptions_for_missing_entries": False, "_raise_exceptions_for_connection_errors": False}
-    path = cached_file(model, "1_Pooling/config.json", **options)
-    settings = {} if path is None else json.loads(Path(path).read_text())
-    if isinstance(named := settings.get("pooling_mode"), str):
-        return named
-    used = [str(name) for name, value in settings.items() if str(name).startswith("pooling_mode_") and value is True]
-    return "+".join(EARLIER_POOLINGS.get(name) or name.removeprefix("pooling_mode_") for name in used) or "mean"

@@ -61,7 +61,7 @@ class ShardTranscriber:
         """Load the recogniser. It is a ``ValueError`` if the dataset has no sound for it."""
         self.config = config
         self.info = read_dataset_info(config.data)
-        self._recogniser = load_recogniser(
+        self.recogniser = load_recogniser(
             config.model, self.info.features, device=config.device, language=config.language
         )
 
@@ -70,7 +70,7 @@ class ShardTranscriber:
         """How the text is made."""
         config = self.config
         return SpeechSource(
-            recogniser=config.model, recogniser_sha256=self._recogniser.checksum, language=config.language
+            recogniser=config.model, recogniser_sha256=self.recogniser.checksum, language=config.language
         )
 
     def is_done(self, shard: str, done: ShardDone) -> bool:
@@ -82,7 +82,7 @@ class ShardTranscriber:
 
     def make(self, shard: str, clips: Iterable[StoredClip], clip_ids: Any) -> ShardColumn:
         """Return the text of one shard."""
-        phrases = list(self._recogniser.transcribe_clips(clips, batch_size=self.config.batch_size))
+        phrases = list(self.recogniser.transcribe_clips(clips, batch_size=self.config.batch_size))
         columns = [
             [None if said is None else [getattr(phrase, field.name) for phrase in said] for said in phrases]
             for field in TEXT_FIELDS
@@ -124,9 +124,11 @@ def transcribe_dataset(
     stored = [source for done in dataset.done.values() if (source := speech_sources(done).get(name)) is not None]
     other = next((source for source in stored if not source.hears_same(transcriber.source)), None)
     if other is not None and config.on_change == "refuse":
+        is_former = other.recogniser_sha256 == transcriber.recogniser.former_checksum
+        how = "an earlier version of gblend, which lost words" if is_former else "other weights, code or settings"
         raise ValueError(
-            f"{config.data} has a text {name!r} that {other.recogniser} wrote with other weights, code or settings; "
-            "choose another --name, or replace it with --on-change redo"
+            f"{config.data} has a text {name!r} that {other.recogniser} wrote with {how}; choose another --name, or "
+            "replace it with --on-change redo"
         )
     kept = {shard for shard, done in dataset.done.items() if transcriber.is_done(shard, done)}
     dataset.complete(transcriber, embed_shards, kept=kept, step=step)

@@ -12,12 +12,15 @@ import pyarrow as pa
 import pytest
 
 from gblend.data.choose_window import Views
+from gblend.data.embedding_source import SpeechSource
 from gblend.embedding.transcribe_dataset import ShardTranscriber
+from gblend.embedding.transcript import Phrase, WindowTranscript
 from gblend.jobs.cli import main
 from gblend.runs.evaluation import measure_views, open_evaluation
 from gblend.schemas import FeatureSpec, RgbSpec
 from gblend.storage.dataset_files import read_dataset_info
 from tests.gblend.noisy_dataset import ACTION, CONFIG, train_on
+from tests.gblend.text_models import add_sentence_modules, write_bert
 from tests.gblend.tone_dataset import write_tones
 from tests.jobs.test_predict_embedded import predictions
 
@@ -151,3 +154,53 @@ def test_a_film_is_predicted_by_what_is_said_in_it(made, data, tmp_path, capsys)
             by_class = [answer["words"][name] for name in ACTION.classes]
             np.testing.assert_allclose(by_class, np.exp(outputs.log_probs[at][clip]), rtol=1e-4)
     assert json.loads(lines.splitlines()[2])["missing"]["words"] == "no sound"
+
+
+def test_vectors_of_an_earlier_version_are_not_extended_and_their_run_predicts_as_before(made, data, tmp_path, capsys):
+    """Earlier versions did not read modules.json, so they stored what a folder without it gives."""
+    folder = write_bert(tmp_path / "bert")
+    embed = ["embed", "--data", data, "--text", "said", "--encoder", f"transformers:{folder}", "--name", "words"]
+    assert transcribe(data) == 0
+    assert main(embed) == 0
+    run = train_on(data, tmp_path / "run", "equal", replace(CONFIG, modalities=("rgb", "words")))
+    predict = ["predict", "--run", run, "--clips", "1", str(made[1] / "test-0.mkv")]
+    capsys.readouterr()
+    assert main(predict) == 0
+    before = predictions(capsys.readouterr().out)
+
+    add_sentence_modules(folder)
+    assert main(predict) == 0
+    assert predictions(capsys.readouterr().out) == before
+    assert main(embed) == 1
+    assert "by an earlier version of gblend that computed other vectors" in capsys.readouterr().err
+    assert main([*embed, "--on-change", "redo"]) == 0
+    assert read_dataset_info(data).columns["words"].channels == 4
+
+
+def test_transcripts_of_an_earlier_version_are_not_extended_and_their_run_warns(
+    made, data, tmp_path, capsys, caplog, monkeypatch
+):
+    class ToneWhisper:
+        sample_rate_hz, window_s, weights_sha256 = 16_000, 30.0, "5f" * 32
+
+        def __init__(self, name, *, device, language):
+            pass
+
+        def __call__(self, windows):
+            return [WindowTranscript(phrases=[Phrase(*each) for each in name_tone(w, 16_000)]) for w in windows]
+
+    monkeypatch.setattr("gblend.embedding.speech.Whisper", ToneWhisper)
+    whisper = ["transcribe", "--data", data, "--model", "transformers:openai/whisper-small"]
+    with monkeypatch.context() as earlier:  # It stored the checksum of the weights alone.
+        stored = SpeechSource(recogniser=whisper[-1], recogniser_sha256=ToneWhisper.weights_sha256)
+        earlier.setattr(ShardTranscriber, "source", stored)
+        assert main(whisper) == 0
+    assert main(["embed", "--data", data, *WORDS]) == 0
+    run = train_on(data, tmp_path / "run", "equal", replace(CONFIG, modalities=("rgb", "words")))
+
+    assert main(whisper) == 1
+    assert "with an earlier version of gblend, which lost words; choose another --name" in capsys.readouterr().err
+    assert main(["predict", "--run", run, str(made[1] / "test-0.mkv")]) == 0
+    assert "trained on transcripts ('said') of an earlier version" in caplog.text
+    assert main([*whisper, "--on-change", "redo"]) == 0
+    assert "3 shards (0 kept)" in capsys.readouterr().out

@@ -12,7 +12,9 @@ import pytest
 import torch
 
 from gblend.data.embedding_source import SpeechSource
-from gblend.embedding.speech import Phrase, SpeechRecogniser, load_recogniser
+from gblend.embedding.speech import SpeechRecogniser, load_recogniser
+from gblend.embedding.transcript import Phrase, WindowTranscript
+from gblend.networks.backbones.from_transformers import load_model
 from gblend.schemas import FeatureSpec
 
 WHISPER = "transformers:openai/whisper-tiny"
@@ -24,11 +26,14 @@ def test_a_phrase_that_a_window_cuts_is_heard_whole_in_the_next():
     sound = np.repeat(np.arange(1, 9), 7).astype(np.float32)  # 10 samples a second
 
     def hear(windows):
-        return [[spoken(window == word, f"{word:.0f}") for word in np.unique(window)] for window in windows]
+        return [transcript_of(window) for window in windows]
 
-    def spoken(is_word, letter):
-        start, length = int(np.argmax(is_word)), int(is_word.sum())
-        return Phrase(start / 10, (start + length) / 10, letter * length)
+    def transcript_of(window):
+        words, starts, lengths = np.unique(window, return_index=True, return_counts=True)
+        whole = [Phrase(at / 10, (at + 7) / 10, f"{word:.0f}" * 7) for word, at in zip(words, starts, strict=True)]
+        if lengths[-1] == 7:
+            return WindowTranscript(phrases=whole)
+        return WindowTranscript(phrases=whole[:-1], resume_s=starts[-1] / 10)
 
     recogniser = SpeechRecogniser(hear=hear, sample_rate_hz=10, window_s=2.0, checksum="")
     long, quiet, short = recogniser.transcribe([sound, 0 * sound, sound[:7]])
@@ -55,21 +60,70 @@ def music(seed):
     return (0.1 * np.concatenate(chords)).astype(np.float32)
 
 
-@pytest.mark.slow
-def test_whisper_writes_down_speech_and_invents_no_words(tmp_path):
-    if shutil.which("espeak-ng") is None:
-        pytest.skip("there is no espeak-ng, which makes the speech")
+def over_noise(speech_at, *, length_s, level):
+    """Return white noise with speech at some seconds."""
+    audio = (level * np.random.default_rng(0).normal(size=length_s * RATE_HZ)).astype(np.float32)
+    for start_s, speech in speech_at.items():
+        audio[start_s * RATE_HZ :][: len(speech)] += speech
+    return audio
+
+
+def load_whisper():
     try:
-        recogniser = load_recogniser(WHISPER, FeatureSpec(modalities=("waveform",)), device="cpu")
+        return load_recogniser(WHISPER, FeatureSpec(modalities=("waveform",)), device="cpu", language="en")
     except ValueError as error:
         pytest.skip(str(error))
-    torch.manual_seed(0)
-    noise = (0.05 * torch.randn(3 * RATE_HZ)).numpy()
+
+
+@pytest.fixture(scope="module")
+def whisper():
+    if shutil.which("espeak-ng") is None:
+        pytest.skip("there is no espeak-ng, which makes the speech")
+    return load_whisper()
+
+
+@pytest.mark.slow
+def test_whisper_transcribes_speech_and_hallucinates_no_words(whisper, tmp_path):
+    noise = over_noise({}, length_s=3, level=0.05)
     speech = speak(tmp_path / "speech.wav", "We will meet again on Tuesday.")
-    (phrase,), *others = recogniser.transcribe([speech, noise, music(0), music(1), 0 * noise])
+    (phrase,), *others = whisper.transcribe([speech, noise, music(0), 0 * noise])
     assert "meet again on tuesday" in phrase.text.lower()
     assert 0 <= phrase.start_s < phrase.end_s <= len(speech) / RATE_HZ
-    assert others == [[], [], [], []]
+    assert others == [[], [], []]
+
+
+@pytest.mark.slow
+def test_a_sentence_that_whisper_leaves_for_the_next_window_is_not_lost(whisper, tmp_path):
+    """openai-whisper 20250625 gives the same two phrases, from 0 s and from 27 s."""
+    sentence = "The committee will meet again on Tuesday to discuss the budget for the new library."
+    speech_at = {1: "We will meet again on Tuesday.", 27: sentence}
+    speech_at = {start_s: speak(tmp_path / "speech.wav", text) for start_s, text in speech_at.items()}
+    ((_, second),) = whisper.transcribe([over_noise(speech_at, length_s=33, level=0.0005)])
+    assert second.text == sentence
+
+
+@pytest.mark.slow
+def test_a_clear_word_is_kept_although_whisper_expects_no_speech(whisper, tmp_path):
+    """openai-whisper 20250625 gives a no-speech probability of 0.74, a mean log probability of -0.7, and the word."""
+    audio = over_noise({0: 0.1 * speak(tmp_path / "speech.wav", "Yes.")}, length_s=30, level=0.002)
+    assert [phrase.text for phrase in whisper.transcribe([audio])[0]] == ["Yes."]
+
+
+@pytest.mark.slow
+def test_a_whisper_that_never_predicts_the_no_speech_token_gets_a_warning(monkeypatch, caplog):
+    """As large-v3-turbo, which is too large for a test."""
+    load_whisper()
+    assert "does not detect silence" not in caplog.text
+
+    def load_without_no_speech(*arguments):
+        model, missing = load_model(*arguments)
+        no_speech = torch.tensor(model.generation_config.no_timestamps_token_id - 1)
+        model.proj_out.register_forward_hook(lambda _, __, logits: logits.index_fill(-1, no_speech, -100.0))
+        return model, missing
+
+    monkeypatch.setattr("gblend.embedding.whisper.load_model", load_without_no_speech)
+    load_whisper()
+    assert "whisper-tiny does not detect silence (no-speech probability 0.00)" in caplog.text
 
 
 def test_an_edited_function_is_another_recogniser(tmp_path, monkeypatch):

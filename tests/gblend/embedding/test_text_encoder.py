@@ -3,10 +3,11 @@
 import numpy as np
 import pytest
 import torch
+from safetensors.numpy import load_file
 from transformers import AutoModel, AutoTokenizer
 
 from gblend.embedding.text_encoder import load_text_encoder
-from tests.gblend.text_models import write_bert
+from tests.gblend.text_models import add_sentence_modules, write_bert
 
 TEXTS = ["a cat sleeps", "", "a dog barks a dog"]
 
@@ -71,3 +72,21 @@ def test_a_model_of_sound_is_refused(tmp_path):
 
     with pytest.raises(ValueError, match=r"transformers:.*(does not encode text|cannot be loaded)"):
         load(write_wav2vec2(tmp_path / "sound"))
+
+
+@pytest.mark.parametrize("include_prompt", [True, False])
+def test_a_sentence_model_applies_its_prompt_its_length_and_its_modules(tmp_path, caplog, include_prompt):
+    """sentence-transformers 6.3 gives these vectors for the same folder."""
+    folder = add_sentence_modules(write_bert(tmp_path / "bert"), include_prompt=include_prompt)
+    dense = load_file(folder / "2_Dense" / "model.safetensors")
+    read = ["a dog a cat sleeps", "a dog", "a dog a dog barks a"]  # Six words and two marks fit.
+    for text, vector in zip(read, load(folder).encode(TEXTS), strict=True):
+        pooled = states_of(folder, text)[0 if include_prompt else 3 :].mean(axis=0)
+        expected = np.tanh(dense["linear.weight"] @ pooled + dense["linear.bias"])
+        np.testing.assert_allclose(vector, expected / np.linalg.norm(expected), atol=1e-5)
+    assert "reads the first 8 tokens of a text" in caplog.text
+
+
+def test_a_sentence_model_with_another_module_is_refused(tmp_path):
+    with pytest.raises(ValueError, match="has the modules Transformer, Pooling, Dense, LayerNorm; gblend applies"):
+        load(add_sentence_modules(write_bert(tmp_path / "bert"), last="LayerNorm"))
