@@ -3,11 +3,12 @@ PYTHON ?= python3
 VENV := .venv
 STAMP := $(VENV)/.installed
 DEMO_STAMP := $(VENV)/.installed-demo
+LOWER_VENV := .venv-lower-bounds
 # Ray decides by this whether local clusters want a token; state it, so fresh and used hosts agree.
 export RAY_AUTH_MODE ?= disabled
 export OMP_NUM_THREADS ?= 1
 
-.PHONY: venv demo test check quick-tests compat lint types docs clean
+.PHONY: venv demo test check quick-tests compat lower-bounds lint types docs clean
 
 venv: $(STAMP)
 
@@ -39,6 +40,15 @@ quick-tests: venv
 compat: venv
 	@if [ -d ../shared/compat ]; then ../shared/compat/check.sh .; else echo 'make compat: skipped, there is no ../shared/compat'; fi
 
+# The README's commands with the oldest versions that pyproject.toml allows, in a new environment of 6 GB. These have
+# wheels for Python 3.11 and 3.12.
+lower-bounds:
+	$(PYTHON) -m venv --clear $(LOWER_VENV)
+	$(LOWER_VENV)/bin/python -m pip install --quiet uv
+	$(LOWER_VENV)/bin/uv pip install --quiet --python $(LOWER_VENV)/bin/python --resolution lowest-direct --editable .
+	$(LOWER_VENV)/bin/python -m tests.lower_bounds
+	rm -rf $(LOWER_VENV)
+
 lint: venv
 	$(VENV)/bin/ruff check .
 	$(VENV)/bin/ruff format --check .
@@ -53,4 +63,4 @@ docs: venv
 	NO_MKDOCS_2_WARNING=1 $(VENV)/bin/mkdocs build --strict
 
 clean:
-	rm -rf $(VENV) demo-out site .pytest_cache .ruff_cache .import_linter_cache
+	rm -rf $(VENV) $(LOWER_VENV) demo-out site .pytest_cache .ruff_cache .import_linter_cache
