@@ -122,8 +122,6 @@ def make_plan(
         )
     modalities = loaded.modalities
     check_methods([*methods, *later_methods], modalities, config, loaded.tasks)
-    if "mmpareto" in methods and compute.compile != "none":
-        raise ValueError("mmpareto needs two backward passes, which compiled networks do not have; leave --compile out")
     class_weights_by_task(config.loss, loaded.class_counts or {}, loaded.tasks, torch.device("cpu"))
     specs = with_needed_runs([RunSpec(method=m, seed=seed) for seed in seeds for m in methods], modalities, config)
     runs = join_refusals(partial(_plan_run, spec, data, config, loaded, directory_of) for spec in specs)

@@ -92,10 +92,13 @@ def test_checkpoints_beside_a_result_are_deleted(tmp_path):
     assert not (tmp_path / "uni-pose-s0" / "state").exists()
 
 
-def test_mmpareto_is_refused_with_compiled_networks(tmp_path):
+def test_mmpareto_is_planned_with_compiled_models(tmp_path):
     compiled = ComputeConfig(workers=1, compile="inductor")
-    with pytest.raises(ValueError, match="leave --compile out"):
-        make_plan(with_column(tmp_path / "data"), run_config(), ["mmpareto"], [0], compute=compiled, directory_of=str)
+    data, directory = with_column(tmp_path / "data"), str(tmp_path / "run")
+    assert (
+        make_plan(data, run_config(), ["mmpareto"], [0], compute=compiled, directory_of=lambda _: directory).pending
+        == 1
+    )
 
 
 MELS = 40
