@@ -17,6 +17,7 @@ from typing import Any, cast
 
 import torch
 from torch import Tensor, nn
+from torch._functorch import config as aot_autograd_config
 
 from gblend.config import EncodersConfig, ModelConfig
 from gblend.config.heads import FUSED, head_name, head_names
@@ -210,7 +211,7 @@ class BlendModel(nn.Module):
         torch._dynamo.config.recompile_limit = max(RECOMPILE_LIMIT, torch._dynamo.config.recompile_limit)
         # A backward pass that overwrites saved tensors cannot be repeated, which MMPareto does. This holds for every
         # method, because the runs of a worker share their compiled graphs.
-        torch._functorch.config.donated_buffer = False
+        aot_autograd_config.donated_buffer = False
         for part in (*self.encoders.values(), *self.ends.values(), *filter(None, [self.fusion])):
             part.compile()
         for expert in self.experts.values():
