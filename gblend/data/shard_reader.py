@@ -6,14 +6,14 @@ unpickled.
 
 import threading
 from collections import OrderedDict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
 
 from gblend.data.clip_index import require_clips, require_file
-from gblend.data.stored_clip import Encoded, StoredClip, decode_clip_rows
+from gblend.data.stored_clip import StoredClip, decode_clip_rows
 from gblend.schemas import DatasetInfo, feature_file
 from gblend.storage.range_file import RangeFile
 from gblend.storage.shard_files import ShardFiles
@@ -61,7 +61,7 @@ class ClipReader:
         """Read a part of a clip by byte ranges, with at most one request per modality.
 
         ``choose`` gets the clip with its lengths and sizes. It returns the images, and the frames of the log-mel, that
-        are needed. Any other image takes a request of its own, and the rest of the log-mel is NaN.
+        are needed. The other images are empty, and the rest of the log-mel is NaN.
         """
         files: dict[str, Any] = {name: self.file(shard, name) for name in modalities}
         rows = {name: file.entry(row) if name in READ_IN_PARTS else file.get_batch(row) for name, file in files.items()}
@@ -69,17 +69,16 @@ class ClipReader:
         def values_of(name: str, entry: pa.RecordBatch) -> Any:
             if name == "logmel":
                 return np.full(entry["n_frames"][0].as_py() * entry["n_mels"][0].as_py(), np.nan, dtype=np.float16)
-            sizes = entry["image_bytes"][0].values
-            return () if sizes is None else RemoteImages(files[name], row, sizes.to_numpy())
+            return [b""] * len(entry["image_bytes"][0].values or ())
 
         clip = decode_clip_rows(rows, self._info.columns, values_of)
         for name, part in choose(clip).items():
             values = getattr(clip, name)
-            if isinstance(values, RemoteImages):
-                values.fetch(part)
-            else:
+            if name == "logmel":
                 stored = files[name].read_values(row, part.start * values.strides[0], part.stop * values.strides[0])
                 values[part.start : part.stop] = np.frombuffer(stored, np.float16).reshape(-1, values.shape[1])
+            else:
+                values[part.start : part.stop] = files[name].read_images(row, part)
         return clip
 
     def file(self, shard: str, modality: str) -> ClipFile:
@@ -93,30 +92,6 @@ class ClipReader:
 
         file = feature_file(modality)
         return self._open.get(shard, file, open_and_check)
-
-
-class RemoteImages(Sequence[Encoded]):
-    """The encoded images of a clip in a store."""
-
-    def __init__(self, file: RangeFile, row: int, sizes: np.ndarray) -> None:
-        self._file, self._row = file, row
-        self._offsets = [0, *np.cumsum(sizes, dtype=np.int64).tolist()]
-        self._fetched: dict[int, pa.Buffer] = {}
-
-    def __len__(self) -> int:
-        return len(self._offsets) - 1
-
-    def __getitem__(self, at: int) -> pa.Buffer:  # pyright: ignore[reportIncompatibleMethodOverride]
-        at = range(len(self))[at]
-        if at not in self._fetched:
-            self.fetch(range(at, at + 1))
-        return self._fetched[at]
-
-    def fetch(self, images: range) -> None:
-        """Fetch consecutive images with one request."""
-        offsets, first = self._offsets, self._offsets[images.start]
-        data = self._file.read_values(self._row, first, offsets[images.stop])
-        self._fetched |= {at: data.slice(offsets[at] - first, offsets[at + 1] - offsets[at]) for at in images}
 
 
 class _OpenFiles:

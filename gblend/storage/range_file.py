@@ -9,6 +9,7 @@ import os
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from functools import cache
+from itertools import accumulate
 from typing import Any
 
 import numpy as np
@@ -55,6 +56,13 @@ class RangeFile:
         """Return the bytes [start, end) of the values in the last column of a clip, with one request."""
         data_start = self.entries.column("data_start")[row].as_py()
         return self._read(row, data_start + start, data_start + end)
+
+    def read_images(self, row: int, images: range) -> list[pa.Buffer]:
+        """Return consecutive images of a clip, with one request."""
+        sizes = self.entries["image_bytes"][row].values.to_numpy().astype(np.int64)
+        start, wanted = int(sizes[: images.start].sum()), sizes[images.start : images.stop].tolist()
+        data = self.read_values(row, start, start + sum(wanted))
+        return [data.slice(end - size, size) for size, end in zip(wanted, accumulate(wanted), strict=True)]
 
     def _read(self, row: int, start: int, end: int) -> pa.Buffer:
         """Return the bytes [start, end) of the file, which belong to a clip. The request is for whole blocks."""
