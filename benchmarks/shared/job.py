@@ -24,10 +24,10 @@ def environment(address: str | None = None, *, root: str = ROOT) -> dict[str, st
 
 
 def make_manifest(names: Sequence[str], *, videos: Path, out: Path) -> Path:
-    """Write a manifest with one clip per file, all in the train split, and return its path ``out``."""
+    """Write a manifest with one clip and group per file, all in the train split, and return its path ``out``."""
     annotations = out.with_suffix(".csv")
-    rows = [f'"{name}",train,{"ab"[i % 2]}\n' for i, name in enumerate(names)]
-    annotations.write_text("path,split,label\n" + "".join(rows), encoding="utf-8")
+    rows = [f'"{name}",train,{"ab"[i % 2]},{i}\n' for i, name in enumerate(names)]
+    annotations.write_text("path,split,label,group\n" + "".join(rows), encoding="utf-8")
     command = [sys.executable, "-m", "gblend.jobs.manifest", "csv", "--annotations", str(annotations)]
     done = subprocess.run(
         [*command, "--videos", str(videos), "--out", str(out)],

@@ -95,6 +95,8 @@ class Usage:
     """Largest sum of the resident memory of all Ray workers and decoders."""
     peak_process_bytes: int
     """Largest resident memory of a single worker or decoder."""
+    largest_process_bytes: int
+    """Largest resident memory that any single process has had, also between samples."""
 
 
 def read_process(pid: int) -> Process | None:
@@ -162,7 +164,7 @@ def run_measured(
     before = {process.pid: process.cpu_s for process in descendants(os.getpid())}
     last_samples: dict[tuple[int, int], Process] = {}
     trace: list[Sample] = []
-    peak = peak_process = 0
+    peak = peak_process = largest = 0
     started_s = time.monotonic()
     with adopted_orphans(), log.open("ab") as output:
         child = subprocess.Popen(command, env=dict(env), cwd=cwd, stdout=output, stderr=output, start_new_session=True)
@@ -172,6 +174,7 @@ def run_measured(
             last_samples.update({(process.pid, process.born_ticks): process for process in running})
             resident = [p.resident_bytes for p in tree if p.kind in ("worker", "decoder")]
             peak, peak_process = max(peak, sum(resident)), max([peak_process, *resident])
+            largest = max([largest, *(_peak_resident_bytes(process.pid) for process in tree)])
             trace.append(Sample(progress=progress(), cpu_s_by_kind=_cpu_by_kind(last_samples.values(), before)))
             if time.monotonic() - started_s > timeout_s:
                 _kill(tree)
@@ -194,7 +197,17 @@ def run_measured(
         trace=tuple(trace),
         peak_bytes=peak,
         peak_process_bytes=peak_process,
+        largest_process_bytes=largest,
     )
+
+
+def _peak_resident_bytes(pid: int) -> int:
+    """Return the largest resident memory of a process so far; 0 if it has ended."""
+    with suppress(OSError):
+        for line in Path(f"/proc/{pid}/status").read_text().splitlines():
+            if line.startswith("VmHWM:"):
+                return int(line.split()[1]) * 1024
+    return 0
 
 
 def _cpu_by_kind(processes: Iterable[Process], before: Mapping[int, float]) -> dict[str, float]:

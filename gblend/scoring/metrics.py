@@ -168,7 +168,7 @@ def label_ranking(scores: Scores, truth: Truth) -> Float[np.ndarray, " clips"]:
     >>> label_ranking(np.array([[0.9, 0.8, 0.1]] * 2), np.array([[True, False, True], [False] * 3])).round(3)
     array([0.833, 1.   ])
     """
-    clips, classes = np.nonzero(truth)
+    clips, classes = np.divmod(np.flatnonzero(truth), max(1, truth.shape[1]))
     precision = np.empty(len(clips))
     for part in chunks(len(clips), scores.shape[1]):
         is_above = scores[clips[part]] >= scores[clips[part], classes[part], None]
@@ -198,10 +198,11 @@ def rank_clips(scores: Scores, truth: Truth) -> ClassRanking:
     """
     precision, auc = np.full((2, scores.shape[1]), np.nan)
     for first in range(0, scores.shape[1], CLASSES_AT_ONCE):
-        columns = (np.ascontiguousarray(values[:, first : first + CLASSES_AT_ONCE]).T for values in (scores, truth))
+        # Two copies are faster than one: the first reads whole cache lines, and the second stays in the cache.
+        columns = (values[:, first : first + CLASSES_AT_ONCE].copy().T.copy() for values in (scores, truth))
         for label, (of_class, has_class) in enumerate(zip(*columns, strict=True), first):
-            if has_class.any():
-                precision[label], auc[label] = _rank_class(of_class[has_class], of_class[~has_class])
+            if (positive := of_class[np.flatnonzero(has_class)]).size:
+                precision[label], auc[label] = _rank_class(positive, of_class)
     return ClassRanking(average_precision=precision, roc_auc=auc)
 
 
@@ -246,14 +247,18 @@ def _possible_combinations(k: int, last: Sequence[int]) -> list[tuple[int, ...]]
     return [ranks for ranks in grid if math.prod(rank + 1 for rank in ranks) <= k]
 
 
-def _rank_class(positive: Float[np.ndarray, " some"], negative: Float[np.ndarray, " others"]) -> tuple[float, float]:
-    """Return average precision and the area under the ROC curve, from the scores of clips with and without a class.
+def _rank_class(positive: Float[np.ndarray, " some"], scores: Float[np.ndarray, " clips"]) -> tuple[float, float]:
+    """Return average precision and the area under the ROC curve, from the scores of a class's clips and of all clips.
 
     NaN ranks below all other scores if the clip has the class, and above them if it has not.
     """
-    positives, negatives = positive.size, negative.size
-    thresholds, negative = np.sort(positive[~np.isnan(positive)]), np.sort(negative)  # NaN is sorted last.
-    below, up_to = (np.searchsorted(negative, thresholds, side=side) for side in ("left", "right"))
+    positives, negatives = positive.size, scores.size - positive.size
+    thresholds, scores = np.sort(positive[~np.isnan(positive)]), np.sort(scores)  # NaN is sorted last.
+    # The numbers of clips without the class that score less than each threshold, and at most as much.
+    below, up_to = (
+        np.searchsorted(scores, thresholds, side) - np.searchsorted(thresholds, thresholds, side)
+        for side in ("left", "right")
+    )
     hits = thresholds.size - np.searchsorted(thresholds, thresholds)
     of_nan = (positives - thresholds.size) * positives / (positives + negatives)
     precision = ((hits / (hits + negatives - below)).sum() + of_nan) / positives

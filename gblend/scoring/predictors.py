@@ -19,6 +19,7 @@ A task whose classes no clip has is left out.
 """
 
 import math
+import operator
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
@@ -81,8 +82,10 @@ def predictors(
     """Yield the name and the predictions of every predictor. ``refitted`` has the outputs of a refitted fused head."""
     if FUSED in outputs.heads:
         yield FUSED, prediction_of_head(outputs, FUSED)
-    for name in COMBINED:
-        yield name, combine_outputs(name, outputs, choice)
+    if sum(outputs.counted[head].any() for head in choice.ranking) == 1:  # For example, without one of two modalities.
+        yield from dict.fromkeys(COMBINED, combine_outputs(BEST_HEAD, outputs, choice)).items()
+    else:
+        yield from ((name, combine_outputs(name, outputs, choice)) for name in COMBINED)
     if refitted is not None:
         yield REFIT, prediction_of_head(refitted, FUSED)
 
@@ -238,12 +241,18 @@ def _score_answers(
     """Score answers with the same names to every task, and with several tasks also to all of them together."""
     by_task: dict[str, dict[str, HeadScore]] = {key: {} for key in outputs}
     jointly: dict[str, HeadScore] = {}
+    last_name, last = "", ()
     for named in zip(*answers, strict=True):  # In step, so that the predictions of only one name are in memory.
         (name, *_), predictions = zip(*named, strict=True)
+        is_repeated = bool(last) and all(map(operator.is_, predictions, last))
         for (key, task), prediction in zip(outputs.items(), predictions, strict=True):
-            by_task[key][name] = score(prediction.log_probs, task.labels, prediction.answered)
+            scores = by_task[key]
+            scores[name] = (
+                scores[last_name] if is_repeated else score(prediction.log_probs, task.labels, prediction.answered)
+            )
         if len(outputs) > 1:
             jointly[name] = joint_score(predictions, outputs)
+        last_name, last = name, predictions
     alone = {head_name(key, name): value for key, scores in by_task.items() for name, value in scores.items()}
     return alone | jointly
 
