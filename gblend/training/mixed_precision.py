@@ -48,6 +48,7 @@ def bf16_autocast(device: torch.device) -> Iterator[None]:
         yield
 
 
+@cache
 def slow_bf16_warning(device: torch.device) -> str | None:
     """Return a warning if the device has no fast bfloat16. A CPU is measured, which takes a fraction of a second."""
     remedy = "--precision fp32 trains faster"

@@ -14,6 +14,11 @@ from tests.paths import ROOT
 
 FILMS = ("sea", "wood", "lake", "town", "farm", "hill", "road")
 SECONDS = 30.0
+SMALLER = {
+    "preprocess": "--rgb.short-side-px 32",
+    "train": "--input.scale-px 16 --input.crop-px 16 --model.visual-layers 1 --model.audio-layers 1",
+}
+"""Flags that are added to the commands, because these events need no more."""
 
 
 @pytest.fixture(scope="module")
@@ -38,7 +43,7 @@ def folder(tmp_path_factory):
     with pytest.MonkeyPatch.context() as patch:
         patch.chdir(folder)
         for command in commands_in(page):
-            assert main(command) == 0, command
+            assert main([*command, *SMALLER.get(command[0], "").split()]) == 0, command
     return folder
 
 

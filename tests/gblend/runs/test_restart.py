@@ -15,7 +15,7 @@ import torch
 from gblend.config import BlendConfig, ComputeConfig, OptimConfig, TrainConfig
 from gblend.config.methods import RunSpec, needed_runs
 from gblend.data.run_data import RunData
-from gblend.runs import runner
+from gblend.runs import checkpoints, runner
 from gblend.runs.checkpoints import CheckpointManager
 from gblend.runs.runner import Runner
 from gblend.storage.documents import read_json
@@ -52,8 +52,8 @@ CASES: dict[str, dict[str, Any]] = {
         "blend": replace(BLEND, probes="sequential"),
         "optim": OptimConfig(learning_rate=0.05, clip_norm=0.5),
         "micro_batches": 2,
-        "precision": "bf16",
     },
+    "uni:rgb, in bf16": {"precision": "bf16"},
 }
 """Settings of runs whose saved states hold different things. A name starts with the method."""
 
@@ -118,6 +118,18 @@ def test_run_gives_the_same_bits_after_stops_at_every_kind_of_moment(tmp_path, u
     stops = stop_repeatedly(lambda: train_run(case, tmp_path / "stopped", needed=needed))
     assert set(stops) >= {moment for moment in uninterrupted.moments[case] if not moment.endswith(SAVED)}
     assert_same_run(tmp_path / "stopped", whole)
+
+
+def test_the_losses_of_an_epoch_are_saved_once(tmp_path, monkeypatch):
+    saved, save_state = [], checkpoints.save_state
+
+    def save(state, path):
+        saved.extend((path, key) for key in state if key.endswith("heldout.loss_nats"))
+        return save_state(state, path)
+
+    monkeypatch.setattr(checkpoints, "save_state", save)
+    train_run("naive", tmp_path)
+    assert [Path(path).name for path, _ in saved] == [f"{epoch:06d}.pt" for epoch in range(1 + config_of("").epochs)]
 
 
 def test_early_stopping_keeps_an_epoch_that_checkpoints_must_hold(uninterrupted):

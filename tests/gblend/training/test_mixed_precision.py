@@ -1,5 +1,6 @@
 """bf16 gives the gradients of fp32, also where the convolutions of a CPU are wrong."""
 
+import inspect
 import platform
 import time
 from contextlib import nullcontext
@@ -156,5 +157,5 @@ def test_a_cpu_that_is_slower_in_bf16_is_named(monkeypatch, bf16_s, expected):
 
     monkeypatch.setattr(time, "perf_counter", lambda: clock[0])
     with Timed():
-        warning = slow_bf16_warning(CPU)
+        warning = inspect.unwrap(slow_bf16_warning)(CPU)  # It measures once per process.
     assert warning is None if expected is None else expected in warning
