@@ -1,4 +1,4 @@
-"""Prefetching: threads download the files of coming batches during training.
+"""Prefetching: threads copy the files of coming batches into the cache during training.
 
 The order of an epoch is known before it begins. The threads fetch its files in the order of first use. They keep within
 a share of the cache, so that new files do not push out files that are still needed.
