@@ -44,7 +44,8 @@ def _onnx(*, run: str, out: str) -> Result:
 def _webdataset(*, data: str, out: str, modalities: tuple[str, ...] = ()) -> Result:
     """Write a dataset as WebDataset: tar files of clips, in a folder for each split.
 
-    Pictures are the stored JPEGs. Labels, groups and times are in a JSON file of each clip, class names in
+    Images are the stored JPEGs, or PNGs if the dataset has raw or H.264 frames or downscaled flow.
+    Labels, groups and times are in a JSON file of each clip, class names in
     description.json. Names are in lower case. Needs the extra `webdataset`.
 
     Args:
@@ -58,7 +59,8 @@ def _webdataset(*, data: str, out: str, modalities: tuple[str, ...] = ()) -> Res
 def _huggingface(*, data: str, out: str, modalities: tuple[str, ...] = ()) -> Result:
     """Write a dataset for Hugging Face `datasets`: Parquet files, which `load_dataset(OUT)` reads.
 
-    Pictures are the stored JPEGs. Labels have class names, and groups and times are columns. The split val is called
+    Images are the stored JPEGs, or PNGs if the dataset has raw or H.264 frames or downscaled flow.
+    Labels have class names, and groups and times are columns. The split val is called
     validation. Needs the extra `huggingface`, and torchcodec to read the sound of `waveform`.
 
     Args:
@@ -72,7 +74,8 @@ def _huggingface(*, data: str, out: str, modalities: tuple[str, ...] = ()) -> Re
 def _lance(*, data: str, out: str, modalities: tuple[str, ...] = ()) -> Result:
     """Write a dataset as Lance, with a table for each split.
 
-    Pictures are the stored JPEGs. Groups and times are columns, class names are in the metadata. Needs the extra
+    Images are the stored JPEGs, or PNGs if the dataset has raw or H.264 frames or downscaled flow.
+    Groups and times are columns, class names are in the metadata. Needs the extra
     `lance`.
 
     Args:

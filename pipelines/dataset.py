@@ -28,7 +28,7 @@ from gblend.pipelines.shards.finalize import Tally, TooManyFailuresError, finali
 from gblend.pipelines.shards.finished_shards import is_made_of, stored_modalities
 from gblend.pipelines.shards.plan import largest_first
 from gblend.pipelines.shards.tensors import choose_shard_size
-from gblend.schemas.features import FORMAT_VERSION, STORED_MODALITIES, FeatureSpec, FlowSpec
+from gblend.schemas.features import FORMAT_VERSION, STORED_MODALITIES, FeatureSpec, FlowSpec, StoredModality
 from gblend.schemas.tables import pc
 from gblend.storage.files import Store
 from gblend.storage.machine_limits import count_cores, is_on_cluster
@@ -202,14 +202,20 @@ def _resolve_features(dataset_plan: DatasetPlan) -> FeatureSpec:
     """Return the features of the dataset, with flow resolved (`resolve_flow_spec`) if a shard lacks it.
 
     A shard can lack flow even if this job does not ask for it, because other shards of the dataset may have it.
+    A missing encoder or algorithm is a ``ValueError`` here, instead of a failure of every clip.
     """
     # Imported here, because workers import this module and do not compute flow in their own process.
     from gblend.pipelines.features.flow import resolve_flow_spec
+    from gblend.storage.h264 import require_encoder
 
     features = dataset_plan.features
-    if "flow" not in features.modalities:
-        return features
     finished = [plan.finished for plan in dataset_plan.todo]
-    if all(shard is not None and "flow" in stored_modalities(shard.done, features) for shard in finished):
-        return features
-    return replace(features, flow=resolve_flow_spec(features.flow))
+
+    def is_computed(modality: StoredModality) -> bool:
+        return modality in features.modalities and any(
+            shard is None or modality not in stored_modalities(shard.done, features) for shard in finished
+        )
+
+    if features.rgb.codec == "h264" and is_computed("rgb"):
+        require_encoder()
+    return replace(features, flow=resolve_flow_spec(features.flow)) if is_computed("flow") else features

@@ -37,6 +37,18 @@ The format belongs to the dataset: whatever is added to a dataset is decoded in 
 READABLE_FORMATS = (3, 4, 5)
 """Formats that can be read and completed."""
 
+COMPACT_FORMAT = 6
+"""Format of a dataset directory with H.264 frames or downscaled flow, which earlier releases cannot read.
+
+It changes how images are stored, not how media files are decoded. So other datasets keep `FORMAT_VERSION`.
+"""
+
+H264: dict[str, Any] = {"key_frame_interval": 16, "preset": "veryfast", "pixel_format": "yuv420p", "matrix": "bt601"}
+"""Parameters of the codec ``h264``. Every key frame has the stream's headers, and there are no B-frames."""
+
+DEFAULT_JPEG_QUALITY = 90
+DEFAULT_H264_CRF = 23
+
 SPEC_KEY = b"gblend.feature"
 """Key in the schema metadata of a modality's file. The value is `FeatureSpec.describe` as JSON."""
 
@@ -44,6 +56,15 @@ SPEC_KEY = b"gblend.feature"
 def fingerprint_of(values: Any) -> str:
     """Return the SHA-256 of JSON values."""
     return hashlib.sha256(json.dumps(values, sort_keys=True).encode()).hexdigest()
+
+
+def key_frame_before(frame: int) -> int:
+    """Return the H.264 key frame at which decoding must begin for a frame.
+
+    >>> [key_frame_before(frame) for frame in (0, 15, 16, 40)]
+    [0, 0, 16, 32]
+    """
+    return frame - frame % H264["key_frame_interval"]
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -56,10 +77,13 @@ class RgbSpec:
     """Length of the shorter side after scaling. The longer one keeps the aspect ratio, rounded to an even number."""
     fixed_size_px: tuple[int, int] | None = None
     """Height and width to scale to, whatever the aspect ratio, instead of a shorter side."""
-    codec: Literal["jpeg", "raw"] = "jpeg"
-    """How frames are stored: ``jpeg``, or ``raw`` (uint8 RGB, height x width x 3)."""
-    jpeg_quality: int = 90
+    codec: Literal["jpeg", "raw", "h264"] = "jpeg"
+    """How frames are stored: ``jpeg``, ``raw`` (uint8 RGB, height x width x 3), or ``h264``, which is several times
+    smaller than JPEG and slower to read."""
+    jpeg_quality: int = DEFAULT_JPEG_QUALITY
     """1 to 100, for the codec ``jpeg``."""
+    h264_crf: int = DEFAULT_H264_CRF
+    """Constant rate factor of the codec ``h264``, from 1 (best) to 51. Six more give about half the size."""
 
     def __post_init__(self) -> None:
         require_number("rgb.fps", self.fps, maximum=240.0)
@@ -69,8 +93,24 @@ class RgbSpec:
                 raise ValueError(f"rgb.fixed_size_px must be height and width, got {self.fixed_size_px}")
             for side_px in self.fixed_size_px:
                 require_whole("rgb.fixed_size_px", side_px, minimum=16, maximum=8192)
-        require_one_of("rgb.codec", self.codec, ("jpeg", "raw"))
+        require_one_of("rgb.codec", self.codec, ("jpeg", "raw", "h264"))
         require_whole("rgb.jpeg_quality", self.jpeg_quality, minimum=1, maximum=100)
+        require_whole("rgb.h264_crf", self.h264_crf, minimum=1, maximum=51)
+        if self.codec != "h264" and self.h264_crf != DEFAULT_H264_CRF:
+            raise ValueError(
+                f"rgb.h264_crf is an option of the codec h264, got {self.h264_crf} with {self.codec}; leave it out or "
+                "set rgb.codec to h264"
+            )
+        if self.codec == "h264" and self.jpeg_quality != DEFAULT_JPEG_QUALITY:
+            raise ValueError(
+                f"rgb.jpeg_quality is an option of the codec jpeg, got {self.jpeg_quality} with h264; set rgb.h264_crf "
+                "instead"
+            )
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the fields without the quality of the other codec, so that formats 3 to 5 keep their fingerprints."""
+        unused = "jpeg_quality" if self.codec == "h264" else "h264_crf"
+        return {name: value for name, value in asdict(self).items() if name != unused}
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -127,6 +167,20 @@ class FeatureSpec:
         return "flow" in self.modalities and self.flow.wants_gpu
 
     @property
+    def directory_format(self) -> int:
+        """The oldest format of a dataset directory that can hold these features.
+
+        >>> FeatureSpec().directory_format, FeatureSpec(flow=FlowSpec(downscale=4)).directory_format
+        (5, 6)
+        """
+        return COMPACT_FORMAT if self.rgb.codec == "h264" or self.flow.downscale > 1 else self.format_version
+
+    def as_raw(self) -> "FeatureSpec":
+        """Return the spec of the same clips after their images have been decoded."""
+        rgb = replace(self.rgb, codec="raw", h264_crf=DEFAULT_H264_CRF)
+        return replace(self, rgb=rgb, flow=replace(self.flow, codec="raw", downscale=1))
+
+    @property
     def network_modalities(self) -> tuple[Modality, ...]:
         """The stored modalities that networks read by default.
 
@@ -151,7 +205,9 @@ class FeatureSpec:
         """
         described: dict[str, Any] = {"format_version": self.format_version}
         if modality == "rgb":
-            described["rgb"] = asdict(self.rgb)
+            described["rgb"] = self.rgb.to_json()
+            if self.rgb.codec == "h264":
+                described["h264"] = H264
         elif modality == "flow":
             # Flow is computed before the frames are encoded, so codec and quality of the frames do not matter.
             described["rgb"] = self.describe_clips()["rgb"]
@@ -179,7 +235,7 @@ class FeatureSpec:
         """
         values = {
             "modalities": self.modalities,
-            "rgb": asdict(self.rgb),
+            "rgb": self.rgb.to_json(),
             "flow": self.flow.to_json(),
             "logmel": self.logmel.to_json(),
             **({"waveform": asdict(self.waveform)} if "waveform" in self.modalities else {}),

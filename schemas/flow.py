@@ -119,6 +119,9 @@ class FlowSpec:
     """How the gray image of each pair is stored: ``jpeg`` or ``raw``. The horizontal component is on top."""
     jpeg_quality: int = 95
     """1 to 100, for the codec ``jpeg``."""
+    downscale: int = 1
+    """Flow is stored with sides this many times shorter than a frame's, and enlarged when it is read. Displacements
+    stay in pixels of the frame. 4 loses little with ``dis``, whose default preset computes at that size."""
 
     def __post_init__(self) -> None:
         require_one_of("flow.algorithm", self.algorithm, get_args(Algorithm))
@@ -139,6 +142,15 @@ class FlowSpec:
         require_number("flow.bound_px", self.bound_px, maximum=8192.0)
         require_one_of("flow.codec", self.codec, ("jpeg", "raw"))
         require_whole("flow.jpeg_quality", self.jpeg_quality, minimum=1, maximum=100)
+        require_whole("flow.downscale", self.downscale, minimum=1, maximum=16)
+
+    def stored_size(self, height: int, width: int) -> tuple[int, int]:
+        """Return the height and width of a stored component, for frames of this size.
+
+        >>> FlowSpec(downscale=4).stored_size(256, 342)
+        (64, 86)
+        """
+        return -(-height // self.downscale), -(-width // self.downscale)
 
     @property
     def parameters(self) -> dict[str, Any]:
@@ -159,6 +171,8 @@ class FlowSpec:
         used = [
             item.name for item in fields(self) if _ALGORITHM_OF_OPTION.get(item.name, self.algorithm) == self.algorithm
         ]
+        if self.downscale == 1:
+            used.remove("downscale")  # Formats 3 to 5 keep their fingerprints.
         return {name: getattr(self, name) for name in used}
 
     @classmethod

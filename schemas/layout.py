@@ -9,7 +9,7 @@ import re
 from dataclasses import asdict, dataclass, field, fields
 from typing import Any, get_origin
 
-from gblend.schemas.features import FORMAT_VERSION, READABLE_FORMATS, STORED_MODALITIES, FeatureSpec
+from gblend.schemas.features import COMPACT_FORMAT, FORMAT_VERSION, READABLE_FORMATS, STORED_MODALITIES, FeatureSpec
 from gblend.schemas.tables import SPLITS
 from gblend.schemas.task import Task, tasks_from_json
 from gblend.schemas.tensor import TensorSpec
@@ -144,10 +144,11 @@ class DatasetInfo:
             raise ValueError(f"{what} is not JSON ({error}); rerun `gblend preprocess`") from None
         if not isinstance(values, dict):
             raise ValueError(f"{what} must hold a JSON object; rerun `gblend preprocess`")
-        if values.get("format_version") not in READABLE_FORMATS:
+        readable = (*READABLE_FORMATS, COMPACT_FORMAT)
+        if values.get("format_version") not in readable:
             raise ValueError(
                 f"{what} has format_version {values.get('format_version')}, this version reads "
-                f"{', '.join(map(str, READABLE_FORMATS))}; rerun `gblend preprocess`, or update gblend if the "
+                f"{', '.join(map(str, readable))}; rerun `gblend preprocess`, or update gblend if the "
                 "dataset is newer"
             )
         tasks = tasks_from_json(values.get("tasks"), what=what)

@@ -110,12 +110,12 @@ RGB_COLUMNS = (
     Column(name="height", type=pa.int32(), meaning="of a frame, in pixels"),
     Column(name="width", type=pa.int32(), meaning="of a frame, in pixels"),
     Column(name="pts_s", type=pa.list_(pa.float64()), meaning="presentation time of each frame, in seconds"),
-    Column(name="frames", type=pa.list_(pa.large_binary()), meaning="one encoded image per frame"),
+    Column(name="frames", type=pa.list_(pa.large_binary()), meaning="one encoded image or H.264 packet per frame"),
 )
 
 FLOW_COLUMNS = (
     Column(name="clip_id", type=pa.string(), nullable=False, meaning="name of the clip"),
-    Column(name="height", type=pa.int32(), meaning="of a frame, in pixels; the image is twice as high"),
+    Column(name="height", type=pa.int32(), meaning="of a frame, in pixels"),
     Column(name="width", type=pa.int32(), meaning="of a frame, in pixels"),
     Column(
         name="pts_s",
@@ -125,7 +125,8 @@ FLOW_COLUMNS = (
     Column(
         name="fields",
         type=pa.list_(pa.large_binary()),
-        meaning="one encoded gray image per pair: horizontal above vertical component",
+        meaning="one encoded gray image per pair: horizontal above vertical component, each of a frame's size "
+        "divided by `flow.downscale`, rounded up",
     ),
 )
 

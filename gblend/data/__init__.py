@@ -8,6 +8,7 @@
         stored_clip_dataset.py      goes through the clips of the batch:
           shard_reader.py           a `StoredClip` from a memory map, or the part that a window needs from a store
           clip_memory.py            decodes what a window needs of it, once for all processes
+            image_reader.py         JPEG, H.264 or raw bytes to arrays
           choose_window.py          the window: a random one, or the central one
           inputs.py                 the arrays of the window, which `to_inputs` converts to floats on the device
 

@@ -29,6 +29,7 @@ from gblend.config import InputConfig
 from gblend.data.stored_clip import StoredClip
 from gblend.schemas import FeatureSpec
 from gblend.schemas.checks import require, require_choices
+from gblend.schemas.features import key_frame_before
 from gblend.storage.flac import read_levels, to_sound
 from gblend.windows import audio_mask, frame_indices, mel_positions, start_count
 
@@ -191,6 +192,8 @@ def window_parts(
 ) -> dict[str, range]:
     """Return the consecutive images and log-mel frames that some windows read, for the modalities that the clip has.
 
+    H.264 frames begin at a key frame.
+
     >>> clip = StoredClip(rgb=[b""] * 30, logmel=np.zeros((200, 40)))
     >>> window, config = Window(start_frame=3, top=0.5, left=0.5, mirrored=False), InputConfig(frames=6, mel_frames=40)
     >>> window_parts(clip, [window], config, FeatureSpec(), ("rgb", "flow", "logmel"))  # 15 frames/s: 0.2 to 0.6 s
@@ -201,7 +204,10 @@ def window_parts(
         if images is not None and name in modalities:
             steps = {"stored": len(images), "frames": config.frames, "step": config.frame_step}
             indices = np.concatenate([frame_indices(window.start_frame, **steps) for window in windows])
-            parts[name] = range(indices.min(), indices.max() + 1)
+            first = int(indices.min())
+            if name == "rgb" and spec.rgb.codec == "h264":
+                first = key_frame_before(first)
+            parts[name] = range(first, indices.max() + 1)
     if clip.logmel is not None and "logmel" in modalities:
         positions = np.concatenate([window_mel_positions(window, config, spec) for window in windows])
         # A position is interpolated between its frame and the next.

@@ -22,7 +22,8 @@ from jaxtyping import Float32, Int
 
 from gblend.config import InputConfig
 from gblend.data.clip_index import ClipIndex, clip_numbers, require_file
-from gblend.data.inputs import custom_inputs, read_image, resize, scaled_size, stretch
+from gblend.data.image_reader import ImageReader
+from gblend.data.inputs import custom_inputs, resize, scaled_size, stretch
 from gblend.data.stored_clip import Encoded, StoredClip
 from gblend.schemas import DatasetInfo, FeatureSpec, TensorSpec, feature_file
 from gblend.schemas.layout import DATASET_FILE
@@ -51,7 +52,7 @@ def decode_once(
         images = clip.rgb if name == "rgb" else clip.flow
         if images is not None and name in modalities:
             row = make_row if share is None else share(name, len(images), _image_bytes(clip, name, config))
-            decode = partial(_decode, modality=name, clip=clip, config=config, spec=spec)
+            decode = partial(_decode, images=ImageReader(clip, name, spec), modality=name, size=(height, width))
             decoded[name] = _DecodedImages(images, decode, row)
     if clip.waveform is not None and "waveform" in modalities:
         sound = memoryview(clip.waveform)
@@ -71,7 +72,7 @@ def decoded_bytes(clip: StoredClip, modality: str, config: InputConfig) -> int:
 class _DecodedImages(Sequence[Encoded]):
     """The images of a clip, decoded when they are needed."""
 
-    def __init__(self, images: Sequence[Encoded], decode: Callable[[Encoded], np.ndarray], row: SharedRow) -> None:
+    def __init__(self, images: Sequence[Encoded], decode: Callable[[int], np.ndarray], row: SharedRow) -> None:
         self._images, self._decode, self._row = images, decode, row
         self._decoded: dict[int, Encoded] = {}
 
@@ -82,7 +83,7 @@ class _DecodedImages(Sequence[Encoded]):
         if at not in self._decoded:
             image = self._images[at]
             # Of films, only the images that windows read are computed. Others are empty.
-            self._decoded[at] = self._row(at, lambda: self._decode(image).data.cast("B")) if len(image) else image
+            self._decoded[at] = self._row(at, lambda: self._decode(at).data.cast("B")) if len(image) else image
         return self._decoded[at]
 
 
@@ -101,12 +102,9 @@ def _image_bytes(clip: StoredClip, modality: str, config: InputConfig) -> int:
     return math.prod(_size(clip, config)) * (3 if modality == "rgb" else 2)
 
 
-def _decode(
-    data: Encoded, modality: Literal["rgb", "flow"], clip: StoredClip, config: InputConfig, spec: FeatureSpec
-) -> np.ndarray:
-    image = read_image(data, modality, clip, codec=spec.rgb.codec if modality == "rgb" else spec.flow.codec)
-    size = _size(clip, config)
-    if size == (clip.height, clip.width):
+def _decode(at: int, images: ImageReader, modality: Literal["rgb", "flow"], size: tuple[int, int]) -> np.ndarray:
+    image = images[at]
+    if size == (image.shape[:2] if modality == "rgb" else image.shape[1:]):
         return image
     if modality == "rgb":
         return resize(image, size)

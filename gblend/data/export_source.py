@@ -12,6 +12,7 @@ import pyarrow as pa
 from gblend.config import ComputeConfig
 from gblend.config.heads import tasks_by_key
 from gblend.data.clip_index import resolve_modalities
+from gblend.data.image_reader import ImageReader
 from gblend.data.shard_reader import ClipReader
 from gblend.data.split import open_split
 from gblend.data.stored_clip import StoredClip, decode_clip_rows
@@ -40,18 +41,18 @@ class ExportedClip:
     """How the media are stored."""
 
     def pictures(self, modality: Literal["rgb", "flow"]) -> list[bytes]:
-        """Return the image files of a modality: the stored JPEGs, or PNGs if the dataset has raw pictures."""
-        images = (self.media.rgb if modality == "rgb" else self.media.flow) or ()
+        """Return the image files of a modality, in the size of a frame: stored JPEGs as they are, others as PNG."""
         if self.codec(modality) == "jpg":
-            return [bytes(image) for image in images]
-        shape = (self.media.height, self.media.width, 3) if modality == "rgb" else (-1, self.media.width)
-        arrays = [np.frombuffer(image, dtype=np.uint8).reshape(shape) for image in images]
-        return [cv2.imencode(".png", np.flip(array, 2) if array.ndim == 3 else array)[1].tobytes() for array in arrays]
+            return [bytes(image) for image in (self.media.rgb if modality == "rgb" else self.media.flow) or ()]
+        images = ImageReader(self.media, modality, self.features)
+        arrays = (np.flip(image, 2) if modality == "rgb" else np.concatenate(image) for image in images)
+        return [cv2.imencode(".png", array)[1].tobytes() for array in arrays]
 
     def codec(self, modality: Literal["rgb", "flow"]) -> Literal["jpg", "png"]:
         """Return the suffix of the image files of a modality."""
-        spec = self.features.rgb if modality == "rgb" else self.features.flow
-        return "png" if spec.codec == "raw" else "jpg"
+        rgb, flow = self.features.rgb, self.features.flow
+        is_stored_jpeg = rgb.codec == "jpeg" if modality == "rgb" else flow.codec == "jpeg" and flow.downscale == 1
+        return "jpg" if is_stored_jpeg else "png"
 
     def row(self) -> dict[str, Any]:
         """Return the clip as a row of a table of its split. The row has no entry, or None, for what the clip lacks."""

@@ -4,9 +4,9 @@ Frames stay uint8 and flow stays quantised until they are on the device, so that
 converts whole batches to floats.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import Any, Literal, TypeVar
+from typing import Any, TypeVar
 
 import cv2
 import numpy as np
@@ -17,7 +17,8 @@ from torch import Tensor
 from gblend.channel_statistics import RGB_MEAN, RGB_STD
 from gblend.config import InputConfig
 from gblend.data.choose_window import Window, apply_masks, cut_sound, window_mel_positions
-from gblend.data.stored_clip import Encoded, StoredClip
+from gblend.data.image_reader import ImageReader
+from gblend.data.stored_clip import StoredClip
 from gblend.schemas import FeatureSpec, TensorSpec
 from gblend.windows import frame_indices, mel_window
 
@@ -200,15 +201,14 @@ def _cut_logmel(clip: StoredClip, window: Window, config: InputConfig, spec: Fea
 
 def _cut_rgb(clip: StoredClip, window: Window, config: InputConfig, spec: FeatureSpec) -> np.ndarray:
     crops = np.zeros((config.frames, config.crop_px, config.crop_px, 3), dtype=np.uint8)
-    for data, crop in zip(_window_images(clip.rgb, window, config), crops, strict=False):
-        _cut_into(crop, read_image(data, "rgb", clip, codec=spec.rgb.codec), window, config)
+    for image, crop in zip(_window_images(ImageReader(clip, "rgb", spec), window, config), crops, strict=False):
+        _cut_into(crop, image, window, config)
     return crops
 
 
 def _cut_flow(clip: StoredClip, window: Window, config: InputConfig, spec: FeatureSpec) -> np.ndarray:
     crops = np.zeros((config.frames, 2, config.crop_px, config.crop_px), dtype=np.uint8)
-    for data, crop in zip(_window_images(clip.flow, window, config), crops, strict=False):
-        image = read_image(data, "flow", clip, codec=spec.flow.codec)
+    for image, crop in zip(_window_images(ImageReader(clip, "flow", spec), window, config), crops, strict=False):
         for component, target in zip(image, crop, strict=True):
             _cut_into(target, component, window, config)
     if clip.flow is not None and window.mirrored:
@@ -217,30 +217,11 @@ def _cut_flow(clip: StoredClip, window: Window, config: InputConfig, spec: Featu
     return crops
 
 
-def _window_images(images: Sequence[Encoded] | None, window: Window, config: InputConfig) -> list[Encoded]:
-    """Return the images of a window; none if the clip has none."""
-    if images is None:
-        return []
-    indices = frame_indices(window.start_frame, stored=len(images), frames=config.frames, step=config.frame_step)
-    return [images[i] for i in indices.tolist()]
-
-
-def read_image(
-    data: Encoded, modality: Literal["rgb", "flow"], clip: StoredClip, *, codec: Literal["jpeg", "raw"]
-) -> np.ndarray:
-    """Return an image of a clip from ``rgb.arrow`` or ``flow.arrow``: (height, width, 3), or (2, height, width)."""
-    image = np.frombuffer(data, dtype=np.uint8) if codec == "raw" else _decode_jpeg(data, modality)
-    return image.reshape((clip.height, clip.width, 3) if modality == "rgb" else (2, clip.height, clip.width))
-
-
-def _decode_jpeg(data: Encoded, modality: Literal["rgb", "flow"]) -> np.ndarray:
-    mode = cv2.IMREAD_COLOR_RGB if modality == "rgb" else cv2.IMREAD_GRAYSCALE
-    image = cv2.imdecode(np.frombuffer(data, dtype=np.uint8), mode)
-    if image is None:
-        raise ValueError(
-            "a stored image cannot be decoded: the shard is damaged; delete it and rerun `gblend preprocess`"
-        )
-    return image
+def _window_images(images: ImageReader, window: Window, config: InputConfig) -> Iterator[np.ndarray]:
+    """Yield the images of a window; none if the clip has none."""
+    if len(images):
+        indices = frame_indices(window.start_frame, stored=len(images), frames=config.frames, step=config.frame_step)
+        yield from (images[i] for i in indices.tolist())
 
 
 def _short_side_px(stored_px: int, config: InputConfig, window: Window | None) -> int:

@@ -19,7 +19,7 @@ class StoredClip:
     """The stored data of one clip. A modality is None if the clip lacks it or it was not read."""
 
     rgb: Sequence[Encoded] | None = None
-    """Encoded frames."""
+    """Encoded frames, or H.264 packets. `gblend.data.image_reader` decodes them."""
     flow: Sequence[Encoded] | None = None
     """Encoded flow images, with the horizontal component above the vertical one."""
     logmel: np.ndarray | None = None

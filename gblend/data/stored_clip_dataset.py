@@ -106,7 +106,7 @@ class StoredClipDataset(Dataset):
         self.views = views
         self._config = config
         self._spec = spec
-        self._raw_spec = replace(spec, rgb=replace(spec.rgb, codec="raw"), flow=replace(spec.flow, codec="raw"))
+        self._raw_spec = spec.as_raw()
         self.columns = columns
         self._memory = memory
         self._inputs: dict[str, np.ndarray | None] = {}

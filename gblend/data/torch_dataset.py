@@ -25,7 +25,8 @@ from torch.utils.data import Dataset, default_collate
 from gblend.config import ComputeConfig, InputConfig
 from gblend.config.heads import tasks_by_key
 from gblend.data.clip_index import resolve_modalities
-from gblend.data.inputs import flow_to_pixels, read_image, require_size, window_spec
+from gblend.data.image_reader import ImageReader
+from gblend.data.inputs import flow_to_pixels, require_size, window_spec
 from gblend.data.shard_reader import ClipReader
 from gblend.data.split import choose_clips, label_value, open_split, translate_clips
 from gblend.data.stored_clip import StoredClip
@@ -298,9 +299,9 @@ def _whole_tensor(clip: StoredClip, name: str, spec: FeatureSpec, columns: Mappi
         logmel = np.zeros((0, spec.logmel.mels)) if clip.logmel is None else clip.logmel
         return torch.from_numpy(logmel.astype(np.float32))
     if name == "rgb":
-        pictures = [read_image(data, "rgb", clip, codec=spec.rgb.codec) for data in clip.rgb or ()]
-        return _stack([picture.transpose(2, 0, 1) for picture in pictures], (3, clip.height, clip.width))
-    levels = [read_image(data, "flow", clip, codec=spec.flow.codec) for data in clip.flow or ()]
+        frames = ImageReader(clip, "rgb", spec)
+        return _stack([frame.transpose(2, 0, 1) for frame in frames], (3, clip.height, clip.width))
+    levels = list(ImageReader(clip, "flow", spec))
     return flow_to_pixels(_stack(levels, (2, clip.height, clip.width)).float(), spec.flow.bound_px)
 
 

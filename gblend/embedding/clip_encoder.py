@@ -13,7 +13,7 @@ import torch
 from torch import Tensor
 
 from gblend.data.embedding_source import EmbeddingSource, is_same_model, modality_read_by
-from gblend.data.inputs import read_image
+from gblend.data.image_reader import ImageReader
 from gblend.data.stored_clip import StoredClip
 from gblend.embedding.picture_encoder import PictureEncoder, load_encoder
 from gblend.embedding.sound_encoder import SoundEncoder, load_sound_encoder
@@ -158,8 +158,8 @@ def pictures_of(clip: StoredClip, *, rgb: RgbSpec, fps: float) -> Tensor | None:
     if clip.rgb is None:
         return None
     chosen = chosen_frames(len(clip.rgb), stored_fps=rgb.fps, fps=fps)
-    images = [read_image(clip.rgb[at], "rgb", clip, codec=rgb.codec) for at in chosen]
-    return torch.from_numpy(np.stack(images)).permute(0, 3, 1, 2)
+    frames = ImageReader(clip, "rgb", FeatureSpec(rgb=rgb))
+    return torch.from_numpy(np.stack([frames[at] for at in chosen])).permute(0, 3, 1, 2)
 
 
 def embed_clips(

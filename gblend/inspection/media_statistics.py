@@ -12,7 +12,8 @@ import numpy as np
 from jaxtyping import Float, Float32, UInt8
 
 from gblend.data.clip_index import ClipIndex
-from gblend.data.inputs import flow_to_pixels, read_image
+from gblend.data.image_reader import ImageReader
+from gblend.data.inputs import flow_to_pixels
 from gblend.data.shard_reader import ClipReader
 from gblend.data.stored_clip import StoredClip
 from gblend.schemas import DatasetInfo, FeatureSpec, feature_file
@@ -109,8 +110,7 @@ def summary_statistics(values: Float[np.ndarray, " clips"]) -> Mapping[str, floa
 
 def decode_frame(clip: StoredClip, position: int, spec: FeatureSpec) -> UInt8[np.ndarray, "height width 3"]:
     """Decode one frame. The clip must have frames."""
-    assert clip.rgb is not None
-    return read_image(clip.rgb[position], "rgb", clip, codec=spec.rgb.codec)
+    return ImageReader(clip, "rgb", spec)[position]
 
 
 def decode_flow(clip: StoredClip, position: int, spec: FeatureSpec) -> Float32[np.ndarray, "height width 2"]:
@@ -118,8 +118,7 @@ def decode_flow(clip: StoredClip, position: int, spec: FeatureSpec) -> Float32[n
 
     The clip must have optical flow.
     """
-    assert clip.flow is not None
-    levels = read_image(clip.flow[position], "flow", clip, codec=spec.flow.codec)
+    levels = ImageReader(clip, "flow", spec)[position]
     bound_px = float(np.float32(spec.flow.bound_px))
     return flow_to_pixels(np.moveaxis(levels, 0, -1).astype(np.float32), bound_px)
 

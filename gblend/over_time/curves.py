@@ -170,8 +170,7 @@ def _predict_part(
         return {}
     starts_s = window.starts_s(steps, part_s=part.start_s, end_s=end_s)
     windows = cut_windows(clip, starts_s, window.length_s, trained, encoders)
-    spec = replace(features, rgb=replace(features.rgb, codec="raw"), flow=replace(features.flow, codec="raw"))
-    predictions = predict_clips(trained, windows, views=CENTRAL, spec=spec)
+    predictions = predict_clips(trained, windows, views=CENTRAL, spec=features.as_raw())
     answers = {step: Answer() for step in steps}
     for key in trained.inputs.by_key:
         by = predictions[head_name(key, trained.result.primary)]

@@ -15,7 +15,7 @@ import numpy as np
 from jaxtyping import Float, UInt8
 
 from gblend.config.heads import head_name
-from gblend.data.inputs import read_image
+from gblend.data.image_reader import ImageReader
 from gblend.data.stored_clip import StoredClip, decode_clip_rows
 from gblend.over_time.curves import Curves
 from gblend.over_time.event_files import clock
@@ -66,11 +66,11 @@ class FilmLook:
                     self.loudness[int(part.start_s) + second] = float(np.log(np.exp(sound.astype(np.float64)).mean()))
 
     def _add_pictures(self, clip: StoredClip, start_s: float) -> None:
-        images, fps = clip.rgb or (), self.features.rgb.fps
+        images, fps = ImageReader(clip, "rgb", self.features), self.features.rgb.fps
         number = math.ceil(start_s / self.every_s)
         while (at := round((number * self.every_s - start_s) * fps)) < len(images):
             if number not in self.pictures:
-                self.pictures[number] = read_image(images[at], "rgb", clip, codec=self.features.rgb.codec).copy()
+                self.pictures[number] = images[at].copy()
             number += 1
             if len(self.pictures) > 2 * MAX_PICTURES:
                 self.every_s *= 2

@@ -1,1 +1,1 @@
-"""Compute what a shard stores of a clip: JPEG frames, optical flow and log-mel spectrograms."""
+"""Compute what a shard stores of a clip: frames, optical flow and log-mel spectrograms."""

@@ -53,7 +53,7 @@ def flow_images(
     """Return one gray image for each pair of frames, 2 height x width: the horizontal component above the vertical one.
 
     Both components share an image, so that a reader decodes one JPEG for each pair. ``starts`` are the numbers of the
-    first frames of the pairs, in order. None: all pairs.
+    first frames of the pairs, in order. None: all pairs. Height and width are those of `FlowSpec.stored_size`.
     """
     starts = range(len(frames) - spec.stride) if starts is None else starts
     if not starts:
@@ -64,6 +64,9 @@ def flow_images(
         flows_px = raft_flow(frames, spec, starts)
     else:
         flows_px = _opencv(frames, spec, starts)
+    if spec.downscale > 1:
+        size = spec.stored_size(*frames[0].shape[:2])[::-1]
+        flows_px = (cv2.resize(flow_px, size, interpolation=cv2.INTER_AREA) for flow_px in flows_px)
     return [np.concatenate(cv2.split(quantise(flow_px, bound_px=spec.bound_px))) for flow_px in flows_px]
 
 

@@ -35,6 +35,7 @@ from gblend.pipelines.read_ahead import read_ahead
 from gblend.schemas.features import FeatureSpec, FlowSpec, LogmelSpec, RgbSpec, StoredModality, WaveformSpec
 from gblend.schemas.tables import Stage, feature_schema
 from gblend.storage.flac import to_flac
+from gblend.storage.h264 import encode_h264
 
 
 def make_clips(
@@ -179,14 +180,17 @@ def _record_batch(row: Row, schema: pa.Schema) -> pa.RecordBatch:
 
 
 def _rgb_row(video: DecodedVideo, spec: RgbSpec, wanted: Sequence[int]) -> Row:
-    frames = [b""] * len(video.frames)
-    last = None
-    for i in wanted:
-        if last is not None and video.pts_s[i] == video.pts_s[last]:
-            frames[i] = frames[last]  # The same source frame gives the same bytes.
-        else:
-            frames[i] = encode_frame(video.frames[i], codec=spec.codec, jpeg_quality=spec.jpeg_quality)
-        last = i
+    if spec.codec == "h264":  # Every frame depends on others, so none is left out.
+        frames = encode_h264(video.frames, crf=spec.h264_crf)
+    else:
+        frames = [b""] * len(video.frames)
+        last = None
+        for i in wanted:
+            if last is not None and video.pts_s[i] == video.pts_s[last]:
+                frames[i] = frames[last]  # The same source frame gives the same bytes.
+            else:
+                frames[i] = encode_frame(video.frames[i], codec=spec.codec, jpeg_quality=spec.jpeg_quality)
+            last = i
     height, width = video.frames[0].shape[:2]
     return {"height": height, "width": width, "pts_s": video.pts_s, "frames": frames}
 

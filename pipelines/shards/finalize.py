@@ -122,7 +122,7 @@ def finalize_dataset(dataset_plan: DatasetPlan, tally: Tally, *, wall_s: float) 
         # Other contents have another name, so no table is replaced.
         annotations=f"{ANNOTATIONS}{hashlib.sha256(annotations).hexdigest()[:16]}.parquet" if annotations else "",
         index=hashlib.sha256(index).hexdigest(),
-        format_version=max(features.format_version, ANNOTATIONS_FORMAT if annotations else 0),
+        format_version=max(features.directory_format, ANNOTATIONS_FORMAT if annotations else 0),
     )
     _publish(dataset_plan, info, annotations=annotations, ledger=_to_parquet(ledger), index=index)
     if config.on_change == "redo":

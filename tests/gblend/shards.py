@@ -1,4 +1,4 @@
-"""Dataset directories as preprocessing writes them, from given arrays, with only pyarrow and cv2."""
+"""Dataset directories as preprocessing writes them, from given arrays, with only pyarrow and the codecs."""
 
 import hashlib
 import io
@@ -24,6 +24,7 @@ from gblend.schemas import (
     shard_name,
     tensor_schema,
 )
+from gblend.storage.h264 import encode_h264
 
 TASK = Task(name="action", kind="single", classes=("a", "b", "c"))
 
@@ -77,7 +78,7 @@ def write_dataset(
         counts={},
         present={},
         versions={},
-        format_version=spec.format_version,
+        format_version=spec.directory_format,
     )
     (root / "dataset.json").write_text(info.dumps())
     return str(root)
@@ -166,7 +167,12 @@ def _values(clip: Clip, modality: str, spec: FeatureSpec) -> dict:
     if images is None:
         return {}
     height, width = images.shape[1] // (1 if modality == "rgb" else 2), images.shape[2]
-    stored = [encode_rgb(i, spec.rgb.codec) if modality == "rgb" else encode_flow(i, spec.flow.codec) for i in images]
+    if modality == "flow":
+        stored = [encode_flow(image, spec.flow.codec) for image in images]
+    elif spec.rgb.codec == "h264":
+        stored = encode_h264([image[..., ::-1] for image in images], crf=spec.rgb.h264_crf)
+    else:
+        stored = [encode_rgb(image, spec.rgb.codec) for image in images]
     return {"height": height, "width": width, "pts_s": [0.0] * len(images), _column(modality): stored}
 
 

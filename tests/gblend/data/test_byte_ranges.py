@@ -112,6 +112,16 @@ def test_batches_are_those_of_a_local_disk(local, remote, tmp_path, alignment):
     assert_same(epoch(remote, small_cache(tmp_path, local), config), epoch(str(local), None, config))
 
 
+def test_h264_windows_are_fetched_from_their_key_frame(source, tmp_path):
+    local, spec = tmp_path / "data", replace(SPEC, modalities=("rgb", "logmel"), rgb=replace(SPEC.rgb, codec="h264"))
+    clips = [noise(f"c{i}", i, frames=60) for i in range(9)]
+    write_dataset(local, {"train": [*clips, noise("short", 9, frames=3)], "test": [noise("t", 10)]}, spec=spec)
+    write_done(local)
+    fsspec.filesystem("memory").put(f"{local}/", "/source/data/", recursive=True)
+    assert_same(epoch(f"{source}/data", small_cache(tmp_path / "cache", local)), epoch(str(local)))
+    assert not list((tmp_path / "cache").glob("*.arrow"))
+
+
 def test_the_first_node_adds_indexes_and_others_fetch_a_small_part_of_the_dataset(local, store, tmp_path):
     expected = epoch(str(local))
     assert_same(epoch("s3://b/data", small_cache(tmp_path / "first", local)), expected)

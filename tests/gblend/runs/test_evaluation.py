@@ -131,12 +131,13 @@ def test_more_windows_change_the_scores_and_not_the_number_of_clips(equal, data)
 def test_image_is_decoded_once_for_all_windows_of_its_clip(equal, data, monkeypatch):
     trained, test = open_evaluation(equal, data, "test", Views(windows_in_time=10, crops="three"))
     decoded = []
-    read = clip_memory.read_image
-    monkeypatch.setattr(
-        clip_memory,
-        "read_image",
-        lambda data, *of, **options: decoded.append(bytes(data)) or read(data, *of, **options),
-    )
+
+    class CountingReader(clip_memory.ImageReader):
+        def __getitem__(self, at):
+            decoded.append(bytes(self._images[at]))
+            return super().__getitem__(at)
+
+    monkeypatch.setattr(clip_memory, "ImageReader", CountingReader)
     measure_views(trained.model, test.clips, spec=trained.spec)
     assert len(decoded) == len(set(decoded))
     # Windows show 16 images of five clips each, 3 of one clip and 1 of another. The type checker of the tests looks at

@@ -1,0 +1,91 @@
+"""Frames as H.264: one packet per frame, in the order of the frames (`gblend.schemas.features.H264`).
+
+Joined, the packets of a clip are an Annex B stream that FFmpeg plays. Colours are converted by OpenCV, whose integer
+arithmetic is the same on every processor; that of FFmpeg's scaler is not. Chroma has half the resolution, so a frame
+with an odd side is padded by one pixel, and cropped when it is read.
+"""
+
+from collections.abc import Sequence
+from fractions import Fraction
+from typing import Any
+
+import av
+import cv2
+import numpy as np
+from av.error import FFmpegError
+from jaxtyping import UInt8
+
+from gblend.schemas.features import H264, key_frame_before
+
+ENCODER = "libx264"
+
+NOMINAL_FPS = 30
+"""x264 gives fewer bits to frames that are shown briefly. With one rate, a CRF means the same for every ``rgb.fps``."""
+
+
+def require_encoder() -> None:
+    """Raise ``ValueError`` if PyAV cannot write H.264. Every build can read it."""
+    if ENCODER not in av.codecs_available:
+        raise ValueError(
+            f"rgb.codec h264 needs the encoder {ENCODER}, which the FFmpeg of this PyAV lacks; install PyAV's wheel "
+            "with `pip install --force-reinstall --only-binary av av`, or use --rgb.codec jpeg"
+        )
+
+
+def encode_h264(frames: Sequence[UInt8[np.ndarray, "height width 3"]], *, crf: int) -> list[bytes]:
+    """Return a packet for each frame. The channels of the frames are blue, green, red."""
+    require_encoder()
+    height, width = frames[0].shape[:2]
+    encoder: Any = av.CodecContext.create(ENCODER, "w")
+    encoder.height, encoder.width, encoder.pix_fmt = height + height % 2, width + width % 2, H264["pixel_format"]
+    encoder.framerate, encoder.time_base = Fraction(NOMINAL_FPS), Fraction(1, NOMINAL_FPS)
+    # The bytes would otherwise depend on the number of cores and, without cpu-independent, on the instruction set.
+    encoder.thread_count = 1
+    parameters = f"keyint={H264['key_frame_interval']}:scenecut=0:bframes=0:repeat-headers=1:cpu-independent=1"
+    encoder.options = {"crf": str(crf), "preset": H264["preset"], "x264-params": f"{parameters}:colormatrix=smpte170m"}
+    packets = []
+    for number, image in enumerate(frames):
+        padded = cv2.copyMakeBorder(image, 0, height % 2, 0, width % 2, cv2.BORDER_REPLICATE)
+        frame = av.VideoFrame.from_ndarray(cv2.cvtColor(padded, cv2.COLOR_BGR2YUV_I420), format=H264["pixel_format"])
+        frame.pts = number
+        packets += encoder.encode(frame)
+    packets += encoder.encode(None)
+    layout = [(number, key_frame_before(number) == number) for number in range(len(frames))]
+    assert [(packet.pts, packet.is_keyframe) for packet in packets] == layout, "readers rely on this layout"
+    return [bytes(packet) for packet in packets]
+
+
+class H264Decoder:
+    """Decodes the frames of a clip in any order. In ascending order, no packet is decoded twice."""
+
+    def __init__(self, packets: Sequence[Any], *, height: int, width: int) -> None:
+        self._packets, self._height, self._width = packets, height, width
+        self._decoder: Any = av.CodecContext.create("h264", "r")
+        self._decoder.thread_count = 1  # Threads would delay every frame by some packets.
+        self._decoder.options = {"err_detect": "explode"}  # By default, FFmpeg conceals damage.
+        self._position, self._frame = -1, None
+
+    def frame(self, number: int) -> UInt8[np.ndarray, "height width 3"] | None:
+        """Return a frame as red, green, blue; None if a packet that it needs is damaged."""
+        key_frame = key_frame_before(number)
+        first = self._position + 1 if key_frame <= self._position <= number else key_frame
+        for position in range(first, number + 1):
+            self._frame = self._decode(self._packets[position])
+            if self._frame is None:
+                self._position = -1
+                return None
+            self._position = position
+        assert self._frame is not None
+        image = cv2.cvtColor(self._frame.to_ndarray(), cv2.COLOR_YUV2RGB_I420)
+        return np.ascontiguousarray(image[: self._height, : self._width])
+
+    def _decode(self, data: Any) -> av.VideoFrame | None:
+        if not len(data):  # FFmpeg would take it for the end of the stream.
+            return None
+        packet = av.Packet(len(data))  # A copy, because FFmpeg reads past the end, into the padding of its own buffers.
+        packet.update(data)
+        try:
+            frames = self._decoder.decode(packet)
+        except FFmpegError:
+            return None
+        return frames[0] if len(frames) == 1 and not frames[0].is_corrupt else None
