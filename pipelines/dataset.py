@@ -26,11 +26,11 @@ from gblend.pipelines.shards.dataset_plan import (
 )
 from gblend.pipelines.shards.finalize import Tally, TooManyFailuresError, finalize_dataset
 from gblend.pipelines.shards.finished_shards import is_made_of, stored_modalities
-from gblend.pipelines.shards.plan import largest_first
+from gblend.pipelines.shards.plan import group_by_source, largest_first
 from gblend.pipelines.shards.tensors import choose_shard_size
 from gblend.schemas.features import FORMAT_VERSION, STORED_MODALITIES, FeatureSpec, FlowSpec, StoredModality
 from gblend.schemas.tables import pc
-from gblend.storage.files import Store
+from gblend.storage.files import Store, is_local
 from gblend.storage.machine_limits import count_cores, is_on_cluster
 
 __all__ = [
@@ -180,7 +180,12 @@ def _write_missing(
     remove_outdated(dataset_plan)
     known = set() if dataset_plan.info is None else {shard.name for shard in dataset_plan.info.shards}
     # The largest first, so that the job does not end with all cores waiting for one of them.
-    plans = {plan.name: plan for plan in largest_first(dataset_plan.todo, manifest)}
+    ordered, shared_sources = largest_first(dataset_plan.todo, manifest), {}
+    if config.features.modalities and not is_local(config.videos):
+        groups = group_by_source(ordered, manifest)
+        ordered = [plan for group in groups.values() for plan in group]
+        shared_sources = {plan.name: source for source, group in groups.items() if len(group) > 1 for plan in group}
+    plans = {plan.name: plan for plan in ordered}
     # Tasks are made one by one, so that the driver does not hold all of the manifest twice.
     tasks = (
         ShardTask(
@@ -188,6 +193,7 @@ def _write_missing(
             rows=manifest.table.take(plan.positions[plan.positions >= 0]),
             in_dataset=plan.name in known,
             only_grows=plan.finished is not None and not is_made_of(plan.finished, manifest, plan.positions),
+            shared_source=shared_sources.get(plan.name, ""),
         )
         for plan in plans.values()
     )

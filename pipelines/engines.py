@@ -6,15 +6,16 @@ and nothing goes on writing. Ray is needed for several machines, and takes as lo
 clips.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, nullcontext
 from dataclasses import dataclass, replace
-from itertools import islice
+from itertools import groupby, islice
 from typing import Protocol, runtime_checkable
 
 import pyarrow as pa
 
+from gblend.pipelines.decoding.downloads import hold_download
 from gblend.pipelines.decoding.subprocess_client import DecoderClient, shared_decoder
 from gblend.pipelines.settings import PreprocessConfig, is_table
 from gblend.pipelines.shards.finished_shards import FinishedShard
@@ -46,6 +47,21 @@ class ShardTask:
     """Whether ``dataset.json`` names it. Otherwise it has no readers, and may be made again at will."""
     only_grows: bool = False
     """Whether it is finished and was made from other rows, so that it only gets modalities."""
+    shared_source: str = ""
+    """A remote video that neighbouring tasks read too, so that one download serves all. Empty if there is none."""
+
+
+def group_tasks(tasks: Iterable[ShardTask]) -> Iterator[tuple[str, Iterator[ShardTask]]]:
+    """Yield each shared source with its tasks, and every other task alone, with an empty source."""
+    for (source, _), group in groupby(
+        tasks, lambda task: (task.shared_source, "" if task.shared_source else task.name)
+    ):
+        yield source, group
+
+
+def hold_source(source: str, config: PreprocessConfig) -> AbstractContextManager[object]:
+    """Keep the download of a shared source during a ``with`` block."""
+    return hold_download(config.videos, source) if source else nullcontext()
 
 
 @runtime_checkable
@@ -121,15 +137,28 @@ class LocalEngine:
         self, tasks: Iterable[ShardTask], config: PreprocessConfig, *, work_s: float = 0.0
     ) -> Iterator[FinishedShard]:
         """Run `write_task` for every shard and yield each as soon as it is finished."""
-        left, running = iter(tasks), set[Future[FinishedShard]]()
-        while True:
-            free = self._threads - len(running)
-            running |= {self._pool.submit(write_task, task, config) for task in islice(left, free)}
-            if not running:
-                return
-            finished, running = wait(running, return_when=FIRST_COMPLETED)
-            for future in finished:
-                yield future.result()
+        running = set[Future[FinishedShard]]()
+        with closing(self._submit(tasks, config)) as futures:
+            while True:
+                running.update(islice(futures, self._threads - len(running)))
+                if not running:
+                    return
+                finished, running = wait(running, return_when=FIRST_COMPLETED)
+                for future in finished:
+                    yield future.result()
+
+    def _submit(
+        self, tasks: Iterable[ShardTask], config: PreprocessConfig
+    ) -> Generator[Future[FinishedShard], None, None]:
+        """Start a task whenever one is asked for. A shared source is held until the last of its tasks has ended."""
+        for source, group in group_tasks(tasks):
+            with hold_source(source, config):
+                for task in group:
+                    held = ExitStack()
+                    held.enter_context(hold_source(source, config))
+                    future = self._pool.submit(write_task, task, config)
+                    future.add_done_callback(lambda _, held=held: held.close())
+                    yield future
 
     def __enter__(self) -> "LocalEngine":
         return self

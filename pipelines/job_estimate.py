@@ -8,6 +8,7 @@ import random
 import tempfile
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
@@ -16,6 +17,8 @@ import pyarrow as pa
 from jaxtyping import Int
 
 from gblend.durations import duration_text
+from gblend.pipelines.decoding.downloads import hold_download
+from gblend.pipelines.decoding.errors import DecodeError
 from gblend.pipelines.decoding.subprocess_client import shared_decoder
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.dataset_plan import DatasetPlan
@@ -23,6 +26,8 @@ from gblend.pipelines.shards.finished_shards import rows_hash, stored_modalities
 from gblend.pipelines.shards.plan import TYPICAL_CLIP_MS, clip_lengths_ms
 from gblend.pipelines.shards.write_shard import write_shard
 from gblend.schemas.features import FeatureSpec
+from gblend.schemas.tables import pc
+from gblend.storage.files import is_local
 from gblend.storage.machine_limits import is_on_cluster
 from gblend.storage.scratch import process_scratch
 
@@ -119,7 +124,9 @@ def estimate_job(dataset_plan: DatasetPlan, features: FeatureSpec, *, always: bo
     tried: list[tuple[float, float, str]] = []
     end_s = time.monotonic() + MAX_TRY_S
     while len(tried) < len(chosen) and time.monotonic() < end_s:
-        tried.append(_try_clip(manifest.table.slice(chosen[len(tried)], 1), config))
+        row = manifest.table.slice(chosen[len(tried)], 1)
+        clips_of_source = pc.sum(pc.equal(manifest.table["uri"], row["uri"][0])).as_py()
+        tried.append(_try_clip(row, config, clips_of_source=clips_of_source))
     shared_decoder().close()
     tried_ms = lengths_ms[chosen[: len(tried)]].astype(float).tolist()
     work_s, size_bytes, problems = zip(*tried, strict=True)
@@ -132,12 +139,22 @@ def estimate_job(dataset_plan: DatasetPlan, features: FeatureSpec, *, always: bo
     )
 
 
-def _try_clip(row: pa.Table, config: PreprocessConfig) -> tuple[float, float, str]:
-    """Write a shard of one clip to a temporary directory. Return its time, its size, and why it failed, if it did."""
-    with tempfile.TemporaryDirectory(dir=process_scratch()) as out:
-        start_s, name = time.monotonic(), "train/00000"
-        shard = write_shard(name, row, replace(config, out=out))
-        work_s = time.monotonic() - start_s
+def _try_clip(row: pa.Table, config: PreprocessConfig, *, clips_of_source: int) -> tuple[float, float, str]:
+    """Write a shard of one clip to a temporary directory. Return its time, its size, and why it failed, if it did.
+
+    The clips of a source share the time of its download, as they do in the job.
+    """
+    with (
+        tempfile.TemporaryDirectory(dir=process_scratch()) as out,
+        hold_download(config.videos, row["uri"][0].as_py()) as download,
+    ):
+        start_s = time.monotonic()
+        if config.features.modalities and not is_local(config.videos):
+            with suppress(DecodeError):  # `write_shard` tries again, and has the reason in its ledger.
+                download.fetch(config.limits)
+        fetched_s = time.monotonic()
+        shard = write_shard("train/00000", row, replace(config, out=out))
+        work_s = time.monotonic() - fetched_s + (fetched_s - start_s) / clips_of_source
     (clip,) = shard.ledger.to_pylist()
     problem = f"{clip['uri']}: {clip['message']}" if clip["status"] == "failed" else ""
     return work_s, float(sum(shard.done.sizes.values())), problem

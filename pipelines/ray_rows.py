@@ -53,6 +53,10 @@ class Attempts:
         self._begun[name] += 1
         return self._begun[name]
 
+    def forget(self, name: str) -> None:
+        """Count from 0 again, after an attempt has succeeded."""
+        del self._begun[name]
+
 
 def count_attempts() -> Any:
     """Start an actor with `Attempts`, for `begin_row`. If it is killed, it starts again and counts from 0."""

@@ -1,7 +1,10 @@
 """Writes the shards of a job on a Ray cluster. Resuming and the stored bytes depend on the plan, not on Ray.
 
-Each CPU writes one shard at a time. If a network computes the flow, and the cluster has GPUs or can add some, there are
-two steps, so that GPU machines only do what needs them:
+Each CPU writes one shard at a time. The shards of one remote video are one row, so that one task downloads it; if its
+worker dies, the next one keeps the shards that are finished.
+
+If a network computes the flow, and the cluster has GPUs or can add some, there are two steps, so that GPU machines only
+do what needs them:
 
     shard -> [CPUs: frames, log-mel, sound] -> [GPUs: flow of the same clips] -> result
 
@@ -21,7 +24,7 @@ import ray
 from ray.data import TaskPoolStrategy
 
 from gblend.pipelines.decoding.subprocess_client import shared_decoder
-from gblend.pipelines.engines import DECODERS_PER_GPU, ShardError, ShardTask, write_task
+from gblend.pipelines.engines import DECODERS_PER_GPU, ShardError, ShardTask, group_tasks, hold_source, write_task
 from gblend.pipelines.ray_rows import (
     WorkerError,
     actor_pool,
@@ -60,7 +63,7 @@ class RayEngine:
         self, tasks: Iterable[ShardTask], config: PreprocessConfig, *, work_s: float
     ) -> Generator[FinishedShard, None, None]:
         """Run `write_task` for every shard and yield each as soon as it is finished. Closing it ends the tasks."""
-        rows = [_to_row(task) for task in tasks]
+        rows = [_to_row(source, group) for source, group in group_tasks(tasks)]
         most = max(1, min(count_cpus(work_s), len(rows)))  # Ray would warn of more tasks than rows.
         gpus, cpu_features, selector = self._gpus(), self.cpu_features, cpu_nodes_only()
         # Ray Data asks for machines for all steps together, so its own requests cannot have the selector of one step.
@@ -88,8 +91,9 @@ class RayEngine:
                 for row in results:
                     if row["error"] is not None:
                         raise ShardError(row["error"])
-                    done, ledger = ShardDone.loads(row["done"]), from_bytes(row["ledger"])
-                    yield FinishedShard(name=row["shard"], done=done, ledger=ledger)
+                    for shard in from_bytes(row["finished"]).to_pylist():
+                        done, ledger = ShardDone.loads(shard["done"]), from_bytes(shard["ledger"])
+                        yield FinishedShard(name=shard["name"], done=done, ledger=ledger)
         except WorkerError as error:
             raise ShardError(f"workers died or failed, finished shards are kept: {error}") from error
 
@@ -98,28 +102,35 @@ class RayEngine:
         return count_gpus(can_be_added=True) if self.features.wants_gpu else 0
 
 
-def _to_row(task: ShardTask) -> dict[str, Any]:
-    rows = to_bytes(task.rows)
-    return {"shard": task.name, "rows": rows, "in_dataset": task.in_dataset, "only_grows": task.only_grows}
+def _to_row(source: str, tasks: Iterable[ShardTask]) -> dict[str, Any]:
+    shards = [
+        {"name": task.name, "rows": to_bytes(task.rows), "in_dataset": task.in_dataset, "only_grows": task.only_grows}
+        for task in tasks
+    ]
+    return {"source": source, "tasks": to_bytes(pa.Table.from_pylist(shards))}
 
 
 def write_shard(row: dict[str, Any], config: PreprocessConfig, attempts: Any) -> dict[str, Any]:
-    """Run `write_task` in a Ray task, which has this name on Ray's dashboard."""
-    name = row["shard"]
-    if (problem := begin_row(attempts, name)) is not None:
-        return _failed_row(name, f"shard {name} could not be written: {problem}")
+    """Run `write_task` for the shards of a row in a Ray task, which has this name on Ray's dashboard."""
     shared_decoder().use_gpus(ray.get_gpu_ids())  # Ray hides no GPU from a task that has none.
-    rows, only_grows = from_bytes(row["rows"]), row["only_grows"]
-    task = ShardTask(name=name, rows=rows, in_dataset=row["in_dataset"], only_grows=only_grows)
-    try:
-        shard = write_task(task, config)
-    except ShardError as error:
-        return _failed_row(name, str(error))
-    return {"shard": name, "ledger": to_bytes(shard.ledger), "done": shard.done.dumps(), "error": None}
+    finished = []
+    with hold_source(row["source"], config):
+        for values in from_bytes(row["tasks"]).to_pylist():
+            task = ShardTask(**{**values, "rows": from_bytes(values["rows"])})
+            if (problem := begin_row(attempts, task.name)) is not None:
+                return _failed_row(f"shard {task.name} could not be written: {problem}")
+            try:
+                shard = write_task(task, config)
+            except ShardError as error:
+                return _failed_row(str(error))
+            if row["source"]:  # A death at a later shard repeats the row, and must not count against this one.
+                ray.get(attempts.forget.remote(task.name))
+            finished.append({"name": task.name, "ledger": to_bytes(shard.ledger), "done": shard.done.dumps()})
+    return {"finished": to_bytes(pa.Table.from_pylist(finished)), "error": None}
 
 
-def _failed_row(name: str, problem: str) -> dict[str, Any]:
-    return {"shard": name, "ledger": b"", "done": "", "error": problem}
+def _failed_row(problem: str) -> dict[str, Any]:
+    return {"finished": b"", "error": problem}
 
 
 def write_first(row: dict[str, Any], config: PreprocessConfig, attempts: Any) -> dict[str, Any]:
@@ -136,7 +147,7 @@ class AddFlow:
     def __call__(self, row: dict[str, Any]) -> dict[str, Any]:
         """Add flow to a shard. If a clip fails now, the whole shard is written again, as it would be in one step."""
         if row.get("error") is not None:
-            return _failed_row(row["shard"], row["error"])
+            return _failed_row(row["error"])
         return write_shard(row, self.config, self.attempts)
 
 

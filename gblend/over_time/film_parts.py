@@ -110,7 +110,7 @@ def decode_film(uri: str, job: DecodeJob, window: SlidingWindow) -> Iterator[Fil
     Raises:
         DecodeError: There is no such file, or it cannot be fetched.
     """
-    with local_media(job.videos, uri, max_bytes=int(job.limits.max_file_gib * 2**30)) as path:
+    with local_media(job.videos, uri, max_bytes=job.limits.max_file_bytes) as path:
         folder, name = os.path.split(path)
         parts = _decode_local(shared_decoder(), name, replace(job, videos=folder), window)
         yield from read_ahead(parts)

@@ -36,7 +36,7 @@ class DecodeLimits:
     max_duration_s: float = 600.0
     """Length of a clip. Spans in the manifest cut a longer file into clips."""
     max_decode_s: float = 300.0
-    """Time to download and decode a clip. The default is far above what ordinary clips take; it stops endless files."""
+    """Time to decode a clip, without its download. The default is far above ordinary times; it stops endless files."""
     max_memory_gib: float = 4.0
     """Memory that a decoder may allocate after its start."""
     max_file_gib: float = 64.0
@@ -47,6 +47,11 @@ class DecodeLimits:
             value = getattr(self, part.name)
             if not value > 0:
                 raise ValueError(f"limits.{part.name} must be above 0, got {value}")
+
+    @property
+    def max_file_bytes(self) -> int:
+        """`max_file_gib` in bytes."""
+        return int(self.max_file_gib * 2**30)
 
 
 CUT_AT_END = "clip cut, because the file ends before it"
@@ -154,7 +159,12 @@ class ClipFailure:
     @classmethod
     def from_error(cls, error: DecodeError) -> "ClipFailure":
         """Describe an error."""
-        return cls(stage=error.stage, reason=error.reason, message=str(error))
+        return cls(stage=error.stage, reason=error.reason, message=one_line(str(error)))
+
+
+def one_line(text: str) -> str:
+    """Shorten a message to one line for the ledger."""
+    return " ".join(text.split())[:500]
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

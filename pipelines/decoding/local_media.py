@@ -8,11 +8,12 @@ import errno
 import os
 import stat
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
 from gblend.pipelines.decoding.errors import (
+    DecoderStartError,
     MissingFileError,
     NotAFileError,
     OutsideRootError,
@@ -60,11 +61,13 @@ READ_BYTES = 16 << 20
 
 
 @contextmanager
-def local_media(videos: str, uri: str, *, scratch: str | None = None, max_bytes: int | None = None) -> Iterator[str]:
-    """Yield the local path of a media file, or raise a `DecodeError`. ``scratch`` is the directory for downloads.
+def local_media(
+    videos: str, uri: str, *, max_bytes: int | None = None, on_chunk: Callable[[], object] = lambda: None
+) -> Iterator[str]:
+    """Yield the local path of a media file, or raise a `DecodeError`.
 
     The size of a download is checked against what the store states and again while downloading, because the stated size
-    may be wrong.
+    may be wrong. ``on_chunk`` can end a download by raising `DecoderStartError`.
     """
     root = Store(videos)
     if root.is_local:
@@ -75,14 +78,14 @@ def local_media(videos: str, uri: str, *, scratch: str | None = None, max_bytes:
         raise OutsideRootError(f"{uri!r} asks for a version of an object; give the path alone")
     if not uri or uri.endswith("/"):
         raise NotAFileError(f"{uri!r} is not a file")
-    with tempfile.TemporaryDirectory(dir=scratch or process_scratch()) as folder:
+    with tempfile.TemporaryDirectory(dir=process_scratch()) as folder:
         # Only the file name extension is kept, because FFmpeg recognises some containers by it.
         extension = os.path.splitext(uri)[1]
         path = os.path.join(folder, "media" + (extension if extension.isascii() and extension[1:].isalnum() else ""))
         try:
             with one_line_no_space(folder, "make room or set TMPDIR to where there is some, and run again"):
-                _download(root.fs, root.path(uri), path, uri=uri, max_bytes=max_bytes)
-        except (TooLargeError, NotAFileError, UnavailableError):
+                _download(root.fs, root.path(uri), path, uri=uri, max_bytes=max_bytes, on_chunk=on_chunk)
+        except (TooLargeError, NotAFileError, UnavailableError, DecoderStartError):
             raise
         except StoreError as error:
             raise UnavailableError(f"{uri!r} cannot be fetched: {error}") from None
@@ -93,7 +96,9 @@ def local_media(videos: str, uri: str, *, scratch: str | None = None, max_bytes:
         yield resolve(folder, os.path.basename(path))
 
 
-def _download(fs: Any, path: str, target: str, *, uri: str, max_bytes: int | None) -> None:
+def _download(
+    fs: Any, path: str, target: str, *, uri: str, max_bytes: int | None, on_chunk: Callable[[], object]
+) -> None:
     """Copy a remote file to the local path ``target``; fail if it does not arrive whole."""
     # Without a cache, because fsspec would read up to 50 MB ahead of what is asked for.
     with fs.open(path, "rb", cache_type="none") as source, open(target, "wb") as file:
@@ -105,6 +110,7 @@ def _download(fs: Any, path: str, target: str, *, uri: str, max_bytes: int | Non
             raise TooLargeError(f"{uri!r} has {size:,} bytes, allowed are {max_bytes:,}")
         copied = 0
         while chunk := source.read(READ_BYTES):
+            on_chunk()
             copied += len(chunk)
             if max_bytes is not None and copied > max_bytes:
                 raise TooLargeError(f"{uri!r} has more than the {max_bytes:,} bytes that are allowed")

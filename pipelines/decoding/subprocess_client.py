@@ -9,6 +9,7 @@ or hangs, every clip without a result is requested alone, so that only the clip 
 """
 
 import atexit
+import os
 import threading
 from collections import Counter
 from collections.abc import Iterator
@@ -25,10 +26,12 @@ from gblend.pipelines.decoding.clip_types import (
     FilmLength,
     SourceRequest,
 )
+from gblend.pipelines.decoding.downloads import hold_download
 from gblend.pipelines.decoding.errors import DecodeError, DecoderCrashError, OutOfMemoryError, TooSlowError
 from gblend.pipelines.decoding.subprocess_pipe import GRACE_S, ChildDiedError, ChildHungError, ChildProcess, pack_json
 from gblend.schemas.features import StoredModality
 from gblend.schemas.tables import feature_schema
+from gblend.storage.files import is_local
 
 ATTEMPTS_AT_ONE_CLIP = 2
 """How often clips are requested together if every attempt fails at the same clip."""
@@ -48,6 +51,18 @@ class DecoderClient(ChildProcess):
 
         If the child process cannot be started, no media file can be the cause, and it is a `DecoderStartError`.
         """
+        if is_local(job.videos):
+            yield from self._local_clips(request, job)
+            return
+        with hold_download(job.videos, request.uri) as download:
+            try:
+                folder, name = os.path.split(download.fetch(job.limits, on_chunk=self._require_not_stopped))
+            except DecodeError as error:
+                yield from (_failed(index, error) for index in range(len(request.clips)))
+            else:
+                yield from self._local_clips(replace(request, uri=name), replace(job, videos=folder))
+
+    def _local_clips(self, request: SourceRequest, job: DecodeJob) -> Iterator[ClipResult[EncodedClip]]:
         waiting = list(range(len(request.clips)))
         for result in self._request_with_retries(request, job):
             waiting.remove(result.index)
@@ -113,7 +128,6 @@ class DecoderClient(ChildProcess):
             "videos": job.videos,
             "features": job.features.to_json(),
             "limits": asdict(job.limits),
-            "scratch": self.scratch,
         }
         timeout_s = job.limits.max_decode_s + GRACE_S
         ended = False

@@ -61,7 +61,7 @@ def answer(message: dict[str, Any], results: BinaryIO) -> None:
     # The alarm ends this process even if C code hangs and the worker no longer exists.
     alarm_s = math.ceil(job.limits.max_decode_s + 2 * GRACE_S)
     signal.alarm(alarm_s)
-    for result in make_clips(request, job, scratch=message["scratch"]):
+    for result in make_clips(request, job):
         signal.alarm(0)  # The worker may take its time to read. If it is gone, writing fails.
         _write(result, results)
         signal.alarm(alarm_s)

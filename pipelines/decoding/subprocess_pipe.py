@@ -1,7 +1,7 @@
 """Start the child process that decodes clips, and exchange messages with it.
 
     child, at its start    {ready: true, versions}
-    worker, request        {request, videos, features, limits, scratch}
+    worker, request        {request, videos, features, limits}
     child, clip            {index, presence, note, batches: [[modality, bytes], ...]}, then the bytes of the batches
     child, failed clip     {index, failure}
     child, end of request  {end: true}
@@ -19,12 +19,10 @@ import fcntl
 import json
 import os
 import select
-import shutil
 import signal
 import struct
 import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Callable, Sequence
 from threading import Lock
@@ -32,7 +30,6 @@ from typing import Any
 
 from gblend.pipelines.decoding.clip_types import ClipRequest, SourceRequest
 from gblend.pipelines.decoding.errors import DecoderStartError
-from gblend.storage.scratch import process_scratch
 
 LENGTH = struct.Struct("<I")
 
@@ -102,7 +99,6 @@ class ChildProcess:
 
     def __init__(self) -> None:
         self._versions: dict[str, str] = {}  # Known after its start.
-        self.scratch = ""  # Directory for its downloads.
         self._gpus: list[int | str] | None = None  # Those that it may use. None: those of this process.
         self._process: subprocess.Popen[bytes] | None = None
         self._stopped = False
@@ -119,13 +115,11 @@ class ChildProcess:
         if self._process is not None and self._process.poll() is None:
             return self._process.pid
         self.close()
-        self.scratch = tempfile.mkdtemp(dir=process_scratch())
         # The packages may come from anywhere, such as the working directory of a submitted job.
         path = os.pathsep.join(entry or os.getcwd() for entry in sys.path)
         gpus = {} if self._gpus is None else {"CUDA_VISIBLE_DEVICES": ",".join(map(str, self._gpus))}
         with self._start_or_stop:
-            if self._stopped:
-                raise DecoderStartError("the job has ended")
+            self._require_not_stopped()
             self._process = subprocess.Popen(
                 [sys.executable, "-P", "-m", "gblend.pipelines.decoding.subprocess_main"],
                 stdin=subprocess.PIPE,
@@ -163,6 +157,10 @@ class ChildProcess:
             self._stopped = True
             if self._process is not None:
                 self._process.kill()
+
+    def _require_not_stopped(self) -> None:
+        if self._stopped:
+            raise DecoderStartError("the job has ended")
 
     def write(self, data: bytes, timeout_s: float) -> None:
         """Send bytes. They may exceed the size of the pipe, and the child process may no longer read."""
@@ -221,7 +219,7 @@ class ChildProcess:
         return f"it was ended by {signal.Signals(-status).name}"
 
     def close(self) -> None:
-        """Kill the process and remove its downloads."""
+        """Kill the process."""
         if self._process is not None:
             for pipe in (self._process.stdin, self._process.stdout):
                 if pipe is not None:
@@ -229,4 +227,3 @@ class ChildProcess:
             self._process.kill()
             self._process.wait()
             self._process = None
-            shutil.rmtree(self.scratch, ignore_errors=True)

@@ -22,6 +22,7 @@ from gblend.pipelines.decoding.clip_types import (
     DecodeJob,
     EncodedClip,
     SourceRequest,
+    one_line,
 )
 from gblend.pipelines.decoding.decode_frames import decode_clips
 from gblend.pipelines.decoding.errors import DecodeError, OutOfMemoryError, at_stage
@@ -38,15 +39,12 @@ from gblend.storage.flac import to_flac
 from gblend.storage.h264 import encode_h264
 
 
-def make_clips(
-    request: SourceRequest, job: DecodeJob, *, scratch: str | None = None
-) -> Iterator[ClipResult[EncodedClip]]:
+def make_clips(request: SourceRequest, job: DecodeJob) -> Iterator[ClipResult[EncodedClip]]:
     """Decode and encode the clips of one file, and yield each as soon as it is complete."""
     features, limits = job.features, job.limits
     waiting = set(range(len(request.clips)))
     try:
-        max_bytes = int(limits.max_file_gib * 2**30)
-        with local_media(job.videos, request.uri, scratch=scratch, max_bytes=max_bytes) as path, at_stage("video"):
+        with local_media(job.videos, request.uri, max_bytes=limits.max_file_bytes) as path, at_stage("video"):
             if is_picture(path, request.uri, format_version=features.format_version):
                 decoded = decode_picture(path, request.clips, rgb=features.rgb, limits=limits)
             else:
@@ -86,14 +84,10 @@ def _encode(
 def _failure(error: Exception) -> ClipFailure:
     if isinstance(error, MemoryError):
         error = OutOfMemoryError("decoding it needs more memory than --limits.max-memory-gib allows")
-    if isinstance(error, DecodeError):
-        return ClipFailure(stage=error.stage, reason=error.reason, message=_one_line(str(error)))
-    stage: Stage = getattr(error, "stage", "open")
-    return ClipFailure(stage=stage, reason="internal-error", message=_one_line(f"{type(error).__name__}: {error}"))
-
-
-def _one_line(text: str) -> str:
-    return " ".join(text.split())[:500]
+    if not isinstance(error, DecodeError):
+        stage: Stage = getattr(error, "stage", "open")
+        return ClipFailure(stage=stage, reason="internal-error", message=one_line(f"{type(error).__name__}: {error}"))
+    return ClipFailure.from_error(error)
 
 
 Codec = Literal["jpeg", "raw"]

@@ -17,7 +17,8 @@ one core for 50 clips of 10 s.
 import itertools
 import math
 import re
-from collections.abc import Collection
+from collections import Counter
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from typing import Literal
 
@@ -106,6 +107,22 @@ def largest_first(plans: Collection[ShardPlan], manifest: Manifest) -> list[Shar
     """Sort shards by the length of their clips, so that jobs start the largest first."""
     lengths_ms = clip_lengths_ms(manifest.table)
     return sorted(plans, key=lambda plan: -int(lengths_ms[plan.positions[plan.positions >= 0]].sum()))
+
+
+def group_by_source(plans: Iterable[ShardPlan], manifest: Manifest) -> dict[str, list[ShardPlan]]:
+    """Group shards by their first source file, the groups with the longest clips first.
+
+    A source that is divided over shards is the first of each, so a group can share one download. Joining all shards
+    that have any source in common would chain whole splits together, and leave the work to one core.
+    """
+    groups: dict[str, list[ShardPlan]] = {}
+    uris, lengths_ms, work_ms = manifest.table["uri"], clip_lengths_ms(manifest.table), Counter[str]()
+    for plan in plans:
+        positions = plan.positions[plan.positions >= 0]
+        source = uris[int(positions[0])].as_py() if len(positions) else ""
+        groups.setdefault(source, []).append(plan)
+        work_ms[source] += int(lengths_ms[positions].sum())
+    return {source: groups[source] for source, _ in work_ms.most_common()}
 
 
 def _shard_bounds(sources: np.ndarray, clips_per_shard: int) -> list[tuple[int, int]]:

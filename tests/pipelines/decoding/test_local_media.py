@@ -14,6 +14,7 @@ from gblend.pipelines.decoding.errors import (
     UnavailableError,
 )
 from gblend.pipelines.decoding.local_media import local_media, resolve
+from gblend.storage.scratch import process_scratch
 from tests.media import steady, write_media
 from tests.s3_objects import put
 
@@ -93,14 +94,14 @@ def test_any_name_of_an_object_is_fetched_as_it_is(s3_client, s3_bucket, name):
     assert list_files(f"s3://{s3_bucket}/videos").to_pylist() == [name]
 
 
-def test_a_download_is_one_look_and_one_request_into_the_given_directory(s3_server, s3_client, s3_bucket, tmp_path):
+def test_a_download_is_one_look_and_one_request_into_the_scratch_directory(s3_server, s3_client, s3_bucket):
     put(s3_client, s3_bucket, "v/a.mp4", b"m" * 3_000_000)
     before = len(s3_server.requests())
-    with local_media(f"s3://{s3_bucket}/v", "a.mp4", scratch=str(tmp_path), max_bytes=3_000_000) as path:
-        assert path.startswith(str(tmp_path))
+    with local_media(f"s3://{s3_bucket}/v", "a.mp4", max_bytes=3_000_000) as path:
+        assert path.startswith(process_scratch())
         assert os.path.getsize(path) == 3_000_000
     assert s3_server.requests()[before:] == [f"HEAD /{s3_bucket}/v/a.mp4", f"GET /{s3_bucket}/v/a.mp4"]
-    assert list(tmp_path.iterdir()) == []
+    assert not os.path.exists(os.path.dirname(path))
 
 
 def test_an_object_that_is_too_large_is_refused_before_a_byte_of_it_is_fetched(s3_server, s3_client, s3_bucket):

@@ -199,16 +199,6 @@ def test_a_malformed_result_counts_as_a_crash(decoder, videos, monkeypatch):
     assert clips[0].reason == "decoder-crash"
 
 
-def test_downloads_of_a_process_that_died_are_removed(decoder, videos, monkeypatch):
-    outcomes(decoder, request("a.mp4"), job(videos))
-    scratch = decoder.scratch
-    assert os.path.isdir(scratch)
-    decoder._process.kill()
-    decoder._process.wait()
-    outcomes(decoder, request("a.mp4"), job(videos))
-    assert not os.path.exists(scratch)
-
-
 def test_versions_come_from_the_child_process(decoder, videos):
     outcomes(decoder, request("a.mp4"), job(videos))
     assert {"av", "numpy", "opencv", "pyarrow", "torch", "libavcodec"} == set(decoder.versions())
