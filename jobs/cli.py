@@ -222,14 +222,13 @@ def _with_recipe(
         print(f"error: {what}; {hint}", file=sys.stderr)
         raise SystemExit(2)
     from gblend.jobs.paths import absolute  # Not at the top, so that `gblend --help` answers at once.
-    from gblend.jobs.recipes import with_begun_holdout, with_larger_batches
+    from gblend.jobs.recipes import with_larger_batches
     from gblend.search.trial_config import read_schedule
 
     rest, taken, config = arguments[1:], inspect.signature(job).parameters, recipes[name]()
     data, out, schedule = (_value_of(flag, rest) for flag in ("--data", "--out", "--schedule"))
     if data and out:  # The size of the data set decides first, then the schedule, then flags.
         config = with_larger_batches(config, absolute(data), absolute(out))
-        config = with_begun_holdout(config, absolute(data), absolute(out))
     refuse_misspelt_methods(rest)
     given = {"config": read_schedule(schedule).config(config) if schedule and "schedule" in taken else config}
     if "recipe" in taken:

@@ -16,7 +16,7 @@ from gblend.data.clip_index import resolve_modalities
 from gblend.jobs.cli import Flat, JobError, Unchanged, main
 from gblend.jobs.commands import as_typed_here, command_line, next_commands
 from gblend.jobs.paths import absolute, with_cache
-from gblend.jobs.recipes import RECIPES, asks_for_online, with_features
+from gblend.jobs.recipes import RECIPES, asks_for_online, with_begun_holdout, with_features
 from gblend.jobs.report import report_on
 from gblend.jobs.terminal import Result, say, terminal_columns
 from gblend.jobs.train import note_late_changes, run_plans
@@ -73,7 +73,7 @@ def compare(
     typed = {"data": data, "out": f"{out.rstrip('/')}/best", "compute": compute, "video": video or ""}
     data, out = absolute(data), absolute(out)
     compute = with_cache(compute, data)
-    config = with_features(config, data)
+    config = with_begun_holdout(with_features(config, data), data, out)
     # `gblend.jobs.cli` has applied the settings of the schedule to ``config``, below those of flags.
     scheduled = (read_schedule(schedule).method,) if schedule else ()
     modalities = resolve_modalities(read_dataset_info(data), config.modalities)

@@ -122,9 +122,12 @@ def with_larger_batches(config: TrainConfig, data: str, out: str) -> TrainConfig
 
 
 def with_begun_holdout(config: TrainConfig, data: str, out: str) -> TrainConfig:
-    """Return the settings without a limit on V if the work in ``out`` has begun without one, as in earlier releases."""
-    info = find_dataset_info(data)
-    if info is None or not config.blend.holdout_limit(sum(shard.clips for shard in info.shards)):
+    """Return the settings without a limit on V if the work in ``out`` has begun without one, as in earlier releases.
+
+    A limit that the user has chosen stays, so that the run directories refuse it.
+    """
+    info, is_default = find_dataset_info(data), config.blend.holdout_max_clips == BlendConfig().holdout_max_clips
+    if info is None or not is_default or not config.blend.holdout_limit(sum(shard.clips for shard in info.shards)):
         return config
     begun = _begun_settings(out)
     if not begun or begun.get(f"blend.{HOLDOUT_LIMIT}"):

@@ -15,7 +15,7 @@ from gblend.jobs.cli import Flat, JobError, main
 from gblend.jobs.commands import as_typed_here, command_line, use_command
 from gblend.jobs.paths import absolute, with_cache
 from gblend.jobs.progress import progress
-from gblend.jobs.recipes import asks_for_online, with_features
+from gblend.jobs.recipes import asks_for_online, with_begun_holdout, with_features
 from gblend.jobs.report import report_on
 from gblend.jobs.session import connect
 from gblend.jobs.terminal import Result, say, say_aside
@@ -64,7 +64,7 @@ def train(
     typed = {"directory": out, "data": data}
     data, out = absolute(data), absolute(out)
     compute = with_cache(compute, data)
-    config = with_features(config, data)
+    config = with_begun_holdout(with_features(config, data), data, out)
     if schedule:  # `gblend.jobs.cli` has applied its settings to ``config``, below those of flags.
         method = method or read_schedule(schedule).method
     method = method or default_method(out, config, resolve_modalities(read_dataset_info(data), config.modalities))

@@ -19,7 +19,7 @@ from gblend.jobs.cli import Flat, JobError, Unchanged, main
 from gblend.jobs.commands import command_line
 from gblend.jobs.paths import absolute, with_cache
 from gblend.jobs.progress import progress
-from gblend.jobs.recipes import with_features
+from gblend.jobs.recipes import with_begun_holdout, with_features
 from gblend.jobs.session import connect
 from gblend.jobs.terminal import Result, say, terminal_columns
 from gblend.jobs.train import run_plans
@@ -91,7 +91,7 @@ def tune(
     """
     data, out = absolute(data), absolute(out)
     compute = with_cache(compute, data)
-    plain, config = with_features(recipe or config, data), with_features(config, data)
+    plain, config = (with_begun_holdout(with_features(each, data), data, out) for each in (recipe or config, config))
     if compute.workers is None:
         compute = replace(compute, workers=begun_workers(out) or compute.world_size)
     require_one_of("--space", space, tuple(SPACES))

@@ -23,8 +23,8 @@ class BlendConfig:
     holdout_share: float = 0.2
     """Share of the training clips that are held out as V. No run trains on them, whatever its method."""
     holdout_max_clips: int = 20_000
-    """Largest size of V and of T', which are measured after every epoch; the other clips are trained on. 0: no limit.
-    The paper's V on Kinetics has about 19,000 clips."""
+    """Limit on the size of V and of T', which are measured after every epoch; the other clips are trained on.
+    Whole groups may exceed it a little. 0: no limit. The paper's V on Kinetics has about 19,000 clips."""
     holdout_seed: int = 0
     """Seed for the choice of V. It is separate from the seed of a run, so that all runs hold out the same clips."""
     first_epochs: int = 10

@@ -31,7 +31,6 @@ from gblend.schemas.layout import CLIPS_FILE, DATASET_FILE
 from gblend.schemas.tables import PRESENCE_COLUMNS, arrow_fields, has_modality, pc
 from gblend.schemas.tensor import TensorForm
 from gblend.storage.dataset_files import REMEDY, read_dataset_index
-from gblend.storage.range_file import RangeFile
 from gblend.storage.shard_files import ShardFiles
 
 TEXT_FIELDS = ("clip_ids", "groups", "shards", "uris")
@@ -245,12 +244,10 @@ def _read_presence(
 def _has_tensor(files: ShardFiles, info: DatasetInfo, shard: ShardEntry, modality: str) -> Bool[np.ndarray, " clips"]:
     """Return which clips of a shard have a custom modality."""
     file, flag = feature_file(modality), f"has_{modality}"
-    path, opened = files.path(shard.name, file), files.open_clips(shard.name, file)
+    path, opened = files.path(shard.name, file), files.open(shard.name, file)
     require_file(opened.schema, modality, info, path)
     require_clips(opened.num_record_batches, shard.clips, path)
-    if isinstance(opened, RangeFile):
-        return opened.entries[flag].to_numpy(zero_copy_only=False)
-    # Read only the flags. The values of a memory-mapped file stay on disk.
+    # Read only the flags. The values stay on the disk or in the store.
     return files.open(shard.name, file, fields=[opened.schema.get_field_index(flag)]).read_all()[flag].to_numpy()
 
 

@@ -141,9 +141,13 @@ def _choose_clips(
 def choose_heldout(pool: ClipIndex, blend: BlendConfig) -> Bool[np.ndarray, " clips"]:
     """Return the mask of V among the clips of the training split."""
     limit, seed = blend.holdout_limit(len(pool)), blend.holdout_seed
-    if not limit:
+    groups, is_heldout = pool.groups.codes(), np.zeros(len(pool), bool)
+    if not limit or not groups.any():
         return hold_out(strata(pool), pool.groups, blend.holdout_share, seed=seed)
-    is_heldout, positions = np.zeros(len(pool), bool), sample_groups(pool.groups.codes(), CANDIDATES * limit, seed=seed)
+    positions = sample_groups(groups, CANDIDATES * limit, seed=seed)
+    sizes = np.bincount(groups[positions])
+    if sizes[sizes > 0].min() >= limit:  # Groups are never divided, so V is the smallest one.
+        return groups == np.bincount(groups).argmin()
     candidates = pool.take(positions)
     is_heldout[positions] = hold_out(strata(candidates), candidates.groups, limit / len(candidates), seed=seed)
     return is_heldout
@@ -217,7 +221,7 @@ def _standardised(name: str, spec: TensorSpec, clips: ClipIndex, reader: ClipRea
     def tensors() -> Iterable[np.ndarray]:
         if stored is None:
             rows = zip(clips.shards, clips.rows.tolist(), strict=True)
-            return (reader.read(shard, row, (name,)).columns[name] for shard, row in rows)
+            return reader.files.map(lambda clip: reader.read(*clip, (name,)).columns[name], rows)
         values = stored[memory.numbers(clips)]
         # One chunk is faster. For several channels, it adds the vectors in the same order, so no bit changes.
         return [values] if values.ndim == 2 and values.shape[1] > 1 else values

@@ -143,10 +143,9 @@ class StoredClipDataset(Dataset):
     def without_metadata(self) -> "StoredClipDataset":
         """Return a copy without ids, groups and sources of the clips, which is small enough to send to a process."""
         small = copy.copy(self)
-        small.feed, small.index = (
-            None,
-            replace(self.index, **dict.fromkeys(("clip_ids", "groups", "uris"), TextColumn())),
-        )
+        unused = dict.fromkeys(("clip_ids", "groups", "uris"), TextColumn())
+        shards = TextColumn(self.index.shards.array.dictionary_encode())
+        small.feed, small.index = None, replace(self.index, shards=shards, **unused)
         return small
 
     @property

@@ -100,9 +100,8 @@ def open_evaluation(
     inputs, config = trained.inputs, trained.config
     require_compatible(info, inputs, data=data)
     require_size(info.features, config.input, inputs.modalities)
-    files = ShardFiles.for_reading(data, info, inputs.modalities, None if loader is None else loader.cache, split=split)
     fold = trained.fold_on(data, info)
-    stored = open_split(files, info, split, inputs.modalities, missing="zero", fold=fold, tasks=inputs.by_key)
+    stored = open_split(data, info, split, inputs.modalities, missing="zero", fold=fold, tasks=inputs.by_key)
     policy = config.missing if missing == "auto" else missing
     opened = choose_clips(stored.clips, missing=policy, unlabelled="keep")
     opened = replace(opened, stored=stored.stored, left_out=(*stored.left_out, *opened.left_out))
@@ -121,6 +120,8 @@ def open_evaluation(
         notes += (leak,)
     notes += unknown_class_notes(tasks_by_key(info.tasks), inputs.by_key)
     notes += tuple(note for note in trained.result.notes if note.startswith(UNTRAINED))
+    cache = None if loader is None else loader.cache
+    files = ShardFiles.for_reading(data, info, inputs.modalities, cache, opened.clips.shards.counts())
     clips = StoredClipDataset(
         opened.clips,
         ClipReader(files, info, inputs.modalities),

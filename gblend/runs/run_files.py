@@ -182,8 +182,8 @@ def describe_data_change(stored: Mapping[str, Any], settings: Mapping[str, Any])
     """
     if stored.get("data_fingerprint") == settings.get("data_fingerprint"):
         return [], ""
-    before, now = (flatten_settings(each).get(f"blend.{HOLDOUT_LIMIT}", 0) for each in (stored, settings))
-    if before != now and stored.get(ANNOTATIONS_FILE) == settings.get(ANNOTATIONS_FILE):
+    before, now = (flatten_settings(each).get(f"blend.{HOLDOUT_LIMIT}") for each in (stored, settings))
+    if before not in (None, now) and stored.get(ANNOTATIONS_FILE) == settings.get(ANNOTATIONS_FILE):
         return ["the held-out clips or the data have changed"], f", or go on with --blend.holdout-max-clips {before}"
     file, remedy = stored.get(ANNOTATIONS_FILE), ""
     if file and file != settings[ANNOTATIONS_FILE] and exists(f"{settings['data']}/{file}"):

@@ -21,6 +21,7 @@ from gblend.config.methods import RunSpec, needed_runs
 from gblend.data.run_data import SEARCH_SPLIT, load_run_data, without_test
 from gblend.networks import distributed
 from gblend.runs.plan import make_plan
+from gblend.runs.run_files import HOLDOUT_LIMIT
 from gblend.runs.runner import Runner
 from gblend.runs.trainer import Trainer
 from gblend.schemas.features import fingerprint_of
@@ -181,6 +182,7 @@ def shared_config(config: TrainConfig) -> TrainConfig:
     blend, defaults = config.blend, BlendConfig()
     shared_blend = BlendConfig(
         holdout_share=blend.holdout_share,
+        holdout_max_clips=blend.holdout_max_clips,
         holdout_seed=blend.holdout_seed,
         probe_fraction=blend.probe_fraction,
         refit_epochs=defaults.refit_epochs,
@@ -190,7 +192,8 @@ def shared_config(config: TrainConfig) -> TrainConfig:
 
 def shared_runs_id(config: TrainConfig, search: Search) -> str:
     """Return a hash of everything that the result of shared runs depends on."""
-    # The fingerprint stands for the annotations.
+    # The fingerprint stands for the annotations and for the limit of V. Stored searches have hashes without the latter.
     settings = replace(config, annotations_file="").to_json()
+    del settings["blend"][HOLDOUT_LIMIT]
     values = [settings, search.data, search.fingerprint, search.seed, search.compute.world_size]
     return fingerprint_of(values)[:16]

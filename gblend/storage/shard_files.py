@@ -43,17 +43,21 @@ class ShardFiles:
 
     @classmethod
     def for_reading(
-        cls, data: str, info: DatasetInfo, modalities: Sequence[str], cache: ShardCache | None, *, split: str = ""
+        cls,
+        data: str,
+        info: DatasetInfo,
+        modalities: Sequence[str],
+        cache: ShardCache | None,
+        shards: Iterable[str] = (),
     ) -> "ShardFiles":
-        """Choose how to read some modalities: of all shards, or of those that were made for a split."""
+        """Choose how to read some modalities: of the given shards, or else of all."""
         files = cls(data, cache)
         if files.is_local:
             return files
         index = read_dataset_index(data, info)
         files._checksums = {key: (entry.size, entry.sha256) for key, entry in index.items()}
-        shards = [shard for shard in info.shards if shard.clips]
-        shards = [shard for shard in shards if shard.split == split] or shards
-        sizes = files.map(lambda shard: sum(files.stored(shard.name, feature_file(m)).size for m in modalities), shards)
+        names = list(shards) or [shard.name for shard in info.shards if shard.clips]
+        sizes = files.map(lambda shard: sum(files.stored(shard, feature_file(m)).size for m in modalities), names)
         files.total_bytes = sum(sizes)
         files.by_ranges = cache is None or files.total_bytes > cache.limit_bytes
         return files

@@ -51,6 +51,7 @@ def test_the_job_gives_the_bytes_that_one_process_gives(ray_session, videos, tmp
     made = contents(tmp_path / "data")
     assert made.pop("ledger.parquet")
     assert made.pop("dataset.json")
+    assert made.pop("index.parquet")
     assert made.pop(next(name for name in made if name.startswith("annotations-")))
     assert made == contents(tmp_path / "alone")
 

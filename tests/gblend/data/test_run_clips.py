@@ -3,6 +3,7 @@
 import hashlib
 import json
 from dataclasses import replace
+from pathlib import Path
 
 import numpy as np
 import pytest
@@ -11,9 +12,11 @@ from gblend.config import BlendConfig, TrainConfig
 from gblend.data import run_clips
 from gblend.data.run_data import load_run_data
 from gblend.data.shared_loader import LoaderSettings
+from gblend.data.text_column import TextColumn
 from gblend.jobs.recipes import with_begun_holdout
 from gblend.runs.run_files import describe_data_change
 from gblend.schemas import FeatureSpec, Task
+from gblend.search.trial_task import shared_config
 from tests.gblend.shards import Clip, write_dataset
 
 CLIPS = 1200
@@ -52,13 +55,32 @@ def test_a_limit_changes_the_fingerprint_only_if_it_changes_v(data):
 
 
 def test_work_that_an_earlier_release_has_begun_keeps_its_v(data, tmp_path):
-    config = config_with(60)
-    assert with_begun_holdout(config, data, str(tmp_path)) == config
-    stored = {**config.to_json(), "data_fingerprint": "of all"}
+    large = json.loads(Path(data, "dataset.json").read_text())
+    large["shards"][0]["clips"] = 200_000
+    (tmp_path / "dataset.json").write_text(json.dumps(large))
+    config, folders = TrainConfig(name="test"), (str(tmp_path), str(tmp_path))
+    assert with_begun_holdout(config, *folders) == config
+    stored = config.to_json()
     del stored["blend"]["holdout_max_clips"]
     (tmp_path / "config.json").write_text(json.dumps(stored))
-    assert with_begun_holdout(config, data, str(tmp_path)) == config_with(0)
-    assert describe_data_change(stored, config.to_json())[1].endswith("--blend.holdout-max-clips 0")
+    assert with_begun_holdout(config, *folders) == config_with(0)
+    assert with_begun_holdout(config_with(60), *folders) == config_with(60)
+
+
+def test_another_limit_is_named_as_the_cause_of_other_clips():
+    stored = {**config_with(60).to_json(), "data_fingerprint": "with 60"}
+    assert describe_data_change(stored, config_with(0).to_json())[1].endswith("--blend.holdout-max-clips 60")
+
+
+def test_the_shared_runs_of_a_search_have_the_v_of_its_trials():
+    assert shared_config(config_with(60)).blend.holdout_max_clips == 60
+
+
+def test_if_all_groups_exceed_the_limit_v_is_the_smallest(data):
+    pool = load_run_data(data, config_with(0)).train.index
+    groups = TextColumn(["a"] * 500 + ["b"] * 100 + ["c"] * (len(pool) - 600))
+    is_heldout = run_clips.choose_heldout(replace(pool, groups=groups), BlendConfig(holdout_max_clips=20))
+    assert np.flatnonzero(is_heldout).tolist() == list(range(500, 600))
 
 
 def test_hashes_that_are_made_in_chunks_are_those_of_the_whole_json(data, monkeypatch):
