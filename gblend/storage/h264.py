@@ -46,7 +46,8 @@ def encode_h264(frames: Sequence[UInt8[np.ndarray, "height width 3"]], *, crf: i
     packets = []
     for number, image in enumerate(frames):
         padded = cv2.copyMakeBorder(image, 0, height % 2, 0, width % 2, cv2.BORDER_REPLICATE)
-        frame = av.VideoFrame.from_ndarray(cv2.cvtColor(padded, cv2.COLOR_BGR2YUV_I420), format=H264["pixel_format"])
+        planes: Any = cv2.cvtColor(padded, cv2.COLOR_BGR2YUV_I420)
+        frame = av.VideoFrame.from_ndarray(planes, format=H264["pixel_format"])
         frame.pts = number
         packets += encoder.encode(frame)
     packets += encoder.encode(None)
