@@ -108,7 +108,8 @@ class ClipDataset(Dataset[dict[str, Any]]):
             require_size(info.features, window, selected)
         compute = ComputeConfig(cache_dir=cache_dir, cache_gib=cache_gib)
         cache = ShardCache(compute.cache_dir, limit_bytes=int(compute.cache_gib * GIB), sharers=LOADERS)
-        opened = open_split(path, info, split, selected, missing=missing, unlabelled=unlabelled, fold=fold)
+        files = ShardFiles.by_checked_ranges(path)
+        opened = open_split(files, info, split, selected, missing=missing, unlabelled=unlabelled, fold=fold)
         files = ShardFiles.for_reading(path, info, selected, cache, opened.clips.shards.counts())
         self._clips = StoredClipDataset(
             opened.clips,

@@ -101,7 +101,8 @@ def open_evaluation(
     require_compatible(info, inputs, data=data)
     require_size(info.features, config.input, inputs.modalities)
     fold = trained.fold_on(data, info)
-    stored = open_split(data, info, split, inputs.modalities, missing="zero", fold=fold, tasks=inputs.by_key)
+    files = ShardFiles.by_checked_ranges(data)
+    stored = open_split(files, info, split, inputs.modalities, missing="zero", fold=fold, tasks=inputs.by_key)
     policy = config.missing if missing == "auto" else missing
     opened = choose_clips(stored.clips, missing=policy, unlabelled="keep")
     opened = replace(opened, stored=stored.stored, left_out=(*stored.left_out, *opened.left_out))

@@ -17,7 +17,7 @@ from typing import TypeVar
 import pyarrow as pa
 
 from gblend.schemas.layout import DONE_FILE, DatasetInfo, ShardDone, feature_file
-from gblend.storage.dataset_files import REMEDY, read_dataset_index, read_done
+from gblend.storage.dataset_files import REMEDY, read_dataset_index, read_done, read_shard_table
 from gblend.storage.files import REQUESTS_IN_FLIGHT, Store, is_local, open_fs
 from gblend.storage.open_file import open_file
 from gblend.storage.range_file import RangeFile, request_pool
@@ -64,7 +64,7 @@ class ShardFiles:
 
     @classmethod
     def by_checked_ranges(cls, data: str) -> "ShardFiles":
-        """Return the files for a reader that needs every clip once, and so no cache."""
+        """Return the files for a reader that needs each of their bytes at most once, and so no cache."""
         files = cls(data)
         files.by_ranges = not files.is_local
         return files
@@ -118,9 +118,11 @@ class ShardFiles:
             raise ValueError(f"{path} is not a whole Arrow file ({error}); {REMEDY}") from None
 
     def read_table(self, shard: str, file: str) -> pa.Table:
-        """Read a whole file. A remote one takes one request, and is checked."""
+        """Read a whole file. A remote one takes one request."""
         if self.is_local or self.copies is not None:
             return self.open(shard, file).read_all()
+        if not self.by_ranges:
+            return read_shard_table(Store(self.data), shard, file)
         stored = self.stored(shard, file)
         for _ in range(DOWNLOAD_ATTEMPTS):
             data = Store(self.data).read(f"{shard}/{file}")

@@ -42,7 +42,8 @@ def test_adding_a_modality_leaves_the_other_files_and_the_readable_dataset_alone
     assert summary.present == dict.fromkeys(MODALITIES, len(GOOD))
     after = {name: path.stat().st_mtime_ns for name, path in files_below(tmp_path / "data").items()}
     changed = {name for name in after if after[name] != before.get(name)}
-    assert {name.rsplit("/", 1)[-1] for name in changed} == {"flow.arrow", "done.json", "dataset.json"}
+    expected = {"flow.arrow", "flow.index", "done.json", "dataset.json", "index.parquet"}
+    assert {name.rsplit("/", 1)[-1] for name in changed} == expected
 
 
 def test_a_modality_that_is_not_asked_for_stays_with_the_settings_it_has(one_process, videos, tmp_path):

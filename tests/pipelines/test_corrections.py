@@ -227,7 +227,7 @@ def test_a_dataset_of_release_0_1_0_can_be_corrected(one_process, tmp_path):
     info = read_dataset_info(data)
     assert (info.format_version, info.features.format_version, info.splits) == (4, 3, ("train", "val"))
     val = read_index(data, info, "val", info.modalities)
-    assert val.clip_ids == old["val"].clip_ids + old["test"].clip_ids
+    assert val.clip_ids == (*old["val"].clip_ids, *old["test"].clip_ids)
     assert all(
         np.array_equal(mask, np.concatenate([old["val"].present[name], old["test"].present[name]]))
         for name, mask in val.present.items()

@@ -49,7 +49,7 @@ def test_a_finished_run_has_the_best_head_by_the_metric_that_it_is_now_compared_
         labels=labels,
         positions=np.arange(100),
     )
-    monkeypatch.setattr(run_scores, "measure_outputs", lambda *_, **__: {"": outputs})
+    monkeypatch.setattr(run_scores, "keep_on_first_worker", lambda *_, **__: {"": outputs})
     data = tiny_data()
     data = replace(data, modalities=("rgb", "logmel"), splits={"test": data.splits["test"]})
     model = make_model(data.modalities, 2, tiny_config().model, seed=0)

@@ -206,7 +206,7 @@ def test_half_written_files_of_a_killed_process_are_gone_when_the_run_has_finish
 
 
 def checkpoints_of(run: Path) -> list[Path]:
-    return sorted((run / "state").iterdir())
+    return sorted(run.glob("state/[0-9]*"))
 
 
 def cut_short(path: Path) -> None:

@@ -126,7 +126,7 @@ def test_one_worker_may_resume_a_run_of_three_with_min_workers(directory, monkey
     run = directory / "one step"
     with pytest.raises(ValueError, match="allow another number with --min-workers"):
         train_run(run, missing="zero", lines=[])
-    newest = max((run / "state").iterdir())
+    newest = max(run.glob("state/[0-9]*"))
     buffers = [torch.load(newest / f"worker-{rank}.pt")["lesson.0.buffers"] for rank in range(WORLD)]
     first_steps: list[int] = []
     first_clips: list[list[int]] = []

@@ -93,7 +93,7 @@ def test_done_says_what_is_there(videos, rows, tmp_path):
     assert (done["clips"], done["failed"]) == (4, 2)
     assert sorted(done["fingerprints"]) == ["flow", "logmel", "rgb"]
     files = files_of(tmp_path / "train/00000")
-    assert sorted(files) == sorted([*done["checksums"], "done.json"])
+    assert sorted(files) == sorted([*done["checksums"], "done.json", "flow.index", "logmel.index", "rgb.index"])
     for name, checksum in done["checksums"].items():
         assert hashlib.sha256(files[name]).hexdigest() == checksum
 
@@ -161,14 +161,14 @@ def test_a_changed_modality_replaces_its_own_file_only(videos, rows, tmp_path):
     other = replace(FEATURES, flow=FlowSpec(bound_px=8.0))
     write_shard("train/00000", rows, config(videos, tmp_path, other))
     after = files_of(tmp_path / "train/00000")
-    assert {name for name in after if after[name] != before[name]} == {"flow.arrow", "done.json"}
+    assert {name for name in after if after[name] != before[name]} == {"flow.arrow", "flow.index", "done.json"}
 
 
 def test_a_kill_while_a_modality_is_replaced_leaves_the_others_and_no_mixture(videos, rows, tmp_path, monkeypatch):
     write_shard("train/00000", rows, config(videos, tmp_path))
     other = replace(FEATURES, flow=FlowSpec(bound_px=8.0))
     with monkeypatch.context() as patched:
-        patched.setattr("gblend.pipelines.shards.shard_writer.sha256_of", lambda path: 1 / 0)
+        patched.setattr("gblend.pipelines.shards.shard_writer.make_range_index", lambda file: 1 / 0)
         with pytest.raises(ZeroDivisionError):
             write_shard("train/00000", rows, config(videos, tmp_path, other))
     write_shard("train/00000", rows, config(videos, tmp_path, other))
