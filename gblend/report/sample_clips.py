@@ -33,7 +33,7 @@ from gblend.data.stored_clip import StoredClip
 from gblend.report.page import panel
 from gblend.results.advice import best_method
 from gblend.results.comparison import Comparison
-from gblend.runs.finished_runs import Run, load_predictions
+from gblend.runs.finished_runs import Run, predictions_of
 from gblend.runs.run_files import HOLDOUT_FILE, OUTPUTS_FILE
 from gblend.schemas import DatasetInfo, Task
 from gblend.schemas.task import class_names
@@ -230,7 +230,7 @@ def load_answers(run: Run, data: str, samples: Sequence[SampleClip]) -> SampleAn
             outputs = load_outputs(f"{run.directory}/{OUTPUTS_FILE}", key, split=stored_split).get(stored_split)
             if outputs is None or not same_labels(outputs, index.labels[key].to_pylist()):
                 continue
-            for clip_id, log_probs in _log_probs(run, outputs, stored_split, key, positions).items():
+            for clip_id, log_probs in _log_probs(run, outputs, key, positions).items():
                 position = positions[clip_id]
                 labels = outputs.labels[position]
                 true_classes = np.flatnonzero(labels).tolist() if outputs.several else [int(labels)]
@@ -246,13 +246,14 @@ def load_answers(run: Run, data: str, samples: Sequence[SampleClip]) -> SampleAn
 
 
 def _log_probs(
-    run: Run, outputs: HeadOutputs, split: str, task: str, positions: Mapping[str, int]
+    run: Run, outputs: HeadOutputs, task: str, positions: Mapping[str, int]
 ) -> dict[str, dict[str, np.ndarray]]:
     """Return the log-probabilities of each clip, per head and for the predictor that the run is scored by."""
+    outputs = outputs.take(list(positions.values()))
     primary, usable = run.result.primary, outputs.usable()
-    joined = None if primary in outputs.heads else load_predictions(run, split=split, task=task)
+    joined = None if primary in outputs.heads else predictions_of(run, outputs, task=task)
     by_clip = {}
-    for clip_id, position in positions.items():
+    for position, clip_id in enumerate(positions):
         by_head = {head: outputs.log_probs[i, position] for i, head in enumerate(outputs.heads) if usable[i, position]}
         if joined is not None and joined.answered[position]:
             by_head[primary] = joined.log_probs[position]

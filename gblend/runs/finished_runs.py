@@ -43,7 +43,7 @@ from gblend.schemas import DatasetInfo, FeatureSpec
 from gblend.schemas.task import decode_tasks
 from gblend.scoring.compared_by import as_compared, chosen_metric
 from gblend.scoring.head_metrics import ACCURACY
-from gblend.scoring.head_outputs import load_outputs
+from gblend.scoring.head_outputs import HeadOutputs, load_outputs
 from gblend.scoring.predictors import Choice, choice_of, combine_outputs
 from gblend.scoring.records import (
     EpochRecord,
@@ -351,8 +351,11 @@ def load_predictions(run: Run, *, split: str, task: str = "") -> RunPredictions 
         outputs = load_outputs(f"{run.directory}/{OUTPUTS_FILE}", task, split=split).get(split)
     except ValueError:  # The run directory was copied without this file.
         return None
-    if outputs is None:
-        return None
+    return None if outputs is None else predictions_of(run, outputs, task=task)
+
+
+def predictions_of(run: Run, outputs: HeadOutputs, *, task: str = "") -> RunPredictions:
+    """Return the predictions of the predictor that a run is scored by, given the outputs of its heads."""
     predictor, scores = run.result.primary, run.result.predictions
     if predictor in outputs.heads or scores is None:
         head = outputs.heads.index(predictor)

@@ -18,7 +18,7 @@ of task. In float32, the logit can be recovered up to 87. The file takes 4 bytes
 """
 
 import os
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 import numpy as np
@@ -61,6 +61,12 @@ class HeadOutputs:
     def several(self) -> bool:
         """Whether the task is multi-label."""
         return self.labels.ndim == 2
+
+    def take(self, clips: Sequence[int]) -> "HeadOutputs":
+        """Return the outputs for some clips."""
+        at = np.asarray(clips, dtype=np.int64)
+        chosen = {"log_probs": self.log_probs[:, at], "counted": self.counted[:, at]}
+        return replace(self, labels=self.labels[at], positions=self.positions[at], **chosen)
 
     def usable(self) -> Bool[np.ndarray, "heads clips"]:
         """Return where the output of a head is counted and finite. A diverged head has no usable output."""

@@ -19,9 +19,9 @@ A task whose classes no clip has is left out.
 """
 
 import math
-import operator
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import cache
 
 import numpy as np
 import torch
@@ -82,10 +82,7 @@ def predictors(
     """Yield the name and the predictions of every predictor. ``refitted`` has the outputs of a refitted fused head."""
     if FUSED in outputs.heads:
         yield FUSED, prediction_of_head(outputs, FUSED)
-    if sum(outputs.counted[head].any() for head in choice.ranking) == 1:  # For example, without one of two modalities.
-        yield from dict.fromkeys(COMBINED, combine_outputs(BEST_HEAD, outputs, choice)).items()
-    else:
-        yield from ((name, combine_outputs(name, outputs, choice)) for name in COMBINED)
+    yield from ((name, combine_outputs(name, outputs, choice)) for name in COMBINED)
     if refitted is not None:
         yield REFIT, prediction_of_head(refitted, FUSED)
 
@@ -221,10 +218,19 @@ def score_predictors(
     outputs: SplitOutputs, choices: Mapping[str, Choice], refitted: SplitOutputs | None = None
 ) -> dict[str, HeadScore]:
     """Score all predictors, with the choices made on V by task key."""
-    return _score_answers(
-        outputs,
-        (predictors(task, choices[key], refitted[key] if refitted else None) for key, task in outputs.items()),
-    )
+
+    @cache
+    def scores_of(name: str) -> dict[str | None, HeadScore]:
+        if name in COMBINED:
+            return _score_tasks(outputs, [combine_outputs(name, task, choices[key]) for key, task in outputs.items()])
+        with_fused = refitted if refitted and name == REFIT else outputs
+        return _score_tasks(outputs, [prediction_of_head(task, FUSED) for task in with_fused.values()])
+
+    has_fused = FUSED in next(iter(outputs.values())).heads
+    names = [*([FUSED] if has_fused else []), *COMBINED, *([REFIT] if refitted else [])]
+    # For example without one of two modalities, all combinations are the only head that is left.
+    has_one_head = all(task.counted[choices[key].ranking].any(axis=1).sum() == 1 for key, task in outputs.items())
+    return _by_head_name({name: scores_of(BEST_HEAD if has_one_head and name in COMBINED else name) for name in names})
 
 
 def score_heads(outputs: SplitOutputs) -> dict[str, HeadScore]:
@@ -232,29 +238,25 @@ def score_heads(outputs: SplitOutputs) -> dict[str, HeadScore]:
 
     Losses and accuracies equal those of `gblend.training.measure.measure` on the same clips.
     """
-    return _score_answers(outputs, map(head_predictions, outputs.values()))
+    heads = next(iter(outputs.values())).heads
+    return _by_head_name(
+        {head: _score_tasks(outputs, [prediction_of_head(task, head) for task in outputs.values()]) for head in heads}
+    )
 
 
-def _score_answers(
-    outputs: SplitOutputs, answers: Iterable[Iterable[tuple[str, MaskedLogProbs]]]
-) -> dict[str, HeadScore]:
-    """Score answers with the same names to every task, and with several tasks also to all of them together."""
-    by_task: dict[str, dict[str, HeadScore]] = {key: {} for key in outputs}
-    jointly: dict[str, HeadScore] = {}
-    last_name, last = "", ()
-    for named in zip(*answers, strict=True):  # In step, so that the predictions of only one name are in memory.
-        (name, *_), predictions = zip(*named, strict=True)
-        is_repeated = bool(last) and all(map(operator.is_, predictions, last))
-        for (key, task), prediction in zip(outputs.items(), predictions, strict=True):
-            scores = by_task[key]
-            scores[name] = (
-                scores[last_name] if is_repeated else score(prediction.log_probs, task.labels, prediction.answered)
-            )
-        if len(outputs) > 1:
-            jointly[name] = joint_score(predictions, outputs)
-        last_name, last = name, predictions
-    alone = {head_name(key, name): value for key, scores in by_task.items() for name, value in scores.items()}
-    return alone | jointly
+def _score_tasks(outputs: SplitOutputs, predictions: Sequence[MaskedLogProbs]) -> dict[str | None, HeadScore]:
+    """Score a prediction for each task, by task key. With several tasks, None has the score of all of them together."""
+    scores: dict[str | None, HeadScore] = {
+        key: score(prediction.log_probs, task.labels, prediction.answered)
+        for (key, task), prediction in zip(outputs.items(), predictions, strict=True)
+    }
+    return scores | ({None: joint_score(predictions, outputs)} if len(outputs) > 1 else {})
+
+
+def _by_head_name(scores: Mapping[str, Mapping[str | None, HeadScore]]) -> dict[str, HeadScore]:
+    """Return the results of `_score_tasks` for some heads or predictors in one dictionary, task by task."""
+    keys = next(iter(scores.values()))
+    return {name if key is None else head_name(key, name): of[key] for key in keys for name, of in scores.items()}
 
 
 def joint_score(predictions: Sequence[MaskedLogProbs], tasks: SplitOutputs) -> HeadScore:
