@@ -30,8 +30,6 @@ check_types()
 os.environ.setdefault("RAY_AUTH_MODE", "disabled")
 # Without credentials, the S3 client would ask the metadata address of EC2 for some.
 os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
-# librosa, a reference for a few spectrograms, would compile its functions for 20 s.
-os.environ.setdefault("NUMBA_DISABLE_JIT", "1")
 # Ray Train looks at its workers every 2 s, and nobody announces that a machine here will be taken away.
 os.environ.setdefault("RAY_TRAIN_HEALTH_CHECK_INTERVAL_S", "0.2")
 os.environ.setdefault("RAY_TRAIN_ENABLE_PREEMPTION_WATCHER", "0")

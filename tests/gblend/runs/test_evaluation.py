@@ -172,7 +172,7 @@ def test_remote_files_are_read_once_through_the_cache(equal, data, tmp_path, mon
         fs.rm("/evaluated", recursive=True)
     assert remote.heads == evaluate(*open_evaluation(equal, data, "test", ONE)).heads
     files = sorted(path for path in opened if path.endswith(".arrow"))
-    assert len(files) == len(set(files)) == 2 * 4  # Clips, frames, flow and log-mel of two shards.
+    assert len(files) == len(set(files)) == 2 * 3  # Frames, flow and log-mel of two shards.
 
 
 def test_progress_is_reported_about_once_a_second(equal, data, monkeypatch):
