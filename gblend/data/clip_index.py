@@ -103,7 +103,7 @@ def resolve_modalities(
     """Return the requested modalities in the order of heads and tables; an empty request stands for all of them.
 
     For ``networks``, the waveform is not among these, because it needs an encoder that the user names, and neither is
-    what no clip has, such as the sound of pictures.
+    what no clip has, such as the audio of a dataset of images.
     """
     if not requested:
         if readers == "all":

@@ -33,7 +33,7 @@ class StoredClip:
     """int16 (sample): the decoded sound. None: ``waveform`` must be decoded."""
     height: int = 0
     width: int = 0
-    """Size of a frame in pixels; 0 without a picture."""
+    """Size of a frame in pixels; 0 without video."""
     columns: dict[str, np.ndarray] = field(default_factory=dict)
     """Custom tensors of the clip, float32, by modality."""
 
