@@ -3,7 +3,7 @@
     python examples/own_encoder.py
 
 A `BlendModel` can copy a single branch, so a probe only contains and trains the encoders that its head needs. The data
-are simulated: sound waves and sequences of key points of four classes. The script takes seconds on one CPU core.
+are simulated: audio waves and sequences of key points of four classes. The script takes seconds on one CPU core.
 """
 
 import torch
@@ -17,7 +17,7 @@ CLASSES, EPOCHS, DIM = 4, 12, 32
 
 
 class WaveEncoder(nn.Module):
-    """Encoder of sound waves: (batch, 1, 400) to (batch, output_dim)."""
+    """Encoder of audio waves: (batch, 1, 400) to (batch, output_dim)."""
 
     output_dim = DIM
 

@@ -15,29 +15,29 @@ from torch.utils.data import DataLoader, TensorDataset
 from gblend import BlendConfig, ModelConfig, OnlineBlend, Probe, make_model
 
 CLASSES, EPOCHS = 4, 12
-SHAPES = {"heart": (1, 60), "answers": (200,)}  # One curve with 60 steps, and 200 numbers.
+SHAPES = {"heart": (1, 60), "predictions": (200,)}  # One curve with 60 steps, and 200 numbers.
 
 
 def make_samples(count: int, seed: int) -> TensorDataset:
-    """Simulate samples: heart (count, 1, 60), answers (count, 200), has_heart (count) and label (count)."""
+    """Simulate samples: heart (count, 1, 60), predictions (count, 200), has_heart (count) and label (count)."""
     patterns = torch.Generator().manual_seed(0)
     curves, means = (
         strength * torch.randn(CLASSES, *SHAPES[name], generator=patterns)
-        for name, strength in (("heart", 0.5), ("answers", 0.12))
+        for name, strength in (("heart", 0.5), ("predictions", 0.12))
     )
     noise = torch.Generator().manual_seed(seed)
     labels = torch.randint(CLASSES, (count,), generator=noise)
     heart = curves[labels] + torch.randn(count, *SHAPES["heart"], generator=noise)
-    answers = means[labels] + torch.randn(count, *SHAPES["answers"], generator=noise)
-    return TensorDataset(heart, answers, torch.rand(count, generator=noise) > 1 / 3, labels)
+    predictions = means[labels] + torch.randn(count, *SHAPES["predictions"], generator=noise)
+    return TensorDataset(heart, predictions, torch.rand(count, generator=noise) > 1 / 3, labels)
 
 
 def forward(network: nn.Module, batch: list[Tensor]) -> tuple[dict[str, Tensor], dict[str, Tensor]]:
     """Return logits and labels by head. A label of -1 excludes a sample for a head that lacks its input."""
-    heart, answers, measured, labels = batch
-    present = {"heart": measured, "answers": torch.ones_like(measured)}
-    logits = network({"heart": heart, "answers": answers}, present)
-    return logits, {"heart": labels.masked_fill(~measured, -1), "answers": labels, "fused": labels}
+    heart, predictions, measured, labels = batch
+    present = {"heart": measured, "predictions": torch.ones_like(measured)}
+    logits = network({"heart": heart, "predictions": predictions}, present)
+    return logits, {"heart": labels.masked_fill(~measured, -1), "predictions": labels, "fused": labels}
 
 
 TRAINING, HELDOUT, TEST = make_samples(240, 1), make_samples(160, 2), make_samples(1000, 3)
@@ -67,7 +67,7 @@ def train_probe(branch: nn.Module, probe: Probe) -> None:
 
 @torch.no_grad()
 def accuracy(network: nn.Module) -> dict[str, float]:
-    """Return the test accuracy of every head, over the samples that it can answer for."""
+    """Return the test accuracy of every head, over the samples that it can predict for."""
     network.eval()
     logits, labels = forward(network, list(TEST.tensors))
     return {
@@ -102,9 +102,9 @@ def run(fixed: dict[str, float] | None) -> dict[str, float]:
 
 def main() -> None:
     results = {
-        "uni:answers": run({"answers": 1.0}),
+        "uni:predictions": run({"predictions": 1.0}),
         "naive": run({"fused": 1.0}),
-        "equal": run({"heart": 1 / 3, "answers": 1 / 3, "fused": 1 / 3}),
+        "equal": run({"heart": 1 / 3, "predictions": 1 / 3, "fused": 1 / 3}),
         "online": run(None),
     }
     print(f"\ntest accuracy (chance {1 / CLASSES:.2f}, including heads that a method does not train)")

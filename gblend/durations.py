@@ -132,7 +132,7 @@ Report = Callable[[float, str], object]
 """Called about once a second with the finished share of a task, from 0 to 1, and a description of the current work."""
 
 
-def said_now_and_then(
+def periodic_log(
     title: str, unit: str, *, say: Callable[[str], object], clock: Callable[[], float] = time.monotonic
 ) -> Step:
     """Return a function that prints the progress at most every `LINE_EVERY_S`."""

@@ -65,10 +65,10 @@ class OnlineBlend:
     >>> class Net(nn.Module):
     ...     def __init__(self):
     ...         super().__init__()
-    ...         self.sound, self.picture = nn.Linear(4, 2), nn.Linear(4, 2)
+    ...         self.audio, self.image = nn.Linear(4, 2), nn.Linear(4, 2)
     ...
     ...     def forward(self, x):
-    ...         return {"sound": self.sound(x), "picture": self.picture(x)}
+    ...         return {"sound": self.audio(x), "image": self.image(x)}
     >>> def batches(count):
     ...     return [(torch.randn(20, 4), torch.randint(2, (20,))) for _ in range(count)]
     >>> training, heldout = batches(3), batches(2)
@@ -84,7 +84,7 @@ class OnlineBlend:
     >>> for epoch in range(6):
     ...     weights = blend.weights_at(epoch, network)  # then train an epoch with these weights
     >>> list(weights), round(sum(weights.values()), 6)
-    (['sound', 'picture'], 1.0)
+    (['sound', 'image'], 1.0)
     >>> [(estimate.epoch, estimate.probe_epochs) for estimate in blend.estimates]
     [(0, 3), (3, 2), (5, 1)]
     """
@@ -110,7 +110,7 @@ class OnlineBlend:
     excludes a sample. Labels may be a dict by head, so that heads can exclude different samples."""
     loss: SampleLoss = clip_losses
     """Function from logits and labels to a loss per sample, float (batch), from which O and G are computed. The default
-    is cross-entropy, or binary cross-entropy for multi-label tasks. A loss that is 1 for a wrong answer and 0 for a
+    is cross-entropy, or binary cross-entropy for multi-label tasks. A loss that is 1 for a wrong prediction and 0 for a
     right one gives O and G of error rates."""
     branch: Callable[[nn.Module, str], nn.Module] | None = None
     """Function from the network and a head to a deep copy of the parts that this head needs. By default, a `BlendModel`

@@ -44,7 +44,7 @@ class SampleLosses:
     """Losses of every head at one time, one per sample, measured in eval mode.
 
     All heads have the same samples in the same order. Mask a sample (``np.ma.masked_array``) for each head that cannot
-    answer for it, for example because its modality is missing. NaN means that the network has diverged.
+    predict for it, for example because its modality is missing. NaN means that the network has diverged.
     """
 
     train: Mapping[str, np.ndarray]

@@ -6,8 +6,8 @@
     log-mel            |========================|          the same seconds, at the frame rate of the log-mel
 
 Log-mel frame i belongs to the hop that starts at ``i * hop_s``. If a clip is shorter than its window, the last frame is
-repeated, and the log-mel continues with the value that its recipe stores for digital silence. A sound track that starts
-late or ends early is also stored as silence there; `audio_mask` tells such padding from sound.
+repeated, and the log-mel continues with the value that its recipe stores for digital silence. An audio track that
+starts late or ends early is also stored as silence there; `audio_mask` tells such padding from audio.
 """
 
 from typing import Literal
@@ -97,14 +97,14 @@ def audio_mask(
     audio_start_s: float,
     audio_end_s: float,
 ) -> Bool[np.ndarray, " frames"]:
-    """Mark the log-mel frames with sound: those whose analysis window is centred on the sound track, not on padding.
+    """Mark the log-mel frames with audio: those whose analysis window is centred on the audio track, not on padding.
 
     Args:
         positions: Positions from `mel_positions`.
         hop_s: Hop of the stored log-mel.
         first_centre_s: Centre of the analysis window of stored frame 0.
-        audio_start_s: Start of the sound track in the clip.
-        audio_end_s: End of the sound track in the clip (exclusive).
+        audio_start_s: Start of the audio track in the clip.
+        audio_end_s: End of the audio track in the clip (exclusive).
 
     >>> audio_mask(np.arange(5.0), hop_s=0.01, first_centre_s=0.0, audio_start_s=0.01, audio_end_s=0.03).tolist()
     [False, True, True, False, False]

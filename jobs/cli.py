@@ -24,10 +24,13 @@ from typing import Annotated, Any, TypeVar
 import tyro
 from tyro.conf import Positional
 
+from gblend.aliases import old_names
 from gblend.jobs.hints import did_you_mean, refuse_misspelt_methods, refuse_unknown_subcommand, shorten_complaint
-from gblend.jobs.terminal import Result, Speech, accept_any_text, has_lost_reader, show, speaking
+from gblend.jobs.terminal import OutputOptions, Result, accept_any_text, has_lost_reader, show, using_output_options
 
-__all__ = ["JOBS", "Flat", "JobError", "Positional", "SheetFlag", "Unchanged", "main", "run", "split_speech"]
+__getattr__ = old_names(__name__)
+
+__all__ = ["JOBS", "Flat", "JobError", "Positional", "SheetFlag", "Unchanged", "main", "run", "split_output_flags"]
 
 Config = TypeVar("Config")
 
@@ -38,19 +41,19 @@ Unchanged = Annotated[Config | None, tyro.conf.Fixed, tyro.conf.Suppress]
 """Type of an argument that is no flag, because only code sets it: for example, the recipe as it was before its flags
 changed it."""
 
-SpeechFlags = Annotated[Speech, tyro.conf.arg(name=""), tyro.conf.FlagCreatePairsOff]
+OutputFlags = Annotated[OutputOptions, tyro.conf.arg(name=""), tyro.conf.FlagCreatePairsOff]
 """Output flags, which every job takes."""
 
 SheetFlag = Annotated[str, tyro.conf.arg(aliases=("--out",))]
 """The file that `inspect` writes. ``--out`` works too, as in other jobs."""
 
 JOBS = {
-    "manifest": "list the clips of a data set",
+    "manifest": "list the clips of a dataset",
     "preprocess": "decode the clips into training data",
-    "column": "add your own tensors to a data set",
-    "transcribe": "write down what is said in the clips of a data set",
-    "embed": "add features of a pre-trained encoder to a data set",
-    "inspect": "show what a data set contains",
+    "column": "add your own tensors to a dataset",
+    "transcribe": "transcribe the speech in the clips of a dataset",
+    "embed": "add features of a pre-trained encoder to a dataset",
+    "inspect": "show what a dataset contains",
     "train": "train one network",
     "compare": "train several methods and compare them",
     "tune": "search for loss weights and their schedule",
@@ -89,12 +92,12 @@ def run(job: Job, argv: Sequence[str] | None = None, *, prog: str | None = None,
     job has that flag, is the default of the function's argument ``config``. An argument ``recipe`` gets the
     configuration without these settings.
     """
-    speech, arguments = split_speech(sys.argv[1:] if argv is None else argv)
+    output_options, arguments = split_output_flags(sys.argv[1:] if argv is None else argv)
     try:
         if recipes is not None:
             assert callable(job)
             job, arguments, prog = _with_recipe(job, arguments, prog, recipes)
-        with speaking(speech) as out:
+        with using_output_options(output_options) as out:
             result = _call(job, arguments, prog)
     except SystemExit as stop:
         return stop.code if isinstance(stop.code, int) else int(stop.code is not None)
@@ -104,16 +107,16 @@ def run(job: Job, argv: Sequence[str] | None = None, *, prog: str | None = None,
         failure = _failure(error)
         if failure is None:
             raise
-        if speech.debug:
+        if output_options.debug:
             traceback.print_exception(error)
         print(f"error: {_one_line(failure)}", file=sys.stderr, flush=True)
         return 1
     except KeyboardInterrupt as stop:
-        if speech.debug:
+        if output_options.debug:
             traceback.print_exception(stop)
         print("error: interrupted; run the same command again to continue", file=sys.stderr, flush=True)
         return 130
-    show(result if isinstance(result, Result) else Result(place=str(result)), speech=speech, out=out)
+    show(result if isinstance(result, Result) else Result(path=str(result)), speech=output_options, out=out)
     return 0
 
 
@@ -132,7 +135,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 def _main(argv: Sequence[str] | None) -> int:
     given = list(sys.argv[1:] if argv is None else argv)
-    speech, arguments = split_speech(given)
+    output_options, arguments = split_output_flags(given)
     if not arguments or arguments[0] in ("-h", "--help"):
         print(_overview())
         return 0 if arguments else 2
@@ -144,24 +147,24 @@ def _main(argv: Sequence[str] | None) -> int:
     if name not in JOBS:
         print(f"error: there is no job {name!r}; {did_you_mean(name, JOBS)}", file=sys.stderr)
         return 2
-    if name not in WITHOUT_PYTORCH and "torch" not in sys.modules and not speech.quiet:
+    if name not in WITHOUT_PYTORCH and "torch" not in sys.modules and not output_options.quiet:
         print(f"{name}: loading PyTorch", file=sys.stderr, flush=True)
     # So that settings can name your own modules in the current folder, as with `python -m gblend`.
     sys.path.append(os.getcwd())
     job = getattr(importlib.import_module(f"gblend.jobs.{name}"), name)
     if callable(job) and "config" in inspect.signature(job).parameters:
-        from gblend.jobs.recipes import RECIPES  # Not at the top, so that `gblend --help` answers at once.
+        from gblend.jobs.recipes import RECIPES  # Not at the top, so that `gblend --help` responds at once.
 
         return run(job, rest, prog=f"gblend {name}", recipes=RECIPES)
     return run(job, rest, prog=f"gblend {name}")
 
 
-def split_speech(argv: Sequence[str]) -> tuple[Speech, list[str]]:
+def split_output_flags(argv: Sequence[str]) -> tuple[OutputOptions, list[str]]:
     """Separate the output flags from the other arguments. All words behind ``--`` belong to the job."""
-    names = {f"--{each.name}": each.name for each in fields(Speech)}
+    names = {f"--{each.name}": each.name for each in fields(OutputOptions)}
     end = list(argv).index("--") if "--" in argv else len(argv)
     given = {names[word]: True for word in argv[:end] if word in names}
-    return Speech(**given), [*(word for word in argv[:end] if word not in names), *argv[end:]]
+    return OutputOptions(**given), [*(word for word in argv[:end] if word not in names), *argv[end:]]
 
 
 def _call(job: Job, arguments: list[str], prog: str | None) -> object:
@@ -177,30 +180,37 @@ def _call(job: Job, arguments: list[str], prog: str | None) -> object:
     try:
         with redirect_stderr(complaint):
             if callable(job):
-                return tyro.cli(_with_speech(job, begin), args=arguments, prog=prog)
+                return tyro.cli(_with_output_flags(job, begin), args=arguments, prog=prog)
             refuse_unknown_subcommand(job, arguments)
-            subcommands: dict[str, Callable[..., Any]] = {name: _with_speech(each, begin) for name, each in job.items()}
+            subcommands: dict[str, Callable[..., Any]] = {
+                name: _with_output_flags(each, begin) for name, each in job.items()
+            }
             return tyro.extras.subcommand_cli_from_dict(subcommands, args=arguments, prog=prog)
     except SystemExit:
         print(shorten_complaint(complaint.getvalue()), end="", file=stderr)
         raise
 
 
-def _with_speech(job: Callable[..., object], begin: Callable[[], object]) -> Callable[..., object]:
-    """Add the output flags to a job, for its help and for hints on misspelt flags. `split_speech` has read them.
+def _with_output_flags(job: Callable[..., object], begin: Callable[[], object]) -> Callable[..., object]:
+    """Add the output flags to a job, for its help and for hints on misspelt flags. `split_output_flags` has read them.
 
     ``begin`` is called before the job.
     """
     signature = inspect.signature(job)
-    added = inspect.Parameter("speech", inspect.Parameter.KEYWORD_ONLY, default=Speech(), annotation=SpeechFlags)
+    added = inspect.Parameter(
+        "output_options", inspect.Parameter.KEYWORD_ONLY, default=OutputOptions(), annotation=OutputFlags
+    )
 
-    def call(*given: object, speech: Speech, **named: object) -> object:
+    def call(*given: object, output_options: OutputOptions, **named: object) -> object:
         begin()
         return job(*given, **named)
 
     plain: Any = job.func if isinstance(job, functools.partial) else inspect.unwrap(job)
     call.__doc__, call.__module__, call.__qualname__ = plain.__doc__, plain.__module__, plain.__qualname__
-    call.__annotations__ = {**typing.get_type_hints(inspect.unwrap(plain), include_extras=True), "speech": SpeechFlags}
+    call.__annotations__ = {
+        **typing.get_type_hints(inspect.unwrap(plain), include_extras=True),
+        "output_options": OutputFlags,
+    }
     call.__signature__ = signature.replace(parameters=[*signature.parameters.values(), added])  # pyright: ignore[reportFunctionMemberAccess]
     return call
 
@@ -221,13 +231,13 @@ def _with_recipe(
         what = f"there is no recipe {name!r}" if named else "the first argument names a recipe"
         print(f"error: {what}; {hint}", file=sys.stderr)
         raise SystemExit(2)
-    from gblend.jobs.paths import absolute  # Not at the top, so that `gblend --help` answers at once.
+    from gblend.jobs.paths import absolute  # Not at the top, so that `gblend --help` responds at once.
     from gblend.jobs.recipes import with_larger_batches
     from gblend.search.trial_config import read_schedule
 
     rest, taken, config = arguments[1:], inspect.signature(job).parameters, recipes[name]()
     data, out, schedule = (_value_of(flag, rest) for flag in ("--data", "--out", "--schedule"))
-    if data and out:  # The size of the data set decides first, then the schedule, then flags.
+    if data and out:  # The size of the dataset decides first, then the schedule, then flags.
         config = with_larger_batches(config, absolute(data), absolute(out))
     refuse_misspelt_methods(rest)
     given = {"config": read_schedule(schedule).config(config) if schedule and "schedule" in taken else config}
@@ -262,7 +272,7 @@ def refuse_unused(job: Callable[..., object], when: str, **flags: object) -> Non
 def _overview() -> str:
     width = max(len(name) for name in JOBS)
     listed = "\n".join(f"  {name:<{width}}  {text}" for name, text in JOBS.items())
-    every = " ".join(f"[--{each.name}]" for each in fields(Speech))
+    every = " ".join(f"[--{each.name}]" for each in fields(OutputOptions))
     usage = f"usage: gblend JOB [options] {every}\n       gblend --version"
     return f"{usage}\n\njobs (`gblend JOB --help` for options):\n{listed}"
 

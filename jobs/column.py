@@ -1,4 +1,4 @@
-r"""Add your own tensors, one per clip, to a finished data set as a modality.
+r"""Add your own tensors, one per clip, to a finished dataset as a modality.
 
 ray job submit --working-dir . -- \
     gblend column --data s3://b/data --name pose --values s3://b/pose.parquet
@@ -22,17 +22,17 @@ def column(*, data: str, name: str, values: str, on_change: Literal["refuse", "r
     modality, or keep the tensor that they have. If the job was stopped, run it again to finish it.
 
     Args:
-        data: Data set directory, written by `gblend preprocess`.
+        data: Dataset directory, written by `gblend preprocess`.
         name: Name of the modality, used in `--modalities` and `uni:NAME`: letters, digits and underscores.
         values: Parquet file. Path or fsspec URL.
-        on_change: What to do if the data set has this column with other values.
+        on_change: What to do if the dataset has this column with other values.
     """
     config = ColumnConfig(data=absolute(data), name=name, values=absolute(values), on_change=on_change)
     summary = add_column(config, say=say_aside)
     say(f"{summary.present} of {summary.clips} clips have {name}, shape {'x'.join(map(str, summary.spec.shape))}")
     say(f"{summary.shards} shards ({summary.kept_shards} kept); {summary.elsewhere} rows are for other clips")
     counts = {key: value for key, value in asdict(summary).items() if key != "spec"}
-    return Result(place=config.data, numbers={"modality": name, "shape": list(summary.spec.shape), **counts})
+    return Result(path=config.data, data={"modality": name, "shape": list(summary.spec.shape), **counts})
 
 
 if __name__ == "__main__":

@@ -17,7 +17,7 @@ from gblend.data.clip_index import resolve_modalities
 from gblend.data.split import open_split, strata
 from gblend.estimation.estimate_weights import MIN_CLIPS
 from gblend.holdout import hold_out
-from gblend.jobs.cli import JOBS, split_speech
+from gblend.jobs.cli import JOBS, split_output_flags
 from gblend.jobs.recipes import RECIPES, UNTIL_LEARNED, small_cpu
 from gblend.runs.finished_runs import Run, stored_inputs
 from gblend.runs.run_files import ANNOTATIONS, ANNOTATIONS_FILE, PREDICT_BY
@@ -34,7 +34,7 @@ ABOUT_THE_RUN = ("name", "method", "seed", "data", "data_fingerprint", ANNOTATIO
 def command_line() -> str:
     """Return the running command without its output flags, as a user would type it."""
     script = Path(sys.argv[0]).stem  # Of `python -m jobs.train` it is the job's.
-    return shlex.join(["gblend", *([script] if script in JOBS else []), *split_speech(sys.argv[1:])[1]])
+    return shlex.join(["gblend", *([script] if script in JOBS else []), *split_output_flags(sys.argv[1:])[1]])
 
 
 def train_commands(runs: Sequence[Run]) -> list[str]:
@@ -119,8 +119,8 @@ def as_typed_here(command: str) -> str:
     return f"{gblend_here()}{command.removeprefix('gblend')}"
 
 
-EXAMPLE_PICTURE = "photo.jpg"
-"""Name of a picture in commands for users."""
+EXAMPLE_IMAGE = "photo.jpg"
+"""Name of an image in commands for users."""
 
 EVERY = ("--every", "0.5")
 """Flags for networks that know when nothing happens. People want to know when something does."""
@@ -130,7 +130,7 @@ def next_commands(run: Run, *, data: str, out: str, compute: ComputeConfig, vide
     """Return the command that trains the network of a run on more clips, and the one that uses the new network.
 
     Without a command to train it, because the recipe is the user's own, the run itself is used. ``out`` is the
-    directory of the new network. ``video`` is a file to classify, by default a name that suits the data set.
+    directory of the new network. ``video`` is a file to classify, by default a name that suits the dataset.
     """
     method = method_of(run.result.method)
     flags = changed_flags(final_settings(run, data), [method])
@@ -146,10 +146,10 @@ def next_commands(run: Run, *, data: str, out: str, compute: ComputeConfig, vide
 def final_settings(run: Run, data: str) -> dict[str, Any]:
     """Return the settings for the network to use: those of a run of the comparison, but with a smaller V if possible.
 
-    Networks on pictures train until val stops improving, if the comparison had the epochs of its recipe. Only methods
+    Networks on images train until val stops improving, if the comparison had the epochs of its recipe. Only methods
     that estimate loss weights, and early stopping, need a large V. The others just join their heads on it.
-    The new network learns from today's annotations, in the splits of the dataset instead of folds, and answers with the
-    predictor that was compared.
+    The new network learns from today's annotations, in the splits of the dataset instead of folds, and predicts with
+    the predictor that was compared.
     """
     settings = {**with_defaults(run.config), ANNOTATIONS_FILE: "", PREDICT_BY: run.result.predict_by, "fold": ""}
     info = find_dataset_info(data)
@@ -174,7 +174,7 @@ def final_settings(run: Run, data: str) -> dict[str, Any]:
         if share < blend["holdout_share"]:
             hold_out(strata(index), index.groups, share, seed=blend["holdout_seed"])
             settings["blend"] = {**blend, "holdout_share": share}
-    except (ValueError, OSError):  # The data set is not there, or has no groups that are small enough.
+    except (ValueError, OSError):  # The dataset is not there, or has no groups that are small enough.
         pass
     return settings
 
@@ -192,21 +192,21 @@ def use_command(run: Run, *, directory: str, data: str, video: str = "") -> str:
     if inputs is None or not (inputs.not_in_videos or any(column != COLUMN for column in texts)):
         file = video or example_file(data)
         knows_no_event = inputs is not None and any(NO_EVENT in task.classes for task in inputs.tasks)
-        over_time = EVERY if knows_no_event and file != EXAMPLE_PICTURE else ()
+        over_time = EVERY if knows_no_event and file != EXAMPLE_IMAGE else ()
         return shlex.join(["gblend", "predict", "--run", directory, file, *over_time])
     split = [] if "test" in run.result.scores else ["--split", next(iter(run.result.scores), "train")]
     return shlex.join(["gblend", "evaluate", "--run", directory, "--data", data, *split])
 
 
 def example_file(data: str) -> str:
-    """Return a name for a file of the kind that a data set was made of. If it cannot be read, that is a film."""
+    """Return a name for a file of the kind that a dataset was made of. If it cannot be read, that is a video."""
     from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS  # Only here, as above.
-    from gblend.pipelines.decoding.clip_types import PICTURE_EXTENSIONS
+    from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS
 
     info = find_dataset_info(data)
     shard = next((shard.name for shard in info.shards if shard.clips), "") if info is not None else ""
     uris = read_shard_table(Store(data), shard, CLIPS_FILE)["uri"].to_pylist() if shard else []
-    for name, extensions in ((EXAMPLE_PICTURE, PICTURE_EXTENSIONS), ("sound.wav", AUDIO_EXTENSIONS)):
+    for name, extensions in ((EXAMPLE_IMAGE, IMAGE_EXTENSIONS), ("sound.wav", AUDIO_EXTENSIONS)):
         if uris and all(uri.lower().endswith(extensions) for uri in uris):
             return name
     return "video.mp4"

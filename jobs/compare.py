@@ -1,4 +1,4 @@
-r"""Train several methods with several seeds on one data set, and compare them.
+r"""Train several methods with several seeds on one dataset, and compare them.
 
 ray job submit --working-dir . -- \
     gblend compare small-cpu --data s3://b/data --out s3://b/comparison --seeds 0 1 2 --workers 8
@@ -21,7 +21,7 @@ from gblend.jobs.report import report_on
 from gblend.jobs.terminal import Result, say, terminal_columns
 from gblend.jobs.train import note_late_changes, run_plans
 from gblend.report.page import standalone
-from gblend.report.score_figures import advice_picture
+from gblend.report.score_figures import advice_figure
 from gblend.results.comparison import compare_runs
 from gblend.results.run_notes import divergence, has_diverged
 from gblend.results.text_format import join_words
@@ -35,8 +35,8 @@ from gblend.storage.documents import write_json, write_text
 COMPUTE = ComputeConfig()
 SEEDS = (0, 1, 2)
 
-PICTURE = "comparison.svg"
-"""File with the picture that the report begins with, for other pages and slides."""
+FIGURE = "comparison.svg"
+"""File with the figure that the report begins with, for other pages and slides."""
 
 
 def compare(
@@ -57,14 +57,14 @@ def compare(
 
     Args:
         config: The recipe. Every field is a flag.
-        data: Data set directory, written by `gblend preprocess`.
+        data: Dataset directory, written by `gblend preprocess`.
         out: Comparison directory. If there are several nodes, they must share this storage.
         methods: uni:<modality>, naive, dropout, early-stop, pretrain, umt, ogm-ge, i2m2, equal, pretrain+equal,
             mmpareto, detached, fixed, uncertainty, tracked, offline, online, ensemble, ensemble+naive. Default: each
             single modality, naive, equal, pretrain+equal, offline, the method of the schedule, and both ensembles. Runs
             that a method needs are added. online takes more than twice as long as equal.
         seeds: Each method is trained once with each seed.
-        folds: Column of the data set with folds, for cross-validation. Each fold is the test split once, with a seed
+        folds: Column of the dataset with folds, for cross-validation. Each fold is the test split once, with a seed
             of its own; the next fold is val, and the others train. Clips without a fold are left out.
         schedule: `best.json` of a search. Its settings replace those of the recipe, and flags replace both.
         compute: Workers and their resources.
@@ -136,14 +136,14 @@ def conclude(runs: list[Run], *, data: str, out: str, commands: Callable[[Run], 
     document = comparison.to_json()
     write_json(f"{out}/table.json", document)
     if advice.scores:
-        write_text(f"{out}/{PICTURE}", standalone(advice_picture(advice, comparison.table)))
+        write_text(f"{out}/{FIGURE}", standalone(advice_figure(advice, comparison.table)))
     page = report_on(comparison, out=f"{out}/report.html", data=data, command=command_line(), next_steps=next_steps)
     trained = [run for run in runs if run.history]
     if trained and all(map(has_diverged, trained)):
         raise JobError(f"no network is of any use: {divergence(trained[0])}")
     return Result(
-        place=page,
-        numbers={"advice": advice.sentences, "advised_run": None if best is None else best.directory, **document},
+        path=page,
+        data={"advice": advice.sentences, "advised_run": None if best is None else best.directory, **document},
     )
 
 
@@ -171,7 +171,7 @@ def default_methods(modalities: Sequence[str]) -> tuple[str, ...]:
     """Return the methods to compare if the user names none.
 
     `online` is left out: it would take a third of the time, and did not beat `equal` by more than chance on any of our
-    data sets.
+    datasets.
     """
     if len(modalities) == 1:
         return (f"uni:{modalities[0]}",)

@@ -1,4 +1,4 @@
-r"""Run every step on recordings of Atari games: play, make a manifest and a data set, train, compare, report.
+r"""Run every step on recordings of Atari games: play, make a manifest and a dataset, train, compare, report.
 
 gblend demo --out demo-out
 """
@@ -43,12 +43,12 @@ FLOW = FlowSpec(bound_px=16.0, codec="raw")
 def demo(
     *, out: str = "demo-out", seeds: tuple[int, ...] = (0, 1), seed: int = 0, workers: int | None = None
 ) -> Result:
-    """Make an audio-visual data set from Atari games, compare methods on it and write a report.
+    """Make an audio-visual dataset from Atari games, compare methods on it and write a report.
 
     If you run it again, it keeps what is finished.
 
     Args:
-        out: Directory for the clips, the data set, the runs and the report.
+        out: Directory for the clips, the dataset, the runs and the report.
         seeds: Training seeds of every method.
         seed: Seed of the clips.
         workers: Number of training processes of each run. Default: one, with several runs at the same time.
@@ -56,7 +56,7 @@ def demo(
     root = Path(out).resolve()
     plans = plan_clips(GAMES, clips_per_class=CLIPS_PER_CLASS, seed=seed)
     say(f"four steps, with two seeds about 7 minutes on two cores: {', '.join(STEPS)}; the last takes most of it")
-    playing = f"playing {', '.join(GAMES)}: {len(plans)} clips of 2 s with sound"
+    playing = f"playing {', '.join(GAMES)}: {len(plans)} clips of 2 s with audio"
     with stage(1, playing), progress("play", "clips", total=len(plans)) as shown:
         made = generate(plans, root / "videos", on_progress=lambda done, total: shown.step(done, total, ""))
     with stage(2, "manifest"):
@@ -64,7 +64,7 @@ def demo(
             annotations=str(made.annotations),
             flags=SpanFlags(videos=str(root / "videos"), out=str(root / "clips.parquet")),
             task="action",
-        ).place
+        ).path
     with stage(3, "decoding, optical flow, log-mel, Arrow shards"):
         preprocess(
             manifest=clips,

@@ -1,4 +1,4 @@
-r"""Add what a pre-trained encoder says about every clip, as one more modality.
+r"""Add the embedding of every clip by a pre-trained encoder, as one more modality.
 
 gblend embed --data data --encoder timm:vit_base_patch16_clip_quickgelu_224.openai --name clip
 gblend embed --data data --text title --encoder transformers:sentence-transformers/all-MiniLM-L6-v2 --name words
@@ -37,24 +37,24 @@ def embed(
     device: Device = "auto",
     on_change: Literal["refuse", "redo"] = "refuse",
 ) -> Result:
-    """Run a frozen, pre-trained encoder over the stored frames, sound or text, and store its feature vectors there.
+    """Run a frozen, pre-trained encoder over the stored frames, audio or text, and store its feature vectors there.
 
     Networks then train on the features in seconds: `gblend compare --modalities NAME logmel`. If the job was stopped,
     run it again to finish it.
 
     Args:
-        data: Data set directory, written by `gblend preprocess`.
-        encoder: For pictures timm:NAME, timm:FOLDER, torchvision:NAME or your own module:callable; for sound
+        data: Dataset directory, written by `gblend preprocess`.
+        encoder: For images timm:NAME, timm:FOLDER, torchvision:NAME or your own module:callable; for audio
             transformers:NAME, such as transformers:facebook/wav2vec2-base-960h, or torchaudio:BUNDLE, such as
             torchaudio:WAVLM_BASE; for text transformers:NAME, such as
             transformers:sentence-transformers/all-MiniLM-L6-v2, or your own module:callable.
         name: Name of the modality, used in `--modalities` and `uni:NAME`: letters, digits and underscores.
-        text: Column of text to encode, instead of frames or sound: one of your table, such as titles or utterances, or
+        text: Column of text to encode, instead of frames or audio: one of your table, such as titles or utterances, or
             one that `gblend transcribe` has written.
         fps: Feature vectors per second. Text has one vector per clip.
-        batch_size: Pictures or texts per batch, from several clips.
+        batch_size: Images or texts per batch, from several clips.
         device: Device of the encoder. auto takes all GPUs of this machine, or of the Ray cluster in RAY_ADDRESS.
-        on_change: What to do if the data set has a modality of this name from another encoder.
+        on_change: What to do if the dataset has a modality of this name from another encoder.
     """
     if text:
         refuse_unused(embed, "with --text", fps=fps)
@@ -70,17 +70,17 @@ def embed(
     summary = on_devices(embed_dataset, config, device, title="embed")
     say(f"{summary.present} of {summary.clips} clips have {name}, {summary.channels} channels")
     say(f"{summary.shards} shards ({summary.kept_shards} kept)")
-    return Result(place=config.data, numbers={"modality": name, **asdict(summary)})
+    return Result(path=config.data, data={"modality": name, **asdict(summary)})
 
 
 def with_absolute_folder(model: str) -> str:
     """Make the path of a model absolute, because workers and `gblend predict` may run in other directories."""
-    library, _, place = model.partition(":")
-    return f"{library}:{absolute(place)}" if library in ("timm", "transformers") and os.path.isdir(place) else model
+    library, _, path = model.partition(":")
+    return f"{library}:{absolute(path)}" if library in ("timm", "transformers") and os.path.isdir(path) else model
 
 
 def on_devices(work: Callable[..., Summary], config: Any, device: Device, *, title: str) -> Summary:
-    """Embed or transcribe a data set on this machine or, on the cluster or several GPUs, in workers of Ray."""
+    """Embed or transcribe a dataset on this machine or, on the cluster or several GPUs, in workers of Ray."""
     with progress(title, "clips") as shown:
         if is_on_cluster() or (device != "cpu" and torch.cuda.device_count() > 1):
             from gblend.cluster.embed_workers import embed_on_cluster  # Only here, because Ray takes a second to load.

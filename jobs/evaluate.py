@@ -60,22 +60,22 @@ def evaluate(
 
     Args:
         run: Run directory, written by `gblend train`.
-        data: Data set directory with the same features. Its classes are matched with those of the run by name. Default:
+        data: Dataset directory with the same features. Its classes are matched with those of the run by name. Default:
             the one that the run was trained on.
         split: The split to score.
         clips: Windows per clip, spread evenly in time. With 1, the central window is used, as in training.
         crops: Crops per window: the centre, or three along the longer side of the frame.
         missing: Clips that lack a modality: drop leaves them out; with zero, each head is scored on those that it can
-            answer for. auto does what training did, but keeps them if no clip has all modalities.
+            predict for. auto does what training did, but keeps them if no clip has all modalities.
         without: Modalities to hide from the network, as if every clip lacked them.
-        over_time: Score events in whole films instead of clips: average precision, and the share of right seconds.
+        over_time: Score events in whole videos instead of clips: average precision, and the share of right seconds.
         annotations: For --over-time, the events: the table that `gblend manifest events` writes beside the manifest, or
             any other file that this job reads.
-        videos: For --over-time, the root directory of the films.
+        videos: For --over-time, the root directory of the videos.
         bad_rows: For --over-time, refuse annotations with unusable events, or leave these events, and their time, out.
         every: For --over-time, the step in seconds.
         threshold: For --over-time, the smallest probability of an event. Without this flag and the next two, all three
-            are chosen on the films of val, if the annotations have some. `gblend predict --every` then uses them, too.
+            are chosen on the videos of val, if the annotations have some. `gblend predict --every` then uses them, too.
         smooth: For --over-time, the number of steps over which probabilities are averaged.
         shortest: For --over-time, the length in seconds below which an event is left out.
         out: JSON file to write. Default: RUN/evaluation/SPLIT-<clips>x<crops>.json, or SPLIT-over-time.json.
@@ -122,7 +122,7 @@ def evaluate(
             out=out,
         )
     if annotations or videos:
-        raise ValueError("--annotations and --videos are for whole films; add --over-time, or leave them out")
+        raise ValueError("--annotations and --videos are for whole videos; add --over-time, or leave them out")
     refuse_unused(
         evaluate,
         "without --over-time",
@@ -135,7 +135,7 @@ def evaluate(
     run_data = str(finished.config.get("data", ""))
     run_data = absolute(run_data) if run_data else ""
     if not (data or run_data):
-        raise ValueError(f"{run} does not say which data set it was trained on; name one with --data")
+        raise ValueError(f"{run} does not say which dataset it was trained on; name one with --data")
     data, views = absolute(data) if data else run_data, Views(windows_in_time=clips, crops=crops)
     compute = replace(
         COMPUTE,
@@ -183,7 +183,7 @@ def evaluate(
     )
     joined = {name: score for name, score in evaluation.ways.items() if name not in evaluation.heads}
     say(score_table(evaluation.heads | joined))
-    return Result(place=out, numbers=scores)
+    return Result(path=out, data=scores)
 
 
 def score_table(scores: Mapping[str, HeadScore]) -> str:

@@ -1,4 +1,4 @@
-"""Score a run on whole films: does it find the events that people have marked, and when they begin and end?"""
+"""Score a run on whole videos: does it find the events that people have marked, and when they begin and end?"""
 
 import math
 from collections import defaultdict
@@ -12,15 +12,15 @@ import torch
 from gblend.config.heads import head_name
 from gblend.durations import duration_text
 from gblend.jobs.cli import JobError
-from gblend.jobs.manifest_output import list_videos, measured_films
+from gblend.jobs.manifest_output import list_videos, measured_videos
 from gblend.jobs.paths import absolute
 from gblend.jobs.predict import LIMITS, decode_job
-from gblend.jobs.predict_films import FilmPredictor, Source, predict_films
+from gblend.jobs.predict_videos import Source, VideoPredictor, predict_videos
 from gblend.jobs.progress import progress
 from gblend.jobs.terminal import Result, say
 from gblend.over_time.curves import Curves, window_s
 from gblend.over_time.find_events import ChosenRules, choose_rules, find_events, rules_for
-from gblend.pipelines.annotations import BadRows, events_by_film, read_events
+from gblend.pipelines.annotations import BadRows, events_by_video, read_events
 from gblend.pipelines.annotations.text_files import counted, shorten
 from gblend.pipelines.decoding.clip_types import ClipFailure
 from gblend.results.text_format import aligned, decimal
@@ -46,9 +46,9 @@ def evaluate_over_time(
     device: Literal["cpu", "cuda"],
     out: str,
 ) -> Result:
-    """Let a run predict the events of all annotated films of a split, and compare them with the annotations.
+    """Let a run predict the events of all annotated videos of a split, and compare them with the annotations.
 
-    Unless flags say what counts as an event, that is chosen on the films of val first, for `gblend predict` too.
+    Unless flags say what counts as an event, that is chosen on the videos of val first, for `gblend predict` too.
     """
     if not (annotations and videos):
         raise ValueError("--over-time needs --annotations, such as clips.events.csv beside the manifest, and --videos")
@@ -56,28 +56,28 @@ def evaluate_over_time(
     if device == "cuda" and not (torch.cuda.is_available() or is_on_cluster()):
         raise ValueError("gpus_per_worker: there is no GPU here that CUDA can use; leave it out")
     flags: Any = {"threshold": threshold, "smooth": smooth, "shortest_s": shortest}
-    films = measured_films(videos, list_videos(videos).to_pylist())
-    found = read_events(annotations, films=films, bad_rows=bad_rows)
-    has_splits = any(found.films.values())
+    source_videos = measured_videos(videos, list_videos(videos).to_pylist())
+    found = read_events(annotations, videos=source_videos, bad_rows=bad_rows)
+    has_splits = any(found.videos.values())
     out = out or f"{run}/evaluation/{split if has_splits else 'all'}-over-time.json"
-    splits = {path: of_film for name, of_film in found.films.items() if (path := films.find(name))}
-    scored = {path for path, of_film in splits.items() if of_film == split or not has_splits}
+    splits = {path: of_video for name, of_video in found.videos.items() if (path := source_videos.find(name))}
+    scored = {path for path, of_video in splits.items() if of_video == split or not has_splits}
     if not scored:
-        known = ", ".join(sorted({*found.films.values()} - {""}))
+        known = ", ".join(sorted({*found.videos.values()} - {""}))
         raise ValueError(
-            f"{annotations} names no film of {split} below {videos}" + (f"; it has {known}" if known else "")
+            f"{annotations} names no video of {split} below {videos}" + (f"; it has {known}" if known else "")
         )
     if not has_splits:
-        say(f"{annotations} has no splits, so all films are scored, also those that the run was trained on")
+        say(f"{annotations} has no splits, so all videos are scored, also those that the run was trained on")
     rules, rules_text = rules_for(run, every_s=every, **flags)  # Now, because flags may be wrong.
     chooses = threshold is smooth is shortest is None
-    on_val = {path for path, of_film in splits.items() if chooses and of_film == "val"}
-    wanted = {name: path for name in found.films if (path := films.find(name)) in scored | on_val}
-    truth, late = events_by_film(found.events, wanted, films)
+    on_val = {path for path, of_video in splits.items() if chooses and of_video == "val"}
+    wanted = {name: path for name in found.videos if (path := source_videos.find(name)) in scored | on_val}
+    truth, late = events_by_video(found.events, wanted, source_videos)
     left_out = [replace(event, file=wanted[event.file]) for event in found.unclear if event.file in wanted]
     notes = [
         *found.notes,
-        *counted(len(late), "events begin after the end of their film, and are left out"),
+        *counted(len(late), "events begin after the end of their video, and are left out"),
         *counted(len(found.bad), f"events cannot be used, and are left out: {shorten([*map(str, found.bad)])}"),
     ]
     for note in notes:
@@ -85,7 +85,7 @@ def evaluate_over_time(
     trained = load_trained(run)
     window_s(trained)  # Refuses runs that read whole texts, before anything is loaded.
     tasks = trained.inputs.by_key
-    labels = sorted({event.label for of_film in truth.values() for event in of_film})
+    labels = sorted({event.label for of_video in truth.values() for event in of_video})
     known = find_classes(labels, tasks)
     if unknown := [label for label in labels if label not in known]:
         say(f"note: the run has no class {shorten(unknown)}; it cannot find these events")
@@ -97,30 +97,32 @@ def evaluate_over_time(
     if not any(event.label in known for path in on_val for event in truth[path]):
         on_val = set()  # Nothing that the run could find, so the best rules would find nothing.
     truth = {
-        path: [replace(event, label=head_name(*known.get(event.label, ("", event.label)))) for event in of_film]
-        for path, of_film in truth.items()
+        path: [replace(event, label=head_name(*known.get(event.label, ("", event.label)))) for event in of_video]
+        for path, of_video in truth.items()
         if path in scored | on_val
     }
-    predictor = FilmPredictor(trained=trained, job=decode_job(trained, limits=LIMITS), every_s=every, device=device)
+    predictor = VideoPredictor(trained=trained, job=decode_job(trained, limits=LIMITS), every_s=every, device=device)
     sources = [Source(name=path, root=absolute(videos), uri=path) for path in truth]
     curves: dict[str, Curves] = {}
     failed: dict[str, str] = {}
     with progress("evaluate", "films", total=len(sources)) as shown:
-        for source, answer in predict_films(sources, predictor, total=len(sources), step=shown.step):
-            if isinstance(answer.curves, ClipFailure):
-                failed[source.name] = answer.curves.message
+        for source, prediction in predict_videos(sources, predictor, total=len(sources), step=shown.step):
+            if isinstance(prediction.curves, ClipFailure):
+                failed[source.name] = prediction.curves.message
             else:
-                probabilities = {key: answer.curves.probabilities[key] for key in asked}
-                curves[source.name] = replace(answer.curves, tasks=asked, probabilities=probabilities)
+                probabilities = {key: prediction.curves.probabilities[key] for key in asked}
+                curves[source.name] = replace(prediction.curves, tasks=asked, probabilities=probabilities)
     for path, why in failed.items():
         say(f"not scored: {path}: {why}")
     if not curves.keys() & scored:
-        raise JobError(f"none of the {len(scored)} films could be predicted; the lines above say why")
+        raise JobError(f"none of the {len(scored)} videos could be predicted; the lines above say why")
     of_val = [curves[path] for path in sorted(on_val & curves.keys())]
-    # Without the films in which something may have happened at any time.
-    of_val = [film for film in of_val if left_out_s(left_out, lengths_s={film.file: film.length_s}) < film.length_s]
+    # Without the videos in which something may have happened at any time.
+    of_val = [
+        video for video in of_val if left_out_s(left_out, lengths_s={video.file: video.length_s}) < video.length_s
+    ]
     if of_val:
-        ChosenRules(rules=choose_rules(of_val, truth, left_out), every_s=every, films=len(of_val)).save(run)
+        ChosenRules(rules=choose_rules(of_val, truth, left_out), every_s=every, videos=len(of_val)).save(run)
         rules, rules_text = rules_for(run, every_s=every, **flags)
     say(rules_text)
     lengths_s = {path: curves[path].length_s for path in sorted(scored & curves.keys())}
@@ -138,15 +140,15 @@ def evaluate_over_time(
         "rules": asdict(rules),
     }
     write_json(out, scores)
-    films_text = f"{len(lengths_s)} film{'s' if len(lengths_s) > 1 else ''}{f' of {split}' if has_splits else ''}"
-    films_text += f", {duration_text(sum(lengths_s.values()))}"
+    videos_text = f"{len(lengths_s)} video{'s' if len(lengths_s) > 1 else ''}{f' of {split}' if has_splits else ''}"
+    videos_text += f", {duration_text(sum(lengths_s.values()))}"
     if unknown_s := scores["left_out_s"]:
-        films_text += f" without {duration_text(math.ceil(unknown_s))} in which events are left out"
+        videos_text += f" without {duration_text(math.ceil(unknown_s))} in which events are left out"
     right = scores["right_seconds"]
     right_text = "no second can be scored" if right is None else f"{right:.1%} of the seconds are right"
-    say(f"{films_text}: {right_text}\n")
+    say(f"{videos_text}: {right_text}\n")
     say(precision_table(scores["average_precision"]))
-    return Result(place=out, numbers=scores)
+    return Result(path=out, data=scores)
 
 
 def find_classes(labels: Sequence[str], tasks: Mapping[str, Task]) -> dict[str, tuple[str, str]]:

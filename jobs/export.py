@@ -38,7 +38,7 @@ def _onnx(*, run: str, out: str) -> Result:
     else:
         for task, name in main_outputs.items():
             say(f"main output of {task}: {name}")
-    return Result(place=out, numbers=described)
+    return Result(path=out, data=described)
 
 
 def _webdataset(*, data: str, out: str, modalities: tuple[str, ...] = ()) -> Result:
@@ -49,7 +49,7 @@ def _webdataset(*, data: str, out: str, modalities: tuple[str, ...] = ()) -> Res
     description.json. Names are in lower case. Needs the extra `webdataset`.
 
     Args:
-        data: Data set directory, written by `gblend preprocess`. Path or fsspec URL.
+        data: Dataset directory, written by `gblend preprocess`. Path or fsspec URL.
         out: New directory. Path or fsspec URL.
         modalities: Modalities to write. Default: all that are stored.
     """
@@ -61,10 +61,10 @@ def _huggingface(*, data: str, out: str, modalities: tuple[str, ...] = ()) -> Re
 
     Images are the stored JPEGs, or PNGs if the dataset has raw or H.264 frames or downscaled flow.
     Labels have class names, and groups and times are columns. The split val is called
-    validation. Needs the extra `huggingface`, and torchcodec to read the sound of `waveform`.
+    validation. Needs the extra `huggingface`, and torchcodec to read the audio of `waveform`.
 
     Args:
-        data: Data set directory, written by `gblend preprocess`. Path or fsspec URL.
+        data: Dataset directory, written by `gblend preprocess`. Path or fsspec URL.
         out: New directory. Path or fsspec URL.
         modalities: Modalities to write. Default: all that are stored.
     """
@@ -79,7 +79,7 @@ def _lance(*, data: str, out: str, modalities: tuple[str, ...] = ()) -> Result:
     `lance`.
 
     Args:
-        data: Data set directory, written by `gblend preprocess`. Path or fsspec URL.
+        data: Dataset directory, written by `gblend preprocess`. Path or fsspec URL.
         out: New directory. Path, or a URL of S3, Google or Azure.
         modalities: Modalities to write. Default: all that are stored.
     """
@@ -94,8 +94,8 @@ def _write(export: Callable[[ExportSource, str], None], data: str, out: str, mod
         export(source, out)
     say(", ".join(f"{count} clips of {split}" for split, count in clips.items()))
     if divided := source.divided_groups():
-        say(f"groups with clips in several splits, as in the data set: {divided}")
-    return Result(place=out, numbers={"clips": clips, "divided_groups": divided})
+        say(f"groups with clips in several splits, as in the dataset: {divided}")
+    return Result(path=out, data={"clips": clips, "divided_groups": divided})
 
 
 export = {"onnx": _onnx, "webdataset": _webdataset, "huggingface": _huggingface, "lance": _lance}

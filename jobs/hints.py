@@ -35,7 +35,7 @@ def refuse_misspelt_methods(arguments: Sequence[str]) -> None:
         lambda word: not word.startswith("-"),
         itertools.islice(itertools.dropwhile(lambda word: word not in ("--method", "--methods"), arguments), 1, None),
     )
-    from gblend.config.methods import all_methods  # Not at the top, so that `gblend --help` answers at once.
+    from gblend.config.methods import all_methods  # Not at the top, so that `gblend --help` responds at once.
     from gblend.schemas import MODALITIES
 
     methods = all_methods(MODALITIES)

@@ -1,4 +1,4 @@
-r"""Show what a data set holds, and draw some of its clips as one picture.
+r"""Show what a dataset holds, and draw some of its clips as one image.
 
 ray job submit --working-dir . -- \
     gblend inspect s3://b/data --contact-sheet s3://b/sheet.png
@@ -22,27 +22,27 @@ def inspect(
     contact_sheet: SheetFlag = "",
     clips: tuple[str, ...] = (),
 ) -> Result:
-    """Show what a data set holds: splits, classes, failed clips, storage, and differences between the splits.
+    """Show what a dataset holds: splits, classes, failed clips, storage, and differences between the splits.
 
     All clips are counted. Brightness, motion and loudness are measured on up to 256 clips per split.
 
     Args:
-        dataset: Data set directory, written by `gblend preprocess`. Path or fsspec URL.
+        dataset: Dataset directory, written by `gblend preprocess`. Path or fsspec URL.
         data: The same as a flag, as other jobs take it.
         contact_sheet: PNG file to draw, with a row per class: frames, optical flow as colours, log-mel.
         clips: Ids of clips to draw instead, one per row.
     """
     directory = dataset or data
     if not directory or (dataset and data and dataset != data):
-        raise ValueError("name one data set: gblend inspect DATA")
+        raise ValueError("name one dataset: gblend inspect DATA")
     if clips and not contact_sheet:
-        raise ValueError("clips are for the picture; name its file with --contact-sheet FILE.png")
+        raise ValueError("clips are for the image; name its file with --contact-sheet FILE.png")
     directory, sheet = absolute(directory), absolute(contact_sheet) if contact_sheet else ""
     if sheet:
         write_contact_sheet(sheet, directory, clips=clips)
     inventory = take_inventory(directory)
     numbers = {**inventory.to_json(), "findings": list(findings(inventory))}
-    return Result(place=sheet, text=to_text(inventory), numbers=numbers)
+    return Result(path=sheet, text=to_text(inventory), data=numbers)
 
 
 if __name__ == "__main__":

@@ -12,11 +12,11 @@ from dataclasses import replace
 from gblend.jobs.cli import Flat, main
 from gblend.jobs.manifest_benchmark_sets import BENCHMARK_SETS
 from gblend.jobs.manifest_large_sets import LARGE_SETS
-from gblend.jobs.manifest_output import Places, SpanFlags, list_videos, look_for_copies, measured_films, write
+from gblend.jobs.manifest_output import ManifestPaths, SpanFlags, list_videos, look_for_copies, measured_videos, write
 from gblend.jobs.paths import absolute
 from gblend.jobs.progress import progress
 from gblend.jobs.terminal import Result, say
-from gblend.pipelines.annotations import CutConfig, CutFilms, cut_clips, from_csv, from_folder, read_events
+from gblend.pipelines.annotations import CutConfig, CutVideos, cut_clips, from_csv, from_folder, read_events
 from gblend.pipelines.annotations.csv_cells import format_csv
 from gblend.pipelines.annotations.text_beside import add_texts_beside
 from gblend.pipelines.manifest import earlier_splits
@@ -44,7 +44,7 @@ def _csv(*, annotations: str, flags: Flat[SpanFlags], task: str = "label") -> Re
 
 def _folder(
     *,
-    flags: Flat[Places],
+    flags: Flat[ManifestPaths],
     task: str = "label",
     val: float = 0.1,
     test: float = 0.1,
@@ -53,7 +53,7 @@ def _folder(
 ) -> Result:
     """Make a manifest from a tree SPLIT/CLASS/FILE or CLASS/SPLIT/FILE, or from CLASS/FILE with a random split.
 
-    The files are films or, if there are none, pictures. Texts beside them, such as a.txt beside a.jpg, become the
+    The files are videos or, if there are none, images. Texts beside them, such as a.txt beside a.jpg, become the
     column "text".
 
     Args:
@@ -86,52 +86,52 @@ def _events(
     frame_rate: float | None = None,
     task: str = "event",
 ) -> Result:
-    """Make a manifest of events in films, and of what lies between them, which has the class "none".
+    """Make a manifest of events in videos, and of what lies between them, which has the class "none".
 
     Reads exports of Label Studio, CVAT for video, VIA, ELAN, Praat, Audacity, ActivityNet and AudioSet (strong labels),
     subtitles, and any table with the columns file, start, end and label. If events overlap, clips have several labels.
 
     Args:
-        annotations: File, or a folder with a file for each film, which has the same name. Path or fsspec URL.
+        annotations: File, or a folder with a file for each video, which has the same name. Path or fsspec URL.
         flags: Places and checks. No clip is shorter than a training window.
-        cut: How films become clips.
+        cut: How videos become clips.
         tiers: Tiers of ELAN or Praat to read. Default: all.
         frame_rate: Frames per second, where annotations count frames. Default: 24 for Label Studio, as it has itself;
-            for CVAT, the rate of each film.
+            for CVAT, the rate of each video.
         task: Name of the task.
     """
     files = list_videos(flags.videos)
-    films = measured_films(flags.videos, files.to_pylist(), frame_rate=frame_rate)
-    found = read_events(annotations, films=films, tiers=tiers, bad_rows=flags.bad_rows)
+    videos = measured_videos(flags.videos, files.to_pylist(), frame_rate=frame_rate)
+    found = read_events(annotations, videos=videos, tiers=tiers, bad_rows=flags.bad_rows)
     copies = look_for_copies(flags.videos, files)
-    with progress(f"measure {len(found.films)} films", "films") as shown:
-        for at, name in enumerate(found.films, start=1):
-            if path := films.find(name):
-                films.length_s(path)
-            shown.step(at, len(found.films), "")
-    drawn = None if any(found.films.values()) else {"val": cut.val, "test": cut.test, "seed": cut.seed}
+    with progress(f"measure {len(found.videos)} videos", "films") as shown:
+        for at, name in enumerate(found.videos, start=1):
+            if path := videos.find(name):
+                videos.length_s(path)
+            shown.step(at, len(found.videos), "")
+    drawn = None if any(found.videos.values()) else {"val": cut.val, "test": cut.test, "seed": cut.seed}
     known = earlier_splits(absolute(flags.out), drawn) if drawn else {}
-    films_cut = cut_clips(found, films, config=cut, window_s=flags.window_s, task=task, copies=copies, known=known)
-    result = write(films_cut.clips, flags, files=files, copies=copies, drawn=drawn)
-    table = result.place.removesuffix(".parquet") + ".events.csv"
-    write_bytes(table, events_csv(films_cut).encode())
-    say(f"events of all films, for gblend evaluate --over-time: {table}")
-    return Result(place=result.place, numbers={**result.numbers, "events": table})
+    videos_cut = cut_clips(found, videos, config=cut, window_s=flags.window_s, task=task, copies=copies, known=known)
+    result = write(videos_cut.clips, flags, files=files, copies=copies, drawn=drawn)
+    table = result.path.removesuffix(".parquet") + ".events.csv"
+    write_bytes(table, events_csv(videos_cut).encode())
+    say(f"events of all videos, for gblend evaluate --over-time: {table}")
+    return Result(path=result.path, data={**result.data, "events": table})
 
 
-def events_csv(films: CutFilms) -> str:
-    """Return a table with a row for each event, and one without times for a film in which nothing happens.
+def events_csv(videos: CutVideos) -> str:
+    """Return a table with a row for each event, and one without times for a video in which nothing happens.
 
     The time of events that are left out has rows, too, so that nobody takes it for time between events.
     """
     table = [("file", "split", "start", "end", "label")]
-    for path, events in films.events.items():
-        unclear = [replace(each, label=UNCLEAR_EVENT) for each in films.unclear[path]]
+    for path, events in videos.events.items():
+        unclear = [replace(each, label=UNCLEAR_EVENT) for each in videos.unclear[path]]
         rows = [
             (f"{each.start_s:.3f}", "" if each.end_s == float("inf") else f"{each.end_s:.3f}", each.label)
             for each in sorted([*events, *unclear], key=lambda each: each.start_s)
         ] or [("", "", "")]
-        table += [(path, films.splits[path], *row) for row in rows]
+        table += [(path, videos.splits[path], *row) for row in rows]
     return format_csv(table)
 
 

@@ -1,9 +1,9 @@
-"""Manifests of the small data sets on which audio-visual methods are compared."""
+"""Manifests of the small datasets on which audio-visual methods are compared."""
 
 from typing import Literal
 
 from gblend.jobs.cli import Flat
-from gblend.jobs.manifest_output import ListFlags, Places, list_videos, write
+from gblend.jobs.manifest_output import ListFlags, ManifestPaths, list_videos, write
 from gblend.jobs.terminal import Result
 from gblend.pipelines.annotations import (
     ave,
@@ -50,7 +50,7 @@ def _crema_d(
 
 def _ravdess(
     *,
-    flags: Flat[Places],
+    flags: Flat[ManifestPaths],
     channel: ravdess.Channel = "speech",
     val_actors: tuple[int, ...] = ravdess.VAL_ACTORS,
     test_actors: tuple[int, ...] = ravdess.TEST_ACTORS,
@@ -116,13 +116,13 @@ def _ucf101(
     seed: int = 0,
     task: str = "action",
 ) -> Result:
-    """Make a manifest of UCF101. Half of its classes have no sound.
+    """Make a manifest of UCF101. Half of its classes have no audio.
 
     Args:
         annotations: The folder ucfTrainTestlist, or its lists and classInd.txt.
         flags: Places and bad rows.
         fold: Official fold.
-        keep: All 101 classes, or the 51 with sound.
+        keep: All 101 classes, or the 51 with audio.
         val: Share of the training clips that become validation, in whole source videos. 0 keeps all in train.
         seed: Seed of this draw.
         task: Name of the task.
@@ -148,7 +148,7 @@ def _hmdb51(
         annotations: The folder testTrainMulti_7030_splits, or its lists.
         flags: Places and bad rows.
         fold: Official fold.
-        split: The fold without training clips whose source film is also in test, or the official fold with them.
+        split: The fold without training clips whose source video is also in test, or the official fold with them.
         val: Share of the training clips that become validation, in whole source videos. 0 keeps all in train.
         seed: Seed of this draw.
         task: Name of the task.
@@ -182,7 +182,7 @@ def _meld(
 def _music21(
     *,
     annotations: tuple[str, ...],
-    flags: Flat[Places],
+    flags: Flat[ManifestPaths],
     seconds: float = 60.0,
     val: float = 0.1,
     test: float = 0.2,
@@ -215,4 +215,4 @@ BENCHMARK_SETS = {
     "meld": _meld,
     "music21": _music21,
 }
-"""Name of each data set -> its subcommand."""
+"""Name of each dataset -> its subcommand."""

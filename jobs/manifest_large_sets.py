@@ -1,4 +1,4 @@
-"""Manifests of the large public data sets, whose annotations name videos of YouTube or of kitchens."""
+"""Manifests of the large public datasets, whose annotations name videos of YouTube or of kitchens."""
 
 from dataclasses import dataclass
 
@@ -23,7 +23,7 @@ from gblend.pipelines.build_manifest import SharedVideos
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class FileFlags(SpanFlags):
-    """Flags of data sets of YouTube videos, whose copies differ in the names of their files."""
+    """Flags of datasets of YouTube videos, whose copies differ in the names of their files."""
 
     template: str | None = None
     """File name with {id}, {start_ms}, {end_ms}, {start_s}, {end_s}, such as Y{id}.wav. The extension is optional.
@@ -165,7 +165,7 @@ def _epic_kitchens(
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class StrictFlags(SpanFlags):
-    """Flags of a data set whose cross-validation folds have videos in several splits."""
+    """Flags of a dataset whose cross-validation folds have videos in several splits."""
 
     shared_videos: SharedVideos = "refuse"
     """What to do with videos in several splits. The cross-validation folds have such videos."""
@@ -206,4 +206,4 @@ LARGE_SETS = {
     "epic-kitchens": _epic_kitchens,
     "sports1m": _sports1m,
 }
-"""Name of each data set -> its subcommand."""
+"""Name of each dataset -> its subcommand."""

@@ -10,17 +10,17 @@ import pyarrow as pa
 from gblend.jobs.paths import absolute, require_suffix
 from gblend.jobs.progress import progress
 from gblend.jobs.terminal import Result, say
-from gblend.pipelines.annotations import Annotations, BadRows, Films, find_copies, list_files
+from gblend.pipelines.annotations import Annotations, BadRows, SourceVideos, find_copies, list_files
 from gblend.pipelines.annotations.files import clip_paths
 from gblend.pipelines.build_manifest import SharedVideos, build_manifest, report_path, write_report
-from gblend.pipelines.decoding.clip_types import FilmLength
+from gblend.pipelines.decoding.clip_types import VideoLength
 from gblend.pipelines.decoding.subprocess_client import shared_decoder
 from gblend.pipelines.manifest import DRAWN_KEY, write_manifest
 from gblend.storage.files import Store
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Places:
+class ManifestPaths:
     """Where the videos are, and where the manifest goes."""
 
     videos: str
@@ -30,8 +30,8 @@ class Places:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class ListFlags(Places):
-    """Flags of data sets with annotation files."""
+class ListFlags(ManifestPaths):
+    """Flags of datasets with annotation files."""
 
     bad_rows: BadRows = "refuse"
     """Refuse annotations with unusable rows, or leave these rows out and list them in the report."""
@@ -39,7 +39,7 @@ class ListFlags(Places):
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class SpanFlags(ListFlags):
-    """Flags of data sets with clips of several source videos, whose lengths are known."""
+    """Flags of datasets with clips of several source videos, whose lengths are known."""
 
     shared_videos: SharedVideos = "report"
     """What to do with source videos that have clips in several splits."""
@@ -62,16 +62,16 @@ def list_videos(videos: str) -> pa.Array:
     return files
 
 
-def measured_films(videos: str, files: list[str], *, frame_rate: float | None = None) -> Films:
-    """Return the films below a video root. Remote ones are not measured, because each would have to be downloaded."""
+def measured_videos(videos: str, files: list[str], *, frame_rate: float | None = None) -> SourceVideos:
+    """Return the videos below a video root. Remote ones are not measured, because each would have to be downloaded."""
     root = absolute(videos)
     if not Store(root).is_local:
-        return Films(files, frames_per_s=frame_rate)
+        return SourceVideos(files, frames_per_s=frame_rate)
 
-    def measure(path: str) -> FilmLength:
+    def measure(path: str) -> VideoLength:
         return shared_decoder().measure(path, root)
 
-    return Films(files, measure=measure, frames_per_s=frame_rate)
+    return SourceVideos(files, measure=measure, frames_per_s=frame_rate)
 
 
 def look_for_copies(videos: str, files: pa.Array) -> dict[str, str]:
@@ -82,7 +82,7 @@ def look_for_copies(videos: str, files: pa.Array) -> dict[str, str]:
 
 def write(
     annotations: Annotations,
-    flags: Places,
+    flags: ManifestPaths,
     *,
     files: pa.Array | None = None,
     copies: dict[str, str] | None = None,
@@ -104,4 +104,4 @@ def write(
     write_report(report, report_path(out))
     for line in report.lines():
         say(line)
-    return Result(place=out, numbers={"report": report_path(out), **json.loads(report.to_json())})
+    return Result(path=out, data={"report": report_path(out), **json.loads(report.to_json())})

@@ -21,14 +21,14 @@ from gblend.data.choose_window import Crops, Views
 from gblend.embedding.clip_encoder import ClipEncoder
 from gblend.jobs.cli import JobError, Positional, main, refuse_unused
 from gblend.jobs.paths import absolute, require_suffix
-from gblend.jobs.predict_films import EMPTY_FOLDER, FilmPredictor, Source, sources_of
 from gblend.jobs.predict_over_time import event_format, none_predicted, predict_over_time
+from gblend.jobs.predict_videos import EMPTY_FOLDER, Source, VideoPredictor, sources_of
 from gblend.jobs.progress import progress
 from gblend.jobs.terminal import Result, asks_for_document, say_aside
 from gblend.over_time.curves import window_s
 from gblend.over_time.find_events import rules_for
 from gblend.pipelines.annotations.csv_cells import format_csv
-from gblend.pipelines.annotations.events.films import LABEL_STUDIO_RATE
+from gblend.pipelines.annotations.events.videos import LABEL_STUDIO_RATE
 from gblend.pipelines.annotations.text_beside import read_text_beside
 from gblend.pipelines.decoding.clip_types import (
     ClipFailure,
@@ -83,16 +83,16 @@ def predict(
     raft_weights: str | None = None,
     limits: DecodeLimits = LIMITS,
 ) -> Result:
-    """Decode video files like the run's data set, and print the most likely classes by every head of the run.
+    """Decode video files like the run's dataset, and print the most likely classes by every head of the run.
 
-    Each file gives a line of JSON: the answer, the most likely classes by head and by predictor, and why a head has no
-    answer. A file that cannot be decoded gives an error, and the job continues. The job fails if no file could be
-    predicted.
+    Each file gives a line of JSON: the prediction, the most likely classes by head and by predictor, and why a head has
+    no prediction. A file that cannot be decoded gives an error, and the job continues. The job fails if no file could
+    be predicted.
 
     Args:
         files: Video files or folders, as paths or fsspec URLs. - reads paths from standard input, one per line.
         run: Run directory, written by `gblend train`. Default: the first of FILES.
-        data: Data set of the run. Only runs whose `inputs.json` is missing, or names no encoder, need it.
+        data: Dataset of the run. Only runs whose `inputs.json` is missing, or names no encoder, need it.
         top: Number of classes to print.
         clips: Windows per file, spread evenly in time. With 1, the central window is used, as in training.
         crops: Crops per window: the centre, or three along the longer side of the frame.
@@ -102,10 +102,10 @@ def predict(
             `gblend evaluate --over-time` has chosen on val, or else 0.5, 3 and 0.
         smooth: With --every, the number of steps over which probabilities are averaged. 1 changes nothing.
         shortest: With --every, the length in seconds below which an event is left out.
-        page: With --every, an HTML page to write: pictures and sound along a time line, and a curve for each class.
-        format: JSON lines, or text (table): the answer for each file, and for a single file those of all heads. auto
-            prints text on a terminal. --json prints one document instead. The others are for events; by default, the
-            ending of --out decides: .csv, .jsonl, .srt, .vtt, .txt (Audacity) or .json (Label Studio).
+        page: With --every, an HTML page to write: video and audio along a time line, and a curve for each class.
+        format: JSON lines, or text (table): the prediction for each file, and for a single file those of all heads.
+            auto prints text on a terminal. --json prints one document instead. The others are for events; by default,
+            the ending of --out decides: .csv, .jsonl, .srt, .vtt, .txt (Audacity) or .json (Label Studio).
         frame_rate: Frames per second that Label Studio counts: the `frameRate` of the tag <Video> in your project, if
             it has one.
         out: File for the JSON lines, instead of standard output. For a name that ends with .csv, a table with a row for
@@ -127,7 +127,7 @@ def predict(
     events_as = ""
     if every is not None:
         require(0 < every < float("inf"), "every", "a positive number of seconds", every)
-        events_as = event_format(out, format, films=total)
+        events_as = event_format(out, format, videos=total)
         require_suffix(page, ".html", ".htm", holds="a page")
         refuse_unused(predict, "with --every", top=top, clips=clips, crops=crops)
         require(0 < frame_rate < float("inf"), "frame_rate", "positive", frame_rate)
@@ -157,7 +157,7 @@ def predict(
             absolute(run), every_s=every, threshold=threshold, smooth=smooth, shortest_s=shortest
         )
         say_aside(rules_text)
-        predictor = FilmPredictor(trained=trained, job=job, every_s=every, device=device, for_page=bool(page))
+        predictor = VideoPredictor(trained=trained, job=job, every_s=every, device=device, for_page=bool(page))
         prints = not out and (format != "auto" or not page)
         return predict_over_time(
             sources,
@@ -194,14 +194,14 @@ def predict(
                 print(json.dumps(line, allow_nan=False), flush=True)
             shown.step(good + bad, total, f"{bad} failed" if bad else "")
     for lack, count in silent.items():
-        say_aside(f"{count} of {good} files have no answer by {lack}")
+        say_aside(f"{count} of {good} files have no prediction by {lack}")
     if as_csv:
         write_text(out, csv_text(lines, trained))
     elif out:
         write_text(out, "".join(f"{json.dumps(line, allow_nan=False)}\n" for line in lines))
     if not good:
         raise JobError(none_predicted(bad))
-    return Result(place=out, numbers={"predicted": good, "failed": bad, "files": lines} if document else {})
+    return Result(path=out, data={"predicted": good, "failed": bad, "files": lines} if document else {})
 
 
 def decode_job(trained: TrainedNetwork, *, limits: DecodeLimits, raft_weights: str | None = None) -> DecodeJob:
@@ -263,17 +263,17 @@ def predict_source(
     text, note = None, outcome.note
     if any(encoder.reads == "text" for encoder in encoders.values()):
         try:
-            text = read_text_beside(*source.place)
+            text = read_text_beside(*source.root_and_name)
         except (ValueError, DecodeError) as error:
             note = "; ".join(filter(None, [note, f"the text beside it cannot be read: {error}"]))
     clip = clip_from_rows(rows, trained, frames=outcome.presence["frames"], encoders=encoders, text=text)
     prediction = predict_clip(trained, clip, views)
     if not prediction.probabilities:
         why = "; ".join(f"{name}: {reason}" for name, reason in prediction.missing.items())
-        return {"file": source.name, "error": f"no head can answer ({why})", "reason": "missing-modality"}
+        return {"file": source.name, "error": f"no head can prediction ({why})", "reason": "missing-modality"}
     predictions = {name: likeliest(name, prediction, trained, top) for name in prediction.probabilities}
     return {
-        **main_answer(predictions, trained),
+        **main_prediction(predictions, trained),
         "file": source.name,
         "duration_s": outcome.presence["duration_s"],
         "predict_by": trained.result.primary,
@@ -283,17 +283,17 @@ def predict_source(
     }
 
 
-def main_answer(predictions: Mapping[str, Sequence[Mapping[str, Any]]], trained: TrainedNetwork) -> dict[str, Any]:
+def main_prediction(predictions: Mapping[str, Sequence[Mapping[str, Any]]], trained: TrainedNetwork) -> dict[str, Any]:
     """Return the most likely class by the main predictor, and its probability; by task if there are several.
 
-    They are None if it has no answer.
+    They are None if it has no prediction.
     """
     best = {
         key: next(iter(predictions.get(head_name(key, trained.result.primary), ())), {})
         for key in trained.inputs.by_key
     }
-    answer = {name: {key: of_task.get(name) for key, of_task in best.items()} for name in ("class", "probability")}
-    return {name: values.get("", values) for name, values in answer.items()}
+    prediction = {name: {key: of_task.get(name) for key, of_task in best.items()} for name in ("class", "probability")}
+    return {name: values.get("", values) for name, values in prediction.items()}
 
 
 def likeliest(name: str, prediction: Prediction, trained: TrainedNetwork, top: int | None) -> list[dict[str, Any]]:
@@ -304,7 +304,7 @@ def likeliest(name: str, prediction: Prediction, trained: TrainedNetwork, top: i
 
 
 def csv_text(lines: Sequence[Mapping[str, Any]], trained: TrainedNetwork) -> str:
-    """Format the JSON lines of all files as a table: the answer of the main predictor, with every probability."""
+    """Format the JSON lines of all files as a table: the prediction of the main predictor, with every probability."""
     tasks = trained.inputs.by_key
     columns = [
         (key, name, f"{key}/" if key else "") for key, task in tasks.items() for name in ("class", *task.classes)
@@ -313,31 +313,34 @@ def csv_text(lines: Sequence[Mapping[str, Any]], trained: TrainedNetwork) -> str
     for line in lines:
         row = [line["file"]]
         for key, task in tasks.items():
-            answer = line.get("predictions", {}).get(head_name(key, trained.result.primary), [])
-            probabilities = {each["class"]: each["probability"] for each in answer}
-            row += [answer[0]["class"] if answer else "", *(probabilities.get(name, "") for name in task.classes)]
+            prediction = line.get("predictions", {}).get(head_name(key, trained.result.primary), [])
+            probabilities = {each["class"]: each["probability"] for each in prediction}
+            row += [
+                prediction[0]["class"] if prediction else "",
+                *(probabilities.get(name, "") for name in task.classes),
+            ]
         rows.append([*row, line.get("error", "")])
     return format_csv(rows)
 
 
 def line_text(line: dict[str, Any], *, heads: bool) -> str:
-    """Format the JSON line of one file as text: the answer of the main predictor and, if wanted, those of all heads."""
+    """Format the JSON line of one file as text: the main prediction and, if wanted, those of all heads."""
     if "error" in line:
         return f"{line['file']}\n  error: {line['error']} ({line['reason']})"
     predictions = line["predictions"]
-    answers = [
+    predicted = [
         f"{f'{task} ' if (task := task_key_of(name)) else ''}{', '.join(map(_class_text, best))}"
         for name, best in predictions.items()
         if branch_of(name) == line["predict_by"]
     ]
-    answer = f"{line['file']}: {'; '.join(answers) or 'no answer by ' + line['predict_by']}"
+    prediction = f"{line['file']}: {'; '.join(predicted) or 'no prediction by ' + line['predict_by']}"
     if not heads:
-        return answer
+        return prediction
     columns = max(map(len, predictions.values()))
     titles = ["by", *(f"top {place}" for place in range(1, columns + 1))]
     rows = [[name, *map(_class_text, best), *[""] * (columns - len(best))] for name, best in predictions.items()]
-    silent = [f"{name}: no answer, {why}" for name, why in line["missing"].items()]
-    return "\n".join([answer, "", *(f"  {text}" for text in [*aligned(titles, rows).splitlines(), *silent])])
+    silent = [f"{name}: no prediction, {why}" for name, why in line["missing"].items()]
+    return "\n".join([prediction, "", *(f"  {text}" for text in [*aligned(titles, rows).splitlines(), *silent])])
 
 
 def _class_text(one: dict[str, Any]) -> str:

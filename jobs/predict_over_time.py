@@ -1,4 +1,4 @@
-"""`gblend predict --every`: when the classes of a run happen in films."""
+"""`gblend predict --every`: when the classes of a run happen in videos."""
 
 import os
 import sys
@@ -8,13 +8,13 @@ from typing import Any
 
 from gblend.jobs.cli import JobError
 from gblend.jobs.paths import absolute, require_suffix
-from gblend.jobs.predict_films import FilmPredictor, Source, predict_films
+from gblend.jobs.predict_videos import Source, VideoPredictor, predict_videos
 from gblend.jobs.progress import progress
 from gblend.jobs.terminal import Result, asks_for_document, say, say_aside
 from gblend.over_time.curves import Curves
-from gblend.over_time.event_files import FORMAT_OF, OF_ONE_FILM, clock, event_row, format_events
-from gblend.over_time.film_page import film_values, link_to, write_film_page
+from gblend.over_time.event_files import FORMAT_OF, OF_ONE_VIDEO, clock, event_row, format_events
 from gblend.over_time.find_events import EventRules, find_events
+from gblend.over_time.timeline_page import link_to, video_values, write_timeline_page
 from gblend.pipelines.decoding.clip_types import ClipFailure
 from gblend.results.text_format import aligned, decimal
 from gblend.schemas.features import STORED_MODALITIES, StoredModality
@@ -24,7 +24,7 @@ from gblend.storage.documents import write_text
 
 def predict_over_time(
     sources: Iterable[Source],
-    predictor: FilmPredictor,
+    predictor: VideoPredictor,
     *,
     total: int | None,
     rules: EventRules,
@@ -34,16 +34,16 @@ def predict_over_time(
     page: str,
     prints: bool,
 ) -> Result:
-    """Find the events of films, and print them or write them to files and to a page.
+    """Find the events of videos, and print them or write them to files and to a page.
 
     ``format`` is the result of `event_format`, and ``frame_rate`` is for `format_events`. ``total`` is the number of
-    films, if it is known. Unless ``prints``, no event is printed.
+    videos, if it is known. Unless ``prints``, no event is printed.
     """
-    one_by_one = format in OF_ONE_FILM and (total != 1 or is_folder(out))
+    one_by_one = format in OF_ONE_VIDEO and (total != 1 or is_folder(out))
     document, out = asks_for_document(), absolute(out) if out else ""
     prints = prints and not document
     page = absolute(page) if page else ""
-    films: list[dict[str, Any]] = []
+    videos: list[dict[str, Any]] = []
     if page:
         shown_too: tuple[StoredModality, ...] = ("rgb", "logmel")
         features = predictor.job.features
@@ -54,8 +54,8 @@ def predict_over_time(
     written: set[str] = set()
     failed: list[str] = []
     with progress("predict", "files", total=total) as shown:
-        for source, answer in predict_films(sources, predictor, total=total, step=shown.step):
-            curves = answer.curves
+        for source, prediction in predict_videos(sources, predictor, total=total, step=shown.step):
+            curves = prediction.curves
             if isinstance(curves, ClipFailure):
                 failed.append(source.name)
                 error = source.error_text(curves)
@@ -68,9 +68,9 @@ def predict_over_time(
             rows = [event_row(event) for event in events]
             lines.append({"file": source.name, "duration_s": curves.length_s, "events": rows, "notes": curves.notes})
             found += events
-            if answer.look is not None:
+            if prediction.look is not None:
                 link = link_to(source.name, page)
-                films.append(film_values(curves, events, answer.look, smooth=rules.smooth, link=link))
+                videos.append(video_values(curves, events, prediction.look, smooth=rules.smooth, link=link))
             if one_by_one:
                 path = _file_of(source, out, format, written)
                 write_text(path, format_events(events, format))
@@ -84,7 +84,7 @@ def predict_over_time(
         say_aside(f"{len(failed)} of {len(lines)} files could not be predicted: {', '.join(failed)}")
     if page:
         errors = [f"{line['file']}: {line['error']}" for line in lines if "error" in line]
-        write_film_page(page, films, run=predictor.trained.directory, failed=errors)
+        write_timeline_page(page, videos, run=predictor.trained.directory, failed=errors)
         if out:
             say(page)
         elif prints:  # Standard output has the events.
@@ -94,13 +94,13 @@ def predict_over_time(
     elif prints and format not in ("jsonl", "table"):
         print(format_events(found, format, frame_rate=frame_rate), end="")
     numbers = {"predicted": good, "failed": len(failed), "files": lines} if document else {}
-    return Result(place=out or ("" if prints else page), numbers=numbers)
+    return Result(path=out or ("" if prints else page), data=numbers)
 
 
-def event_format(out: str, format: str, *, films: int | None) -> str:
+def event_format(out: str, format: str, *, videos: int | None) -> str:
     """Return the format of the events: the one that the user names, or else that of the file's ending.
 
-    >>> event_format("a.srt", "auto", films=1), event_format("", "csv", films=3), event_format("a", "srt", films=3)
+    >>> event_format("a.srt", "auto", videos=1), event_format("", "csv", videos=3), event_format("a", "srt", videos=3)
     ('srt', 'csv', 'srt')
     """
     ending = os.path.splitext(out)[1].lower()
@@ -111,10 +111,10 @@ def event_format(out: str, format: str, *, films: int | None) -> str:
     chosen = FORMAT_OF[ending] if format == "auto" else format
     if chosen == "table" and out:
         raise ValueError("format table is for the terminal; choose another for --out")
-    if chosen in OF_ONE_FILM and (films != 1 or is_folder(out)):
+    if chosen in OF_ONE_VIDEO and (videos != 1 or is_folder(out)):
         if not is_folder(out):
             raise ValueError(
-                f"a file of the format {chosen} describes one film; for several, name a folder: --format {chosen} "
+                f"a file of the format {chosen} describes one video; for several, name a folder: --format {chosen} "
                 "--out events"
             )
     elif out:
@@ -123,7 +123,7 @@ def event_format(out: str, format: str, *, films: int | None) -> str:
 
 
 def is_folder(out: str) -> bool:
-    """Tell whether a place is meant as a folder of files, one for each film.
+    """Tell whether a place is meant as a folder of files, one for each video.
 
     >>> is_folder("events"), is_folder("a.srt"), is_folder("")
     (True, False, False)
@@ -132,12 +132,12 @@ def is_folder(out: str) -> bool:
 
 
 def none_predicted(failed: int) -> str:
-    """Return the error of a job without an answer."""
+    """Return the error of a job without a prediction."""
     return f"none of the {failed} files could be predicted; the lines above say why" if failed else "no file"
 
 
 def events_text(curves: Curves, events: list[Event]) -> str:
-    """Format the events of a film for people."""
+    """Format the events of a video for people."""
     count = f"{len(events)} event{'' if len(events) == 1 else 's'}"
     title = f"{curves.file}: {count} in {clock(curves.length_s, '.')[:8]}\n"
     if not events:
@@ -151,12 +151,14 @@ def events_text(curves: Curves, events: list[Event]) -> str:
 
 
 def _file_of(source: Source, folder: str, format: str, written: set[str]) -> str:
-    """Return the file for the events of a film: named after it, so that players find it."""
+    """Return the file for the events of a video: named after it, so that players find it."""
     ending = next(ending for ending, each in FORMAT_OF.items() if each == format)
-    film = source.uri if source.name.endswith(source.uri) else os.path.basename(source.name)  # A link has its own name.
-    path, copies = f"{folder}/{os.path.splitext(film)[0]}{ending}", 0
+    video = (
+        source.uri if source.name.endswith(source.uri) else os.path.basename(source.name)
+    )  # A link has its own name.
+    path, copies = f"{folder}/{os.path.splitext(video)[0]}{ending}", 0
     while path in written:
         copies += 1
-        path = f"{folder}/{film}{f'.{copies}' if copies > 1 else ''}{ending}"
+        path = f"{folder}/{video}{f'.{copies}' if copies > 1 else ''}{ending}"
     written.add(path)
     return path

@@ -10,7 +10,7 @@ from dataclasses import asdict
 from typing import Literal
 
 from gblend.data.clip_texts import have_texts_changed
-from gblend.data.dataset_summary import leaked_answers, noted_clips, summarize_dataset
+from gblend.data.dataset_summary import leaked_labels, noted_clips, summarize_dataset
 from gblend.data.embedding_source import EmbeddingSource, read_embedding_sources
 from gblend.jobs.cli import JobError, main
 from gblend.jobs.paths import absolute
@@ -67,8 +67,8 @@ def preprocess(
         manifest: Clip manifest (Parquet), written by `gblend manifest`.
         videos: Root directory of the media files, or of `.npz` or `.npy` files with features, or a table of features.
             Path or fsspec URL.
-        out: Data set directory to write. Path or fsspec URL.
-        modalities: Modalities to compute. Those that the data set has already stay in it.
+        out: Dataset directory to write. Path or fsspec URL.
+        modalities: Modalities to compute. Those that the dataset has already stay in it.
         max_error_rate: The job fails if a larger share of the clips fails.
         clips_per_shard: Most clips per shard, the unit of work and of resuming. Default: chosen for the manifest, so
             that all cores have work until the end.
@@ -77,7 +77,7 @@ def preprocess(
         rgb: Frame sampling. Optical flow is computed on the same frames.
         flow: Optical flow.
         logmel: Log-mel spectrogram.
-        waveform: Sound for pre-trained encoders, stored with `--modalities waveform`.
+        waveform: Audio for pre-trained encoders, stored with `--modalities waveform`.
         limits: Limits for one clip. A clip that exceeds one fails.
         dry_run: Only say how long the job will take and how much it will store. It tries a few clips for that.
     """
@@ -109,7 +109,7 @@ def preprocess(
     forms = {name: _form_text(spec.shape) for name, spec in info.columns.items()} if info is not None else {}
     available = [f"{count} have {name}{forms.get(name, '')}" for name, count in summary.present.items()]
     say(f"Available: {', '.join(available)}")
-    warnings = [*noted_clips(summarize_dataset(summary.out)), *leaked_answers(summary.out)]
+    warnings = [*noted_clips(summarize_dataset(summary.out)), *leaked_labels(summary.out)]
     if warnings:
         say(f"Note: {'; '.join(warnings)}")
     for name in summary.lost_columns:
@@ -126,11 +126,11 @@ def preprocess(
         elif count < summary.present.get(source.reads, summary.ok):
             say(f"{'the new clips' if count else 'all clips'} lack {name}: run `{command}`")
     numbers = {name: value for name, value in asdict(summary).items() if name != "out"}
-    return Result(place=summary.out, numbers=numbers)
+    return Result(path=summary.out, data=numbers)
 
 
 def _form_text(shape: tuple[int, ...]) -> str:
-    """Say how the axes of features are read, which shows whether they are in the right order.
+    """Describe how the axes of features are read, which shows whether they are in the right order.
 
     >>> _form_text((19, 64)), _form_text((512,))
     (' (up to 19 steps of 64 numbers)', ' (512 numbers)')
@@ -141,23 +141,23 @@ def _form_text(shape: tuple[int, ...]) -> str:
 
 
 def _embedding_sources(data: str) -> dict[str, EmbeddingSource]:
-    """Return how the embedded modalities of a data set were made; empty if it is not finished."""
+    """Return how the embedded modalities of a dataset were made; empty if it is not finished."""
     info = find_dataset_info(data)
     return {} if info is None else read_embedding_sources(data, info)
 
 
 def _preview(config: PreprocessConfig) -> Result:
-    """Describe what a job will take, without writing to its data set."""
+    """Describe what a job will take, without writing to its dataset."""
     estimate, cores = preview(config, say=say_aside, cluster=connect)
     if estimate is None:
-        return Result(text="there is nothing to decode", numbers={"clips": 0})
+        return Result(text="there is nothing to decode", data={"clips": 0})
     numbers = {
         "clips": estimate.clips,
         "cores": cores,
         "hours": [end_s / 3600 / cores for end_s in (estimate.work_s.low, estimate.work_s.high)],
         "gigabytes": [end / 1e9 for end in (estimate.size_bytes.low, estimate.size_bytes.high)],
     }
-    return Result(text=estimate.text(cores=cores), numbers=numbers)
+    return Result(text=estimate.text(cores=cores), data=numbers)
 
 
 if __name__ == "__main__":

@@ -9,8 +9,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from gblend.durations import FEW, LINE_EVERY_S, RECENT_S, Rate, Step, in_words, said_now_and_then
+from gblend.aliases import old_names
+from gblend.durations import FEW, LINE_EVERY_S, RECENT_S, Rate, Step, in_words, periodic_log
 from gblend.jobs.terminal import is_quiet, say_aside
+
+__getattr__ = old_names(__name__)
 
 __all__ = [
     "FEW",
@@ -21,8 +24,8 @@ __all__ = [
     "Step",
     "has_terminal",
     "in_words",
+    "periodic_log",
     "progress",
-    "said_now_and_then",
 ]
 
 
@@ -64,7 +67,7 @@ def progress(title: str, unit: str, *, total: float | None = None) -> Iterator[P
         with _bar(title, unit, total) as step:
             yield Progress(step=step, live=True, total=total)
     else:
-        yield Progress(step=said_now_and_then(title, unit, say=say_aside), live=False, total=total)
+        yield Progress(step=periodic_log(title, unit, say=say_aside), live=False, total=total)
 
 
 @contextmanager

@@ -18,7 +18,7 @@ from gblend.jobs.commands import next_commands, to_flags, train_commands
 from gblend.jobs.paths import absolute, require_suffix
 from gblend.jobs.terminal import Result
 from gblend.report.run_report import write_report
-from gblend.report.sample_clips import answering_run, load_answers, load_samples
+from gblend.report.sample_clips import load_predictions, load_samples, predicting_run
 from gblend.results.comparison import Comparison, compare_runs
 from gblend.results.run_notes import name_by_settings
 from gblend.runs.finished_runs import Run, load_runs, unfinished_runs
@@ -48,7 +48,7 @@ def report(
         runs: Run directories or comparison directories. Paths or fsspec URLs.
         out: HTML file to write.
         title: Title of the page.
-        data: Data set directory for the sample clips and the data section. Default: that of the runs.
+        data: Dataset directory for the sample clips and the data section. Default: that of the runs.
         clips_per_split: Number of sample clips per split.
         predict_by: Main predictor of networks with several heads. Default: that of the runs.
         measure_by: Metric by which methods are compared if clips have one label. Default: that of the runs.
@@ -80,7 +80,7 @@ def report(
         command=command,
     )
     named = [f"{run.result.method} seed {run.result.seed}" for run in loaded]
-    return Result(place=page, numbers={"runs": named, "unfinished": unfinished})
+    return Result(path=page, data={"runs": named, "unfinished": unfinished})
 
 
 def report_on(
@@ -102,15 +102,15 @@ def report_on(
     recommended run.
     """
     runs = comparison.runs
-    samples, answers, summary, notes = (), None, None, [*notes, *comparison.notes, *_difference_notes(runs)]
+    samples, predictions, summary, notes = (), None, None, [*notes, *comparison.notes, *_difference_notes(runs)]
     try:
-        place = data or data_of(runs)
+        path = data or data_of(runs)
         # Clips are cut by the setting ``input`` of the runs, if all agree.
         cut, configs = runs[0].config.get("input"), [run.config for run in runs]
         config = with_settings(InputConfig(), cut) if cut and "input" not in differing_settings(configs) else None
         samples, summary = (
-            load_samples(place, config=config, per_split=clips_per_split) if clips_per_split > 0 else (),
-            summarize_dataset(place, with_texts=True),
+            load_samples(path, config=config, per_split=clips_per_split) if clips_per_split > 0 else (),
+            summarize_dataset(path, with_texts=True),
         )
     except (ValueError, OSError) as error:
         if data:
@@ -120,10 +120,10 @@ def report_on(
     best = comparison.run_of(comparison.advice.method)
     if next_steps is None:  # Without the data, no command could run.
         next_steps = [] if best is None or summary is None else _next_steps(best, data)
-    asked = answering_run(comparison)
+    asked = predicting_run(comparison)
     if samples and asked is not None and exists(f"{asked.directory}/{OUTPUTS_FILE}"):
         try:
-            answers = load_answers(asked, data or data_of(runs), samples)
+            predictions = load_predictions(asked, data or data_of(runs), samples)
         except (ValueError, OSError) as error:
             notes.append(f"The predictions for the sample clips are left out: {error}.")
     return write_report(
@@ -131,7 +131,7 @@ def report_on(
         out=out,
         title=title,
         samples=samples,
-        answers=answers,
+        predictions=predictions,
         dataset_summary=summary,
         command="\n".join([*train_commands(runs), command]),
         notes=notes,
@@ -186,7 +186,7 @@ def _difference_notes(runs: Sequence[Run]) -> list[str]:
 
 
 def _versions_text(runs: Sequence[Run]) -> str:
-    """Say which runs were trained on which version of the annotations."""
+    """Report which runs were trained on which version of the annotations."""
     names: dict[str, list[str]] = {}
     for run in runs:
         names.setdefault(run.config.get(ANNOTATIONS) or "unknown", []).append(run.name)
@@ -194,11 +194,11 @@ def _versions_text(runs: Sequence[Run]) -> str:
 
 
 def data_of(runs: Sequence[Run]) -> str:
-    """Return the data set of all runs. Raises ``ValueError`` if their settings name none or several."""
+    """Return the dataset of all runs. Raises ``ValueError`` if their settings name none or several."""
     data_sets = sorted({str(run.config["data"]) for run in runs if run.config.get("data")})
     if len(data_sets) != 1:
         raise ValueError(
-            f"the runs' settings name {len(data_sets)} data sets ({', '.join(data_sets)}); choose with --data"
+            f"the runs' settings name {len(data_sets)} datasets ({', '.join(data_sets)}); choose with --data"
         )
     return data_sets[0]
 

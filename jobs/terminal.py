@@ -14,12 +14,17 @@ import shutil
 import sys
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, redirect_stdout
-from dataclasses import dataclass, field
+from dataclasses import dataclass
+from types import MappingProxyType
 from typing import Any, TextIO
+
+from gblend.aliases import old_names
+
+__getattr__ = old_names(__name__)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Speech:
+class OutputOptions:
     """Output flags of every job."""
 
     quiet: bool = False
@@ -30,36 +35,54 @@ class Speech:
     """Show errors with their full traceback."""
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Result:
-    """Result of a job."""
+_NO_DATA: Mapping[str, Any] = MappingProxyType({})
 
-    place: str = ""
+
+@dataclass(frozen=True, slots=True, init=False)
+class Result:
+    """Result of a job. ``place`` and ``numbers`` are the names that ``path`` and ``data`` had in earlier releases."""
+
+    path: str
     """Path or URL of the result, printed as the last line. Empty if the job writes no file."""
-    text: str = ""
+    text: str
     """Result as text, if the job writes no file."""
-    numbers: Mapping[str, Any] = field(default_factory=dict)
+    data: Mapping[str, Any]
     """Result for programs, printed with ``--json``. Numbers that are not finite become null."""
+
+    def __init__(
+        self,
+        *,
+        path: str = "",
+        text: str = "",
+        data: Mapping[str, Any] = _NO_DATA,
+        place: str = "",
+        numbers: Mapping[str, Any] = _NO_DATA,
+    ) -> None:
+        for name, value in {"path": path or place, "text": text, "data": data or numbers or {}}.items():
+            object.__setattr__(self, name, value)
+
+    place = property(lambda self: self.path, doc="The same as `path`.")
+    numbers = property(lambda self: self.data, doc="The same as `data`.")
 
     def document(self) -> dict[str, Any]:
         """Return the JSON document, which has the same form for all jobs."""
-        written = json.dumps({"result": self.place or None, **self.numbers})
+        written = json.dumps({"result": self.path or None, **self.data})
         return json.loads(written, parse_constant=lambda _: None)
 
     def lines(self) -> list[str]:
         """Return the lines to print."""
-        return [line for line in (self.text, self.place) if line]
+        return [line for line in (self.text, self.path) if line]
 
 
-_speech = Speech()
+_options = OutputOptions()
 """Output flags of the running job. Global, so that threads forwarding worker output use them too."""
 
 
 @contextmanager
-def speaking(speech: Speech) -> Iterator[TextIO]:
+def using_output_options(speech: OutputOptions) -> Iterator[TextIO]:
     """Apply output flags for the time of a ``with`` block. Yields the real standard output, for the JSON document."""
-    global _speech
-    before, _speech, out = _speech, speech, sys.stdout
+    global _options
+    before, _options, out = _options, speech, sys.stdout
     try:
         if speech.json:
             with redirect_stdout(sys.stderr):
@@ -67,24 +90,24 @@ def speaking(speech: Speech) -> Iterator[TextIO]:
         else:
             yield out
     finally:
-        _speech = before
+        _options = before
 
 
 def say(line: str) -> None:
     """Print a message, unless the job is quiet."""
-    if not _speech.quiet:
+    if not _options.quiet:
         _print(line, sys.stdout)
 
 
 def say_aside(line: str) -> None:
     """Print a message to standard error, for jobs whose standard output other programs read."""
-    if not _speech.quiet:
+    if not _options.quiet:
         print(line, file=sys.stderr, flush=True)
 
 
 def is_quiet() -> bool:
     """Tell whether messages are off."""
-    return _speech.quiet
+    return _options.quiet
 
 
 def terminal_columns() -> int | None:
@@ -94,10 +117,10 @@ def terminal_columns() -> int | None:
 
 def asks_for_document() -> bool:
     """Tell whether the user asked for a JSON document."""
-    return _speech.json
+    return _options.json
 
 
-def show(result: Result, *, speech: Speech, out: TextIO) -> None:
+def show(result: Result, *, speech: OutputOptions, out: TextIO) -> None:
     """Print the result at the end of standard output."""
     sys.stderr.flush()
     for line in [json.dumps(result.document(), allow_nan=False)] if speech.json else result.lines():

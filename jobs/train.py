@@ -50,7 +50,7 @@ def train(
 
     Args:
         config: The recipe. Every field is a flag.
-        data: Data set directory, written by `gblend preprocess`.
+        data: Dataset directory, written by `gblend preprocess`.
         out: Run directory. Runs that the method needs go to OUT/probes. If there are several nodes, they must share
             this storage.
         method: uni:<modality>, naive, dropout, early-stop, pretrain, umt, ogm-ge, i2m2, equal, pretrain+equal,
@@ -91,7 +91,7 @@ def train(
             say(note)
     if method not in ENSEMBLES:
         say(f"to use it: {as_typed_here(use_command(finished, **typed))}")
-    return Result(place=out, numbers={"report": page, **numbers_of(finished.result)})
+    return Result(path=out, data={"report": page, **numbers_of(finished.result)})
 
 
 def default_method(out: str, config: TrainConfig, modalities: Sequence[str] = ()) -> str:
@@ -109,7 +109,7 @@ def default_method(out: str, config: TrainConfig, modalities: Sequence[str] = ()
 
 
 def note_late_changes(config: TrainConfig, schedule: str) -> None:
-    """Say if the user changes a rule of the loss weights after they are estimated for the last time.
+    """Report if the user changes a rule of the loss weights after they are estimated for the last time.
 
     What a search has written into a schedule needs no note.
     """

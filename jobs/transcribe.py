@@ -1,4 +1,4 @@
-r"""Write down what is said in every clip, as a column of text.
+r"""Write down the speech in every clip, as a column of text.
 
 gblend transcribe --data data
 gblend embed --data data --text said --encoder transformers:sentence-transformers/all-MiniLM-L6-v2 --name words
@@ -28,20 +28,20 @@ def transcribe(
     device: Device = "auto",
     on_change: Literal["refuse", "redo"] = "refuse",
 ) -> Result:
-    """Run a speech recogniser over the stored sound (`gblend preprocess --modalities waveform`).
+    """Run a speech recogniser over the stored audio (`gblend preprocess --modalities waveform`).
 
     Each shard gets a file NAME.arrow with the phrases of every clip and their times. Where nobody speaks, there are
     none. `gblend embed --text NAME` makes a modality of them. If the job was stopped, run it again to finish it.
 
     Args:
-        data: Data set directory, written by `gblend preprocess`.
+        data: Dataset directory, written by `gblend preprocess`.
         name: Name of the column of text.
         model: Speech recogniser: transformers:NAME or transformers:FOLDER of a Whisper, or your own module:callable
             from samples and their rate in Hz to a list of (start_s, end_s, text).
         language: Language of the clips, such as en. By default, the model recognises it.
         batch_size: Clips per batch.
         device: Device of the model. auto takes all GPUs of this machine, or of the Ray cluster in RAY_ADDRESS.
-        on_change: What to do if the data set has a text of this name from another model.
+        on_change: What to do if the dataset has a text of this name from another model.
     """
     config = TranscribeConfig(
         data=absolute(data),
@@ -52,7 +52,7 @@ def transcribe(
         on_change=on_change,
     )
     summary = on_devices(transcribe_dataset, config, device, title="transcribe")
-    say(f"somebody speaks in {summary.with_speech} of {summary.clips} clips; {summary.with_sound} have sound")
+    say(f"somebody speaks in {summary.with_speech} of {summary.clips} clips; {summary.with_audio} have audio")
     for text in summary.examples:
         say(f"  {text[:100]}")
     say(f"{summary.shards} shards ({summary.kept_shards} kept)")
@@ -61,7 +61,7 @@ def transcribe(
         if source.column == name and have_texts_changed(config.data, info, name, modality=modality):
             command = source.embed_command(data=config.data, name=modality)
             say(f"clips with a new {name} lack {modality}: run `{command}`")
-    return Result(place=config.data, numbers={"text": name, **asdict(summary)})
+    return Result(path=config.data, data={"text": name, **asdict(summary)})
 
 
 if __name__ == "__main__":

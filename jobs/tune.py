@@ -72,7 +72,7 @@ def tune(
     Args:
         config: The recipe. Every field that the search does not draw is a flag. Learning rate and weight decay are
             drawn around the values of the recipe.
-        data: Data set directory, written by `gblend preprocess`. It needs a validation split.
+        data: Dataset directory, written by `gblend preprocess`. It needs a validation split.
         out: Search directory: OUT/best.json, OUT/trials.parquet, OUT/report.html, OUT/trials/, OUT/final/. If there are
             several nodes, they must share this storage.
         num_samples: Number of trials. To add trials later, run the same command with a larger number.
@@ -116,8 +116,8 @@ def tune(
         say(table_to_text(table, columns=terminal_columns()))
     write_report(searched, search, trials, best, tables, {**settings, "final_seeds": final_seeds})
     return Result(
-        place=f"{out}/best.json",
-        numbers={
+        path=f"{out}/best.json",
+        data={
             "report": f"{out}/report.html",
             "trials": len(trials),
             "ended": dict(Counter(trial.state for trial in trials)),

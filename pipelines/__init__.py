@@ -8,7 +8,7 @@
         shards/write_shard.py              one shard, clip by clip
           decoding/subprocess_client.py    asks a process that holds the decoder (subprocess_main.py)
             decoding/downloads.py          a remote video, once for all of its shards
-            features/make_clips.py         decoded frames and sound (decoding/decode_frames.py) to flow and log-mel
+            features/make_clips.py         decoded frames and audio (decoding/decode_frames.py) to flow and log-mel
           shards/shard_writer.py           the files of the shard, and ``done.json`` last
       shards/finalize.py                   every `FinishedShard` to the ledger and ``dataset.json``
 

@@ -1,6 +1,6 @@
 """Build a clip manifest from annotations and the files below a video root.
 
-Missing files are counted and listed, not an error, because real data sets lose videos all the time. Whole columns are
+Missing files are counted and listed, not an error, because real datasets lose videos all the time. Whole columns are
 compared at once, so two million clips take seconds and less than a gigabyte. The report says which annotated clips the
 manifest contains, and what is missing, repeated or suspicious.
 """
@@ -30,7 +30,7 @@ from gblend.pipelines.annotations.match_files import match_files, similar_files,
 from gblend.pipelines.annotations.source_names import copy_note, leak_notes
 from gblend.pipelines.annotations.table import FIELDS, OWN_PREFIX
 from gblend.pipelines.annotations.text_files import counted
-from gblend.pipelines.decoding.clip_types import PICTURE_EXTENSIONS
+from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS
 from gblend.pipelines.manifest import repeated_rows
 from gblend.pipelines.settings import TENSOR_EXTENSIONS, is_table
 from gblend.schemas.tables import SPLITS, manifest_schema, pc
@@ -294,7 +294,7 @@ def _notes(
     notes, uri = [], to_array(manifest["uri"])
     if annotations.matched_by == "path":
         unread = "" if is_table(annotations.root) else explain_files(uri)
-        if unread and not (are_media(uri) | are_media(uri, (*TENSOR_EXTENSIONS, *PICTURE_EXTENSIONS))).any():
+        if unread and not (are_media(uri) | are_media(uri, (*TENSOR_EXTENSIONS, *IMAGE_EXTENSIONS))).any():
             raise ValueError(f"no clip can be read, because these are {unread}")
         notes += [f"clips that cannot be read are {unread}"] if unread else []
         # Annotations without groups and source videos come from users' tables: names may still tell of a leak.
@@ -320,7 +320,7 @@ def _nothing_found_text(names: list[str], total: int, paths: Any, root: str) -> 
     example = f"there is, for example, {examples[0].as_py()}" if len(examples) else "there is no media file"
     others = "" if len(examples) else explain_files(paths)
     in_folder = pc.starts_with(examples, f"{names[0].rstrip('/')}/") if names else pa.array([], pa.bool_())
-    if pc.any(in_folder).as_py() and are_media(examples, PICTURE_EXTENSIONS).all():
+    if pc.any(in_folder).as_py() and are_media(examples, IMAGE_EXTENSIONS).all():
         example, others = f"{names[0]} is a folder of {explain_frames(examples.filter(in_folder))}", ""
     there = similar[0] if similar else f"{example} but {others}" if others else example
     return (

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 
-from gblend.durations import Step, said_now_and_then
+from gblend.durations import Step, periodic_log
 from gblend.pipelines.engines import Engine, ShardError, ShardTask, open_engine
 from gblend.pipelines.job_estimate import JobEstimate, estimate_job
 from gblend.pipelines.manifest import Manifest, read_manifest
@@ -82,7 +82,7 @@ def preprocess(
                 work_s = estimate.work_s.high
                 without = ", without the flow, which GPUs compute" if by_gpus else ""
                 say(f"preprocess: {estimate.text(cores=engine.count_cores(work_s))}{without}")
-            step = step or said_now_and_then("preprocess", "clips", say=say)
+            step = step or periodic_log("preprocess", "clips", say=say)
             _write_missing(dataset_plan, tally, job_config, engine, work_s=work_s, step=step)
     summary = finalize_dataset(dataset_plan, tally, wall_s=time.monotonic() - began_s)
     for modality, count in summary.present.items():

@@ -142,10 +142,10 @@ class FeatureTable:
         has_steps = bool((rows_of_clip > 1).any())
         if has_steps and np.isnan(self._steps).any():
             repeated = self._names[int(np.argmax(rows_of_clip > 1))].as_py()
-            remedy = f"write a number into every cell of {columns.step!r}" if columns.step else "add a column 'time'"
+            hint = f"write a number into every cell of {columns.step!r}" if columns.step else "add a column 'time'"
             raise ValueError(
                 f"{path} has several rows with the {columns.key} {repeated!r}; give every clip one row or, if they are "
-                f"its steps, {remedy}"
+                f"its steps, {hint}"
             )
         self._forms = {name: values.form(has_steps=has_steps) for name, values in self._values.items()}
 

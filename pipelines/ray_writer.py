@@ -6,7 +6,7 @@ worker dies, the next one keeps the shards that are finished.
 If a network computes the flow, and the cluster has GPUs or can add some, there are two steps, so that GPU machines only
 do what needs them:
 
-    shard -> [CPUs: frames, log-mel, sound] -> [GPUs: flow of the same clips] -> result
+    shard -> [CPUs: frames, log-mel, audio] -> [GPUs: flow of the same clips] -> result
 
 Each step finishes the shard in the dataset directory. So both can be killed at any moment, and a job that runs again
 sends a shard only through the step that it lacks. The second step decodes the videos again, because flow is computed

@@ -119,7 +119,7 @@ class TensorFiles:
 
 
 def other_form_text(name: str, shape: tuple[int, ...], other: tuple[int, ...]) -> str:
-    """Say how the tensors of two clips differ, and whether their axes are probably in another order.
+    """Describe how the tensors of two clips differ, and whether their axes are probably in another order.
 
     >>> other_form_text("a", (64, 11), (64, 10))
     'a has the shape (64, 11), that of another clip (64, 10): the time seems to be the last axis; save it as the first'
@@ -141,7 +141,7 @@ def read_tensors_of_clip(videos: str, uri: str, limits: DecodeLimits) -> tuple[d
     """Return the tensors in a file as float32, by modality, and the names of the arrays that are left out.
 
     Text, single whole numbers and arrays with names such as ``label`` say what people know about a clip. A network that
-    reads them would know the answer.
+    reads them would know the label.
     """
     # Imported here, because processes that decode videos do not need it.
     from gblend.pipelines.annotations.column_names import is_annotation
@@ -184,7 +184,7 @@ def read_tensors_of_clip(videos: str, uri: str, limits: DecodeLimits) -> tuple[d
 
 
 def _describe_other(start: bytes) -> str | None:
-    """Say what a file is that begins neither like one array nor like an archive of arrays."""
+    """Describe what a file is that begins neither like one array nor like an archive of arrays."""
     if start.startswith((b"\x93NUMPY", b"PK")) and b"data.pkl" not in start:
         return None
     # Imported here, because it loads FFmpeg.

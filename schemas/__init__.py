@@ -1,9 +1,10 @@
 """File formats of a dataset, for preprocessing and training: Arrow schemas, JSON documents and feature settings."""
 
+from gblend.aliases import old_names, replace_package
 from gblend.schemas.checks import require_schema
 from gblend.schemas.features import MODALITIES, FeatureSpec, FlowSpec, LogmelSpec, Modality, RgbSpec
 from gblend.schemas.layout import DatasetInfo, ShardDone, ShardEntry, feature_file, shard_name
-from gblend.schemas.logmel import LogmelNumbers
+from gblend.schemas.logmel import LogmelParams
 from gblend.schemas.tables import LEDGER_SCHEMA, SPLITS, clips_schema, feature_schema, make_clip_id, manifest_schema
 from gblend.schemas.task import Task, decode_tasks
 from gblend.schemas.tensor import TensorSpec, tensor_schema
@@ -15,7 +16,7 @@ __all__ = [
     "DatasetInfo",
     "FeatureSpec",
     "FlowSpec",
-    "LogmelNumbers",
+    "LogmelParams",
     "LogmelSpec",
     "Modality",
     "RgbSpec",
@@ -34,7 +35,7 @@ __all__ = [
     "tensor_schema",
 ]
 
-if __name__ == "schemas":  # Imported by the name it had in release 0.1.0.
-    from gblend.aliases import replace_package
+__getattr__ = old_names("gblend.schemas")
 
+if __name__ == "schemas":  # Imported by the name it had in release 0.1.0.
     replace_package(__name__)

@@ -22,14 +22,14 @@ MODALITIES: tuple[Modality, ...] = get_args(Modality)
 StoredModality = Literal["rgb", "flow", "logmel", "waveform"]
 
 STORED_MODALITIES: tuple[StoredModality, ...] = get_args(StoredModality)
-"""All modalities that can be computed from a media file. The waveform is for pre-trained encoders of sound."""
+"""All modalities that can be computed from a media file. The waveform is for pre-trained encoders of audio."""
 
 FORMAT_VERSION = 5
 """Format of new datasets. Increase it when the code stores other values or another layout for the same spec.
 
     3    release 0.1.0
     4    other time stamps, tracks, orientation and colours for files that format 3 misread
-    5    other time stamps for copied films, and other shapes for television, where format 4 misread them
+    5    other time stamps for copied videos, and other shapes for television, where format 4 misread them
 
 The format belongs to the dataset: whatever is added to a dataset is decoded in its format.
 """
@@ -72,7 +72,7 @@ class RgbSpec:
     """Frames, sampled at a fixed rate by presentation time."""
 
     fps: float = 15.0
-    """Stored frames per second. Frame i is the picture on screen at ``start_s + i / fps``."""
+    """Stored frames per second. Frame i is the source frame on screen at ``start_s + i / fps``."""
     short_side_px: int = 128
     """Length of the shorter side after scaling. The longer one keeps the aspect ratio, rounded to an even number."""
     fixed_size_px: tuple[int, int] | None = None
@@ -115,7 +115,7 @@ class RgbSpec:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class WaveformSpec:
-    """Sound, mixed to mono and stored as FLAC with 16 bits a sample."""
+    """Audio, mixed to mono and stored as FLAC with 16 bits a sample."""
 
     sample_rate_hz: int = 16_000
     """Samples per second. Encoders of speech want 16,000, others 32,000 or 48,000."""
@@ -124,10 +124,10 @@ class WaveformSpec:
         require_whole("waveform.sample_rate_hz", self.sample_rate_hz, minimum=1000, maximum=192_000)
 
     def require_rate(self, sample_rate_hz: int, *, encoder: str) -> None:
-        """Raise ``ValueError`` unless the stored sound has the rate that an encoder reads."""
+        """Raise ``ValueError`` unless the stored audio has the rate that an encoder reads."""
         if self.sample_rate_hz != sample_rate_hz:
             raise ValueError(
-                f"{encoder} reads sound of {sample_rate_hz} Hz, the dataset has {self.sample_rate_hz} Hz; replace it "
+                f"{encoder} reads audio of {sample_rate_hz} Hz, the dataset has {self.sample_rate_hz} Hz; replace it "
                 f"with `gblend preprocess --modalities waveform --waveform.sample-rate-hz {sample_rate_hz} --on-change "
                 "redo` and the other flags of the first run"
             )
@@ -146,7 +146,7 @@ class FeatureSpec:
     logmel: LogmelSpec = field(default_factory=LogmelSpec)
     """Log-mel settings."""
     waveform: WaveformSpec = field(default_factory=WaveformSpec)
-    """Settings of the stored sound."""
+    """Settings of the stored audio."""
     format_version: int = FORMAT_VERSION
     """Format of the dataset, which decides how media files are decoded."""
 
@@ -190,7 +190,7 @@ class FeatureSpec:
         return tuple(name for name in MODALITIES if name in self.modalities)
 
     def count_images(self, modality: StoredModality, frames: int) -> int:
-        """Return how many pictures or flow fields are stored of a clip with this many frames. Flow needs pairs.
+        """Return how many frames or flow fields are stored of a clip with this many frames. Flow needs pairs.
 
         >>> FeatureSpec().count_images("rgb", 5), FeatureSpec(flow=FlowSpec(stride=2)).count_images("flow", 5)
         (5, 3)
@@ -243,9 +243,11 @@ class FeatureSpec:
         }
         return json.loads(json.dumps(values))
 
-    def without_places(self) -> "FeatureSpec":
+    def without_paths(self) -> "FeatureSpec":
         """Return a copy without the path of the RAFT weights, which a dataset does not publish."""
         return replace(self, flow=replace(self.flow, raft_weights=None))
+
+    without_places = without_paths  # Its name in earlier releases.
 
     @classmethod
     def from_json(cls, values: Mapping[str, Any]) -> "FeatureSpec":

@@ -129,7 +129,7 @@ class DatasetInfo:
 
     def dumps(self) -> str:
         """Return the document as deterministic JSON."""
-        values = {**asdict(self), "features": self.features.without_places().to_json()}
+        values = {**asdict(self), "features": self.features.without_paths().to_json()}
         for name in ("columns", "partial_columns", "annotations", "index"):
             if not values[name]:
                 del values[name]

@@ -1,4 +1,4 @@
-"""Log-mel spectrogram settings. A recipe is a named set of numbers, and the recipe ``custom`` takes the user's numbers.
+"""Log-mel spectrogram settings. A recipe is a named set of params, and the recipe ``custom`` takes the user's params.
 
 A formula decides window, mel filters and logarithm; `gblend.pipelines.features.logmel` implements it. Every recipe
 stores one frame per hop in [0, duration) of the clip, so that one reader serves all recipes.
@@ -10,7 +10,10 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, fields
 from typing import Any, Literal, get_args
 
+from gblend.aliases import old_names
 from gblend.schemas.checks import require_number, require_one_of, require_whole
+
+__getattr__ = old_names(__name__)
 
 Formula = Literal["gblend", "vggish", "kaldi"]
 Recipe = Literal["gblend-40", "vggish-64", "ast-128", "custom"]
@@ -25,9 +28,9 @@ CONSTANTS: dict[Formula, dict[str, float]] = {
 """Numbers that belong to a formula and cannot be chosen."""
 
 MEAN_AND_SD: dict[Formula, tuple[float, float]] = {
-    # Measured on the demo's clips: silence is 0, and audible sound is between 15 and 25.
+    # Measured on the demo's clips: silence is 0, and audible audio is between 15 and 25.
     "gblend": (16.0, 8.0),
-    # VGGish itself does not standardise. Silence is -4.6, and loud sound reaches 2.6. The measured mean is 0.8 for
+    # VGGish itself does not standardise. Silence is -4.6, and loud audio reaches 2.6. The measured mean is 0.8 for
     # speech in noise and -3.4 for sample clips that are mostly silent.
     "vggish": (-1.5, 2.0),
     # (x + 4.2677) / (2 * 4.5690), as the code released with AST standardises AudioSet.
@@ -37,7 +40,7 @@ MEAN_AND_SD: dict[Formula, tuple[float, float]] = {
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class LogmelNumbers:
+class LogmelParams:
     """Numbers of a log-mel spectrogram. The defaults are those of ``gblend-40``."""
 
     formula: Formula = "gblend"
@@ -89,14 +92,12 @@ class LogmelNumbers:
             )
 
 
-DEFAULT_NUMBERS = LogmelNumbers()
+DEFAULT_PARAMS = LogmelParams()
 
-RECIPES: dict[str, LogmelNumbers] = {
-    "gblend-40": LogmelNumbers(fft_samples=256),
-    "vggish-64": LogmelNumbers(
-        formula="vggish", window_s=0.025, fft_samples=512, mels=64, min_hz=125.0, max_hz=7_500.0
-    ),
-    "ast-128": LogmelNumbers(formula="kaldi", window_s=0.025, fft_samples=512, mels=128, min_hz=20.0, max_hz=8_000.0),
+RECIPES: dict[str, LogmelParams] = {
+    "gblend-40": LogmelParams(fft_samples=256),
+    "vggish-64": LogmelParams(formula="vggish", window_s=0.025, fft_samples=512, mels=64, min_hz=125.0, max_hz=7_500.0),
+    "ast-128": LogmelParams(formula="kaldi", window_s=0.025, fft_samples=512, mels=128, min_hz=20.0, max_hz=8_000.0),
 }
 """Numbers of the named recipes."""
 
@@ -108,47 +109,49 @@ class LogmelSpec:
     recipe: Recipe = "gblend-40"
     """``gblend-40`` is the input in the released code of the paper's authors, ``vggish-64`` that of VGGish, and
     ``ast-128`` that of AST. ``custom`` uses the numbers in the field ``custom``."""
-    custom: LogmelNumbers = DEFAULT_NUMBERS
+    custom: LogmelParams = DEFAULT_PARAMS
     """Numbers for the recipe ``custom``."""
 
     def __post_init__(self) -> None:
         require_one_of("logmel.recipe", self.recipe, get_args(Recipe))
         for name, value in asdict(self.custom).items():
-            if self.recipe != "custom" and value != getattr(DEFAULT_NUMBERS, name):
+            if self.recipe != "custom" and value != getattr(DEFAULT_PARAMS, name):
                 raise ValueError(
                     f"logmel.custom.{name} is a number of the recipe custom, got {value!r} with {self.recipe}, which "
                     f"has {getattr(RECIPES[self.recipe], name)!r}; set logmel.recipe to custom for other numbers"
                 )
 
     @property
-    def numbers(self) -> LogmelNumbers:
-        """Numbers of the recipe."""
+    def params(self) -> LogmelParams:
+        """Parameters of the recipe."""
         return self.custom if self.recipe == "custom" else RECIPES[self.recipe]
+
+    numbers = params  # Its name in earlier releases.
 
     @property
     def formula(self) -> Formula:
         """Formula of the recipe."""
-        return self.numbers.formula
+        return self.params.formula
 
     @property
     def sample_rate_hz(self) -> int:
         """Sample rate of the mono mix from which frames are computed."""
-        return self.numbers.sample_rate_hz
+        return self.params.sample_rate_hz
 
     @property
     def mels(self) -> int:
         """Number of mel bands."""
-        return self.numbers.mels
+        return self.params.mels
 
     @property
     def window_samples(self) -> int:
         """Window length in samples."""
-        return round(self.numbers.window_s * self.sample_rate_hz)
+        return round(self.params.window_s * self.sample_rate_hz)
 
     @property
     def hop_samples(self) -> int:
         """Distance between frames in samples."""
-        return round(self.numbers.hop_s * self.sample_rate_hz)
+        return round(self.params.hop_s * self.sample_rate_hz)
 
     @property
     def hop_s(self) -> float:
@@ -156,7 +159,7 @@ class LogmelSpec:
 
         >>> LogmelSpec().hop_s
         0.01
-        >>> LogmelSpec(recipe="custom", custom=LogmelNumbers(sample_rate_hz=22_050)).hop_s * 22_050
+        >>> LogmelSpec(recipe="custom", custom=LogmelParams(sample_rate_hz=22_050)).hop_s * 22_050
         220.0
         """
         return self.hop_samples / self.sample_rate_hz
@@ -168,7 +171,7 @@ class LogmelSpec:
         >>> [LogmelSpec(recipe=name).fft_samples for name in ("gblend-40", "vggish-64", "ast-128")]
         [256, 512, 512]
         """
-        return self.numbers.fft_samples or 2 ** math.ceil(math.log2(self.window_samples))
+        return self.params.fft_samples or 2 ** math.ceil(math.log2(self.window_samples))
 
     @property
     def first_centre_s(self) -> float:
@@ -181,14 +184,14 @@ class LogmelSpec:
 
     @property
     def silence(self) -> float:
-        """Stored value of digital silence. Frames without sound and padding have this value.
+        """Stored value of digital silence. Frames without audio and padding have this value.
 
         >>> [LogmelSpec(recipe=name).silence for name in ("gblend-40", "vggish-64", "ast-128")]
         [0.0, -4.60546875, -15.9453125]
         """
         exact = {
             "gblend": 0.0,
-            "vggish": math.log(self.numbers.log_offset),
+            "vggish": math.log(self.params.log_offset),
             "kaldi": math.log(CONSTANTS["kaldi"]["floor"]),
         }[self.formula]
         return struct.unpack("e", struct.pack("e", exact))[0]  # float16
@@ -204,8 +207,8 @@ class LogmelSpec:
         return MEAN_AND_SD[self.formula][1]
 
     def to_json(self) -> dict[str, Any]:
-        """Return the name of the recipe and its numbers."""
-        return {"recipe": self.recipe, **asdict(self.numbers)}
+        """Return the name of the recipe and its params."""
+        return {"recipe": self.recipe, **asdict(self.params)}
 
     @classmethod
     def from_json(cls, values: Mapping[str, Any]) -> "LogmelSpec":
@@ -214,10 +217,10 @@ class LogmelSpec:
         >>> LogmelSpec.from_json(LogmelSpec(recipe="ast-128").to_json()).recipe
         'ast-128'
         """
-        recipe, numbers = values["recipe"], LogmelNumbers(**{k: v for k, v in values.items() if k != "recipe"})
-        spec = cls(recipe=recipe, custom=numbers) if recipe == "custom" else cls(recipe=recipe)
-        if spec.numbers != numbers:
-            raise ValueError(f"logmel.recipe {recipe} stood for other numbers when this was written: {numbers}")
+        recipe, params = values["recipe"], LogmelParams(**{k: v for k, v in values.items() if k != "recipe"})
+        spec = cls(recipe=recipe, custom=params) if recipe == "custom" else cls(recipe=recipe)
+        if spec.params != params:
+            raise ValueError(f"logmel.recipe {recipe} stood for other numbers when this was written: {params}")
         return spec
 
     @classmethod
@@ -227,7 +230,7 @@ class LogmelSpec:
         >>> LogmelSpec.from_description(LogmelSpec(recipe="vggish-64").describe()).recipe
         'vggish-64'
         """
-        names = {"recipe", *(item.name for item in fields(LogmelNumbers))}
+        names = {"recipe", *(item.name for item in fields(LogmelParams))}
         return cls.from_json({name: value for name, value in described.items() if name in names})
 
     def describe(self) -> dict[str, Any]:

@@ -1,6 +1,6 @@
 """The tables of a dataset that have a row for every clip: manifest, files of the shards, ledger and annotations.
 
-The manifest is all that preprocessing knows about a data set. After the columns below, it has a label column per task.
+The manifest is all that preprocessing knows about a dataset. After the columns below, it has a label column per task.
 Its schema metadata holds the tasks with their class names (`gblend.schemas.task`).
 
 In a shard, row i is the same clip in every file; cells are null if it lacks a modality. The files have the Arrow IPC
@@ -14,7 +14,7 @@ stopped before it tried this clip). ``stage`` is the step that failed. ``shard``
 ``message`` has notes on what is damaged, repaired or left out, separated by ``; ``. A note can have an amount, which
 `gblend inspect` adds up over all clips.
 
-The table of annotations beside the shards is what people say about the clips, which can change without a decoder.
+The table of annotations beside the shards is the annotations of the clips, which can change without a decoder.
 ``dataset.json`` names the file. It has one row per clip of the manifest, in the manifest's order, with these columns:
 
 - those of the manifest. They win over ``clips.arrow``, which has the annotations that a shard was made with.
@@ -97,7 +97,7 @@ IDENTITY_FIELDS = arrow_fields(IDENTITY_COLUMNS)
 
 PRESENCE_COLUMNS = (
     Column(name="duration_s", type=pa.float64(), nullable=False, meaning="length in seconds, as found in the file"),
-    Column(name="frames", type=pa.int32(), nullable=False, meaning="frames at the stored rate; 0 without a picture"),
+    Column(name="frames", type=pa.int32(), nullable=False, meaning="frames at the stored rate; 0 without video"),
     Column(name="has_rgb", type=pa.bool_(), nullable=False, meaning="the clip has at least one frame"),
     Column(name="has_audio", type=pa.bool_(), nullable=False, meaning="the clip has at least one audio sample"),
     Column(name="silent", type=pa.bool_(), nullable=False, meaning="it has audio, and all samples are (nearly) zero"),
@@ -134,17 +134,17 @@ LOGMEL_COLUMNS = (
     Column(name="clip_id", type=pa.string(), nullable=False, meaning="name of the clip"),
     Column(name="n_frames", type=pa.int32(), meaning="number of frames, one per hop"),
     Column(name="n_mels", type=pa.int32(), meaning="number of mel bands"),
-    Column(name="audio_start_s", type=pa.float64(), meaning="where the sound starts, in seconds; before it is padding"),
-    Column(name="audio_end_s", type=pa.float64(), meaning="where the sound ends, in seconds; after it is padding"),
+    Column(name="audio_start_s", type=pa.float64(), meaning="where the audio starts, in seconds; before it is padding"),
+    Column(name="audio_end_s", type=pa.float64(), meaning="where the audio ends, in seconds; after it is padding"),
     Column(name="values", type=pa.list_(pa.float16()), meaning="n_frames x n_mels, row-major, natural logarithm"),
 )
 
 WAVEFORM_COLUMNS = (
     Column(name="clip_id", type=pa.string(), nullable=False, meaning="name of the clip"),
     Column(name="sample_rate_hz", type=pa.int32(), meaning="samples per second"),
-    Column(name="audio_start_s", type=pa.float64(), meaning="where the sound starts, in seconds; before it is padding"),
-    Column(name="audio_end_s", type=pa.float64(), meaning="where the sound ends, in seconds; after it is padding"),
-    Column(name="sound", type=pa.large_binary(), meaning="mono sound of the whole clip, as a FLAC file of 16 bits"),
+    Column(name="audio_start_s", type=pa.float64(), meaning="where the audio starts, in seconds; before it is padding"),
+    Column(name="audio_end_s", type=pa.float64(), meaning="where the audio ends, in seconds; after it is padding"),
+    Column(name="sound", type=pa.large_binary(), meaning="mono audio of the whole clip, as a FLAC file of 16 bits"),
 )
 
 FEATURE_COLUMNS: dict[StoredModality, tuple[Column, ...]] = {
@@ -245,11 +245,11 @@ REASONS: dict[str, Reason] = {
         meaning="the file exists but cannot be read now: permission, network, open files", tried_again="always"
     ),
     "unreadable": Reason(meaning="FFmpeg cannot open it as an allowed format", tried_again="if changed"),
-    "no-streams": Reason(meaning="the file has neither picture nor sound", tried_again="if changed"),
+    "no-streams": Reason(meaning="the file has neither video nor audio", tried_again="if changed"),
     "no-frames": Reason(
-        meaning="neither frames nor sound can be decoded between start and end", tried_again="if changed"
+        meaning="neither frames nor audio can be decoded between start and end", tried_again="if changed"
     ),
-    "no-samples": Reason(meaning="the file has only sound, and none between start and end", tried_again="if changed"),
+    "no-samples": Reason(meaning="the file has only audio, and none between start and end", tried_again="if changed"),
     "bad-span": Reason(meaning="the clip is empty or starts after the end of the file", tried_again="if changed"),
     "too-large": Reason(meaning="more pixels or bytes than a limit allows", tried_again="with other limits"),
     "too-long": Reason(meaning="longer than a limit allows", tried_again="with other limits"),
@@ -283,10 +283,10 @@ class ClipNote:
 def read_notes(message: str) -> Iterator[ClipNote]:
     """Yield the notes of a message.
 
-    >>> list(read_notes("3 damaged video packets skipped; sound left out after the last picture: 2.5 s; no sound"))
+    >>> list(read_notes("3 damaged video packets skipped; audio left out after the last frame: 2.5 s; no audio"))
     [ClipNote(what='damaged video packets skipped', amount=3.0, unit=''),
-     ClipNote(what='sound left out after the last picture', amount=2.5, unit='s'),
-     ClipNote(what='no sound', amount=None, unit='')]
+     ClipNote(what='audio left out after the last frame', amount=2.5, unit='s'),
+     ClipNote(what='no audio', amount=None, unit='')]
     """
     for text in message.split("; "):
         if match := re.fullmatch(r"(\d+) (.+)", text):

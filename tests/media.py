@@ -11,7 +11,7 @@ MILLISECOND = Fraction(1, 1000)
 
 
 def gray_level(level: int, *, height: int = 48, width: int = 64) -> np.ndarray:
-    """Return a flat gray picture. Tests give every source frame a level of its own and so recognise it."""
+    """Return a flat gray image. Tests give every source frame a level of its own and so recognise it."""
     return np.full((height, width, 3), level, np.uint8)
 
 
@@ -19,11 +19,11 @@ def moving_square(
     i: int, *, height: int = 64, width: int = 96, side: int = 24, step_px: tuple[int, int] = (3, 0)
 ) -> np.ndarray:
     """Return frame i of a textured square that moves by ``step_px`` (right, down) a frame over a dark background."""
-    picture = np.full((height, width, 3), 32, np.uint8)
+    image = np.full((height, width, 3), 32, np.uint8)
     texture = np.random.default_rng(0).integers(64, 255, (side, side, 1)).repeat(3, axis=2).astype(np.uint8)
     x, y = 8 + step_px[0] * i, 20 + step_px[1] * i
-    picture[y : y + side, x : x + side] = texture
-    return picture
+    image[y : y + side, x : x + side] = texture
+    return image
 
 
 def tone(hz: float, *, seconds: float, rate: int = 16_000, peak: float = 0.25) -> np.ndarray:
@@ -35,9 +35,9 @@ def write_media(
     path: Path,
     *,
     pts_s: Sequence[float] | None = None,
-    picture: Callable[[int], np.ndarray] = lambda i: gray_level(min(255, 5 * i)),
-    sound: np.ndarray | None = None,
-    sound_start_s: float = 0.0,
+    image: Callable[[int], np.ndarray] = lambda i: gray_level(min(255, 5 * i)),
+    waveform: np.ndarray | None = None,
+    audio_start_s: float = 0.0,
     rate: int = 16_000,
     video_codec: str = "ffv1",
     audio_codec: str = "pcm_s16le",
@@ -45,7 +45,7 @@ def write_media(
 ) -> Path:
     """Write one file and return its path.
 
-    Frame i shows ``picture(i)`` from ``pts_s[i]`` on. The file has no video without ``pts_s``,
+    Frame i shows ``image(i)`` from ``pts_s[i]`` on. The file has no video without ``pts_s``,
     and no audio without ``sound``.
     """
     path.parent.mkdir(parents=True, exist_ok=True)
@@ -53,25 +53,25 @@ def write_media(
         video = audio = None
         if pts_s is not None:
             video = container.add_stream(video_codec, rate=Fraction(25))
-            height, width = picture(0).shape[:2]
+            height, width = image(0).shape[:2]
             video.width, video.height, video.time_base = width, height, MILLISECOND
             video.codec_context.time_base = MILLISECOND
             video.pix_fmt = "bgr0" if video_codec == "ffv1" else "yuv420p"
             video.codec_context.gop_size = gop
-        if sound is not None:
+        if waveform is not None:
             audio = container.add_stream(audio_codec, rate=rate, layout="mono")
         if video is not None:
             for i, time_s in enumerate(pts_s or ()):
-                frame = av.VideoFrame.from_ndarray(picture(i), format="rgb24")
+                frame = av.VideoFrame.from_ndarray(image(i), format="rgb24")
                 frame.pts, frame.time_base = round(time_s * 1000), MILLISECOND
                 container.mux(video.encode(frame))
             container.mux(video.encode(None))
-        if audio is not None and sound is not None:
-            for start in range(0, len(sound), 1024):
-                samples = np.round(sound[start : start + 1024] * 32767).astype(np.int16)[None]
+        if audio is not None and waveform is not None:
+            for start in range(0, len(waveform), 1024):
+                samples = np.round(waveform[start : start + 1024] * 32767).astype(np.int16)[None]
                 frame = av.AudioFrame.from_ndarray(samples, format="s16", layout="mono")
                 frame.sample_rate, frame.time_base = rate, Fraction(1, rate)
-                frame.pts = start + round(sound_start_s * rate)
+                frame.pts = start + round(audio_start_s * rate)
                 container.mux(audio.encode(frame))
             container.mux(audio.encode(None))
     return path
@@ -87,19 +87,19 @@ def ordinary_clip(path: Path, *, seconds: float = 0.8, hz: float = 440.0) -> Pat
     return write_media(
         path,
         pts_s=steady(seconds),
-        picture=_small_moving_square,
-        sound=tone(hz, seconds=seconds),
+        image=_small_moving_square,
+        audio=tone(hz, seconds=seconds),
         video_codec="libx264",
         audio_codec="aac",
     )
 
 
 def _small_moving_square(i: int) -> np.ndarray:
-    """Return frame i of a square that stays inside a small picture."""
+    """Return frame i of a square that stays inside a small image."""
     return moving_square(i % 16, height=48, width=64, side=16, step_px=(2, 0))
 
 
-def write_film(
+def write_video(
     path: Path,
     numbers: Sequence[int],
     *,
@@ -111,7 +111,7 @@ def write_film(
     options: dict[str, str] | None = None,
     pixel_aspect: Fraction | None = None,
 ) -> Path:
-    """Write a lossy film of 25 frames/s, with B-frames, and with a tone if ``hz`` is given.
+    """Write a lossy video of 25 frames/s, with B-frames, and with a tone if ``hz`` is given.
 
     Frame i is flat gray of level ``8 * numbers[i]``. The numbers are below 32. ``options`` are those of the container.
     """
@@ -126,8 +126,8 @@ def write_film(
             frame.pts, frame.time_base = i + round(25 * start_s), Fraction(1, 25)
             container.mux(video.encode(frame))
             if audio is not None and hz is not None:
-                sound = tone(hz, seconds=len(numbers) / 25)[640 * i : 640 * (i + 1)]
-                samples = av.AudioFrame.from_ndarray(sound[None], format="fltp", layout="mono")
+                waveform = tone(hz, seconds=len(numbers) / 25)[640 * i : 640 * (i + 1)]
+                samples = av.AudioFrame.from_ndarray(waveform[None], format="fltp", layout="mono")
                 samples.sample_rate, samples.time_base = 16_000, Fraction(1, 16_000)
                 samples.pts = 640 * i + round(16_000 * start_s)
                 container.mux(audio.encode(samples))
@@ -137,15 +137,15 @@ def write_film(
     return path
 
 
-def copy_film(source: Path, target: Path, *, start_s: float = 0.0) -> Path:
-    """Copy a film from a time on without decoding it, as ``ffmpeg -ss START -c copy`` does, and return its path.
+def copy_video(source: Path, target: Path, *, start_s: float = 0.0) -> Path:
+    """Copy a video from a time on without decoding it, as ``ffmpeg -ss START -c copy`` does, and return its path.
 
-    The first picture is the next keyframe.
+    The first image is the next keyframe.
     """
-    with av.open(str(source)) as film, av.open(str(target), "w") as copy:
-        streams = {stream.index: copy.add_stream_from_template(stream) for stream in film.streams}
+    with av.open(str(source)) as video, av.open(str(target), "w") as copy:
+        streams = {stream.index: copy.add_stream_from_template(stream) for stream in video.streams}
         begun = set()
-        for packet in film.demux():
+        for packet in video.demux():
             if packet.dts is None or packet.time_base is None:
                 continue
             start = round(start_s / packet.time_base)

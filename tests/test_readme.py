@@ -48,5 +48,5 @@ def test_the_check_of_the_python_version_is_not_shown(tmp_path):
 
 def test_what_installing_costs_is_said_before_it_begins(tmp_path):
     # It makes no environment, so its pip is not there.
-    said = make("venv", f"VENV={tmp_path}/venv", "PYTHON=true").stdout.splitlines()
-    assert said[0] == f"installing the pinned packages into {tmp_path}/venv: about 5 minutes, 8.3 GB"
+    logged = make("venv", f"VENV={tmp_path}/venv", "PYTHON=true").stdout.splitlines()
+    assert logged[0] == f"installing the pinned packages into {tmp_path}/venv: about 5 minutes, 8.3 GB"

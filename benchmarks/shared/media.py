@@ -13,7 +13,7 @@ import av
 import cv2
 import numpy as np
 
-SOUND_HZ = 44_100
+AUDIO_HZ = 44_100
 
 
 def write_clips(
@@ -39,16 +39,16 @@ def write_clip(path: Path, *, seed: int, seconds: float, height: int, width: int
         options = {"preset": "veryfast", "crf": "23", "g": str(4 * fps)}
         video: Any = container.add_stream("libx264", rate=fps, options=options)
         video.width, video.height, video.pix_fmt, video.thread_count = width, height, "yuv420p", 1
-        audio: Any = container.add_stream("aac", rate=SOUND_HZ, layout="stereo", bit_rate=128_000)
+        audio: Any = container.add_stream("aac", rate=AUDIO_HZ, layout="stereo", bit_rate=128_000)
         for i in range(round(seconds * fps)):
             image = _frame_at(background, patches, time_s=i / fps, height=height, width=width)
             frame = av.VideoFrame.from_ndarray(image, format="rgb24")
             frame.pts, frame.time_base = i, Fraction(1, fps)
             container.mux(video.encode(frame))
         container.mux(video.encode(None))
-        sound = av.AudioFrame.from_ndarray(_sound(rng, seconds), format="s16", layout="stereo")
-        sound.sample_rate, sound.pts, sound.time_base = SOUND_HZ, 0, Fraction(1, SOUND_HZ)
-        container.mux(audio.encode(sound))
+        waveform = av.AudioFrame.from_ndarray(_audio(rng, seconds), format="s16", layout="stereo")
+        waveform.sample_rate, waveform.pts, waveform.time_base = AUDIO_HZ, 0, Fraction(1, AUDIO_HZ)
+        container.mux(audio.encode(waveform))
         container.mux(audio.encode(None))
 
 
@@ -73,8 +73,8 @@ def _frame_at(
     return image
 
 
-def _sound(rng: np.random.Generator, seconds: float) -> np.ndarray:
-    time_s = np.arange(round(seconds * SOUND_HZ)) / SOUND_HZ
+def _audio(rng: np.random.Generator, seconds: float) -> np.ndarray:
+    time_s = np.arange(round(seconds * AUDIO_HZ)) / AUDIO_HZ
     tones = 0.2 * np.sin(2 * np.pi * 440 * time_s) + 0.1 * np.sin(2 * np.pi * 1_313 * time_s)
     mixed = tones + rng.normal(0, 0.02, len(time_s))
     return np.repeat((mixed * 32_767).astype(np.int16), 2)[None]

@@ -102,7 +102,7 @@ def write_clips(folder: Path, count: int) -> str:
     rng = np.random.default_rng(0)
     spec = FeatureSpec(rgb=RgbSpec(fps=FPS, fixed_size_px=(SIDE, SIDE)))
 
-    def pictures(frames: int, height: int, width: int, channels: int) -> np.ndarray:
+    def images(frames: int, height: int, width: int, channels: int) -> np.ndarray:
         coarse = rng.integers(0, 256, (frames, 6, 6, channels), dtype=np.uint8)
         return np.stack([cv2.resize(c, (width, height), interpolation=cv2.INTER_CUBIC) for c in coarse])
 
@@ -110,8 +110,8 @@ def write_clips(folder: Path, count: int) -> str:
         return Clip(
             name=name,
             label=number % 3,
-            frames=pictures(FRAMES, SIDE, SIDE, 3),
-            flow=pictures(FRAMES - 1, 2 * SIDE, SIDE, 1).reshape(FRAMES - 1, 2 * SIDE, SIDE),
+            frames=images(FRAMES, SIDE, SIDE, 3),
+            flow=images(FRAMES - 1, 2 * SIDE, SIDE, 1).reshape(FRAMES - 1, 2 * SIDE, SIDE),
             logmel=rng.normal(16.0, 8.0, (MEL_FRAMES, spec.logmel.mels)).astype(np.float16),
         )
 

@@ -51,7 +51,7 @@ def cost_report(bench: Bench, job: Cost, *, speed_ratio: float) -> str:
             f"1080p measured in the plain loop ({reading_s:.2f} CPU s per second to read), over {speed_ratio:.2f}",
         ],
     ]
-    headers = ["data set", "clips", "core hours", "hours on 64 cores", "GB", "assumptions"]
+    headers = ["dataset", "clips", "core hours", "hours on 64 cores", "GB", "assumptions"]
     return "\n".join(["", "cost of 1,000 clips", "", table(["what", "value"], cost_rows), "", table(headers, rows)])
 
 

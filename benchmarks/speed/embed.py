@@ -1,4 +1,4 @@
-"""Measures how fast `gblend embed` encodes pictures, relative to a plain loop with the same encoder, and its memory.
+"""Measures how fast `gblend embed` encodes images, relative to a plain loop with the same encoder, and its memory.
 
     python -m benchmarks.embed [--clips 12] [--rounds 3] [--check]        (about two minutes)
 
@@ -28,7 +28,7 @@ import torch
 from benchmarks.shared.job import ROOT, environment
 from benchmarks.shared.table import table
 from gblend.embedding.embed_dataset import EmbedConfig, embed_dataset
-from gblend.embedding.picture_encoder import load_encoder
+from gblend.embedding.image_encoder import load_encoder
 from gblend.schemas import FeatureSpec, RgbSpec, ShardDone
 from gblend.storage.dataset_files import read_dataset_info
 from tests.gblend.shards import Clip, write_dataset, write_done
@@ -47,7 +47,7 @@ def write_clips(folder: Path, count: int) -> str:
     """Write a dataset of ``count`` clips, four of them distinct, and return its path."""
     rng = np.random.default_rng(0)
     coarse = rng.integers(0, 256, (4, int(FPS * SECONDS), 32, 42, 3), dtype=np.uint8)
-    kinds = [np.stack([cv2.resize(picture, (WIDTH, HEIGHT)) for picture in clip]) for clip in coarse]
+    kinds = [np.stack([cv2.resize(image, (WIDTH, HEIGHT)) for image in clip]) for clip in coarse]
     clips = [Clip(name=f"clip{i}", frames=kinds[i % 4]) for i in range(count)]
     features = FeatureSpec(modalities=("rgb",), rgb=RgbSpec(fps=FPS, short_side_px=HEIGHT))
     data = write_dataset(folder, {"train": clips}, spec=features, per_shard=PER_SHARD)

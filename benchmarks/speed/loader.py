@@ -103,7 +103,7 @@ def write_clips(folder: Path, count: int) -> str:
     spec = FeatureSpec(rgb=RgbSpec(fps=FPS, short_side_px=HEIGHT), format_version=4)  # Earlier checkouts read it.
     frames = int(FPS * SECONDS)
 
-    def pictures(height: int, channels: int) -> np.ndarray:
+    def images(height: int, channels: int) -> np.ndarray:
         """Return moving textured images, which need about as many bytes per frame as camera footage."""
         coarse = rng.integers(0, 256, (40, 60, channels), dtype=np.uint8)
         large = cv2.resize(coarse, (2 * WIDTH, 2 * height), interpolation=cv2.INTER_CUBIC).reshape(
@@ -113,8 +113,8 @@ def write_clips(folder: Path, count: int) -> str:
 
     kinds = [
         {
-            "frames": pictures(HEIGHT, 3),
-            "flow": pictures(2 * HEIGHT, 1)[:-1, ..., 0],
+            "frames": images(HEIGHT, 3),
+            "flow": images(2 * HEIGHT, 1)[:-1, ..., 0],
             "logmel": rng.normal(16.0, 8.0, (SECONDS * 100, spec.logmel.mels)).astype(np.float16),
         }
         for _ in range(4)
@@ -154,7 +154,7 @@ class PlainLoop:
                 for name in self.task.modalities:
                     stored = self.files[shard, name].get_batch(row)
                     arrays[name].append(
-                        self._sound(stored, window) if name == "logmel" else self._images(name, stored, window)
+                        self._audio(stored, window) if name == "logmel" else self._images(name, stored, window)
                     )
             yield (
                 {name: torch.from_numpy(np.stack(samples)) for name, samples in arrays.items()},
@@ -190,7 +190,7 @@ class PlainLoop:
             windows[:, 0] = 255 - windows[:, 0]
         return windows
 
-    def _sound(self, stored: pa.RecordBatch, window: Window) -> np.ndarray:
+    def _audio(self, stored: pa.RecordBatch, window: Window) -> np.ndarray:
         settings, spec = self.task.input, self.spec.logmel
         values = stored.column("values").flatten().to_numpy().reshape(-1, spec.mels).astype(np.float32)
         at = mel_positions(

@@ -85,7 +85,7 @@ def main() -> int:
     parser.add_argument("--only", choices=["speed", "nodes"], nargs="+", default=["speed", "nodes"])
     parser.add_argument("--beside", metavar="CHECKOUT", help="compare with the code of another checkout instead")
     parser.add_argument("--engines", action="store_true", help="compare threads with Ray Data on two nodes instead")
-    parser.add_argument("--cost", action="store_true", help="also print what 1,000 clips and whole data sets cost")
+    parser.add_argument("--cost", action="store_true", help="also print what 1,000 clips and whole datasets cost")
     parser.add_argument(
         "--check", action="store_true", help=f"exit with 1 if the ratio is below {MIN_RATIO} or outputs differ"
     )

@@ -23,7 +23,7 @@ STAGE_OF_FILE = {
     "decoding/decode_frames.py": "decode",
     "decoding/frame_sampler.py": "decode",
     "decoding/media_file.py": "decode",
-    "decoding/mono_sound.py": "sound",
+    "decoding/mono_audio.py": "sound",
     "decoding/timestamps.py": "decode",
     "decoding/tracks.py": "decode",
     "features/make_clips.py": "check",

@@ -70,7 +70,7 @@ def _needs_video2dataset() -> str | None:
 
 
 def _run_ffmpeg(videos: Path, out: Path, processes: int) -> None:
-    """Write the frames (JPEG) and sound (WAV) of a clip with ffmpeg, then compute flow and log-mel in Python."""
+    """Write the frames (JPEG) and audio (WAV) of a clip with ffmpeg, then compute flow and log-mel in Python."""
     _run_shares("ffmpeg", videos, out, processes)
 
 
@@ -87,9 +87,9 @@ def _ffmpeg_share(videos: Path, out: Path, share: int, shares: int) -> None:
         folder.mkdir(parents=True)
         scale = f"fps={FPS},scale=-2:{SHORT_SIDE_PX}:flags=area"
         command = [binary, "-nostdin", "-loglevel", "error", "-threads", "1", "-i", str(path)]
-        picture = ["-map", "0:v:0", "-vf", scale, "-q:v", "3", "-threads", "1", str(folder / "%05d.jpg")]
-        sound = ["-map", "0:a:0", "-ac", "1", "-ar", "16000", str(folder / "sound.wav")]
-        subprocess.run([*command, *picture, *sound], check=True)
+        image = ["-map", "0:v:0", "-vf", scale, "-q:v", "3", "-threads", "1", str(folder / "%05d.jpg")]
+        audio = ["-map", "0:a:0", "-ac", "1", "-ar", "16000", str(folder / "sound.wav")]
+        subprocess.run([*command, *image, *audio], check=True)
         gray: list[Any] = [cv2.imread(str(name), cv2.IMREAD_GRAYSCALE) for name in sorted(folder.glob("*.jpg"))]
         for i, (first, second) in enumerate(pairwise(gray)):
             field = loop._flow(first, second)
@@ -206,12 +206,12 @@ OTHER_TOOLS = {
         run=_run_ffmpeg,
     ),
     "ray.data.read_videos": Tool(
-        does="all frames at full size in the object store, then scaled JPEG in Parquet; no flow, no sound",
+        does="all frames at full size in the object store, then scaled JPEG in Parquet; no flow, no audio",
         missing=_needs_decord,
         run=_run_read_videos,
     ),
     "torchcodec": Tool(
-        does="scaled JPEG frames at 15 frames/s; no flow, no sound",
+        does="scaled JPEG frames at 15 frames/s; no flow, no audio",
         missing=_needs_torchcodec,
         run=_run_torchcodec,
     ),

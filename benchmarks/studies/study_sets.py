@@ -39,14 +39,14 @@ def games(out: Path, train: int) -> str:
         annotations=str(recorded.annotations),
         flags=SpanFlags(videos=str(out / "videos"), out=str(out / "clips.parquet")),
         task="action",
-    ).place
+    ).path
     return preprocess(
         manifest=clips,
         videos=str(out / "videos"),
         out=str(out / "data"),
         modalities=("rgb", "logmel"),
         rgb=RGB,
-    ).place
+    ).path
 
 
 def part(manifest_path: str, out: str, share: float, seed: int) -> str:

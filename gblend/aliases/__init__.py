@@ -10,7 +10,7 @@ your own with the same name comes first.
 
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from importlib import import_module
 from importlib.abc import InspectLoader, MetaPathFinder
 from importlib.machinery import ModuleSpec, PathFinder
@@ -35,7 +35,7 @@ MODULES = {
     "gblend.loss": "gblend.training.loss",
     "gblend.metrics": "gblend.scoring.metrics",
     "gblend.model": "gblend.networks.model",
-    "gblend.modulation": "gblend.training.remedies",
+    "gblend.modulation": "gblend.training.step_hooks",
     "gblend.ogr_figure": "gblend.report.ogr_figure",
     "gblend.per_class": "gblend.report.class_figure",
     "gblend.pipelines.column": "gblend.embedding.column",
@@ -48,6 +48,7 @@ MODULES = {
     "gblend.results.class_gains": "gblend.report.class_figure",
     "gblend.runs.refit": "gblend.training.loop",
     "gblend.tensor_encoder": "gblend.networks.encoders",
+    "gblend.training.remedies": "gblend.training.step_hooks",
     "jobs": "gblend.jobs",
     "jobs.spaces": "gblend.search.search_spaces",
     "pipelines": "gblend.pipelines",
@@ -63,8 +64,14 @@ NAMES = {
     "gblend": {"Position": "EpochRange"},
     "gblend.data.inputs": {
         "choose_window": "gblend.data.choose_window.choose_window",
-        "sound_mask": "gblend.data.choose_window.sound_mask",
+        "sound_mask": "gblend.data.choose_window.window_audio_mask",
     },
+    "gblend.data.choose_window": {"sound_mask": "window_audio_mask"},
+    "gblend.jobs.cli": {"split_speech": "split_output_flags"},
+    "gblend.jobs.progress": {"said_now_and_then": "periodic_log"},
+    "gblend.jobs.terminal": {"Speech": "OutputOptions", "speaking": "using_output_options"},
+    "gblend.schemas": {"LogmelNumbers": "LogmelParams"},
+    "gblend.schemas.logmel": {"LogmelNumbers": "LogmelParams"},
     "gblend.pipelines.features.flow": {"prepared": "resolve_flow_spec"},
     "gblend.search.search_spaces": {"Candidate": "TrialConfig"},
     "gblend.training.loop": {"Position": "EpochRange"},
@@ -90,6 +97,23 @@ def current_name(module: str, name: str) -> str:
     return NAMES.get(module, {}).get(name, name)
 
 
+def find_value(module: str, name: str) -> object:
+    """Return a value of a module by its old or its new name."""
+    other_module, _, new_name = current_name(module, name).rpartition(".")
+    return getattr(import_module(other_module or module), new_name)
+
+
+def old_names(module: str) -> Callable[[str], object]:
+    """Return the ``__getattr__`` of a module that has kept its path, which finds the old names in `NAMES`."""
+
+    def find(name: str) -> object:
+        if name not in NAMES[module]:
+            raise AttributeError(f"module {module!r} has no attribute {name!r}")
+        return find_value(module, name)
+
+    return find
+
+
 class OldModule(ModuleType):
     """Module at an old path, with the contents of the module at the new path."""
 
@@ -103,8 +127,7 @@ class OldModule(ModuleType):
         """Return a value of the new module, also by its old name."""
         if name.startswith("__") and name != "__all__":
             raise AttributeError(name)
-        module, _, new_name = current_name(self._target.__name__, name).rpartition(".")
-        return getattr(import_module(module) if module else self._target, new_name)
+        return find_value(self._target.__name__, name)
 
     def __dir__(self) -> list[str]:
         """List the names of the new module."""

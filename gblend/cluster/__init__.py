@@ -6,7 +6,7 @@
         worker.py              what workers can do, and what a task finds in their processes
           local_worker.py      a process of this machine
           ray_worker.py        a process of a cluster
-          ray_group.py         several processes that share every batch, with one group_desk.py for their tasks
+          ray_group.py         several processes that share every batch, with one group_relay.py for their tasks
         worker_log.py          lines and progress on their way from a cluster to the terminal
 
 ``probe_service.py`` trains probes beside their run, and ``evaluate_run.py`` evaluates one. ``embed_workers.py`` adds

@@ -23,7 +23,7 @@ from gblend.schemas.layout import ShardDone
 from gblend.storage.machine_limits import can_add_nodes, read_node_limits
 
 WORKER_BYTES = 2 * 1024**3
-"""Memory for a worker without a GPU: a network, and a batch of pictures in it."""
+"""Memory for a worker without a GPU: a network, and a batch of frames in it."""
 
 
 def spread_rows(

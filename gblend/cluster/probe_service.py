@@ -71,7 +71,7 @@ class ProbeClient:
             except Empty:
                 return {}
             if result.token != request.token:
-                return {}  # It answers a request from before a restart of the run, and may be an error of that time.
+                return {}  # The response is from before a restart of the run, and may be an error of that time.
             if result.error:
                 raise RuntimeError(result.error)
             return {result.branch: result.state}
@@ -128,7 +128,7 @@ def serve_probes(data: str, compute: ComputeConfig, *, listener: Listener, stora
 
 @dataclass(kw_only=True)
 class ProbeService:
-    """Answers the requests of a `ProbeClient`. The probes of a request are trained like runs: from a queue, by workers.
+    """Serves the requests of a `ProbeClient`. The probes of a request are trained like runs: from a queue, by workers.
 
     There is a worker for each probe, of as many processes as the run has. Afterwards, its machines are free for others.
     """
@@ -163,7 +163,7 @@ class ProbeService:
                 continue
             try:
                 self.start(request)
-            except Exception as error:  # The run waits for an answer, so it must learn of any error.
+            except Exception as error:  # The run waits for a response, so it must learn of any error.
                 self.fail(request.task, f"the probes of {request.task.name} could not be started", error)
 
     def start(self, request: ProbeRequest) -> None:
@@ -207,25 +207,25 @@ class ProbeService:
         """Train the probes of these branches, and send their results."""
 
         def finish(index: int, state: State) -> None:
-            self.answer(task, branches[index], state=state)
+            self.response(task, branches[index], state=state)
 
         def fail(index: int, reason: str) -> None:
-            self.answer(task, branches[index], error=f"{queue.tasks[index].title} failed: {reason}")
+            self.response(task, branches[index], error=f"{queue.tasks[index].title} failed: {reason}")
 
         name = f"probes of {task.name}"
         workers = [self.make_worker(f"{name}, group {number}", task.workers) for number in range(len(branches))]
         try:
             with at_work(workers, queue, finish=finish, fail=fail):
                 queue.wait()
-        except Exception as error:  # The run waits for an answer, so it must learn of any error.
+        except Exception as error:  # The run waits for a response, so it must learn of any error.
             self.fail(task, f"the {name} failed", error)
 
     def fail(self, task: ProbeTask, what: str, error: Exception) -> None:
         """Tell the run that all unfinished probes of a task have failed."""
         for branch in task.branches:
-            self.answer(task, branch, error=f"{what}: {error_reason(error)}")
+            self.response(task, branch, error=f"{what}: {error_reason(error)}")
 
-    def answer(self, task: ProbeTask, branch: str, *, state: State | None = None, error: str = "") -> None:
+    def response(self, task: ProbeTask, branch: str, *, state: State | None = None, error: str = "") -> None:
         """Send the result of a probe that was not dropped. After an error, a new request starts the probe again."""
         with self.lock:
             if self.states.get((task.key, branch), {}) is not None:

@@ -1,7 +1,7 @@
 """Groups of Ray Train workers, which share every batch of a task.
 
 A group works on one task after another, because starting it takes tens of seconds. It gets them from an actor on the
-driver's node (`gblend.cluster.group_desk`).
+driver's node (`gblend.cluster.group_relay`).
 
 Ray 2.60 restarts a group when a worker fails, but ends the training if a worker is lost while it receives the function.
 `fit_with_restarts` then starts a new group. Ray 2.61 restarts the group itself.
@@ -22,7 +22,7 @@ from ray.exceptions import RayActorError, RayError
 from ray.train.v2._internal.callbacks.datasets import DatasetsCallback
 from ray.train.v2._internal.execution.callback import ControllerCallback
 
-from gblend.cluster.group_desk import GroupDesk
+from gblend.cluster.group_relay import GroupRelay
 from gblend.cluster.placement import resources_of
 from gblend.cluster.ray_storage import ray_storage
 from gblend.cluster.ray_worker import RayWorker, count_sharers
@@ -48,19 +48,19 @@ class RayGroup:
         its own state below ``storage``, a directory shared by the nodes, until the end.
         """
         self._name, self._compute, self._listener, self._storage = name, compute, listener, storage
-        self._desk: Any = None
+        self._relay: Any = None
         self._fitting: threading.Thread | None = None
         self._stopped = False
 
     def start(self) -> None:
         """Start the group, and wait until there is room for it."""
         # Every worker may wait for a task, in a thread of the actor, and so may this process.
-        self._desk = start_on_this_node(GroupDesk, threads=self._compute.world_size + 4)
-        self._fitting = threading.Thread(target=self._fit, args=(self._desk,), daemon=True)
+        self._relay = start_on_this_node(GroupRelay, threads=self._compute.world_size + 4)
+        self._fitting = threading.Thread(target=self._fit, args=(self._relay,), daemon=True)
         self._fitting.start()
         if self._stopped:  # Before there was a group to end.
             self.stop()
-        end: Any = ray.get(self._desk.wait_for_workers.remote())
+        end: Any = ray.get(self._relay.wait_for_workers.remote())
         if end is not None:
             raise RuntimeError(end)
 
@@ -72,8 +72,8 @@ class RayGroup:
         if self._fitting is None or not self._fitting.is_alive():
             self.start()
         with self._listener.expect(report) as number:
-            # Within a list, the desk gets a reference, and only the workers read the task.
-            result, end = ray.get(self._desk.run.remote([ray.put((task, number))]))
+            # Within a list, the relay gets a reference, and only the workers read the task.
+            result, end = ray.get(self._relay.run.remote([ray.put((task, number))]))
         if result is None:
             assert self._fitting is not None
             self._fitting.join(STOP_TIMEOUT_S)
@@ -83,21 +83,21 @@ class RayGroup:
     def stop(self) -> None:
         """End the group, also one that still waits for room."""
         self._stopped = True
-        if self._desk is None or self._fitting is None:
+        if self._relay is None or self._fitting is None:
             return
         with suppress(RayError):
-            controller: Any = ray.get(self._desk.close.remote("it was stopped"))
+            controller: Any = ray.get(self._relay.close.remote("it was stopped"))
             if controller is not None:
                 ray.get(controller.abort.remote())  # As Ray Train does after Ctrl-C. The controller ends with an error.
         self._fitting.join(STOP_TIMEOUT_S)
         self._listener.hear(Presence(worker=self._name, is_here=False))
 
-    def _fit(self, desk: Any) -> None:
+    def _fit(self, relay: Any) -> None:
         """Run Ray Train until the group ends, and tell those who wait for it why."""
         end = "its group has ended"
         try:
             fit_with_restarts(
-                lambda restarts: self._fit_once(desk, restarts),
+                lambda restarts: self._fit_once(relay, restarts),
                 restarts=self._compute.restarts,
                 name=self._name,
                 log=self._listener.log,
@@ -105,16 +105,16 @@ class RayGroup:
         except Exception as error:  # Whatever it is, the other threads must not wait for ever.
             end = error_reason(error)
         with suppress(RayError):
-            ray.get(desk.close.remote(end))
+            ray.get(relay.close.remote(end))
 
-    def _fit_once(self, desk: Any, restarts: int) -> None:
+    def _fit_once(self, relay: Any, restarts: int) -> None:
         """Run Ray Train, which may restart the group this often."""
         compute, log = self._compute, self._listener.log
         filesystem, root = ray_storage(self._storage)
         directory = f"{RAY_PREFIX}{time.time_ns()}"  # New each time: it holds the state of Ray Train, not the progress.
         trainer = GroupTrainer(
             _work_on_tasks,
-            train_loop_config={"name": self._name, "compute": compute, "desk": desk, "log": log},
+            train_loop_config={"name": self._name, "compute": compute, "relay": relay, "log": log},
             scaling_config=ray.train.ScalingConfig(
                 num_workers=compute.world_size
                 if compute.min_workers is None
@@ -128,7 +128,7 @@ class RayGroup:
                 storage_filesystem=filesystem,
                 failure_config=ray.train.FailureConfig(max_failures=restarts),
                 callbacks=[
-                    cast(Any, _SendController(desk)),
+                    cast(Any, _SendController(relay)),
                     *([_ReportFailures(log, self._name)] if compute.restarts else []),
                 ],
             ),
@@ -155,7 +155,7 @@ def _work_on_tasks(settings: dict[str, Any]) -> None:
     """Work on the tasks that the group gets. Every worker of the group calls this."""
     compute: ComputeConfig = settings["compute"]
     log: WorkerLog = settings["log"]
-    desk, is_first, number = settings["desk"], ray.train.get_context().get_world_rank() == 0, 0
+    relay, is_first, number = settings["relay"], ray.train.get_context().get_world_rank() == 0, 0
     set_up_process(compute)
     if is_first:
         log.put(Presence(worker=settings["name"], is_here=True))
@@ -171,11 +171,11 @@ def _work_on_tasks(settings: dict[str, Any]) -> None:
         say=log.put,
         report=report,
     )
-    while (sent := ray.get(desk.take.remote())) is not None:
+    while (sent := ray.get(relay.take.remote())) is not None:
         task, number = ray.get(sent[0])
         result = task.work(process)
         if is_first:
-            ray.get(desk.finish.remote(pickle.dumps(result)))
+            ray.get(relay.finish.remote(pickle.dumps(result)))
         distributed.barrier()  # No worker asks for the next task before this one is marked as finished.
 
 
@@ -208,11 +208,11 @@ def fit_with_restarts(fit: Callable[[int], None], *, restarts: int, name: str, l
 class _SendController(ControllerCallback):
     """Sends the handle of Ray Train's controller to the driver, which aborts it to stop a group."""
 
-    def __init__(self, desk: Any) -> None:
-        self.desk = desk
+    def __init__(self, relay: Any) -> None:
+        self.relay = relay
 
     def after_controller_start(self, train_run_context: Any) -> None:
-        end: Any = ray.get(self.desk.set_controller.remote(ray.get_runtime_context().current_actor))
+        end: Any = ray.get(self.relay.set_controller.remote(ray.get_runtime_context().current_actor))
         if end is not None:
             raise RuntimeError(end)
 

@@ -111,7 +111,7 @@ class RunQueue:
             return lost
 
     def complete(self) -> None:
-        """Say that no more tasks will be added, so that workers without a task can end."""
+        """Report that no more tasks will be added, so that workers without a task can end."""
         with self._changed:
             self._complete = True
             self._changed.notify_all()

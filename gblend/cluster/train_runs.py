@@ -157,7 +157,7 @@ class RunsReport:
             self._end(index)
 
     def fail(self, index: int, reason: str) -> None:
-        """Say why a run has failed."""
+        """Explain why a run has failed."""
         with self._lock:
             self.say(f"{self.runs[index].title} failed: {reason}")
             self._end(index)

@@ -31,7 +31,7 @@ class EncodersConfig:
     """Encoders that replace the built-in ones: pre-trained networks by name, or your own as ``module:callable``.
 
     Pre-trained networks are ``timm:NAME``, ``timm:FOLDER``, ``torchvision:NAME`` and ``transformers:NAME``. They read
-    frames, optical flow or sound, prepared as in their training.
+    frames, optical flow or audio, prepared as in their training.
 
     Your own callable gets the number of input channels. It returns a ``torch.nn.Module`` that maps (batch, channels,
     ...) to (batch, output_dim) and has the attribute ``output_dim``.
@@ -44,7 +44,7 @@ class EncodersConfig:
     logmel: str | None = None
     """Your own encoder of log-mel: (batch, 1, time, mel)."""
     waveform: str | None = None
-    """Encoder of the sound itself, such as ``transformers:facebook/wav2vec2-base-960h``. Your own reads
+    """Encoder of the audio itself, such as ``transformers:facebook/wav2vec2-base-960h``. Your own reads
     (batch, 1, samples)."""
     other: dict[str, str] = field(default_factory=dict)
     """Encoders of your own modalities: the name of the modality, then ``module:callable``."""
@@ -57,17 +57,17 @@ class EncodersConfig:
     learning_rate_factor: float = 0.1
     """Learning rate of pre-trained networks, relative to that of everything else."""
     size_px: int | None = None
-    """Height and width of the pictures that pre-trained networks read. None is the size they were trained with.
+    """Height and width of the frames that pre-trained networks read. None is the size they were trained with.
     A smaller size is faster. Some networks take one size only."""
 
     def __post_init__(self) -> None:
-        for name, path in self.places().items():
+        for name, path in self.paths().items():
             module, _, attribute = path.partition(":")
             if module in LIBRARIES and attribute:
                 if name not in LIBRARIES[module]:
                     raise ValueError(
                         f"model.encoders.{name} cannot be {path!r}: networks of {module} read "
-                        f"{' and '.join(LIBRARIES[module])}; for sound, set waveform to transformers:NAME, store "
+                        f"{' and '.join(LIBRARIES[module])}; for audio, set waveform to transformers:NAME, store "
                         "features with `gblend embed`, or give a module:callable"
                     )
             elif not (module and attribute.isidentifier()):
@@ -94,10 +94,12 @@ class EncodersConfig:
                     f"model.encoders.{item.name} has no effect with model.encoders.trained {self.trained}; leave it out"
                 )
 
-    def places(self) -> dict[str, str]:
+    def paths(self) -> dict[str, str]:
         """Return the encoder by modality, for the modalities whose built-in one is replaced."""
         known = {name: getattr(self, name) for name in STORED_MODALITIES}
         return {name: path for name, path in (known | self.other).items() if path is not None}
+
+    places = paths  # Its name in earlier releases.
 
     def pretrained(self) -> tuple[str, ...]:
         """Return the modalities that have a pre-trained network.
@@ -105,7 +107,7 @@ class EncodersConfig:
         >>> EncodersConfig(rgb="timm:resnet18.a1_in1k", logmel="mine:make").pretrained()
         ('rgb',)
         """
-        return tuple(name for name, path in self.places().items() if path.partition(":")[0] in LIBRARIES)
+        return tuple(name for name, path in self.paths().items() if path.partition(":")[0] in LIBRARIES)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -126,7 +128,7 @@ class ModelConfig:
     """Channels of the first stage. Each stage doubles them. Published networks have 64."""
     visual_grid: int = 1
     """Average the last features over a grid of N x N cells. 1 is global average pooling, as in the paper.
-    A finer grid keeps positions, which helps with small pictures."""
+    A finer grid keeps positions, which helps with small frames."""
     visual_weights: str | None = None
     """Pre-trained weights of the encoders of frames and flow: path or URL of a state dict with torchvision's names."""
     r2plus1d_middle: Literal["convolution", "block"] = "convolution"

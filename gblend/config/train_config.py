@@ -6,7 +6,7 @@ Why some settings are as they are:
   Its unit cancels in the weights. Scores of finished runs stay cross-entropy, because predictors that join heads have
   probabilities and no logits.
 - ``optim.momentum`` is None by default, not 0.9, so that a momentum for an optimiser without one can be refused.
-- ``input.jitter_px`` may exceed the stored size, because augmentation enlarges only part of a training picture. Central
+- ``input.jitter_px`` may exceed the stored size, because augmentation enlarges only part of a training frame. Central
   windows, on which losses are measured, are never enlarged.
 """
 
@@ -193,7 +193,7 @@ class TrainConfig:
     ``zero`` keeps them and trains only the heads that have an input."""
     modality_dropout: float = 0.0
     """Share of the training clips of which the fused head gets all modalities but one, chosen at random.
-    So it also learns to answer for clips that lack one. The heads of the modalities see all clips."""
+    So it also learns to predict for clips that lack one. The heads of the modalities see all clips."""
     input: InputConfig = field(default_factory=InputConfig)
     """Windows that the network sees."""
     model: ModelConfig = field(default_factory=ModelConfig)

@@ -12,7 +12,7 @@ from gblend.schemas import DatasetInfo, Task, require_schema
 from gblend.schemas.layout import require_annotations_name
 from gblend.schemas.tables import annotations_schema, own_columns, pc
 from gblend.schemas.task import decode_tasks
-from gblend.storage.dataset_files import REMEDY, read_annotations_table
+from gblend.storage.dataset_files import HINT, read_annotations_table
 from gblend.storage.files import exists
 
 _read_table = lru_cache(maxsize=1)(read_annotations_table)
@@ -28,7 +28,7 @@ def read_annotations(data: str, info: DatasetInfo, fold: str = "") -> pa.Table:
         )
     table = _read_table(data, info.annotations)
     path = f"{data.rstrip('/')}/{info.annotations}"
-    require_schema(table.schema, annotations_schema(info.tasks), what=path, remedy=REMEDY)
+    require_schema(table.schema, annotations_schema(info.tasks), what=path, remedy=HINT)
     if fold:
         column, _, value = fold.partition("=")
         texts = fold_texts(table, column, info.tasks, data=data).to_pylist()

@@ -32,7 +32,7 @@ class Batch:
     present: dict[str, Tensor]
     """Per modality, bool (batch): whether the clip has the modality."""
     enlarged: Tensor
-    """float32 (batch): size of the clip's pictures relative to central windows. Displacements grow by the same
+    """float32 (batch): size of the clip's frames relative to central windows. Displacements grow by the same
     factor."""
 
     @property
@@ -96,12 +96,12 @@ def training_batches(
     min_batch = count // steps
     if min_batch < MIN_CLIPS * world * micro_batches:
         max_workers = min_batch // (MIN_CLIPS * micro_batches)
-        remedy = f"use at most {max_workers} worker{'s' if max_workers > 1 else ''}, or" if max_workers else "use"
+        hint = f"use at most {max_workers} worker{'s' if max_workers > 1 else ''}, or" if max_workers else "use"
         micro_text = f" with {micro_batches} micro-batches each" if micro_batches > 1 else ""
         raise ValueError(
             f"{count} training clips in batches of {min_batch} (batch_size {batch_size}) are too few for {world} "
             f"workers{micro_text}: a forward pass needs {MIN_CLIPS} clips for BatchNorm, and batches stay as near to "
-            f"batch_size as their number allows; {remedy} {'fewer micro_batches or ' if micro_text else ''}a larger "
+            f"batch_size as their number allows; {hint} {'fewer micro_batches or ' if micro_text else ''}a larger "
             "batch_size"
         )
     order = np.random.default_rng(entropy).permutation(count)

@@ -1,4 +1,4 @@
-"""The windows of a clip that a network sees: their position, and the augmentation of their picture and sound.
+"""The windows of a clip that a network sees: their position, and the augmentation of their video and audio.
 
 Training takes a random window of each clip, and measurements the central one. Multi-view evaluation takes several,
 spread evenly, and averages their probabilities:
@@ -11,7 +11,7 @@ spread evenly, and averages their probabilities:
     three crops      of each window: both ends and the middle of the longer side; centre: the middle alone
 
 All modalities are cut at the same window. If a clip has fewer starts than windows, some windows repeat, as with
-torchvision's ``UniformClipSampler``. In a picture that is no larger than the crop, the three crops are equal.
+torchvision's ``UniformClipSampler``. In a frame that is no larger than the crop, the three crops are equal.
 
 Masks over the log-mel are those of SpecAugment (Park et al. 2019). A mask is stored as two numbers from [0, 1), so that
 the random draw does not depend on sizes. Its span follows the rule of ``torchaudio.functional.mask_along_axis``: both
@@ -25,13 +25,16 @@ from typing import Literal
 import numpy as np
 from jaxtyping import Bool, Float, Float32
 
+from gblend.aliases import old_names
 from gblend.config import InputConfig
 from gblend.data.stored_clip import StoredClip
 from gblend.schemas import FeatureSpec
 from gblend.schemas.checks import require, require_choices
 from gblend.schemas.features import key_frame_before
-from gblend.storage.flac import read_levels, to_sound
+from gblend.storage.flac import read_levels, to_waveform
 from gblend.windows import audio_mask, frame_indices, mel_positions, start_count
+
+__getattr__ = old_names(__name__)
 
 Crops = Literal["centre", "three"]
 
@@ -50,9 +53,9 @@ class Window:
     left: float
     """Horizontal position of the crop, from 0 (left) to 1 (right)."""
     mirrored: bool
-    """Whether the picture is flipped left to right."""
+    """Whether the frame is flipped left to right."""
     short_side_px: int | None = None
-    """Length to which the short side of the picture is resized. None: the length for central windows."""
+    """Length to which the short side of the frame is resized. None: the length for central windows."""
     time_masks: tuple[Mask, ...] = ()
     """Masks over the frames of the log-mel."""
     band_masks: tuple[Mask, ...] = ()
@@ -66,7 +69,7 @@ class Views:
     windows_in_time: int = 10
     """Number of first frames, spread evenly (``--clips``). 1 is the central window."""
     crops: Crops = "centre"
-    """Crops of each window: the centre, or three along the longer side of the picture."""
+    """Crops of each window: the centre, or three along the longer side of the frame."""
 
     def __post_init__(self) -> None:
         require(self.windows_in_time >= 1, "clips", "at least 1", self.windows_in_time)
@@ -112,7 +115,7 @@ def even_starts(starts: int, windows: int) -> list[int]:
 
 
 def crop_positions(crops: Crops, *, height: int, width: int) -> list[tuple[float, float]]:
-    """Return the position (top, left) of every crop, from 0 to 1. In a square picture, the crops lie side by side.
+    """Return the position (top, left) of every crop, from 0 to 1. In a square frame, the crops lie side by side.
 
     >>> crop_positions("three", height=4, width=3)
     [(0.0, 0.5), (0.5, 0.5), (1.0, 0.5)]
@@ -161,7 +164,7 @@ def choose_window(
 
 
 def count_starts(clip: StoredClip, config: InputConfig, spec: FeatureSpec) -> int:
-    """Return the number of possible first frames of a window. In a clip without frames, its sound must fit.
+    """Return the number of possible first frames of a window. In a clip without frames, its audio must fit.
 
     >>> config, spec = InputConfig(frames=8), FeatureSpec()  # 15 frames/s
     >>> count_starts(StoredClip(rgb=[b""] * 30, flow=[b""] * 29), config, spec)
@@ -172,7 +175,7 @@ def count_starts(clip: StoredClip, config: InputConfig, spec: FeatureSpec) -> in
     counts = [len(images) for images in (clip.rgb, clip.flow) if images is not None]
     if counts:
         return start_count(min(counts), frames=config.frames, step=config.frame_step)
-    last_s = clip.audio_end_s - sound_length_s(config, spec)
+    last_s = clip.audio_end_s - audio_length_s(config, spec)
     return 1 + max(0, int(last_s * spec.rgb.fps + 1e-6))
 
 
@@ -215,10 +218,10 @@ def window_parts(
     return parts
 
 
-def sound_mask(
+def window_audio_mask(
     clip: StoredClip, window: Window, config: InputConfig, spec: FeatureSpec
 ) -> Bool[np.ndarray, " mel_frames"]:
-    """Return which log-mel frames of a window come from the sound track. The others are padding."""
+    """Return which log-mel frames of a window come from the audio track. The others are padding."""
     if clip.logmel is None:
         return np.zeros(config.mel_frames, dtype=bool)
     return audio_mask(
@@ -239,26 +242,26 @@ def count_samples(config: InputConfig, spec: FeatureSpec) -> int:
     >>> count_samples(InputConfig(frames=30, mel_frames=300, mel_alignment="exact"), spec) / 16_000
     3.0
     """
-    return round(sound_length_s(config, spec) * spec.waveform.sample_rate_hz)
+    return round(audio_length_s(config, spec) * spec.waveform.sample_rate_hz)
 
 
-def sound_length_s(config: InputConfig, spec: FeatureSpec) -> float:
-    """Return the length of the sound in a window."""
+def audio_length_s(config: InputConfig, spec: FeatureSpec) -> float:
+    """Return the length of the audio in a window."""
     if config.mel_alignment == "exact":
         return config.mel_frames * spec.logmel.hop_s
     return config.frames * config.frame_step / spec.rgb.fps
 
 
-def cut_sound(
+def cut_audio(
     clip: StoredClip, window: Window, config: InputConfig, spec: FeatureSpec
 ) -> Float32[np.ndarray, " sample"]:
-    """Return the samples of a window from -1 to 1, with silence where the clip has no sound."""
+    """Return the samples of a window from -1 to 1, with silence where the clip has no audio."""
     samples = np.zeros(count_samples(config, spec), dtype=np.float32)
     if clip.waveform is not None:
         levels = read_levels(memoryview(clip.waveform)) if clip.levels is None else clip.levels
         first = round(window.start_frame / spec.rgb.fps * spec.waveform.sample_rate_hz)
-        sound = to_sound(levels[first : first + len(samples)])
-        samples[: len(sound)] = sound
+        audio = to_waveform(levels[first : first + len(samples)])
+        samples[: len(audio)] = audio
     return samples
 
 

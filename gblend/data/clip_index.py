@@ -30,7 +30,7 @@ from gblend.schemas.features import SPEC_KEY, STORED_MODALITIES
 from gblend.schemas.layout import CLIPS_FILE, DATASET_FILE
 from gblend.schemas.tables import PRESENCE_COLUMNS, arrow_fields, has_modality, pc
 from gblend.schemas.tensor import TensorForm
-from gblend.storage.dataset_files import REMEDY, read_dataset_index
+from gblend.storage.dataset_files import HINT, read_dataset_index
 from gblend.storage.shard_files import ShardFiles
 
 TEXT_FIELDS = ("clip_ids", "groups", "shards", "uris")
@@ -115,7 +115,7 @@ def resolve_modalities(
     if missing:
         is_known = missing[0] in STORED_MODALITIES
         raise ValueError(
-            f"the data set has no modality {missing[0]!r}; it holds {', '.join(stored)}; add it with `gblend "
+            f"the dataset has no modality {missing[0]!r}; it holds {', '.join(stored)}; add it with `gblend "
             f"{'preprocess --modalities' if is_known else 'column --name'} {missing[0]}` or leave it out"
         )
     return tuple(name for name in stored if name in requested)
@@ -184,7 +184,7 @@ def _from_shards(files: ShardFiles, info: DatasetInfo, split: str, columns: list
 
 def _read_clips(files: ShardFiles, shard: ShardEntry, schema: pa.Schema) -> pa.Table:
     path, table = files.path(shard.name, CLIPS_FILE), files.read_table(shard.name, CLIPS_FILE)
-    require_schema(table.schema, schema, what=path, remedy=REMEDY)
+    require_schema(table.schema, schema, what=path, remedy=HINT)
     require_clips(table.num_rows, shard.clips, path)
     return table
 
@@ -213,9 +213,9 @@ def _check_labels(table: pa.Table, tasks: tuple[Task, ...], path: str) -> None:
         flat = column if task.kind == "single" else pc.list_flatten(column)
         outside = [label for label in flat.unique().to_pylist() if label is not None and not 0 <= label < classes]
         if outside:
-            raise ValueError(f"{path}: {task.column} is {outside[0]}, but there are {classes} classes; {REMEDY}")
+            raise ValueError(f"{path}: {task.column} is {outside[0]}, but there are {classes} classes; {HINT}")
         if task.kind == "multi" and flat.null_count:
-            raise ValueError(f"{path}: {flat.null_count} labels inside the lists of {task.column} are null; {REMEDY}")
+            raise ValueError(f"{path}: {flat.null_count} labels inside the lists of {task.column} are null; {HINT}")
 
 
 def _read_presence(
@@ -254,14 +254,14 @@ def _has_tensor(files: ShardFiles, info: DatasetInfo, shard: ShardEntry, modalit
 def require_clips(clips: int, expected: int, path: str) -> None:
     """Raise ``ValueError`` unless a file has as many clips as ``dataset.json`` states."""
     if clips != expected:
-        raise ValueError(f"{path} holds {clips} clips, {DATASET_FILE} says {expected}; {REMEDY}")
+        raise ValueError(f"{path} holds {clips} clips, {DATASET_FILE} says {expected}; {HINT}")
 
 
 def require_file(schema: pa.Schema, modality: str, info: DatasetInfo, path: str) -> None:
     """Raise ``ValueError`` unless the file of a modality has the schema that ``dataset.json`` describes."""
     if modality not in info.columns:
         expected = feature_schema(modality, info.features)  # pyright: ignore[reportArgumentType]
-        require_schema(schema, expected, what=path, remedy=REMEDY)
+        require_schema(schema, expected, what=path, remedy=HINT)
         return
     expected = tensor_schema(modality, info.columns[modality])
     require_schema(schema, expected, what=path, remedy="add it again with `gblend column`")

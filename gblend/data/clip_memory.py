@@ -55,14 +55,14 @@ def decode_once(
             decode = partial(_decode, images=ImageReader(clip, name, spec), modality=name, size=(height, width))
             decoded[name] = _DecodedImages(images, decode, row)
     if clip.waveform is not None and "waveform" in modalities:
-        sound = memoryview(clip.waveform)
+        audio = memoryview(clip.waveform)
         row = make_row if share is None else share("waveform", 1, decoded_bytes(clip, "waveform", config))
-        decoded["levels"] = np.frombuffer(row(0, lambda: read_levels(sound).data.cast("B")), dtype=np.int16)
+        decoded["levels"] = np.frombuffer(row(0, lambda: read_levels(audio).data.cast("B")), dtype=np.int16)
     return replace(clip, height=height, width=width, **decoded)
 
 
 def decoded_bytes(clip: StoredClip, modality: str, config: InputConfig) -> int:
-    """Return the memory that the decoded images or the sound of a clip take. A log-mel is not decoded."""
+    """Return the memory that the decoded images or the audio of a clip take. A log-mel is not decoded."""
     if modality == "waveform" and clip.waveform is not None:
         return 2 * count_levels(memoryview(clip.waveform))
     images = {"rgb": clip.rgb, "flow": clip.flow}.get(modality)
@@ -82,7 +82,7 @@ class _DecodedImages(Sequence[Encoded]):
     def __getitem__(self, at: int) -> Encoded:  # pyright: ignore[reportIncompatibleMethodOverride]
         if at not in self._decoded:
             image = self._images[at]
-            # Of films, only the images that windows read are computed. Others are empty.
+            # Of videos, only the images that windows read are computed. Others are empty.
             self._decoded[at] = self._row(at, lambda: self._decode(at).data.cast("B")) if len(image) else image
         return self._decoded[at]
 
@@ -93,8 +93,8 @@ def decoded_form(modality: str, config: InputConfig) -> str:
 
 
 def _size(clip: StoredClip, config: InputConfig) -> tuple[int, int]:
-    """Return the height and width of decoded pictures: those of windows, or the stored size if windows differ."""
-    is_stored_size = clip.height == 0 or config.jitter_px  # A height of 0 means no picture.
+    """Return the height and width of decoded frames: those of windows, or the stored size if windows differ."""
+    is_stored_size = clip.height == 0 or config.jitter_px  # A height of 0 means no frame.
     return (clip.height, clip.width) if is_stored_size else scaled_size(clip.height, clip.width, config, None)
 
 
@@ -145,7 +145,7 @@ class ClipMemory:
         return self._memory.buffer(name, make)
 
     def share(self, clip: int, config: InputConfig, modality: str, count: int, size: int) -> SharedRow:
-        """Return what keeps the decoded images or the sound of a clip: ``count`` rows of ``size`` bytes."""
+        """Return what keeps the decoded images or the audio of a clip: ``count`` rows of ``size`` bytes."""
         if self._memory.limit_bytes == 0:
             return make_row
         key = f"{modality} {decoded_form(modality, config)}"

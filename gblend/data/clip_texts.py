@@ -30,7 +30,7 @@ SPEECH_KEY = "speech"
 """Key in the description of a text: the `SpeechSource`."""
 
 TEXT_FIELDS = (pa.field("start_s", pa.float64()), pa.field("end_s", pa.float64()), pa.field("text", pa.string()))
-"""What a phrase has. A clip without sound has no list of phrases, and one in which nobody speaks an empty one."""
+"""What a phrase has. A clip without audio has no list of phrases, and one in which nobody speaks an empty one."""
 
 SENTENCE = r"\w\W*\s\W*\w|[\p{Han}\p{Hiragana}\p{Katakana}\p{Thai}]{2}"
 """Matches text of several words. Some languages have no spaces."""
@@ -84,7 +84,7 @@ class ClipTexts:
                 f"{self._column}` again first"
             )
         phrases = pa.ipc.open_file(self._store.read(f"{shard}/{feature_file(self._column)}")).read_all()["text"]
-        return [None if said is None else " ".join(said) for said in phrases.to_pylist()]
+        return [None if transcript is None else " ".join(transcript) for transcript in phrases.to_pylist()]
 
 
 def speech_sources(done: ShardDone) -> dict[str, SpeechSource]:

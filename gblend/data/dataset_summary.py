@@ -1,6 +1,6 @@
 """Summary of a dataset for reports: clips per split, missing and damaged clips, classes, and feature settings.
 
-`noted_clips` and `leaked_answers` are warnings, which `gblend preprocess` prints, too.
+`noted_clips` and `leaked_labels` are warnings, which `gblend preprocess` prints, too.
 """
 
 from collections import Counter, defaultdict
@@ -145,14 +145,18 @@ def _missing(ledger: pa.Table) -> tuple[MissingClips, ...]:
     return tuple(missing_clips)
 
 
-EXPECTED = frozenset({"no sound", "no picture", "other sound tracks left out", "other picture tracks left out"})
+EXPECTED = frozenset(
+    note.format(medium)
+    for note in ("no {}", "other {} tracks left out")
+    for medium in ("audio", "video", "sound", "picture")  # The last two are in the ledgers of earlier releases.
+)
 """Notes on stored clips that are no problem, or that the counts of the modalities show."""
 
 SAMPLE = 256
 """Number of clips whose features are compared."""
 
 MOST_UNEXPLAINED = 0.1
-"""Features give the answer away if they leave at most this share of the labels open that guessing gets wrong."""
+"""Features leak the label if they leave at most this share of the labels open that guessing gets wrong."""
 
 
 def noted_clips(summary: DatasetSummary) -> list[str]:
@@ -164,8 +168,8 @@ def noted_clips(summary: DatasetSummary) -> list[str]:
     return [f"{note} in {count} clip{'s' * (count != 1)}" for note, count in clips.most_common()]
 
 
-def leaked_answers(data: str, *, seed: int = 0) -> list[str]:
-    """Return the custom modalities whose few values tell the class. A network that reads them knows the answer.
+def leaked_labels(data: str, *, seed: int = 0) -> list[str]:
+    """Return the custom modalities whose few values tell the class. A network that reads them knows the label.
 
     Clips without such features are not looked at: nobody writes labels into a video.
     """
@@ -191,7 +195,7 @@ def leaked_answers(data: str, *, seed: int = 0) -> list[str]:
             if guessed_wrong and 2 * len(labels) <= total.total() and unexplained <= MOST_UNEXPLAINED * guessed_wrong:
                 sentences.append(
                     f"{name} has {len(labels)} values in {total.total()} clips, which tell the class of {task.name}: "
-                    "networks can read the answer"
+                    "networks can read the label"
                 )
     return sentences
 

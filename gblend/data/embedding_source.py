@@ -64,7 +64,7 @@ class EmbeddingSource(SpeechSource):
     fps: float
     """Feature vectors per second; 0 for text, which has one vector."""
     column: str = ""
-    """The column of text that it reads; empty if it reads pictures or sound."""
+    """The column of text that it reads; empty if it reads video or audio."""
 
     @property
     def model(self) -> str:

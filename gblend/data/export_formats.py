@@ -3,20 +3,20 @@
 WebDataset: tar files of samples, which many trainers stream.
 
     OUT/train/000000.tar            one for each shard of the dataset
-    OUT/description.json            class names, and how pictures and sound were computed
+    OUT/description.json            class names, and how video and audio were computed
 
     train-000012.json               id, source, times, split, group and labels of a sample
     train-000012.cls                class index, or -1; only if the dataset has one task with one class per clip
-    train-000012.rgb.0000.jpg       the stored picture; flow.0000.jpg the same
-    train-000012.waveform.flac      the stored sound
+    train-000012.rgb.0000.jpg       the stored image; flow.0000.jpg the same
+    train-000012.waveform.flac      the stored audio
     train-000012.logmel.npy         float16 (time, mel); tensors of your own the same, with names in lower case, because
                                     the library reads ``Look`` as ``look``
 
-Samples are numbered, because dots in a clip id would count as the start of the field's name. They have as many pictures
+Samples are numbered, because dots in a clip id would count as the start of the field's name. They have as many images
 as the clip, and none of what it lacks.
 
 The other formats are tables with a row per clip: columns of the manifest, ``label`` (or ``label_TASK`` with several
-tasks), the stored pictures with their times, ``waveform`` as FLAC, ``logmel`` and tensors of your own. What a clip
+tasks), the stored images with their times, ``waveform`` as FLAC, ``logmel`` and tensors of your own. What a clip
 lacks is null.
 
     OUT/data/train-00000-of-00002.parquet      Hugging Face, in the layout that ``load_dataset`` and the hub recognise;
@@ -42,7 +42,7 @@ HUGGINGFACE_SPLITS = {"val": "validation"}
 """Names that ``datasets`` gives to splits, where they differ."""
 
 HUGGINGFACE_ROWS = 8
-"""Clips that are held in memory and written at a time. Long clips have thousands of pictures."""
+"""Clips that are held in memory and written at a time. Long clips have thousands of images."""
 
 LANCE_VERSION = "2.2"
 """Version of the format. The library's default changes between its releases."""
@@ -175,7 +175,7 @@ def _sample(clip: ExportedClip) -> dict[str, Any]:
     for modality in ("rgb", "flow"):
         if modality in times_s:
             suffix = clip.codec(modality)
-            fields |= {f"{modality}.{i:04d}.{suffix}": image for i, image in enumerate(clip.pictures(modality))}
+            fields |= {f"{modality}.{i:04d}.{suffix}": image for i, image in enumerate(clip.images(modality))}
     if media.waveform is not None:
         fields["waveform.flac"] = bytes(media.waveform)
     if media.logmel is not None:

@@ -34,13 +34,13 @@ class ExportedClip:
     labels: dict[str, Any]
     """Class index per task name, or a list of them for a multi-label task; None if the clip is not labelled."""
     media: StoredClip
-    """Pictures, sound and custom tensors, as they are stored."""
+    """Images, audio and custom tensors, as they are stored."""
     times_s: dict[str, list[float]]
-    """For ``rgb`` and ``flow``, the time of every picture from the start of the clip."""
+    """For ``rgb`` and ``flow``, the time of every image from the start of the clip."""
     features: FeatureSpec
     """How the media are stored."""
 
-    def pictures(self, modality: Literal["rgb", "flow"]) -> list[bytes]:
+    def images(self, modality: Literal["rgb", "flow"]) -> list[bytes]:
         """Return the image files of a modality, in the size of a frame: stored JPEGs as they are, others as PNG."""
         if self.codec(modality) == "jpg":
             return [bytes(image) for image in (self.media.rgb if modality == "rgb" else self.media.flow) or ()]
@@ -60,7 +60,7 @@ class ExportedClip:
         row |= {label_column(task, len(self.labels)): label for task, label in self.labels.items()}
         for name, times_s in self.times_s.items():
             assert name in ("rgb", "flow")
-            row |= {name: self.pictures(name) or None, f"{name}_times_s": times_s or None}
+            row |= {name: self.images(name) or None, f"{name}_times_s": times_s or None}
         if self.media.waveform is not None:
             row["waveform"] = bytes(self.media.waveform)
         if self.media.logmel is not None:

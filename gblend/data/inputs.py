@@ -16,7 +16,7 @@ from torch import Tensor
 
 from gblend.channel_statistics import RGB_MEAN, RGB_STD
 from gblend.config import InputConfig
-from gblend.data.choose_window import Window, apply_masks, cut_sound, window_mel_positions
+from gblend.data.choose_window import Window, apply_masks, cut_audio, window_mel_positions
 from gblend.data.image_reader import ImageReader
 from gblend.data.stored_clip import StoredClip
 from gblend.schemas import FeatureSpec, TensorSpec
@@ -47,7 +47,7 @@ def cut_window(
         elif modality == "logmel":
             arrays[modality] = _cut_logmel(clip, window, config, spec)
         elif modality == "waveform":
-            arrays[modality] = cut_sound(clip, window, config, spec)[None]
+            arrays[modality] = cut_audio(clip, window, config, spec)[None]
         elif modality == "rgb":
             arrays[modality] = _cut_rgb(clip, window, config, spec)
         else:
@@ -111,7 +111,7 @@ def custom_inputs(
 def window_spec(spec: FeatureSpec, config: InputConfig) -> FeatureSpec:
     """Return the feature spec of central windows.
 
-    Resizing a picture scales its displacements too, so the spec's bound is in pixels of the resized picture. The
+    Resizing a frame scales its displacements too, so the spec's bound is in pixels of the resized frame. The
     quantised levels do not change, and no precision is lost.
 
     >>> small = window_spec(FeatureSpec(), InputConfig(scale_px=64, crop_px=56))
@@ -123,7 +123,7 @@ def window_spec(spec: FeatureSpec, config: InputConfig) -> FeatureSpec:
 
 
 def enlargement(window: Window, spec: FeatureSpec, config: InputConfig) -> float:
-    """Return the size of the window's picture, and so of displacements, relative to that of a central window.
+    """Return the size of the window's frame, and so of displacements, relative to that of a central window.
 
     >>> window = Window(start_frame=0, top=0.0, left=0.0, mirrored=False, short_side_px=80)
     >>> enlargement(window, FeatureSpec(), InputConfig(scale_px=64, crop_px=56))
@@ -133,7 +133,7 @@ def enlargement(window: Window, spec: FeatureSpec, config: InputConfig) -> float
 
 
 def _stored_px(spec: FeatureSpec) -> int:
-    """Return the length of the short side of stored pictures."""
+    """Return the length of the short side of stored frames."""
     return min(spec.rgb.fixed_size_px or (spec.rgb.short_side_px,))
 
 
@@ -142,12 +142,12 @@ def to_inputs(
 ) -> dict[str, Tensor]:
     """Convert a batch of window arrays to float inputs (batch, channels, ...) on the same device.
 
-    Pictures and log-mel are standardised; flow is converted to displacements in pixels. Custom tensors are already
+    Frames and log-mel are standardised; flow is converted to displacements in pixels. Custom tensors are already
     standardised (`custom_input`), and encoders of the waveform prepare it themselves. An untrained BatchNorm expects
     standardised data: without standardising, the loss of the log-mel head starts at 8 to 16 nats instead of
     ln(classes), and its G measures scale, not learning.
 
-    The ``spec`` must come from `window_spec`, so that displacements are in pixels of the picture that the network sees,
+    The ``spec`` must come from `window_spec`, so that displacements are in pixels of the frame that the network sees,
     and ``enlarged`` from `enlargement`; None stands for 1.
     """
     inputs: dict[str, Tensor] = {}
@@ -225,14 +225,14 @@ def _window_images(images: ImageReader, window: Window, config: InputConfig) -> 
 
 
 def _short_side_px(stored_px: int, config: InputConfig, window: Window | None) -> int:
-    """Return the length to which the short side of a picture is resized; without a window, that of central windows."""
+    """Return the length to which the short side of a frame is resized; without a window, that of central windows."""
     if window is not None and window.short_side_px is not None:
         return window.short_side_px
     return config.scale_px if config.scale_px is not None else max(stored_px, config.crop_px)
 
 
 def scaled_size(height: int, width: int, config: InputConfig, window: Window | None) -> tuple[int, int]:
-    """Return the height and width of a picture after resizing for a window; without one, for central windows."""
+    """Return the height and width of a frame after resizing for a window; without one, for central windows."""
     short = _short_side_px(min(height, width), config, window)
     if short == min(height, width):
         return height, width
@@ -241,13 +241,13 @@ def scaled_size(height: int, width: int, config: InputConfig, window: Window | N
 
 
 def resize(image: np.ndarray, size: tuple[int, int]) -> np.ndarray:
-    """Resize a picture to this height and width."""
+    """Resize a frame to this height and width."""
     is_smaller = min(size) < min(image.shape[:2])
     return cv2.resize(image, size[::-1], interpolation=cv2.INTER_AREA if is_smaller else cv2.INTER_LINEAR)
 
 
 def _cut_into(target: np.ndarray, image: np.ndarray, window: Window, config: InputConfig) -> None:
-    """Write the window's crop of a picture with any number of channels to ``target``."""
+    """Write the window's crop of a frame with any number of channels to ``target``."""
     height, width = scaled_size(image.shape[0], image.shape[1], config, window)
     scaled = image if image.shape[:2] == (height, width) else resize(image, (height, width))
     top = round(window.top * (height - config.crop_px))

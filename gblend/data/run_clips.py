@@ -160,7 +160,7 @@ def run_notes(
     *,
     empty: list[str],
 ) -> tuple[str, ...]:
-    """Say what users should know about the clips of a run. ``empty`` are the modalities that no clip has."""
+    """Describe what users should know about the clips of a run. ``empty`` are the modalities that no clip has."""
     notes = [f"No clip has {name_some([MODALITY_TEXTS.get(name, name) for name in empty])}."] if empty else []
     notes += left_out_notes(opened, tasks)
     if not any(len(split.clips) for name, split in opened.items() if name != "train"):

@@ -48,7 +48,7 @@ class RunData:
     fingerprint: str = ""
     """Hash of clip ids, groups, labels and feature specs. It differs if the data differ."""
     annotations: str = ""
-    """Hash of what people say about the clips (`gblend.data.fingerprints`); empty if unknown."""
+    """Hash of the annotations of the clips (`gblend.data.fingerprints`); empty if unknown."""
     annotations_file: str = ""
     """Name of the table with them in the dataset directory; empty if there is none."""
     excluded: dict[str, int] | None = None
@@ -62,7 +62,7 @@ class RunData:
     class_counts: Mapping[str, Sequence[int]] | None = None
     """Per task key, the number of clips of every class in T, from which class weights are computed."""
     inputs: RunDatasetInfo | None = None
-    """What the network reads and answers, for ``inputs.json`` of a run. None if the clips do not come from a dataset
+    """What the network reads and predicts, for ``inputs.json`` of a run. None if the clips do not come from a dataset
     directory."""
 
     @property

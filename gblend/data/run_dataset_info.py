@@ -65,7 +65,7 @@ class RunDatasetInfo:
         return {
             "tasks": [{**asdict(task), "classes": list(task.classes)} for task in self.tasks],
             "modalities": list(self.modalities),
-            "features": self.features.without_places().to_json(),
+            "features": self.features.without_paths().to_json(),
             "columns": {name: spec.to_json() for name, spec in self.columns.items()},
             "encoders": {name: source.to_json() for name, source in self.encoders.items()},
         }
@@ -143,7 +143,7 @@ def _require_tasks(tasks: tuple[Task, ...], run_tasks: tuple[Task, ...], data: s
         task = next((each for each in tasks if each.name == run_task.name or len(tasks) == len(run_tasks) == 1), None)
         if task is None or (task.kind == "multi" and run_task.kind == "single"):
             raise ValueError(
-                f"{data} has the tasks {names(tasks)}, the run was trained on {names(run_tasks)}; give a data set that "
+                f"{data} has the tasks {names(tasks)}, the run was trained on {names(run_tasks)}; give a dataset that "
                 "has these tasks"
             )
         if not set(task.classes) & set(run_task.classes):

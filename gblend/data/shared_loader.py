@@ -47,7 +47,7 @@ Request = tuple[str, tuple[str, ...], BatchIndex, Sequence[BatchIndex]]
 SAMPLED_WINDOWS = 8
 """Number of windows from which the bytes of an epoch are estimated."""
 
-_REMEDY = "use fewer --loader-processes, or a smaller batch"
+_HINT = "use fewer --loader-processes, or a smaller batch"
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -199,7 +199,7 @@ class SharedLoader:
                     raise
                 raise RuntimeError(
                     f"a loader process was killed ({_first_line(error)}): mostly for lack of memory, or of room in "
-                    f"/dev/shm; {_REMEDY}"
+                    f"/dev/shm; {_HINT}"
                 ) from error
             if isinstance(batch, Failure):
                 raise batch.as_error()
@@ -262,7 +262,7 @@ class _DatasetsByName:
             return PickledBatch(batch)
         except (RuntimeError, OSError) as error:
             line = f"a batch could not be handed over ({_first_line(error)}): mostly for lack of room in /dev/shm"
-            return Failure(line=f"{line}; {_REMEDY}", trace=traceback.format_exc(), of_the_user=False)
+            return Failure(line=f"{line}; {_HINT}", trace=traceback.format_exc(), of_the_user=False)
 
 
 def _initialise_process(_: int) -> None:

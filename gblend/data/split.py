@@ -26,7 +26,7 @@ SHOWN_NAMES = 5
 UNTRAINED = "No clip to train on has these classes of"
 """Begins the note of a run on classes that its network never names."""
 
-MODALITY_TEXTS = {"rgb": "pictures (rgb)", "logmel": "sound (logmel)", "waveform": "sound (waveform)"}
+MODALITY_TEXTS = {"rgb": "frames (rgb)", "logmel": "audio (logmel)", "waveform": "audio (waveform)"}
 """Modalities with another name in sentences."""
 
 
@@ -104,7 +104,7 @@ def choose_clips(
 
 
 def _why_empty(split: str, opened: Split, unknown: Sequence[LeftOut], missing: str) -> str:
-    """Say why no clip of a split can be used, and what to do."""
+    """Explain why no clip of a split can be used, and what to do."""
     names = ", ".join(opened.stored.present)
     if not opened.count("missing"):
         if unknown:
@@ -126,7 +126,7 @@ def name_some(names: Sequence[str]) -> str:
 
 
 def left_out_notes(splits: Mapping[str, Split], tasks: Mapping[str, Task]) -> tuple[str, ...]:
-    """Say which stored clips are not used, why, whether that costs a whole class, and how to keep them."""
+    """Report which stored clips are not used, why, whether that costs a whole class, and how to keep them."""
     counts: dict[tuple[str, tuple[str, ...], str], list[str]] = {}
     for name, split in splits.items():
         for clips in split.left_out:
@@ -206,7 +206,7 @@ def translate_clips(
 
 
 def unknown_class_notes(tasks: Mapping[str, Task], known: Mapping[str, Task]) -> tuple[str, ...]:
-    """Say which classes a network does not know in clips that it is scored on, because they may have several."""
+    """Report which classes a network does not know in clips that it is scored on, because they may have several."""
     several = {key: task for key, task in known.items() if task.kind == "multi"}
     unknown = {
         name: None

@@ -26,11 +26,11 @@ class StoredClip:
     """float16 (time, mel)."""
     audio_start_s: float = 0.0
     audio_end_s: float = 0.0
-    """The sound covers [audio_start_s, audio_end_s) of the clip; both are 0 without sound. The rest is padding."""
+    """The audio covers [audio_start_s, audio_end_s) of the clip; both are 0 without audio. The rest is padding."""
     waveform: Encoded | None = None
-    """The sound of the whole clip as a FLAC file (`gblend.storage.flac`)."""
+    """The audio of the whole clip as a FLAC file (`gblend.storage.flac`)."""
     levels: np.ndarray | None = None
-    """int16 (sample): the decoded sound. None: ``waveform`` must be decoded."""
+    """int16 (sample): the decoded audio. None: ``waveform`` must be decoded."""
     height: int = 0
     width: int = 0
     """Size of a frame in pixels; 0 without video."""
@@ -56,7 +56,7 @@ class StoredImages(Sequence[Encoded]):
 
 
 AUDIO_SPAN = ("audio_start_s", "audio_end_s")
-"""Columns of `StoredClip` that both files with sound have."""
+"""Columns of `StoredClip` that both files with audio have."""
 
 
 def _values_in_row(modality: str, row: pa.RecordBatch) -> Any:
@@ -92,9 +92,9 @@ def decode_clip_rows(
                 values |= {name: row.column(name)[0].as_py() for name in AUDIO_SPAN}
             continue
         if modality == "waveform":
-            sound = row.column("sound")[0]
-            if sound.is_valid:
-                values["waveform"] = sound.as_buffer()
+            audio = row.column("sound")[0]
+            if audio.is_valid:
+                values["waveform"] = audio.as_buffer()
                 values |= {name: row.column(name)[0].as_py() for name in AUDIO_SPAN}
             continue
         height = row.column("height")[0].as_py()

@@ -285,7 +285,7 @@ class StoredClipDataset(Dataset):
         window = self._window(clip, window_index)
         return {
             "arrays": cut_window(decoded, window, self._config, self._raw_spec, modalities, columns=self.columns),
-            # The file decides, not the index: a clip of one frame has a picture, but no flow.
+            # The file decides, not the index: a clip of one frame has a frame, but no flow.
             "present": {name: clip.has(name) for name in modalities},
             "enlarged": enlargement(window, self._spec, self._config),
         }

@@ -3,7 +3,7 @@
 Its tensors have plain units:
 
     rgb       uint8 (time, 3, height, width), as torchvision's transforms take it
-    flow      float32 (time, 2, height, width): horizontal and vertical displacement in pixels of this picture
+    flow      float32 (time, 2, height, width): horizontal and vertical displacement in pixels of this frame
     logmel    float32 (time, mel), natural logarithm
     waveform  float32 (sample), from -1 to 1
     custom    float32, as it was added: (channels), or (time, ..., channels)
@@ -76,7 +76,7 @@ class ClipDataset(Dataset[dict[str, Any]]):
         cache_gib: Largest size of these copies together. A larger split is read by byte ranges instead.
 
     Raises:
-        ValueError: The dataset is not finished, lacks the split or a modality, or its pictures are smaller than the
+        ValueError: The dataset is not finished, lacks the split or a modality, or its frames are smaller than the
             window.
     """
 
@@ -154,8 +154,8 @@ class ClipDataset(Dataset[dict[str, Any]]):
     def select_modalities(self, modalities: Sequence[str]) -> "ClipDataset":
         """Return a dataset with the same clips and windows that loads only some of the modalities.
 
-        A window lies where all pictures of a clip have frames. So ``ClipDataset(..., modalities=["rgb"])`` can cut it
-        at another place than a dataset with optical flow, which has fewer frames.
+        A window lies where all visual modalities of a clip have frames. So ``ClipDataset(..., modalities=["rgb"])`` can
+        cut it at another place than a dataset with optical flow, which has fewer frames.
         """
         unknown = [name for name in modalities if name not in self.modalities]
         if unknown:
@@ -210,7 +210,7 @@ class ClipDataset(Dataset[dict[str, Any]]):
         with a time axis, the number of steps of every clip without padding.
 
         Raises:
-            ValueError: The pictures differ in size.
+            ValueError: The frames differ in size.
         """
         batch = default_collate([{key: value for key, value in clip.items() if key != "inputs"} for clip in clips])
         tensors = {name: [clip["inputs"][name] for clip in clips] for name in clips[0]["inputs"]}

@@ -1,4 +1,4 @@
-"""Makes labelled video clips with sound, without a download: ale-py plays Atari 2600 games.
+"""Makes labelled video clips with audio, without a download: ale-py plays Atari 2600 games.
 
 The label of a clip is the joystick action that the player holds for its two seconds. An episode is one run of a game.
 It has one clip for each action, in random order, with random play of random length before each clip. So all classes are
@@ -37,7 +37,7 @@ ACTIONS = ("noop", "left", "right", "fire", "left-fire", "right-fire")
 GAMES = ("demon_attack", "enduro", "wizard_of_wor")
 """Three of the ten games that use all six actions, chosen by measured accuracy. Small networks that were trained for 15
 epochs on 720 clips reached an accuracy of .51 (rgb), .40 (flow) and .44 (log-mel) on 360 other clips, where chance is
-.17. Frames help most in demon_attack, sound helps most in wizard_of_wor, and both help in enduro. These clips had the
+.17. Frames help most in demon_attack, audio helps most in wizard_of_wor, and both help in enduro. These clips had the
 seeds 5,000 to 5,059, which plans with seed 0 and fewer than 5,000 episodes do not use."""
 
 CLIP_S = 2.0
@@ -46,11 +46,11 @@ CLIP_S = 2.0
 FPS = 30
 """Frames per second of a clip: half of the console's 60 Hz."""
 
-SOUND_HZ = 30_720
+AUDIO_HZ = 30_720
 """Sample rate of the emulator, which gives 512 samples per 60 Hz frame."""
 
 AAC_HZ = 32_000
-"""Sample rate of the sound in the file: the lowest rate of AAC that is not below the emulator's."""
+"""Sample rate of the audio in the file: the lowest rate of AAC that is not below the emulator's."""
 
 SILENCE = 128
 """Sample value of silence. The emulator's samples are unsigned bytes."""
@@ -88,12 +88,12 @@ class ClipPlan:
 
 @dataclass(frozen=True, kw_only=True, slots=True, eq=False)
 class Recording:
-    """Frames and sound of one clip."""
+    """Frames and audio of one clip."""
 
     frames: np.ndarray
     """uint8 [frame, height, width, rgb], with `FPS` frames per second."""
     samples: np.ndarray
-    """int16 [sample], mono, with `SOUND_HZ` samples per second. The first sample belongs to the first frame."""
+    """int16 [sample], mono, with `AUDIO_HZ` samples per second. The first sample belongs to the first frame."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -169,9 +169,9 @@ def write_clip(recording: Recording, path: Path) -> None:
             frame.pts = index
             container.mux(video.encode(frame))
         container.mux(video.encode(None))
-        sound = av.AudioFrame.from_ndarray(recording.samples[None], format="s16", layout="mono")
-        sound.sample_rate, sound.pts = SOUND_HZ, 0
-        container.mux(audio.encode(sound))  # This resamples to AAC_HZ.
+        waveform = av.AudioFrame.from_ndarray(recording.samples[None], format="s16", layout="mono")
+        waveform.sample_rate, waveform.pts = AUDIO_HZ, 0
+        container.mux(audio.encode(waveform))  # This resamples to AAC_HZ.
         container.mux(audio.encode(None))
     part.replace(path)
 
@@ -254,7 +254,7 @@ def _import_ale() -> ModuleType:
 
 
 def _start_console(game: str, *, seed: int) -> Any:
-    """Start a new console. A reset would keep the state of the sound chip, and the sound would not be repeatable."""
+    """Start a new console. A reset would keep the state of the audio chip, and the audio would not be repeatable."""
     _import_ale()
     from ale_py import ALEInterface, roms
 
@@ -263,7 +263,7 @@ def _start_console(game: str, *, seed: int) -> Any:
     console: Any = ALEInterface()
     console.setInt("random_seed", seed)
     console.setFloat("repeat_action_probability", 0.0)  # Hold exactly the given actions.
-    console.setBool("sound_obs", True)
+    console.setBool("audio_obs", True)
     console.loadROM(roms.get_rom_path(game))
     return console
 
@@ -278,16 +278,16 @@ def _random_play(rng: np.random.Generator, codes: Sequence[Any]) -> Iterator[Any
 
 
 def _record(console: Any, code: Any) -> Recording:
-    """Hold an action for one clip and record frames and sound."""
-    frames, sound = [], []
+    """Hold an action for one clip and record frames and audio."""
+    frames, audio = [], []
     for _ in range(round(CLIP_S * FPS)):
         pair = []
         for _ in range(2):
             _step(console, code)
             pair.append(console.getScreenRGB())
-            sound.append(console.getAudio().copy())
+            audio.append(console.getAudio().copy())
         frames.append(np.maximum(*pair))
-    samples = (np.concatenate(sound).astype(np.int16) - SILENCE) * 256
+    samples = (np.concatenate(audio).astype(np.int16) - SILENCE) * 256
     return Recording(frames=np.stack(frames), samples=samples)
 
 

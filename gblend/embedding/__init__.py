@@ -1,1 +1,1 @@
-"""Adds to a finished dataset what a pre-trained encoder says, what is said in the clips, or tensors of the user."""
+"""Add embeddings, transcripts or custom tensors to a dataset."""

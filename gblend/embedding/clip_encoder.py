@@ -1,4 +1,4 @@
-"""Encoders of stored clips: of their pictures, their sound or their text."""
+"""Encoders of stored clips: of their frames, their audio or their text."""
 
 import logging
 from collections import deque
@@ -15,8 +15,8 @@ from torch import Tensor
 from gblend.data.embedding_source import EmbeddingSource, is_same_model, modality_read_by
 from gblend.data.image_reader import ImageReader
 from gblend.data.stored_clip import StoredClip
-from gblend.embedding.picture_encoder import PictureEncoder, load_encoder
-from gblend.embedding.sound_encoder import SoundEncoder, load_sound_encoder
+from gblend.embedding.audio_encoder import AudioEncoder, load_audio_encoder
+from gblend.embedding.image_encoder import ImageEncoder, load_encoder
 from gblend.embedding.speech import load_recogniser, spoken_text
 from gblend.embedding.text_encoder import load_text_encoder
 from gblend.schemas.features import FeatureSpec, RgbSpec, StoredModality
@@ -33,7 +33,7 @@ END = torch.empty(0)
 """Marks the end of the clips."""
 
 BLACK = torch.zeros(1, 3, 64, 64, dtype=torch.uint8)
-"""A picture that shows how long the features are."""
+"""A frame that shows how long the features are."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -54,33 +54,33 @@ class ClipEncoder:
 def load_clip_encoder(
     name: str, features: FeatureSpec, *, device: str, fps: float, batch_size: int = 32, threads: int = 1
 ) -> ClipEncoder:
-    """Load an encoder (`sound_encoder.py`, `picture_encoder.py`), and check that the clips have what it reads.
+    """Load an encoder (`audio_encoder.py`, `image_encoder.py`), and check that the clips have what it reads.
 
-    It returns ``fps`` feature vectors per second. Threads decode and scale pictures while it works on batches of them.
+    It returns ``fps`` feature vectors per second. Threads decode and scale frames while it works on batches of them.
     """
     if modality_read_by(name) == "rgb":
         _require(features, "rgb", name, "")
-        pictures = load_encoder(name, device=torch.device(device))
+        frames = load_encoder(name, device=torch.device(device))
         return ClipEncoder(
             reads="rgb",
             encode=partial(
                 embed_clips,
-                prepare=partial(_prepare_pictures, pictures, features, fps),
-                encode=lambda prepared: pictures.encode(prepared.to(device)),
+                prepare=partial(_prepare_frames, frames, features, fps),
+                encode=lambda prepared: frames.encode(prepared.to(device)),
                 batch_size=batch_size,
                 threads=threads,
             ),
-            channels=lambda: pictures.encode(pictures.prepare(BLACK).to(device)).shape[1],
-            checksum=pictures.checksum,
+            channels=lambda: frames.encode(frames.prepare(BLACK).to(device)).shape[1],
+            checksum=frames.checksum,
         )
-    sound = load_sound_encoder(name, device=torch.device(device))
-    _require(features, "waveform", name, f" --waveform.sample-rate-hz {sound.sample_rate_hz}")
-    features.waveform.require_rate(sound.sample_rate_hz, encoder=name)
+    audio = load_audio_encoder(name, device=torch.device(device))
+    _require(features, "waveform", name, f" --waveform.sample-rate-hz {audio.sample_rate_hz}")
+    features.waveform.require_rate(audio.sample_rate_hz, encoder=name)
     return ClipEncoder(
         reads="waveform",
-        encode=partial(_encode_sound, sound, fps=fps),
-        channels=lambda: sound.encode(np.zeros(sound.sample_rate_hz, np.float32), fps=1.0).shape[1],
-        checksum=sound.checksum,
+        encode=partial(_encode_audio, audio, fps=fps),
+        channels=lambda: audio.encode(np.zeros(audio.sample_rate_hz, np.float32), fps=1.0).shape[1],
+        checksum=audio.checksum,
     )
 
 
@@ -118,7 +118,7 @@ def load_encoder_of(source: EmbeddingSource, features: FeatureSpec, *, device: s
 
     def encode(clips: Iterable[StoredClip]) -> Iterator[np.ndarray | None]:
         phrases = recogniser.transcribe_clips(clips, batch_size=1)
-        return words.encode(None if said is None else spoken_text(said) for said in phrases)
+        return words.encode(None if transcript is None else spoken_text(transcript) for transcript in phrases)
 
     return replace(words, reads="waveform", encode=encode)
 
@@ -131,13 +131,13 @@ def _require(features: FeatureSpec, modality: StoredModality, name: str, flags: 
         )
 
 
-def _prepare_pictures(encoder: PictureEncoder, features: FeatureSpec, fps: float, clip: StoredClip) -> Tensor | None:
-    """Return the input of an encoder for the pictures of a clip; None if it has none."""
-    pictures = pictures_of(clip, rgb=features.rgb, fps=fps)
-    return None if pictures is None else encoder.prepare(pictures)
+def _prepare_frames(encoder: ImageEncoder, features: FeatureSpec, fps: float, clip: StoredClip) -> Tensor | None:
+    """Return the input of an encoder for the frames of a clip; None if it has none."""
+    frames = frames_of(clip, rgb=features.rgb, fps=fps)
+    return None if frames is None else encoder.prepare(frames)
 
 
-def _encode_sound(encoder: SoundEncoder, clips: Iterable[StoredClip], *, fps: float) -> Iterator[np.ndarray | None]:
+def _encode_audio(encoder: AudioEncoder, clips: Iterable[StoredClip], *, fps: float) -> Iterator[np.ndarray | None]:
     for clip in clips:
         yield None if clip.waveform is None else encoder.encode(from_flac(memoryview(clip.waveform)), fps=fps)
 
@@ -153,8 +153,8 @@ def chosen_frames(stored: int, *, stored_fps: float, fps: float) -> list[int]:
     return [int(i * step + 1e-6) for i in range(stored) if i * step + 1e-6 < stored]
 
 
-def pictures_of(clip: StoredClip, *, rgb: RgbSpec, fps: float) -> Tensor | None:
-    """Return the chosen pictures of a clip: uint8 (picture, 3, height, width); None if it has no picture."""
+def frames_of(clip: StoredClip, *, rgb: RgbSpec, fps: float) -> Tensor | None:
+    """Return the chosen frames of a clip: uint8 (frame, 3, height, width); None if it has no video."""
     if clip.rgb is None:
         return None
     chosen = chosen_frames(len(clip.rgb), stored_fps=rgb.fps, fps=fps)
@@ -170,13 +170,13 @@ def embed_clips(
     batch_size: int,
     threads: int = 1,
 ) -> Iterator[np.ndarray | None]:
-    """Yield the features of every clip, (picture, channel), in order; None for a clip without pictures.
+    """Yield the features of every clip, (frame, channel), in order; None for a clip without frames.
 
-    ``prepare`` returns the input of the encoder for the pictures of a clip, or None if it has none. Some threads do
+    ``prepare`` returns the input of the encoder for the frames of a clip, or None if it has none. Some threads do
     this for the next clips, which one more thread reads, while ``encode`` computes the features of equal batches.
 
     >>> sizes = []
-    >>> encode = lambda pictures: (sizes.append(len(pictures)), pictures + 1)[1]
+    >>> encode = lambda frames: (sizes.append(len(frames)), frames + 1)[1]
     >>> prepare = lambda clip: torch.full((len(clip), 1), len(clip)) if clip else None
     >>> for features in embed_clips(["abc", "", "de"], prepare=prepare, encode=encode, batch_size=4, threads=2):
     ...     print(None if features is None else features.ravel().tolist())
@@ -188,14 +188,14 @@ def embed_clips(
     """
     lengths = deque[int | None]()
     prepared, features = list[Tensor](), list[Tensor]()
-    for pictures in _prepare_ahead(clips, prepare, threads):
-        lengths.append(None if pictures is None else len(pictures))
-        if pictures is not None:
-            if prepared and prepared[0].shape[1:] != pictures.shape[1:]:  # Pictures of one batch have one size.
+    for frames in _prepare_ahead(clips, prepare, threads):
+        lengths.append(None if frames is None else len(frames))
+        if frames is not None:
+            if prepared and prepared[0].shape[1:] != frames.shape[1:]:  # Frames of one batch have one size.
                 if sum(map(len, prepared)):
                     features.append(encode(torch.cat(prepared)).cpu())
                 prepared = []
-            prepared.append(pictures)
+            prepared.append(frames)
         while sum(map(len, prepared)) >= batch_size:
             joined = torch.cat(prepared)
             features.append(encode(joined[:batch_size]).cpu())
@@ -240,6 +240,6 @@ def _prepare_ahead(
 
         for _ in range(threads + AHEAD):
             submit_next()
-        while (pictures := waiting.popleft().result()) is not END:
+        while (frames := waiting.popleft().result()) is not END:
             submit_next()
-            yield pictures
+            yield frames

@@ -1,4 +1,4 @@
-"""Adds what a pre-trained encoder says about every clip, as one more modality of a dataset.
+"""Adds the embedding of every clip by a pre-trained encoder, as one more modality of a dataset.
 
 A clip gets a sequence of feature vectors at equal distances in time, or one vector of its text.
 """
@@ -33,15 +33,15 @@ class EmbedConfig:
     name: str
     """Name of the new modality."""
     text: str = ""
-    """Column of text to encode, instead of pictures or sound."""
+    """Column of text to encode, instead of video or audio."""
     fps: float = 2.0
     """Feature vectors per second. Text has one vector."""
     batch_size: int = 32
-    """Pictures or texts per batch."""
+    """Frames or texts per batch."""
     device: str = "cpu"
     """Device of the encoder."""
     threads: int = 1
-    """Threads that decode and scale pictures while the encoder works."""
+    """Threads that decode and scale frames while the encoder works."""
     on_change: Literal["refuse", "redo"] = "refuse"
     """Whether to refuse or replace a modality of this name that another encoder made."""
 

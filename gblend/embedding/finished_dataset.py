@@ -1,4 +1,4 @@
-"""A finished dataset that gets one more modality: tensors of the user, or what an encoder says about every clip.
+"""A finished dataset that gets one more modality: tensors of the user, or the embedding of every clip.
 
 Every shard gets one more file, and its ``done.json`` changes. Shards are finished one by one, and ``dataset.json`` is
 written last. So a job that was stopped leaves the dataset as it was, and continues when it runs again.

@@ -1,4 +1,4 @@
-"""Speech recognisers by name, which write down what is said in a clip.
+"""Speech recognisers by name, which write down the speech in a clip.
 
 transformers:NAME      a Whisper of the Hugging Face hub or a folder, such as ``openai/whisper-small``
 module:callable        your own function: samples (n) and their rate in Hz to a list of (start_s, end_s, text)
@@ -21,7 +21,7 @@ from gblend.schemas.features import FeatureSpec
 from gblend.storage.flac import from_flac
 
 SILENCE = 1e-3
-"""Largest level of a sound that needs no recogniser: -60 dB."""
+"""Largest level of an audio that needs no recogniser: -60 dB."""
 
 WHISPER_DECODING = 2
 """Revision of the rules in `gblend.embedding.whisper`. It is part of a Whisper's checksum, so raise it whenever the
@@ -36,21 +36,21 @@ class SpeechRecogniser:
     hear: Callable[[Sequence[Audio]], list[WindowTranscript]]
     """Returns the transcripts of some windows, which last up to ``window_s``."""
     sample_rate_hz: int
-    """Rate of the sound that it reads."""
+    """Rate of the audio that it reads."""
     window_s: float
-    """Longest sound that it reads at a time."""
+    """Longest audio that it reads at a time."""
     checksum: str
     """SHA-256 of the weights and the decoding rules, or of the code of a function without weights."""
     former_checksum: str | None = None
     """What versions of gblend that lost words stored for the same weights."""
 
-    def transcribe(self, sounds: Sequence[Audio]) -> list[list[Phrase]]:
+    def transcribe(self, waveforms: Sequence[Audio]) -> list[list[Phrase]]:
         """Return the transcript of each waveform. A window begins where the transcript of the one before it ends."""
-        phrases: list[list[Phrase]] = [[] for _ in sounds]
-        starts = dict.fromkeys(range(len(sounds)), 0)
+        phrases: list[list[Phrase]] = [[] for _ in waveforms]
+        starts = dict.fromkeys(range(len(waveforms)), 0)
         samples = int(min(self.window_s, 1e6) * self.sample_rate_hz)
         while starts:
-            windows = {at: sounds[at][start : start + samples] for at, start in starts.items()}
+            windows = {at: waveforms[at][start : start + samples] for at, start in starts.items()}
             audible = {at: window for at, window in windows.items() if np.abs(window).max(initial=0.0) > SILENCE}
             steps = dict.fromkeys(windows, samples)
             for at, transcript in zip(audible, self.hear(list(audible.values())) if audible else (), strict=True):
@@ -58,11 +58,11 @@ class SpeechRecogniser:
                 phrases[at] += [Phrase(p.start_s + offset_s, p.end_s + offset_s, p.text) for p in transcript.phrases]
                 if transcript.resume_s:
                     steps[at] = round(transcript.resume_s * self.sample_rate_hz)
-            starts = {at: start + steps[at] for at, start in starts.items() if start + steps[at] < len(sounds[at])}
+            starts = {at: start + steps[at] for at, start in starts.items() if start + steps[at] < len(waveforms[at])}
         return phrases
 
     def transcribe_clips(self, clips: Iterable[StoredClip], *, batch_size: int) -> Iterator[list[Phrase] | None]:
-        """Yield what is said in every clip, in order; None for a clip without sound."""
+        """Yield the speech in every clip, in order; None for a clip without audio."""
         source = iter(clips)
         while batch := list(islice(source, batch_size)):
             heard = [clip for clip in batch if clip.waveform is not None]

@@ -1,4 +1,4 @@
-"""Writes down what is said in every clip, as a column of text of a finished dataset.
+"""Writes down the speech in every clip, as a column of text of a finished dataset.
 
 Every shard gets a file with the phrases and their times. Networks do not read it: `gblend embed --text` does.
 """
@@ -58,7 +58,7 @@ class ShardTranscriber:
     reads = "waveform"
 
     def __init__(self, config: TranscribeConfig) -> None:
-        """Load the recogniser. It is a ``ValueError`` if the dataset has no sound for it."""
+        """Load the recogniser. It is a ``ValueError`` if the dataset has no audio for it."""
         self.config = config
         self.info = read_dataset_info(config.data)
         self.recogniser = load_recogniser(
@@ -84,7 +84,10 @@ class ShardTranscriber:
         """Return the text of one shard."""
         phrases = list(self.recogniser.transcribe_clips(clips, batch_size=self.config.batch_size))
         columns = [
-            [None if said is None else [getattr(phrase, field.name) for phrase in said] for said in phrases]
+            [
+                None if transcript is None else [getattr(phrase, field.name) for phrase in transcript]
+                for transcript in phrases
+            ]
             for field in TEXT_FIELDS
         ]
         fields = [pa.field("clip_id", pa.string(), nullable=False)]
@@ -102,7 +105,7 @@ class TranscribeSummary:
     """Result of `transcribe_dataset`: numbers of clips and shards, and the first texts."""
 
     clips: int
-    with_sound: int
+    with_audio: int
     with_speech: int
     examples: tuple[str, ...]
     shards: int
@@ -116,7 +119,7 @@ def transcribe_dataset(
     step: Step,
     embed_shards: EmbedShards = embed_here,
 ) -> TranscribeSummary:
-    """Write what is said into every shard, in this process or by ``embed_shards``, as the file ``<name>.arrow``."""
+    """Write the transcript into every shard, in this process or by ``embed_shards``, as the file ``<name>.arrow``."""
     dataset, name = FinishedDataset(config.data), config.name
     if name in dataset.info.columns or name in read_own_columns(config.data, dataset.info).column_names:
         raise ValueError(f"{config.data} has another column {name!r}; choose another --name")
@@ -133,11 +136,11 @@ def transcribe_dataset(
     kept = {shard for shard, done in dataset.done.items() if transcriber.is_done(shard, done)}
     dataset.complete(transcriber, embed_shards, kept=kept, step=step)
     texts = ClipTexts(config.data, dataset.info, name)
-    said = [text for shard in dataset.info.shards for text in texts.of(shard.name)]
-    spoken = [text for text in said if text]
+    transcript = [text for shard in dataset.info.shards for text in texts.of(shard.name)]
+    spoken = [text for text in transcript if text]
     return TranscribeSummary(
-        clips=len(said),
-        with_sound=sum(text is not None for text in said),
+        clips=len(transcript),
+        with_audio=sum(text is not None for text in transcript),
         with_speech=len(spoken),
         examples=tuple(spoken[:3]),
         shards=len(dataset.done),

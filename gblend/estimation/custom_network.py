@@ -36,10 +36,10 @@ def forward_batch(network: nn.Module, batch: Any) -> LogitsAndLabels:
     of ``inputs`` if there is such a dict.
 
     >>> class Net(nn.Module):
-    ...     def forward(self, sound, picture):
-    ...         return {"sound": sound, "picture": picture}
+    ...     def forward(self, audio, image):
+    ...         return {"sound": audio, "image": image}
     >>> logits, labels = forward_batch(Net(), (torch.zeros(4, 2), torch.ones(4, 2), torch.tensor([0, 1, 0, 1])))
-    >>> logits["picture"].shape, labels.tolist()
+    >>> logits["image"].shape, labels.tolist()
     (torch.Size([4, 2]), [0, 1, 0, 1])
     """
     device = next((parameter.device for parameter in network.parameters()), torch.device("cpu"))
@@ -119,7 +119,7 @@ def measure_samples(
         for batch in batches:
             logits, labels = forward(network, batch)
             if not isinstance(logits, Mapping):
-                raise ValueError(f"the network must answer with a dict, logits by head; got {type(logits).__name__}")
+                raise ValueError(f"the network must return a dict of logits by head; got {type(logits).__name__}")
             for head, values in logits.items():
                 if not isinstance(labels, Tensor) and head not in labels:
                     raise ValueError(

@@ -180,7 +180,7 @@ def _require_same_clips(probes: Mapping[str, ProbeLosses]) -> None:
         if len({size for pair in sizes.values() for size in pair}) > 1:
             raise ValueError(
                 f"probes must be measured on the same clips, got start and end counts on {part} of {sizes}; "
-                "use probes of one data set and one blend.holdout_seed"
+                "use probes of one dataset and one blend.holdout_seed"
             )
 
 

@@ -1,1 +1,1 @@
-"""Statistics and pictures of a dataset (`gblend inspect`)."""
+"""Statistics and images of a dataset (`gblend inspect`)."""

@@ -1,6 +1,6 @@
-"""Draws a contact sheet: a picture with one row per clip, which shows its frames, optical flow and log-mel as stored.
+"""Draws a contact sheet: an image with one row per clip, which shows its frames, optical flow and log-mel as stored.
 
-The rows are one clip of each class, or clips that the user names. Pictures are not cropped as for the network. If a
+The rows are one clip of each class, or clips that the user names. Images are not cropped as for the network. If a
 clip lacks a modality, its cells are empty.
 """
 
@@ -21,7 +21,7 @@ from gblend.data.shard_reader import ClipReader
 from gblend.data.split import count_classes, open_split
 from gblend.data.stored_clip import StoredClip
 from gblend.inspection.media_statistics import decode_flow, decode_frame, middle_positions
-from gblend.report.flow_colour import flow_picture, flow_scale_px, wheel_picture
+from gblend.report.flow_colour import flow_image, flow_scale_px, wheel_image
 from gblend.report.sample_clips import label_texts
 from gblend.schemas import FeatureSpec, Task
 from gblend.storage.dataset_files import read_dataset_info
@@ -30,11 +30,11 @@ from gblend.storage.files import write_bytes
 MAX_CLASSES = 24
 """Maximum number of classes on a sheet. If there are more, the shown classes are evenly spaced."""
 
-PICTURES = 3
+IMAGES = 3
 """Number of frames and of flow fields per clip, each from the middle of an equal part of the clip."""
 
 CELL_PX = (96, 128)
-"""Height and width of the cell for a frame or flow field. The picture keeps its aspect ratio."""
+"""Height and width of the cell for a frame or flow field. The image keeps its aspect ratio."""
 
 LOGMEL_WIDTH_PX = 240
 """Width of the cell for the log-mel, which is stretched to fill the cell."""
@@ -109,7 +109,7 @@ def choose_named_clips(clips: Sequence[str], indexes: Mapping[str, ClipIndex]) -
         if clip not in places:
             similar = difflib.get_close_matches(clip, [*places][:10_000], n=1)
             hint = f"; did you mean {similar[0]!r}?" if similar else "; ledger.parquet says what became of every clip"
-            raise ValueError(f"the data set stores no clip {clip!r}{hint}")
+            raise ValueError(f"the dataset stores no clip {clip!r}{hint}")
     return [places[clip] for clip in clips]
 
 
@@ -129,19 +129,19 @@ def draw_sheet(
     for modality, x in columns.items():
         draw.text((x, HEADER_PX - FONT_PX - 8), _heading(modality, spec, logmel_range), fill=TEXT, font=font)
     if "flow" in columns:
-        wheel = Image.fromarray(wheel_picture(HEADER_PX - FONT_PX - 12))
-        sheet.paste(wheel, (columns["flow"] + PICTURES * (CELL_PX[1] + GAP_PX) - wheel.width - GAP_PX, 2))
+        wheel = Image.fromarray(wheel_image(HEADER_PX - FONT_PX - 12))
+        sheet.paste(wheel, (columns["flow"] + IMAGES * (CELL_PX[1] + GAP_PX) - wheel.width - GAP_PX, 2))
     for number, (texts, clip) in enumerate(clips):
         y = HEADER_PX + number * (CELL_PX[0] + GAP_PX)
         lines = [*texts]
         for modality, x in columns.items():
-            pictures, text = _draw_cells(clip, modality, spec, logmel_range)
+            images, text = _draw_cells(clip, modality, spec, logmel_range)
             lines += [text] if text else []
-            cells, cell_width = (1, LOGMEL_WIDTH_PX) if modality == "logmel" else (PICTURES, CELL_PX[1])
+            cells, cell_width = (1, LOGMEL_WIDTH_PX) if modality == "logmel" else (IMAGES, CELL_PX[1])
             for cell in range(cells):
                 corner = (x + cell * (cell_width + GAP_PX), y)
-                if cell < len(pictures):
-                    sheet.paste(Image.fromarray(pictures[cell]), corner)
+                if cell < len(images):
+                    sheet.paste(Image.fromarray(images[cell]), corner)
                 else:
                     draw.rectangle((*corner, corner[0] + cell_width - 1, y + CELL_PX[0] - 1), fill=EMPTY_CELL)
         for line, text in enumerate(lines[:MAX_TEXT_LINES]):
@@ -156,7 +156,7 @@ def _column_positions(spec: FeatureSpec) -> tuple[dict[str, int], int]:
     columns: dict[str, int] = {}
     for modality in spec.network_modalities:
         columns[modality] = x
-        x += LOGMEL_WIDTH_PX + GAP_PX if modality == "logmel" else PICTURES * (CELL_PX[1] + GAP_PX)
+        x += LOGMEL_WIDTH_PX + GAP_PX if modality == "logmel" else IMAGES * (CELL_PX[1] + GAP_PX)
     return columns, x
 
 
@@ -169,16 +169,16 @@ def _heading(modality: str, spec: FeatureSpec, logmel_range: tuple[float, float]
 def _draw_cells(
     clip: StoredClip, modality: str, spec: FeatureSpec, logmel_range: tuple[float, float]
 ) -> tuple[list[np.ndarray], str]:
-    """Return the pictures of one modality and a line of text. Both are empty if the clip lacks the modality."""
+    """Return the images of one modality and a line of text. Both are empty if the clip lacks the modality."""
     if modality == "rgb" and clip.rgb is not None:
-        frames = [fit_to_cell(decode_frame(clip, i, spec)) for i in middle_positions(len(clip.rgb), PICTURES)]
+        frames = [fit_to_cell(decode_frame(clip, i, spec)) for i in middle_positions(len(clip.rgb), IMAGES)]
         return frames, f"{len(clip.rgb)} frames, {clip.height} x {clip.width} px"
     if modality == "flow" and clip.flow is not None:
-        fields = np.stack([decode_flow(clip, i, spec) for i in middle_positions(len(clip.flow), PICTURES)])
+        fields = np.stack([decode_flow(clip, i, spec) for i in middle_positions(len(clip.flow), IMAGES)])
         scale_px = flow_scale_px(fields)
-        return [*map(fit_to_cell, flow_picture(fields, scale_px=scale_px))], f"flow up to {scale_px:.1f} px"
+        return [*map(fit_to_cell, flow_image(fields, scale_px=scale_px))], f"flow up to {scale_px:.1f} px"
     if modality == "logmel" and clip.logmel is not None:
-        return [_draw_logmel(clip.logmel, logmel_range)], f"sound of {len(clip.logmel) * spec.logmel.hop_s:.2f} s"
+        return [_draw_logmel(clip.logmel, logmel_range)], f"audio of {len(clip.logmel) * spec.logmel.hop_s:.2f} s"
     return [], ""
 
 
@@ -192,7 +192,7 @@ def _draw_logmel(logmel: np.ndarray, logmel_range: tuple[float, float]) -> np.nd
 
 
 def fit_to_cell(image: UInt8[np.ndarray, "height width 3"]) -> UInt8[np.ndarray, "cell_height cell_width 3"]:
-    """Resize a picture to a cell, centred and with its aspect ratio."""
+    """Resize an image to a cell, centred and with its aspect ratio."""
     height, width = image.shape[:2]
     ratio = min(CELL_PX[0] / height, CELL_PX[1] / width)
     size = (max(1, round(width * ratio)), max(1, round(height * ratio)))

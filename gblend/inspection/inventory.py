@@ -1,6 +1,6 @@
 """Counts what a dataset contains: clips per split and class, missing clips, file sizes, and differences between splits.
 
-All clips are counted, but pictures and sound are measured on a sample (`gblend.inspection.media_statistics`). File
+All clips are counted, but video and audio are measured on a sample (`gblend.inspection.media_statistics`). File
 sizes come from the storage, not from the dataset's own documents.
 """
 
@@ -14,7 +14,7 @@ import pyarrow as pa
 
 from gblend.config.heads import tasks_by_key
 from gblend.data.clip_index import ClipIndex, resolve_modalities
-from gblend.data.dataset_summary import DatasetSummary, MissingClips, leaked_answers, summarize_dataset
+from gblend.data.dataset_summary import DatasetSummary, MissingClips, leaked_labels, summarize_dataset
 from gblend.data.split import choose_clips, count_classes, left_out_notes, open_split
 from gblend.drift import Drift, class_drift, number_drift
 from gblend.inspection.media_statistics import MediaStatistics, measure_media, summary_statistics
@@ -48,7 +48,7 @@ class SplitCounts:
     present: dict[str, int]
     """Clips that have each modality."""
     silent: int
-    """Clips whose sound is zero, or nearly zero, throughout."""
+    """Clips whose audio is zero, or nearly zero, throughout."""
     still: int
     """Clips whose frames are all equal."""
 
@@ -169,7 +169,7 @@ def take_inventory(data: str) -> Inventory:
             *_contradictions(info, summary, splits),
             *_clips_to_drop(info, indexes),
             *_name_leaks(indexes),
-            *leaked_answers(data),
+            *leaked_labels(data),
         ),
     )
 
@@ -275,7 +275,7 @@ def _contradictions(info: DatasetInfo, summary: DatasetSummary, splits: tuple[Sp
 
 
 def _clips_to_drop(info: DatasetInfo, indexes: Mapping[str, ClipIndex]) -> tuple[str, ...]:
-    """Say which clips training leaves out by default because they lack a modality, and whether that costs a class."""
+    """Report which clips training leaves out by default for a missing modality, and whether that costs a class."""
     splits = {}
     for split, index in indexes.items():
         read = replace(index, present={name: index.present[name] for name in resolve_modalities(info, ())})

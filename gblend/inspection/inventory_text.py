@@ -22,7 +22,7 @@ MAX_CLASSES = 20
 """Maximum number of classes in a table."""
 
 MAX_SIZES = 5
-"""Maximum number of picture sizes in a line."""
+"""Maximum number of frame sizes in a line."""
 
 NO_FINDINGS = "nothing looks wrong: no clip lost or without a label, every class in every split"
 """Printed if there are no findings."""
@@ -184,7 +184,7 @@ def _media(inventory: Inventory) -> list[str]:
         more = f" and {len(sizes) - MAX_SIZES} more" if len(sizes) > MAX_SIZES else ""
         if sizes:
             shown = ", ".join(sizes[:MAX_SIZES])
-            lines.append(f"  picture sizes of {split}, height x width in px: {shown}{more}")
+            lines.append(f"  frame sizes of {split}, height x width in px: {shown}{more}")
     return lines
 
 

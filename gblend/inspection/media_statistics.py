@@ -28,7 +28,7 @@ MAX_SHARDS = 32
 QUANTITIES = {
     "brightness": "mean level of the middle frame, 0 to 255",
     "motion_px": "mean displacement in the middle flow field, in stored pixels",
-    "loudness": "mean log-mel of the recorded sound, natural logarithm",
+    "loudness": "mean log-mel of the recorded audio, natural logarithm",
     "source_fps": "different source frames per second, at most the stored rate",
 }
 """Measured quantities and their descriptions."""
@@ -42,7 +42,7 @@ class MediaStatistics:
     values: dict[str, Float[np.ndarray, " clips"]]
     """Per quantity of `QUANTITIES`, the values of all clips that have it. Quantities without a clip are missing."""
     sizes: dict[str, int]
-    """Number of clips per picture size in pixels, such as ``48x36`` (height x width), the most frequent size first."""
+    """Number of clips per frame size in pixels, such as ``48x36`` (height x width), the most frequent size first."""
 
 
 def measure_media(data: str, info: DatasetInfo, index: ClipIndex) -> MediaStatistics:
@@ -124,9 +124,9 @@ def decode_flow(clip: StoredClip, position: int, spec: FeatureSpec) -> Float32[n
 
 
 def recorded_logmel(clip: StoredClip, spec: FeatureSpec) -> Float32[np.ndarray, "frames mels"]:
-    """Return the log-mel without the padding before and after the recorded sound, but at least one frame.
+    """Return the log-mel without the padding before and after the recorded audio, but at least one frame.
 
-    The clip must have sound.
+    The clip must have audio.
     """
     assert clip.logmel is not None
     first = min(int(clip.audio_start_s / spec.logmel.hop_s), len(clip.logmel) - 1)

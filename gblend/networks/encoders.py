@@ -1,6 +1,6 @@
 """Encoders: a trunk of this package, a pre-trained network by name, or a custom network.
 
-An encoder maps (batch, channels, ...) to (batch, ``output_dim``). Known modalities get a 3D trunk for pictures over
+An encoder maps (batch, channels, ...) to (batch, ``output_dim``). Known modalities get a 3D trunk for frames over
 time, or a 2D trunk for spectrograms. The waveform has no trunk. Any other modality is a custom tensor, whose number of
 axes decides (`TensorEncoder`).
 """
@@ -93,7 +93,7 @@ def make_encoder(
 
     For ``architecture``, see `make_pretrained_encoder`.
     """
-    custom_path = config.encoders.places().get(modality)
+    custom_path = config.encoders.paths().get(modality)
     if shape is not None:
         channels = shape[0]
     elif modality in IN_CHANNELS:

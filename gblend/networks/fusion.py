@@ -165,11 +165,11 @@ class TokenBlock(nn.Module):
 class MidConcat(nn.Module):
     """Concatenation of feature maps along the channels, followed by the remaining stages of a trunk.
 
-    The paper does not say at which layer the modalities meet, how sound is aligned with pictures, and which stages
+    The paper does not say at which layer the modalities meet, how audio is aligned with frames, and which stages
     follow. We chose:
 
     - The maps are those after ``mid_stages`` stages.
-    - Maps of (time, mel) are averaged over mel, resized to the time steps of the picture, and repeated over its height
+    - Maps of (time, mel) are averaged over mel, resized to the time steps of the video, and repeated over its height
       and width. Maps of (time, height, width) are resized to the first of them.
     - The remaining stages are those of the visual trunk, with the joined channels as input. They are initialised
       randomly even if the trunks are pre-trained.
@@ -196,8 +196,8 @@ def _on_grid(x: Tensor, size: tuple[int, int, int]) -> Tensor:
     """Resize a map of either kind to (time, height, width)."""
     if x.dim() == 5:
         return x if x.shape[2:] == size else F.adaptive_avg_pool3d(x, size)
-    sound = F.adaptive_avg_pool1d(x.mean(dim=3), size[0])
-    repeated = sound[..., None, None].expand(-1, -1, *size)
+    audio = F.adaptive_avg_pool1d(x.mean(dim=3), size[0])
+    repeated = audio[..., None, None].expand(-1, -1, *size)
     # Joined maps are channels-last only if all of them are.
     return repeated.contiguous(memory_format=torch.channels_last_3d)
 

@@ -85,11 +85,11 @@ class BlendModel(nn.Module):
         self.detached = False
         """Whether the loss of the fused head trains only the fusion and this head, not the encoders (``detached``).
 
-        In the authors' code, a modality has no head of its own. The fused head answers for it, with zeros for the
-        others, and does not learn from this answer.
+        In the authors' code, a modality has no head of its own. The fused head predicts for it, with zeros for the
+        others, and does not learn from this prediction.
         """
         self.experts = nn.ModuleDict()
-        """Networks of single modalities that answer together with the fused head (`add_experts`)."""
+        """Networks of single modalities that predict together with the fused head (`add_experts`)."""
         outputs = len([*next(iter(heads.values())).parameters()][-1])  # length of the last bias
         self.classes = dict(classes or {"": outputs})
         assert sum(self.classes.values()) == outputs
@@ -176,7 +176,7 @@ class BlendModel(nn.Module):
         return features[head]
 
     def add_experts(self, experts: Mapping[str, "BlendModel"]) -> None:
-        """Let networks of single modalities answer together with the fused head: their logits are added to its own.
+        """Let networks of single modalities predict together with the fused head: their logits are added to its own.
 
         The probabilities are then the normalised product of those of all networks. A modality that a clip lacks adds
         nothing.
@@ -189,7 +189,7 @@ class BlendModel(nn.Module):
     ) -> Tensor:
         """Return the sum of the logits of all experts, (batch, classes of all tasks).
 
-        They read every clip that is ``present``, and answer for those that reach the fused head.
+        They read every clip that is ``present``, and predict for those that reach the fused head.
         """
         total: Any = 0.0
         for name, expert in self.experts.items():
@@ -197,8 +197,8 @@ class BlendModel(nn.Module):
             mask = present[name]
             ((_, features),) = expert.read(inputs, None if mask is None else {name: mask})
             logits = expert.heads[name](features)
-            answers = fused[name]
-            total = total + (logits if answers is None else _keep(answers, logits))
+            predictions = fused[name]
+            total = total + (logits if predictions is None else _keep(predictions, logits))
         return total
 
     def compile_parts(self) -> None:
@@ -355,7 +355,7 @@ def make_model(
 
 def _require_used_settings(encoders: Mapping[str, nn.Module], config: ModelConfig) -> None:
     """Raise ``ValueError`` if no encoder uses the settings of custom and pre-trained networks."""
-    unused = [name for name in config.encoders.places() if name not in encoders]
+    unused = [name for name in config.encoders.paths() if name not in encoders]
     if unused:
         raise ValueError(
             f"model.encoders has a network for {', '.join(unused)}, and the run's modalities are "
@@ -371,7 +371,7 @@ def _require_used_settings(encoders: Mapping[str, nn.Module], config: ModelConfi
         )
     if config.encoders.size_px is not None and config.encoders.pretrained() == ("waveform",):
         raise ValueError(
-            "model.encoders.size_px is for pre-trained encoders of pictures, and the run has none; leave it out"
+            "model.encoders.size_px is for pre-trained encoders of frames, and the run has none; leave it out"
         )
     for dims, setting in ((3, "visual_weights"), (2, "audio_weights")):
         is_used = any(isinstance(encoder, Trunk) and DIMS[name] == dims for name, encoder in encoders.items())

@@ -20,8 +20,8 @@ FAULTY_CUDNN = range(90800, 91500)
 """Version numbers of cuDNN with faulty 3D convolutions, as in `torch.backends.cudnn.version`."""
 
 
-def require_sound_rate(model: BlendModel, features: FeatureSpec) -> None:
-    """Raise ``ValueError`` unless the stored sound has the rate that the pre-trained encoder of the waveform reads."""
+def require_audio_rate(model: BlendModel, features: FeatureSpec) -> None:
+    """Raise ``ValueError`` unless the stored audio has the rate that the pre-trained encoder of the waveform reads."""
     for name, encoder in model.encoders.items():
         if isinstance(encoder, PretrainedEncoder) and encoder.sample_rate_hz is not None:
             features.waveform.require_rate(encoder.sample_rate_hz, encoder=f"model.encoders.{name}")

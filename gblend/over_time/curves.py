@@ -1,6 +1,6 @@
-"""From a film to curves: the probability of every class in every step of time.
+"""From a video to curves: the probability of every class in every step of time.
 
-The window has the length that the network was trained on. At both ends of the film it stays within the film.
+The window has the length that the network was trained on. At both ends of the video it stays within the video.
 """
 
 import threading
@@ -12,10 +12,10 @@ import numpy as np
 from jaxtyping import Float32, Float64
 
 from gblend.config.heads import head_name
-from gblend.data.choose_window import CENTRAL, sound_length_s
+from gblend.data.choose_window import CENTRAL, audio_length_s
 from gblend.data.stored_clip import decode_clip_rows
 from gblend.embedding.clip_encoder import ClipEncoder
-from gblend.over_time.film_parts import FilmPart, SlidingWindow, cut_windows, decode_film, frames_read
+from gblend.over_time.video_parts import SlidingWindow, VideoPart, cut_windows, decode_video, frames_read
 from gblend.pipelines.decoding.clip_types import CUT_AT_END, ClipFailure, DecodeJob, EncodedClip
 from gblend.pipelines.decoding.errors import DecodeError
 from gblend.runs.clip_prediction import DIVERGED, predict_clips, required_modalities, why_missing
@@ -24,10 +24,10 @@ from gblend.schemas import Task
 from gblend.schemas.checks import require
 
 AFTER_END = frozenset({"bad-span", "no-frames", "no-samples"})
-"""Reasons why a part after the end of a film has no data."""
+"""Reasons why a part after the end of a video has no data."""
 
 _computing = threading.Lock()
-"""Films can be predicted in several threads. Networks that compute at once would only share the same cores."""
+"""Videos can be predicted in several threads. Networks that compute at once would only share the same cores."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -35,32 +35,32 @@ class Curves:
     """Probabilities over time by the main predictor of a run."""
 
     file: str
-    """Name of the film, as the user gave it."""
+    """Name of the video, as the user gave it."""
     length_s: float
     every_s: float
     """Length of a step."""
     tasks: Mapping[str, Task]
     """Tasks by key (`gblend.config.heads`)."""
     probabilities: Mapping[str, Float32[np.ndarray, "step class"]]
-    """Per task key. NaN where the predictor has no answer, for example because there is no sound."""
+    """Per task key. NaN where the predictor has no prediction, for example because there is no audio."""
     notes: tuple[str, ...]
-    """What is damaged or has no answer."""
+    """What is damaged or has no prediction."""
 
     @property
     def edges_s(self) -> Float64[np.ndarray, " edge"]:
-        """Where the steps begin, and the end of the film. The last step may be shorter or longer."""
+        """Where the steps begin, and the end of the video. The last step may be shorter or longer."""
         steps = len(next(iter(self.probabilities.values())))
         return np.append(np.arange(steps) * self.every_s, self.length_s)
 
 
 @dataclass(kw_only=True, slots=True)
-class Answer:
-    """Answer for one step."""
+class Prediction:
+    """Prediction for one step."""
 
     probabilities: dict[str, Float32[np.ndarray, " class"]] = field(default_factory=dict)
     """Per task key."""
     missing: str = ""
-    """Why the main predictor has no answer."""
+    """Why the main predictor has no prediction."""
 
 
 def predict_curves(
@@ -72,13 +72,13 @@ def predict_curves(
     every_s: float = 1.0,
     name: str = "",
     report: Callable[[float, float | None], object] = lambda *_: None,
-    watch: Callable[[FilmPart], object] | None = None,
+    watch: Callable[[VideoPart], object] | None = None,
 ) -> Curves | ClipFailure:
-    """Let the main predictor of a run answer for every step of a film, or return why it cannot.
+    """Let the main predictor of a run predict for every step of a video, or return why it cannot.
 
-    The film is called ``name`` in the result, by default ``uri``, its path below ``job.videos``. ``report`` receives
-    the seconds that are done, and the length that the film states, if it does. ``watch`` receives every part of the
-    film, with a frame for every second.
+    The video is called ``name`` in the result, by default ``uri``, its path below ``job.videos``. ``report`` receives
+    the seconds that are done, and the length that the video states, if it does. ``watch`` receives every part of the
+    video, with a frame for every second.
     """
     require(every_s > 0, "every", "positive", every_s)
     trained = replace(trained, refitted=None)  # The main predictor never asks it, and it costs as much as the network.
@@ -86,10 +86,10 @@ def predict_curves(
     if all(encoder.reads != "rgb" for encoder in encoders.values()):
         reads = frames_read(window.length_s, trained.config.input, job.features.rgb.fps)
         window = replace(window, reads=reads)
-    answers: dict[int, Answer] = {}
+    predictions: dict[int, Prediction] = {}
     notes, failures = dict[str, None](), dict[float, ClipFailure]()
     try:
-        for part in decode_film(uri, job, window):
+        for part in decode_video(uri, job, window):
             if isinstance(part.outcome, ClipFailure):
                 failures[part.start_s] = part.outcome
                 continue
@@ -99,26 +99,26 @@ def predict_curves(
             if watch is not None:
                 watch(part)
             with _computing:
-                answers |= _predict_part(part, part.outcome, trained, encoders, window)
-            report(min(length_s, part.steps.stop * every_s), part.film_s)
+                predictions |= _predict_part(part, part.outcome, trained, encoders, window)
+            report(min(length_s, part.steps.stop * every_s), part.video_s)
     except DecodeError as error:
         return ClipFailure.from_error(error)
-    if not answers:
+    if not predictions:
         return failures[min(failures)]
     for start_s, failure in sorted(failures.items()):
         if start_s < length_s or failure.reason not in AFTER_END:
             notes[f"nothing decoded from {start_s:.0f} s on: {failure.message}"] = None
-    silent = Counter(answer.missing for answer in answers.values() if answer.missing)
-    if silent.total() == len(answers):
-        text = f"{trained.result.primary} cannot answer ({'; '.join(silent)})"
+    silent = Counter(prediction.missing for prediction in predictions.values() if prediction.missing)
+    if silent.total() == len(predictions):
+        text = f"{trained.result.primary} cannot respond ({'; '.join(silent)})"
         return ClipFailure(stage="encode", reason="missing-modality", message=text)
-    notes |= {f"no answer for {count * every_s:g} s: {why}": None for why, count in silent.items()}
+    notes |= {f"no prediction for {count * every_s:g} s: {why}": None for why, count in silent.items()}
     probabilities = {
-        key: np.full((max(answers) + 1, len(task.classes)), np.nan, np.float32)
+        key: np.full((max(predictions) + 1, len(task.classes)), np.nan, np.float32)
         for key, task in trained.inputs.by_key.items()
     }
-    for step, answer in answers.items():
-        for key, values in answer.probabilities.items():
+    for step, prediction in predictions.items():
+        for key, values in prediction.probabilities.items():
             probabilities[key][step] = values
     return Curves(
         file=name or uri,
@@ -131,10 +131,10 @@ def predict_curves(
 
 
 def window_s(trained: TrainedNetwork) -> float:
-    """Return the length of the window that slides over a film.
+    """Return the length of the window that slides over a video.
 
     It is that of the network's own windows, or of the clips whose features it reads. Raises ``ValueError`` if the
-    network reads what is said, which has no such length.
+    network reads the transcript, which has no such length.
     """
     config, features, inputs = trained.config.input, trained.inputs.features, trained.inputs
     spoken = [name for name in trained.model.modalities if name in inputs.encoders and inputs.encoders[name].column]
@@ -145,8 +145,8 @@ def window_s(trained: TrainedNetwork) -> float:
         )
     lengths_s = [config.frames * config.frame_step / features.rgb.fps]
     if {"logmel", "waveform"} & set(trained.model.modalities):
-        # The network's frames are in the middle of the window, and its sound may last longer than they do.
-        lengths_s.append(2 * sound_length_s(config, features) - lengths_s[0])
+        # The network's frames are in the middle of the window, and its audio may last longer than they do.
+        lengths_s.append(2 * audio_length_s(config, features) - lengths_s[0])
     for name in trained.model.modalities:
         if name in inputs.encoders:
             lengths_s.append(inputs.columns[name].shape[0] / min(inputs.encoders[name].fps, features.rgb.fps))
@@ -154,14 +154,14 @@ def window_s(trained: TrainedNetwork) -> float:
 
 
 def _predict_part(
-    part: FilmPart,
+    part: VideoPart,
     encoded: EncodedClip,
     trained: TrainedNetwork,
     encoders: Mapping[str, ClipEncoder],
     window: SlidingWindow,
-) -> dict[int, Answer]:
+) -> dict[int, Prediction]:
     duration_s, features = encoded.presence["duration_s"], trained.inputs.features
-    # The page of a film needs more than the network.
+    # The page of a video needs more than the network.
     clip = decode_clip_rows({str(name): encoded.batches[name] for name in required_modalities(trained)}, {})
     counts = [len(images) for images in (clip.rgb, clip.flow) if images is not None]
     end_s = min([duration_s, *(count / features.rgb.fps for count in counts)])
@@ -171,16 +171,16 @@ def _predict_part(
     starts_s = window.starts_s(steps, part_s=part.start_s, end_s=end_s)
     windows = cut_windows(clip, starts_s, window.length_s, trained, encoders)
     predictions = predict_clips(trained, windows, views=CENTRAL, spec=features.as_raw())
-    answers = {step: Answer() for step in steps}
+    predicted = {step: Prediction() for step in steps}
     for key in trained.inputs.by_key:
         by = predictions[head_name(key, trained.result.primary)]
-        for answer, clip_of_window, log_probs, answered in zip(
-            answers.values(), windows, by.log_probs, by.answered, strict=True
+        for prediction, clip_of_window, log_probs, has_prediction in zip(
+            predicted.values(), windows, by.log_probs, by.has_prediction, strict=True
         ):
-            if not answered:
-                answer.missing = why_missing(trained.result.primary, clip_of_window, trained)
+            if not has_prediction:
+                prediction.missing = why_missing(trained.result.primary, clip_of_window, trained)
             elif not np.isfinite(probabilities := np.exp(log_probs)).all():
-                answer.missing = DIVERGED
+                prediction.missing = DIVERGED
             else:
-                answer.probabilities[key] = probabilities
-    return answers
+                prediction.probabilities[key] = probabilities
+    return predicted

@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any
 
 from gblend.pipelines.annotations.csv_cells import format_csv
-from gblend.pipelines.annotations.events.films import LABEL_STUDIO_RATE
+from gblend.pipelines.annotations.events.videos import LABEL_STUDIO_RATE
 from gblend.schemas.task import Event
 
 FORMAT_OF = {
@@ -30,8 +30,8 @@ FORMAT_OF = {
 }
 """Format by the ending of a file name."""
 
-OF_ONE_FILM = ("srt", "vtt", "audacity")
-"""Formats that do not name the film."""
+OF_ONE_VIDEO = ("srt", "vtt", "audacity")
+"""Formats that do not name the video."""
 
 JOINER = "\u2060"
 """An invisible character of no width. SRT has no other way to write a tag or an arrow as text."""
@@ -40,7 +40,7 @@ JOINER = "\u2060"
 def format_events(events: Sequence[Event], format: str, *, frame_rate: float = LABEL_STUDIO_RATE) -> str:
     """Return events as the text of a file. ``format`` is a value of `FORMAT_OF`.
 
-    Label Studio counts ``frame_rate`` frames per second, whatever the films have.
+    Label Studio counts ``frame_rate`` frames per second, whatever the videos have.
     """
     writers: dict[str, Callable[[Sequence[Event]], str]] = {
         "csv": _csv,

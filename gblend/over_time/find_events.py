@@ -1,8 +1,8 @@
 """From curves to events: when a class is likely enough, and for how long.
 
 What is likely enough can be chosen on val, and is kept with the run. The choice is that of a small grid which gives the
-most right seconds and the most events, half and half. Right seconds alone would not mind an event in pieces. No film of
-another split has a say.
+most right seconds and the most events, half and half. Right seconds alone would not mind an event in pieces. No video
+of another split has a say.
 """
 
 import itertools
@@ -52,7 +52,7 @@ RULES = EventRules()
 
 
 def find_events(curves: Curves, rules: EventRules = RULES) -> list[Event]:
-    """Return the events of a film in order of their start.
+    """Return the events of a video in order of their start.
 
     In a single-label task, only the most likely class of a step can be an event. With several tasks, labels are
     ``<task>/<class>``.
@@ -84,7 +84,7 @@ def find_events(curves: Curves, rules: EventRules = RULES) -> list[Event]:
 
 
 def smoothed(values: Float32[np.ndarray, "step class"], steps: int) -> Float32[np.ndarray, "step class"]:
-    """Return the mean over ``steps`` neighbours, with fewer at the ends. Steps without an answer stay so.
+    """Return the mean over ``steps`` neighbours, with fewer at the ends. Steps without a prediction stay so.
 
     >>> smoothed(np.array([[0.0], [0.0], [1.5], [1.5], [np.nan]], np.float32), 3).ravel().tolist()
     [0.0, 0.5, 1.0, 1.5, nan]
@@ -117,13 +117,13 @@ class ChosenRules:
     rules: EventRules
     every_s: float
     """Length of the steps that they were chosen for."""
-    films: int
-    """Number of films of val that they were chosen on."""
+    videos: int
+    """Number of videos of val that they were chosen on."""
 
     def at(self, every_s: float) -> EventRules:
         """Return the rules for other steps: probabilities are averaged over about the same time.
 
-        >>> chosen = ChosenRules(rules=EventRules(smooth=5), every_s=0.5, films=2)
+        >>> chosen = ChosenRules(rules=EventRules(smooth=5), every_s=0.5, videos=2)
         >>> chosen.at(0.5).smooth, chosen.at(1.0).smooth, chosen.at(10.0).smooth
         (5, 3, 1)
         """
@@ -132,7 +132,7 @@ class ChosenRules:
 
     def save(self, run: str) -> None:
         """Write the choice to a run directory."""
-        write_json(f"{run}/{RULES_FILE}", {**asdict(self.rules), "every_s": self.every_s, "films": self.films})
+        write_json(f"{run}/{RULES_FILE}", {**asdict(self.rules), "every_s": self.every_s, "films": self.videos})
 
 
 def read_chosen_rules(run: str) -> ChosenRules | None:
@@ -142,7 +142,7 @@ def read_chosen_rules(run: str) -> ChosenRules | None:
         return None
     values: dict[str, Any] = dict(read_object(path))
     try:
-        return ChosenRules(every_s=values.pop("every_s"), films=values.pop("films"), rules=EventRules(**values))
+        return ChosenRules(every_s=values.pop("every_s"), videos=values.pop("films"), rules=EventRules(**values))
     except (KeyError, TypeError, ValueError) as error:
         raise ValueError(f"{path} is no choice of gblend evaluate ({error}); delete it, or evaluate again") from error
 
@@ -163,7 +163,7 @@ def rules_for(
     elif chosen is None:
         source = "by default; gblend evaluate --over-time chooses on val"
     else:
-        source = f"chosen on {chosen.films} film{'' if chosen.films == 1 else 's'} of val"
+        source = f"chosen on {chosen.videos} video{'' if chosen.videos == 1 else 's'} of val"
     rules = replace(rules, **given)
     return rules, f"{rules_text(rules)} ({source}{', except for your flags' if 0 < len(given) < len(flags) else ''})"
 
@@ -178,24 +178,24 @@ def rules_text(rules: EventRules) -> str:
 
 
 def choose_rules(
-    films: Sequence[Curves], truth: Mapping[str, Sequence[Event]], left_out: Sequence[Event] = ()
+    videos: Sequence[Curves], truth: Mapping[str, Sequence[Event]], left_out: Sequence[Event] = ()
 ) -> EventRules:
-    """Return the rules that find the events of films best. ``truth`` has them by the name of the film.
+    """Return the rules that find the events of videos best. ``truth`` has them by the name of the video.
 
     ``left_out`` is as for `gblend.scoring.event_metrics`.
     """
-    events = [event for film in films for event in truth[film.file]]
-    lengths_s = {film.file: film.length_s for film in films}
+    events = [event for video in videos for event in truth[video.file]]
+    lengths_s = {video.file: video.length_s for video in videos}
     best, best_score = RULES, -1.0
     for smooth in SMOOTH:
         # Averaged once for all rules.
         averaged = [
-            replace(film, probabilities={key: smoothed(each, smooth) for key, each in film.probabilities.items()})
-            for film in films
+            replace(video, probabilities={key: smoothed(each, smooth) for key, each in video.probabilities.items()})
+            for video in videos
         ]
         for threshold, shortest_s in itertools.product(THRESHOLDS, SHORTEST_S):
             rules = EventRules(threshold=threshold, smooth=1, shortest_s=shortest_s)
-            predicted = [event for film in averaged for event in find_events(film, rules)]
+            predicted = [event for video in averaged for event in find_events(video, rules)]
             right = right_seconds(events, predicted, lengths_s=lengths_s, left_out=left_out)
             score = (right + event_f1(events, predicted, left_out=left_out)) / 2
             if score > best_score + MIN_GAIN:

@@ -1,7 +1,7 @@
 """How much a joint network gains or loses on every class against the best single modality (the paper's Fig. 6).
 
 The gains are computed from the predictions that finished runs have stored (`gblend.scoring.head_outputs`), on clips for
-which both networks have an answer. The joint method is the one that the report recommends. If it recommends a single
+which both networks have a prediction. The joint method is the one that the report recommends. If it recommends a single
 modality, it is the joint method that is best on the validation split. So the split that is shown does not choose what
 is shown.
 """
@@ -110,21 +110,21 @@ def load_gains(
 def compare_classes(
     joint: RunPredictions, single: RunPredictions
 ) -> tuple[Int[np.ndarray, " classes"], Float[np.ndarray, " classes"]]:
-    """Compare two networks on the clips for which both have an answer.
+    """Compare two networks on the clips for which both have a prediction.
 
     Returns the number of these clips by class, and by how much the metric of the first network is higher, which is NaN
     for a class without clips.
 
     >>> joint_log_probs = np.log([[0.9, 0.1], [0.9, 0.1], [0.1, 0.9], [0.9, 0.1]])
     >>> single_log_probs = np.log([[0.9, 0.1], [0.1, 0.9], [0.1, 0.9], [0.1, 0.9]])
-    >>> labels, answered = np.array([0, 0, 1, 1]), np.ones(4, dtype=bool)
+    >>> labels, has_prediction = np.array([0, 0, 1, 1]), np.ones(4, dtype=bool)
     >>> clips, gains = compare_classes(
-    ...     RunPredictions(log_probs=joint_log_probs, answered=answered, labels=labels),
-    ...     RunPredictions(log_probs=single_log_probs, answered=answered, labels=labels))
+    ...     RunPredictions(log_probs=joint_log_probs, has_prediction=has_prediction, labels=labels),
+    ...     RunPredictions(log_probs=single_log_probs, has_prediction=has_prediction, labels=labels))
     >>> clips.tolist(), gains.tolist()
     ([2, 2], [0.5, -0.5])
     """
-    both = joint.answered & single.answered
+    both = joint.has_prediction & single.has_prediction
     labels = joint.labels[both]
     ours, theirs = joint.log_probs[both], single.log_probs[both]
     if labels.ndim == 2:

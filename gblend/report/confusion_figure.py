@@ -91,7 +91,7 @@ def load_confusion(
         predictions = load_predictions(run, split=table.split, task=table.task)
         if predictions is None or predictions.labels.ndim == 2:
             return None
-        of_run = count_pairs(predictions.log_probs, predictions.labels, predictions.answered)
+        of_run = count_pairs(predictions.log_probs, predictions.labels, predictions.has_prediction)
         counts = of_run if counts is None else counts + of_run
     if counts is None or row is None or counts.sum() == 0:
         return None
@@ -109,16 +109,16 @@ def load_confusion(
 def count_pairs(
     log_probs: Float[np.ndarray, "clips classes"],
     labels: Int[np.ndarray, " clips"],
-    answered: Bool[np.ndarray, " clips"],
+    has_prediction: Bool[np.ndarray, " clips"],
 ) -> Int[np.ndarray, "classes classes"]:
-    """Count the answered clips by true class (row) and most probable class (column).
+    """Count the predicted clips by true class (row) and most probable class (column).
 
     >>> log_probs = np.log([[0.9, 0.1], [0.2, 0.8], [0.6, 0.4]])
     >>> count_pairs(log_probs, np.array([0, 0, 1]), np.array([True, True, True])).tolist()
     [[1, 1], [1, 0]]
     """
     classes = log_probs.shape[1]
-    pairs = labels[answered] * classes + log_probs[answered].argmax(axis=1)
+    pairs = labels[has_prediction] * classes + log_probs[has_prediction].argmax(axis=1)
     return np.bincount(pairs, minlength=classes * classes).reshape(classes, classes)
 
 

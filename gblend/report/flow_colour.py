@@ -1,4 +1,4 @@
-"""Optical flow as a picture, in the usual colours of publications on flow.
+"""Optical flow as an image, in the usual colours of publications on flow.
 
 The colour wheel is that of Baker et al., "A database and evaluation methodology for optical flow" (Middlebury). The hue
 shows the direction: right is red, down is yellow, left is cyan-blue. The saturation shows the length, and no motion is
@@ -34,7 +34,7 @@ def wheel_colours() -> Float[np.ndarray, "colours 3"]:
     return np.concatenate(parts)
 
 
-def flow_picture(
+def flow_image(
     flow: Float[np.ndarray, "*time height width 2"], *, scale_px: float
 ) -> UInt8[np.ndarray, "*time height width 3"]:
     """Colour the horizontal and vertical displacement of every pixel. Right and down are positive.
@@ -48,15 +48,15 @@ def flow_picture(
     before = np.floor(position).astype(int)
     share = (position - before)[..., None]
     hue = (1 - share) * colours[before] + share * colours[(before + 1) % len(colours)]
-    picture = np.where(length <= 1, 1 - length * (1 - hue), hue * BEYOND)
-    return np.floor(255 * picture).astype(np.uint8)
+    image = np.where(length <= 1, 1 - length * (1 - hue), hue * BEYOND)
+    return np.floor(255 * image).astype(np.uint8)
 
 
-def wheel_picture(size_px: int) -> UInt8[np.ndarray, "size size 3"]:
+def wheel_image(size_px: int) -> UInt8[np.ndarray, "size size 3"]:
     """Draw the colour wheel as a key: each direction has its colour at the place where it points to."""
     down, across = np.mgrid[-1 : 1 : size_px * 1j, -1 : 1 : size_px * 1j]
     inside = np.hypot(across, down) <= 1
-    return flow_picture(np.stack([across, down], axis=-1) * inside[..., None], scale_px=1.0)
+    return flow_image(np.stack([across, down], axis=-1) * inside[..., None], scale_px=1.0)
 
 
 def flow_scale_px(flow: Float32[np.ndarray, "time height width 2"]) -> float:
@@ -72,5 +72,5 @@ def flow_wheel(size_px: int = 56) -> str:
     y, x = np.mgrid[-1 : 1 : size_px * 1j, -1 : 1 : size_px * 1j]
     alpha = (np.hypot(x, y) <= 1).astype(np.uint8)[..., None] * np.uint8(255)
     buffer = io.BytesIO()
-    Image.fromarray(np.concatenate([wheel_picture(size_px), alpha], axis=-1)).save(buffer, format="PNG")
+    Image.fromarray(np.concatenate([wheel_image(size_px), alpha], axis=-1)).save(buffer, format="PNG")
     return "data:image/png;base64," + base64.b64encode(buffer.getvalue()).decode()

@@ -11,11 +11,11 @@ from gblend.report.class_figure import class_figure, load_gains
 from gblend.report.confusion_figure import confusion_figure, load_confusion
 from gblend.report.epoch_ogr_figure import epoch_figure
 from gblend.report.figures import all_heads, loss_figure, weights_figure
-from gblend.report.flow_colour import flow_picture, flow_scale_px, flow_wheel
+from gblend.report.flow_colour import flow_image, flow_scale_px, flow_wheel
 from gblend.report.ogr_figure import ogr_figure
 from gblend.report.page import Section, figure_section, setting_texts, settings, versions, write_page
-from gblend.report.sample_clips import SampleAnswers, SampleClip, animation, logmel_svg, right_counts
-from gblend.report.score_figures import accuracy_figure, advice_caption, advice_picture
+from gblend.report.sample_clips import SampleClip, SamplePredictions, animation, logmel_svg, right_counts
+from gblend.report.score_figures import accuracy_figure, advice_caption, advice_figure
 from gblend.results.advice import best_joint_method, best_method
 from gblend.results.comparison import NEXT_STEPS, Comparison
 from gblend.results.method_runs import estimated_groups
@@ -39,7 +39,7 @@ def write_report(
     out: str,
     title: str,
     samples: Sequence[SampleClip] = (),
-    answers: SampleAnswers | None = None,
+    predictions: SamplePredictions | None = None,
     dataset_summary: DatasetSummary | None = None,
     command: str = "",
     notes: Sequence[str] = (),
@@ -47,7 +47,7 @@ def write_report(
 ) -> str:
     """Write the report to a path or fsspec URL, and return this path.
 
-    Without samples, answers or a summary of the data set, the page lacks what they would show. ``command`` are those
+    Without samples, predictions or a summary of the dataset, the page lacks what they would show. ``command`` are those
     that train the runs and write the page, shown at its end. ``next_steps`` train and use the recommended method.
     """
     runs, table, advice = comparison.runs, comparison.table, comparison.advice
@@ -62,8 +62,8 @@ def write_report(
         subtitle=_subtitle(comparison, dataset_summary),
         notes=notes,
         advice=advice,
-        picture=Markup(advice_picture(advice, table)),
-        picture_caption=advice_caption(advice),
+        figure=Markup(advice_figure(advice, table)),
+        figure_caption=advice_caption(advice),
         next_intro=NEXT_STEPS,
         next_steps=next_steps,
         joint_predictor=PREDICTOR_NAMES[table.joint_predictor],
@@ -77,10 +77,10 @@ def write_report(
         ],
         figures=_figures(comparison, dataset_summary),
         estimates=estimated_groups(runs),
-        samples=[_sample_view(sample, index, answers) for index, sample in enumerate(samples)],
+        samples=[_sample_view(sample, index, predictions) for index, sample in enumerate(samples)],
         shown=shown,
-        answers=answers,
-        answers_right="" if answers is None else right_counts(answers.clips),
+        predictions=predictions,
+        correct_predictions="" if predictions is None else right_counts(predictions.clips),
         wheel=flow_wheel() if "flow" in shown else "",
         dataset=dataset_summary,
         features=_features(dataset_summary),
@@ -113,7 +113,7 @@ def _column_groups(table: ComparisonTable) -> list[tuple[str, list[Column]]]:
 def _figures(comparison: Comparison, summary: DatasetSummary | None) -> dict[str, Section]:
     runs, tables, main = comparison.runs, comparison.tables, comparison.table
     heads, wide = all_heads(runs), "panels wide"
-    # The classes of the data set may have changed since the runs, or between them.
+    # The classes of the dataset may have changed since the runs, or between them.
     method = best_method(main)
     shown = [run.directory for run in runs if run.directory and run.result.method == method]
     inputs = stored_inputs(shown[0]) if shown else None
@@ -161,16 +161,16 @@ def _subtitle(comparison: Comparison, summary: DatasetSummary | None) -> str:
     return " · ".join(parts)
 
 
-def _sample_view(sample: SampleClip, index: int, answers: SampleAnswers | None) -> dict[str, Any]:
+def _sample_view(sample: SampleClip, index: int, predictions: SamplePredictions | None) -> dict[str, Any]:
     scale_px = None if sample.flow is None else flow_scale_px(sample.flow)
     return {
         "clip": sample,
         "rgb": None if sample.rgb is None else animation(sample.rgb, fps=sample.fps),
         "flow": None
         if sample.flow is None or scale_px is None
-        else animation(flow_picture(sample.flow, scale_px=scale_px), fps=sample.fps),
+        else animation(flow_image(sample.flow, scale_px=scale_px), fps=sample.fps),
         "scale_px": scale_px,
-        "answers": () if answers is None else answers.clips.get(sample.clip_id, ()),
+        "predictions": () if predictions is None else predictions.clips.get(sample.clip_id, ()),
         "logmel": None
         if sample.logmel is None
         else Markup(logmel_svg(sample.logmel, name=f"mel{index}", duration_s=sample.mel_s)),

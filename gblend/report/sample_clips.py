@@ -6,7 +6,7 @@ which runs are scored. Without one, the whole clip is shown, cropped to a square
 None, and the report marks it as absent.
 
 ``predictions.npz`` has no clip ids. It identifies a clip by its position among the clips of a split that the run could
-use. So `load_answers` selects the clips again in the same way. If their labels differ from those that the run was
+use. So `load_predictions` selects the clips again in the same way. If their labels differ from those that the run was
 scored on, the data has changed since, and no predictions are shown. For the training split, a run stores predictions
 for V only, the clips that it did not train on.
 """
@@ -42,7 +42,7 @@ from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import read_json
 
 SHARDS_PER_SPLIT = 4
-"""Clips are drawn from at most this many shards, so that a few pictures do not require reading a whole data set."""
+"""Clips are drawn from at most this many shards, so that a few frames do not require reading a whole dataset."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -58,9 +58,9 @@ class SampleClip:
     mel_s: float
     """Duration of the log-mel in seconds."""
     rgb: UInt8[np.ndarray, "time height width 3"] | None = None
-    """Frames. None if the clip or the data set has none."""
+    """Frames. None if the clip or the dataset has none."""
     flow: Float32[np.ndarray, "time height width 2"] | None = None
-    """Horizontal and vertical displacement from one frame to the next, in pixels of the shown picture."""
+    """Horizontal and vertical displacement from one frame to the next, in pixels of the shown frame."""
     logmel: Float32[np.ndarray, "frames mels"] | None = None
     """Natural logarithm of the energy in each mel band, as stored."""
 
@@ -173,7 +173,7 @@ def logmel_svg(logmel: Float32[np.ndarray, "frames mels"], *, name: str, duratio
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class HeadAnswer:
+class HeadPrediction:
     """Prediction of one head, or of the predictor that the run is scored by, for one clip."""
 
     head: str
@@ -185,18 +185,18 @@ class HeadAnswer:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class SampleAnswers:
+class SamplePredictions:
     """Predictions of one run for all sample clips."""
 
     run: str
     method: str
-    clips: dict[str, tuple[HeadAnswer, ...]]
+    clips: dict[str, tuple[HeadPrediction, ...]]
     """Predictions by clip id. Clips for which the run has stored none are missing."""
     trained_on: frozenset[str]
     """Ids of the sample clips that the run was trained on."""
 
 
-def answering_run(comparison: Comparison) -> Run | None:
+def predicting_run(comparison: Comparison) -> Run | None:
     """Choose the run whose predictions are shown: the first seed of the best method.
 
     If that is an ensemble or missing, any run that trained a network can be chosen.
@@ -207,12 +207,12 @@ def answering_run(comparison: Comparison) -> Run | None:
     return min(candidates, key=lambda run: run.result.seed, default=None)
 
 
-def load_answers(run: Run, data: str, samples: Sequence[SampleClip]) -> SampleAnswers:
+def load_predictions(run: Run, data: str, samples: Sequence[SampleClip]) -> SamplePredictions:
     """Read the stored predictions of a run for the sample clips, which come from the dataset ``data``."""
     info = read_dataset_info(data)
     modalities = resolve_modalities(info, tuple(run.config.get("modalities") or ()))
     missing = run.config.get("missing", "drop")
-    answers: dict[str, list[HeadAnswer]] = {}
+    predictions: dict[str, list[HeadPrediction]] = {}
     sample_ids, trained_on = {sample.clip_id for sample in samples}, set[str]()
     # With a fold, the run has splits of its own.
     for split in ("train", "val", "test") if run.result.fold else dict.fromkeys(sample.split for sample in samples):
@@ -234,13 +234,14 @@ def load_answers(run: Run, data: str, samples: Sequence[SampleClip]) -> SampleAn
                 position = positions[clip_id]
                 labels = outputs.labels[position]
                 true_classes = np.flatnonzero(labels).tolist() if outputs.several else [int(labels)]
-                answers.setdefault(clip_id, []).extend(
-                    _answer(head_name(key, head), of_head, true_classes, task) for head, of_head in log_probs.items()
+                predictions.setdefault(clip_id, []).extend(
+                    _prediction(head_name(key, head), of_head, true_classes, task)
+                    for head, of_head in log_probs.items()
                 )
-    return SampleAnswers(
+    return SamplePredictions(
         run=run.name,
         method=run.result.method,
-        clips={clip_id: tuple(of_clip) for clip_id, of_clip in answers.items() if of_clip},
+        clips={clip_id: tuple(of_clip) for clip_id, of_clip in predictions.items() if of_clip},
         trained_on=frozenset(trained_on),
     )
 
@@ -255,16 +256,16 @@ def _log_probs(
     by_clip = {}
     for position, clip_id in enumerate(positions):
         by_head = {head: outputs.log_probs[i, position] for i, head in enumerate(outputs.heads) if usable[i, position]}
-        if joined is not None and joined.answered[position]:
+        if joined is not None and joined.has_prediction[position]:
             by_head[primary] = joined.log_probs[position]
         by_clip[clip_id] = by_head
     return by_clip
 
 
-def _answer(head: str, log_probs: np.ndarray, true_classes: Sequence[int], task: Task) -> HeadAnswer:
+def _prediction(head: str, log_probs: np.ndarray, true_classes: Sequence[int], task: Task) -> HeadPrediction:
     best = int(log_probs.argmax())
     probability = float(np.exp(log_probs[best]))
-    return HeadAnswer(
+    return HeadPrediction(
         head=head,
         predicted_class=task.classes[best],
         probability=probability,
@@ -291,15 +292,15 @@ def same_labels(outputs: HeadOutputs, labels: Sequence[int | list[int] | None]) 
     return outputs.labels.tolist() == [-1 if label is None else label for label in labels]
 
 
-def right_counts(answers: Mapping[str, Sequence[HeadAnswer]]) -> str:
+def right_counts(predictions: Mapping[str, Sequence[HeadPrediction]]) -> str:
     """Count for every head how many of the shown clips it predicts correctly.
 
-    >>> right_counts({"a": [HeadAnswer(head="rgb", predicted_class="dog", probability=0.9, right=True)], "b": [], "c": [
-    ...     HeadAnswer(head="rgb", predicted_class="cat", probability=0.6, right=False)]})
+    >>> right_counts({"b": [], "a": [HeadPrediction(head="rgb", predicted_class="dog", probability=0.9, right=True)],
+    ...     "c": [HeadPrediction(head="rgb", predicted_class="cat", probability=0.6, right=False)]})
     'rgb 1 of 2'
     """
     by_head: dict[str, list[bool]] = {}
-    for of_clip in answers.values():
-        for answer in of_clip:
-            by_head.setdefault(answer.head, []).append(answer.right)
+    for of_clip in predictions.values():
+        for prediction in of_clip:
+            by_head.setdefault(prediction.head, []).append(prediction.right)
     return ", ".join(f"{head} {sum(right)} of {len(right)}" for head, right in by_head.items())

@@ -1,4 +1,4 @@
-"""Figures of scores: the picture below the first sentence of a report, and the scores of all methods and heads."""
+"""Figures of scores: the figure below the first sentence of a report, and the scores of all methods and heads."""
 
 import math
 from collections.abc import Sequence
@@ -12,10 +12,10 @@ from gblend.results.table import ComparisonTable, MethodRow
 from gblend.results.text_format import decimal, method_name
 
 ROW_PX, WIDTH_PX = 26, 350
-"""Height of a row and width of the picture, so that it fits a phone. On wider pages, it is enlarged."""
+"""Height of a row and width of the figure, so that it fits a phone. On wider pages, it is enlarged."""
 
 
-def advice_picture(advice: Advice, table: ComparisonTable) -> str:
+def advice_figure(advice: Advice, table: ComparisonTable) -> str:
     """Draw a dot for each score, with a line as long as the noise between two methods. Empty without scores.
 
     Where two lines overlap, the difference may be chance. Guessing is a vertical line.
@@ -46,7 +46,7 @@ def advice_picture(advice: Advice, table: ComparisonTable) -> str:
 
 
 def advice_caption(advice: Advice) -> str:
-    """Explain the lines of the picture."""
+    """Explain the lines of the figure."""
     if advice.noise <= 0.0:
         return "Mean over seeds."
     return "Where two lines overlap, the difference between their scores may be chance."

@@ -128,7 +128,7 @@ def headline(best: Trial | None, tables: Sequence[ComparisonTable], metric: str)
 
 
 def compare_with(table: ComparisonTable, method: str, baselines: Mapping[str, str]) -> list[str]:
-    """Say how far a method is from each baseline, and whether that is more than chance.
+    """Describe how far a method is from each baseline, and whether that is more than chance.
 
     ``baselines`` has the name of each baseline in a sentence.
     """

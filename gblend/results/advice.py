@@ -46,7 +46,7 @@ RARE_CLASSES = "Some classes are rare: with --loss.class-weights balanced, they 
 """What to do first if the networks name the most frequent class for every clip."""
 
 RARE_CLASSES_FROM = 0.1
-"""Accuracy of guessing minus the best balanced accuracy, from which `RARE_CLASSES` is said."""
+"""Show the class-imbalance hint if majority-class accuracy exceeds the best balanced accuracy by this much."""
 
 LONGER = "On small datasets, twice the epochs (--epochs) often gain as much as a better method."
 """What the comparison cannot show, because all its methods train for the same number of epochs."""
@@ -54,7 +54,7 @@ LONGER = "On small datasets, twice the epochs (--epochs) often gain as much as a
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ShownScore:
-    """A score in the picture below the first sentence."""
+    """A score in the figure below the first sentence."""
 
     name: str
     """The method, as the sentence names it."""
@@ -70,7 +70,7 @@ class Advice:
     sentence: str
     """The recommendation, or why there is none."""
     explanation: str
-    """What the recommended method does and how to read the picture or, without a recommendation, what helps. Empty for
+    """What the recommended method does and how to read the figure or, without a recommendation, what helps. Empty for
     a single method."""
     reasons: tuple[str, ...]
     """Why this method, whether Gradient-Blending pays, and how large a difference must be to mean something."""
@@ -130,7 +130,7 @@ def advise(table: ComparisonTable, guess: Guess | None) -> Advice:
 def _nothing_learned(
     table: ComparisonTable, scored: Sequence[MethodRow], best: MethodRow, guess: Guess
 ) -> tuple[str, str]:
-    """Say that no network is clearly better than guessing, and what helps."""
+    """Report that no network is clearly better than guessing, and what helps."""
     balanced = {row.method: row.others[BALANCED_ACCURACY].mean for row in scored if BALANCED_ACCURACY in row.others}
     found = max(balanced, key=lambda name: balanced[name], default="")
     if found and balanced[found] > guess.balanced_limit:
@@ -146,7 +146,7 @@ def _nothing_learned(
     elif table.tasks:
         helps = f"{EACH_TASK} {helps}"
     reached, clips = decimal(table.score(best)), table.clips_text_of(best)
-    if table.tasks:  # An answer is right only if it is for all tasks, so one of them may well have been learned.
+    if table.tasks:  # A prediction is right only if it is for all tasks, so one of them may well have been learned.
         sentence = (
             f"By {table.metric_label}, no network is clearly better than guessing ({decimal(guess.score)}): the best "
             f"reaches {reached} on {clips}."
@@ -160,7 +160,7 @@ def _nothing_learned(
 
 
 def best_method(table: ComparisonTable) -> str | None:
-    """Return the method to recommend if its networks learned anything. The report shows its answers in any case."""
+    """Return the method to recommend if its networks learned anything. The report shows its predictions in any case."""
     chosen = _choose(table)
     return None if chosen is None else chosen.method
 
@@ -219,7 +219,7 @@ def _beats_guessing(table: ComparisonTable, row: MethodRow, guess: Guess | None)
 
 
 def _recommendation(table: ComparisonTable, chosen: MethodRow, guess: Guess | None) -> str:
-    """Say what to use, how good it is, and how it compares with the baselines."""
+    """Describe what to use, how good it is, and how it compares with the baselines."""
     single = "the best single modality that all clips have" if _on_fewer_clips(table) else "the best single modality"
     baselines = (
         ("best single", single, (table.best_single or "").removeprefix("uni:")),
@@ -306,7 +306,7 @@ def _explanations(table: ComparisonTable, chosen: MethodRow, guess: Guess | None
 
 
 def _why(table: ComparisonTable, chosen: MethodRow) -> str:
-    """Say how the method was chosen, and which methods could not be compared."""
+    """Describe how the method was chosen, and which methods could not be compared."""
     comparable = table.comparable
     best = max(table.networks, key=lambda row: row.val_score)
     text = "The choice was made on the validation clips, where no other network is better"
@@ -333,7 +333,7 @@ def _why(table: ComparisonTable, chosen: MethodRow) -> str:
 
 
 def _blending(table: ComparisonTable) -> str:
-    """Say whether the loss weights that Gradient-Blending estimates were worth their cost."""
+    """Report whether the loss weights that Gradient-Blending estimates were worth their cost."""
     equal, parts, gains = table.row("equal"), [], []
     for row in table.rows:
         difference = row.differences.get("equal") if method_of(row.method) in ESTIMATORS else None
@@ -350,7 +350,7 @@ def _blending(table: ComparisonTable) -> str:
 
 
 def _noise(table: ComparisonTable) -> str:
-    """Say how large a difference between two methods must be to mean something."""
+    """Describe how large a difference between two methods must be to mean something."""
     if table.clips == 0:
         return ""
     if table.noise is None:
@@ -358,7 +358,7 @@ def _noise(table: ComparisonTable) -> str:
         if table.clips_95 is not None:
             text += f"; {table.clips_text} alone may make two methods differ by {decimal(table.clips_95)}"
         return f"{text}."
-    if len(table.rows) == 1 or decimal(table.noise) == ".000":  # Nothing varies if all answers are right.
+    if len(table.rows) == 1 or decimal(table.noise) == ".000":  # Nothing varies if all predictions are right.
         return ""
     seeds = seeds_text(table.min_seeds, table.repeat)
     if table.noise >= LARGEST_DIFFERENCE:

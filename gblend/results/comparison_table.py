@@ -116,7 +116,7 @@ def _method_row(method: str, runs: Mapping[str, RunsBySeed], baselines: Mapping[
 def _difference(runs: RunsBySeed, baseline: str, baseline_runs: RunsBySeed, split: str) -> Difference | None:
     """Subtract the scores of a baseline, for the seeds for which both were scored on the same number of clips.
 
-    A method that was scored only on clips with sound, for example, may have had the easier clips.
+    A method that was scored only on clips with audio, for example, may have had the easier clips.
     """
     pairs = {seed: (runs[seed], baseline_runs[seed]) for seed in sorted({*runs} & {*baseline_runs})}
     differences = {

@@ -121,7 +121,7 @@ def guess(labels_by_fold: Sequence[Labels], metric: str, *, methods: int = 1) ->
     """Return the score of guessing on clips with these labels, as a mean over folds.
 
     For accuracy, a guess names the most frequent class, and the number of right clips is binomial. For other metrics,
-    the answers are the labels of other clips. ``methods`` is the number of methods, the best of which is judged.
+    the predictions are the labels of other clips. ``methods`` is the number of methods, the best of which is judged.
 
     >>> by_accuracy = guess([np.repeat([0, 1, 2], 100)], "accuracy")
     >>> round(by_accuracy.score, 3), round(by_accuracy.limit, 2)
@@ -137,9 +137,10 @@ def guess(labels_by_fold: Sequence[Labels], metric: str, *, methods: int = 1) ->
 
 
 def score_of_guessing(labels: Labels, metric: str = ACCURACY) -> float:
-    """Return the accuracy of always naming the most frequent class, or the expected score of random answers.
+    """Return the accuracy of always naming the most frequent class, or the expected score of random predictions.
 
-    Random answers reach 1 / classes by balanced accuracy and F1, and for a multi-label task the mean frequency by mAP.
+    Random predictions reach 1 / classes by balanced accuracy and F1, and for a multi-label task the mean frequency by
+    mAP.
 
     >>> score_of_guessing(np.array([0, 1, 1, 2])), score_of_guessing(np.array([0, 1, 1, 1]), "f1")
     (0.5, 0.5)
@@ -171,7 +172,7 @@ def _guessed_scores(labels: Labels, metric: str, rng: np.random.Generator) -> Fl
     right = np.array(
         [np.bincount(labels[labels == rng.permutation(labels)], minlength=counts.size) for _ in range(200)]
     )
-    return (right[:, counts > 0] / counts[counts > 0]).mean(axis=1)  # Answers have the frequencies of the labels.
+    return (right[:, counts > 0] / counts[counts > 0]).mean(axis=1)  # Predictions have the frequencies of the labels.
 
 
 def _random_precision(clips: int, of_class: int, rng: np.random.Generator) -> float:

@@ -76,9 +76,9 @@ LARGE_LOSS = 0.1
 def left_without(
     results: Sequence[RunResult], table: ComparisonTable, method: str, *, modality_dropout: float = 0.0
 ) -> str:
-    """Say how good a method is on clips that lack a modality, and what to do if that is much less.
+    """Describe how good a method is on clips that lack a modality, and what to do if that is much less.
 
-    If some clips have only one modality, nothing is left of them without it. The score on the others is not said,
+    If some clips have only one modality, nothing is left of them without it. The score on the others is not reported,
     because they may be easier. Empty for runs that do not tell. ``modality_dropout`` is the setting of the runs.
     """
     runs = [run for run in results if run.method == method and run.without]
@@ -86,27 +86,26 @@ def left_without(
         return ""
     complete = [run.primary_score(table.split, table.task) for run in runs]
     left: dict[str, list[float]] = {}
-    answers_all = True
+    predicts_all = True
     for name in runs[0].without:
         scores = [run.primary_score(table.split, table.task, without=name) for run in runs]
-        answers_all = answers_all and any(scores)
+        predicts_all = predicts_all and any(scores)
         pairs = zip(scores, complete, strict=True)
         if same := [score.value for score, full in pairs if score and full and score.count == full.count]:
             left[MODALITY_TEXTS.get(name, name)] = same
-    if not answers_all:
+    if not predicts_all:
         return (
-            f"{capitalize(method_name(method))} {verb_form(method, 'answers', 'answer')} only for clips that have all "
-            "modalities; --modality-dropout changes that."
+            f"{capitalize(method_name(method))} {verb_form(method, 'predicts', 'predict')} only for clips that have "
+            "all modalities; --modality-dropout changes that."
         )
     if not left:
         return ""
     (first, values), *others = left.items()
     parts = [f"without {name} {decimal(spread(of).mean)}" for name, of in others]
     reaches = f"{method_name(method)} {verb_form(method, 'reaches', 'reach')} {decimal(spread(values).mean)}"
-    said = f"Without {first}, {join_words([f'{reaches} {table.metric_label}', *parts])}."
+    sentence = f"Without {first}, {join_words([f'{reaches} {table.metric_label}', *parts])}."
     loss = spread(score.value for score in complete if score).mean - min(spread(of).mean for of in left.values())
     if loss < LARGE_LOSS or method in ENSEMBLES or modality_dropout > 0:
-        return said
-    return (
-        f"{said} If clips may lack one, try --modality-dropout 0.3, which cost nothing on complete clips of our data."
-    )
+        return sentence
+    hint = "If clips may lack one, try --modality-dropout 0.3, which cost nothing on complete clips of our data."
+    return f"{sentence} {hint}"

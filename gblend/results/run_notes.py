@@ -29,7 +29,7 @@ def notes_on(runs: Sequence[Run]) -> tuple[str, ...]:
 
 
 def divergence(run: Run) -> str:
-    """Say which heads have no finite loss at the end of a run, since when, and what to do. Empty if there are none."""
+    """Report which heads have no finite loss at the end of a run, since when, and what to do. May be empty."""
     diverged = _diverged_heads(run)
     if not diverged:
         return ""
@@ -53,7 +53,7 @@ def has_stopped_improving(run: Run) -> bool:
 
 
 def require_useful(run: Run) -> None:
-    """Raise ``ValueError`` if a run has diverged, because its network answers nothing."""
+    """Raise ``ValueError`` if a run has diverged, because its network predicts nothing."""
     if has_diverged(run):
         raise ValueError(f"the network in {run.directory} is of no use: {divergence(run)}")
 
@@ -69,7 +69,7 @@ def _diverged_heads(run: Run) -> list[str]:
 
 
 def _unscored(result: RunResult) -> list[str]:
-    """Say which multi-label tasks have no score on a split, because its clips have none of their classes."""
+    """Report which multi-label tasks have no score on a split, because its clips have none of their classes."""
     notes = []
     for split in result.scores:
         for task in heads_by_task(result.heads):
@@ -82,12 +82,12 @@ def _unscored(result: RunResult) -> list[str]:
 
 
 def _untrained(run: Run) -> str:
-    """Say which heads were never trained, and what answers in place of the fused one."""
+    """Report which heads were never trained, and what predicts in place of the fused one."""
     untrained = run.result.untrained_heads
     if not untrained:
         return ""
     asked = "this head" if len(untrained) == 1 else "these heads"
-    instead = f"; {run.result.primary} answers in place of {FUSED}" if FUSED in branches_of(untrained) else ""
+    instead = f"; {run.result.primary} predicts in place of {FUSED}" if FUSED in branches_of(untrained) else ""
     return f"the loss weight of {join_words(untrained)} was always 0, so no predictor asks {asked}{instead}"
 
 

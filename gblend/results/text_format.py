@@ -43,7 +43,7 @@ METHOD_MEANINGS = {
     "umt": f"{JOINT}, and its parts also learn from networks of the single modalities",
     "ogm-ge": f"{JOINT}, and training slows down the modality that is ahead",
     "i2m2": "networks of the single modalities and one of all are trained alone first, and then together, so that the "
-    "product of their answers is right",
+    "product of their predictions is right",
     "equal": f"{JOINT}; its joint prediction and the one from each modality count the same in the loss",
     "pretrain+equal": "each modality is trained alone first, and then one network for all; its joint prediction "
     "and the one from each modality count the same in the loss",
@@ -76,7 +76,7 @@ PREDICTOR_MEANINGS = {
     MEAN: "the mean of all heads' probabilities",
     STACK: "a weighted sum of all heads' log-probabilities, fitted on V",
 }
-"""How each predictor answers."""
+"""How each predictor predicts."""
 
 METHOD_ORDER = ("uni", *FUSED_ONLY, *BLENDS, *ENSEMBLES)
 """Methods from the simplest to the most elaborate; ``uni`` stands for all single modalities."""

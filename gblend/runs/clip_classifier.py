@@ -129,7 +129,7 @@ class ClipClassifier(nn.Module):
         policy, tasks = self._trained.config.missing_in_training, self._trained.inputs.by_key
         counted = {name: head_mask(name, present, missing=policy).to(some.device) for name in logits}
         is_multilabel = {key: task.kind == "multi" for key, task in tasks.items()}
-        answers = {}
+        predictions = {}
         for key, choice in self._trained.choices.items():
             heads = [head_name(key, branch) for branch in self.network.branches]
             values = torch.stack([logits[name] for name in heads])
@@ -142,11 +142,13 @@ class ClipClassifier(nn.Module):
                 logits=values if is_multilabel[key] else None,
             )
             for name, by in combined:
-                answers[head_name(key, name)] = torch.where(by.answered[:, None], by.log_probs.exp(), torch.nan)
+                predictions[head_name(key, name)] = torch.where(
+                    by.has_prediction[:, None], by.log_probs.exp(), torch.nan
+                )
         for name, values in logits.items():
             probabilities = values.sigmoid() if is_multilabel[task_key_of(name)] else values.softmax(dim=1)
-            answers[name] = torch.where(counted[name][:, None], probabilities, torch.nan)
-        return {name: answers[name] for name in self.output_names}
+            predictions[name] = torch.where(counted[name][:, None], probabilities, torch.nan)
+        return {name: predictions[name] for name in self.output_names}
 
     def _logits(self, inputs: Mapping[str, Tensor], present: Mapping[str, Tensor]) -> dict[str, Tensor]:
         """Return the logits of all heads. The refitted head reads what the fused one reads, from the same encoders."""

@@ -29,16 +29,16 @@ from gblend.scoring.predictors import head_predictions, predictors
 from gblend.scoring.records import REFIT
 
 MISSING_TEXT = {
-    "rgb": "no picture",
+    "rgb": "no video",
     "flow": "no two frames to tell motion from",
-    "logmel": "no sound",
-    "waveform": "no sound",
+    "logmel": "no audio",
+    "waveform": "no audio",
     "text": "no text in a file beside it, such as photo.txt beside photo.jpg",
 }
 """How `Prediction.missing` describes a modality that a clip lacks."""
 
 
-DIVERGED = "its answer is not a number: the network diverged"
+DIVERGED = "its prediction is not a number: the network diverged"
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -57,7 +57,7 @@ def required_modalities(trained: TrainedNetwork) -> tuple[StoredModality, ...]:
         if name in trained.model.modalities:
             raise ValueError(
                 f"{trained.directory} reads {name!r}, a column of your own, which a video file does not hold; score "
-                "the run on a data set that has it with `gblend evaluate`, or use a run of other modalities"
+                "the run on a dataset that has it with `gblend evaluate`, or use a run of other modalities"
             )
     sources = [source for name, source in trained.inputs.encoders.items() if name in trained.model.modalities]
     columns = sorted({source.column for source in sources if source.reads == "text"})
@@ -123,7 +123,7 @@ def clip_from_rows(
 def _embed(
     clip: StoredClip, text: str | None, encoders: Mapping[str, ClipEncoder]
 ) -> dict[str, Float32[np.ndarray, "..."]]:
-    """Return the features of a clip by modality. Those of pictures, sound or text that it lacks are left out."""
+    """Return the features of a clip by modality. Those of frames, audio or text that it lacks are left out."""
     embedded = {}
     for name, encoder in encoders.items():
         (features,) = encoder.encode([text if encoder.reads == "text" else clip])
@@ -135,12 +135,12 @@ def _embed(
 def predict(trained: TrainedNetwork, clip: StoredClip, views: Views) -> Prediction:
     """Predict one clip from some of its windows."""
     predictions = predict_clips(trained, [clip], views=views, spec=trained.inputs.features)
-    answered = {name: np.exp(by.log_probs[0]) for name, by in predictions.items() if by.answered[0]}
-    probabilities = {name: values for name, values in answered.items() if np.isfinite(values).all()}
+    has_prediction = {name: np.exp(by.log_probs[0]) for name, by in predictions.items() if by.has_prediction[0]}
+    probabilities = {name: values for name, values in has_prediction.items() if np.isfinite(values).all()}
     return Prediction(
         probabilities=probabilities,
         missing={
-            name: DIVERGED if name in answered else why_missing(branch_of(name), clip, trained)
+            name: DIVERGED if name in has_prediction else why_missing(branch_of(name), clip, trained)
             for name in predictions
             if name not in probabilities
         },
@@ -152,7 +152,7 @@ def predict_clips(
 ) -> dict[str, MaskedLogProbs]:
     """Return the predictions of clips that no dataset holds, by every head and predictor.
 
-    ``spec`` says how their pictures are encoded.
+    ``spec`` says how their frames are encoded.
     """
     data = _as_dataset(clips, trained, views, spec)
     by_task, refitted = (
@@ -171,7 +171,7 @@ def predict_clips(
 
 
 def why_missing(branch: str, clip: StoredClip, trained: TrainedNetwork) -> str:
-    """Say which modality a head or predictor needs and the clip lacks."""
+    """Report which modality a head or predictor needs and the clip lacks."""
     if branch in trained.model.modalities:
         return MISSING_TEXT[_computed_from(branch, trained)]
     policy = " (trained with --missing drop, on clips that lack nothing)" if branch in (FUSED, REFIT) else ""

@@ -69,7 +69,7 @@ class Evaluation:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class SplitData:
-    """The clips of a split that a run can be scored on. ``path`` is the data set directory."""
+    """The clips of a split that a run can be scored on. ``path`` is the dataset directory."""
 
     path: str
     split: str
@@ -92,7 +92,7 @@ def open_evaluation(
     """Load a finished run and open a split for it. Its labels are matched with the run's classes by name.
 
     ``loader`` says how clips are read ahead; None: this process reads them. ``missing="drop"`` leaves out clips that
-    lack a modality. ``zero`` keeps them, and each head is scored on those that it can answer for. ``auto`` selects
+    lack a modality. ``zero`` keeps them, and each head is scored on those that it can predict for. ``auto`` selects
     clips as for the run's own scores, or all if none is complete.
     """
     info = read_dataset_info(data)
@@ -115,7 +115,7 @@ def open_evaluation(
         opened = stored
         lacking = [MODALITY_TEXTS.get(name, name) for name, mask in opened.clips.present.items() if not mask.all()]
         notes = (
-            f"Every clip of {split} lacks {' or '.join(lacking)}; each head is scored on those that it can answer for.",
+            f"Every clip of {split} lacks {' or '.join(lacking)}; each head is scored on those that it can predict.",
         )
     if split != "train" and (leak := trained.leak_note(data, info, opened.clips.clip_ids)):
         notes += (leak,)

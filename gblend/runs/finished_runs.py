@@ -80,7 +80,7 @@ def load_run(directory: str, predict_by: str | None = None, measure_by: str | No
     if not exists(directory):
         raise ValueError(f"{directory} does not exist; give a run directory or a comparison directory")
     if not exists(f"{base}/{RESULT_FILE}"):
-        raise ValueError(f"{directory} holds no result.json; {_remedy(base)}")
+        raise ValueError(f"{directory} holds no result.json; {_hook(base)}")
     result = read_result(f"{base}/{RESULT_FILE}")
     config = read_object(f"{base}/{CONFIG_FILE}") if exists(f"{base}/{CONFIG_FILE}") else {}
     chosen = {PREDICT_BY: predict_by, **({} if measure_by is None else {MEASURE_BY: measure_by})}
@@ -109,7 +109,7 @@ def load_run(directory: str, predict_by: str | None = None, measure_by: str | No
 
 
 def keep_choices(run: Run, measure_by: str) -> None:
-    """Let the network of a finished run answer as it is now compared, wherever it is used: by this predictor and head.
+    """Let the network of a finished run predict as it is now compared, wherever it is used: by this predictor and head.
 
     ``measure_by`` is the setting that the run was loaded with.
     """
@@ -143,8 +143,8 @@ def unfinished_runs(directory: str) -> tuple[str, ...]:
     return tuple(name for name in run_names(directory) if not exists(f"{base}/runs/{name}/{RESULT_FILE}"))
 
 
-def _remedy(base: str) -> str:
-    """Say what to give in place of a directory that is not a finished run.
+def _hook(base: str) -> str:
+    """Describe what to give in place of a directory that is not a finished run.
 
     For a comparison, suggest one of its finished runs, if possible one with a network.
     """
@@ -173,7 +173,7 @@ class TrainedNetwork:
     result: RunResult
     """Result of the run, with the predictor it was trained with."""
     data: str
-    """Data set that the run was trained on."""
+    """Dataset that the run was trained on."""
     annotations_file: str
     """Name of the table there with the annotations that it was trained on; empty if there was none."""
     model: BlendModel
@@ -199,7 +199,7 @@ class TrainedNetwork:
         return fold_of_run(data, info, self.result.fold, self.heldout_ids) if self.result.fold else ""
 
     def leak_note(self, data: str, info: DatasetInfo, clip_ids: Sequence[str]) -> str:
-        """Say how many clips of a split were in train when the run was trained; empty if none was."""
+        """Describe how many clips of a split were in train when the run was trained; empty if none was."""
         file, folder = self.annotations_file, data.rstrip("/")
         if not (file and info.annotations) or file == info.annotations:
             return ""
@@ -251,7 +251,7 @@ def load_trained(directory: str, *, info: DatasetInfo | None = None) -> TrainedN
         inputs = RunDatasetInfo.of(info, resolve_modalities(info, config.modalities))
     if inputs is None:
         raise ValueError(
-            f"{directory} was written by an earlier version without {INPUTS_FILE}; name the data set that the run was "
+            f"{directory} was written by an earlier version without {INPUTS_FILE}; name the dataset that the run was "
             "trained on with --data"
         )
     checkpoint = _read(f"{directory}/{CHECKPOINT_FILE}")
@@ -339,8 +339,8 @@ class RunPredictions:
 
     log_probs: Float[np.ndarray, "clips classes"]
     """Log-probabilities, as in `gblend.scoring.head_outputs`."""
-    answered: Bool[np.ndarray, " clips"]
-    """False where the network has no answer, for example because the clip lacks a modality."""
+    has_prediction: Bool[np.ndarray, " clips"]
+    """False where the network has no prediction, for example because the clip lacks a modality."""
     labels: Int[np.ndarray, " clips"] | Bool[np.ndarray, "clips classes"]
     """Class of each clip or, for a multi-label task, which classes it has."""
 
@@ -359,8 +359,8 @@ def predictions_of(run: Run, outputs: HeadOutputs, *, task: str = "") -> RunPred
     predictor, scores = run.result.primary, run.result.predictions
     if predictor in outputs.heads or scores is None:
         head = outputs.heads.index(predictor)
-        log_probs, answered = outputs.log_probs[head], np.asarray(outputs.usable()[head])
+        log_probs, has_prediction = outputs.log_probs[head], np.asarray(outputs.usable()[head])
     else:
         predictions = combine_outputs(predictor, outputs, choice_of(scores, outputs.heads, task))
-        log_probs, answered = predictions.log_probs, predictions.answered
-    return RunPredictions(log_probs=log_probs, answered=answered, labels=outputs.labels)
+        log_probs, has_prediction = predictions.log_probs, predictions.has_prediction
+    return RunPredictions(log_probs=log_probs, has_prediction=has_prediction, labels=outputs.labels)

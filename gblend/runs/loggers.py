@@ -1,7 +1,7 @@
 """Curves of a run in TensorBoard, MLflow and Weights & Biases, besides ``history.jsonl``.
 
 Worker 0 logs the records of a run in a fixed order. A resumed run logs all of them again, from the first. Each service
-knows how many records it has, so that no point is missing and none appears twice. A service that does not answer does
+knows how many records it has, so that no point is missing and none appears twice. A service that does not respond does
 not stop the training: the records that it lacks are sent with the next one.
 """
 

@@ -11,11 +11,11 @@ from gblend.config.heads import FUSED
 from gblend.config.methods import RunSpec, starts_from_single
 from gblend.data.run_data import RunData
 from gblend.networks.model import BlendModel, make_model
-from gblend.networks.prepare import prepare_for_training, require_sound_rate
+from gblend.networks.prepare import prepare_for_training, require_audio_rate
 from gblend.runs.finished_runs import network_of
 from gblend.runs.run_files import CHECKPOINT_FILE, read_checkpoint
 from gblend.training.loop import make_optimizer
-from gblend.training.remedies import LearnedWeights, MMPareto, OgmGe, Remedy, Teachers
+from gblend.training.step_hooks import LearnedWeights, MMPareto, OgmGe, StepHook, Teachers
 from gblend.training.train_state import Learner
 
 
@@ -33,7 +33,7 @@ def make_learner(
     ``needed`` are the directories of the finished runs that the method builds on, by branch.
     """
     joint = make_model(data.modalities, data.classes, config.model, seed=spec.seed, shapes=data.shapes)
-    require_sound_rate(joint, data.spec)
+    require_audio_rate(joint, data.spec)
     single = {name: needed[name] for name in joint.modalities if name in needed}
     if starts_from_single(spec.method, config):
         _load_single(joint, single)
@@ -49,27 +49,27 @@ def make_learner(
     model.detached = spec.method == "detached"
 
     blend = config.blend
-    remedies: list[Remedy] = []
+    hooks: list[StepHook] = []
     learned = None
     if spec.method == "umt":
         teacher = copy.deepcopy(model)
         _load_single(teacher, single)
-        remedies.append(Teachers(dict(teacher.encoders.items()), strength=blend.teacher_strength))
+        hooks.append(Teachers(dict(teacher.encoders.items()), strength=blend.teacher_strength))
     elif spec.method == "uncertainty":
         total = blend.total(len(model.branches)) * len(model.classes)
         learned = LearnedWeights(model.head_names, total=total).to(device)
-        remedies.append(learned)
+        hooks.append(learned)
     elif spec.method == "ogm-ge":
-        remedies.append(OgmGe(alpha=blend.ogm_alpha))
+        hooks.append(OgmGe(alpha=blend.ogm_alpha))
     elif spec.method == "mmpareto":
-        remedies.append(MMPareto(gain=blend.pareto_gain))
+        hooks.append(MMPareto(gain=blend.pareto_gain))
 
     prepare_for_training(model, config, compute)
     learner = Learner(
         model=model,
         weights={} if learned is None else learned.values(),
         optimizer=make_optimizer(model, config, learned),
-        remedies=remedies,
+        hooks=hooks,
     )
     return learner, fresh_head
 

@@ -27,9 +27,9 @@ MASK_PREFIX = "has_"
 
 AXES = {
     "rgb": "(batch, time, 3, height, width), uint8, red, green and blue from 0 to 255",
-    "flow": "(batch, time, 2, height, width), float32, horizontal and vertical displacement in pixels of this picture",
+    "flow": "(batch, time, 2, height, width), float32, horizontal and vertical displacement in pixels of this frame",
     "logmel": "(batch, time, mel), float32, natural logarithm by the recipe in 'features'",
-    "waveform": "(batch, sample), float32, mono sound from -1 to 1 at the rate in 'features'",
+    "waveform": "(batch, sample), float32, mono audio from -1 to 1 at the rate in 'features'",
 }
 """Description of each built-in modality."""
 

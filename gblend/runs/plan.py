@@ -20,7 +20,7 @@ from gblend.data.shared_loader import LoaderSettings
 from gblend.data.stored_clip import StoredClip
 from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.networks.model import make_model
-from gblend.networks.prepare import prepare_for_training, require_sound_rate
+from gblend.networks.prepare import prepare_for_training, require_audio_rate
 from gblend.runs.checkpoints import require_workers, saved_by
 from gblend.runs.loggers import require_packages
 from gblend.runs.progress import branch_epochs, network_epochs
@@ -57,10 +57,10 @@ class PlannedRun:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Plan:
-    """A list of runs on one data set with the same settings."""
+    """A list of runs on one dataset with the same settings."""
 
     data: str
-    """Data set directory, which every worker must be able to read."""
+    """Dataset directory, which every worker must be able to read."""
     config: TrainConfig
     runs: tuple[PlannedRun, ...]
     """All runs in the order of training: a run comes after those that it builds on."""
@@ -197,7 +197,7 @@ def _with_workers_so_far(compute: ComputeConfig, runs: Sequence[PlannedRun]) -> 
 def _check_network(loaded: RunData, config: TrainConfig, compute: ComputeConfig, methods: Sequence[str]) -> int:
     """Make the network once, so that an invalid one fails before a worker starts. Return `Plan.memory_bytes`."""
     network = make_model(loaded.modalities, loaded.classes, config.model, seed=0, shapes=loaded.shapes)
-    require_sound_rate(network, loaded.spec)
+    require_audio_rate(network, loaded.spec)
     memory_bytes = 0
     if compute.gpus_per_worker == 0.0:
         memory_bytes = estimate_memory_bytes(network, loaded, config, workers=compute.world_size)

@@ -105,7 +105,7 @@ class OtherRun:
     directory: str
     is_finished: bool
     changes: tuple[str, ...]
-    remedy: str
+    hint: str
     """What else can be done than to delete it; may be empty."""
 
 
@@ -130,8 +130,8 @@ class OtherRunsError(ValueError):
         elif within:
             what, it = f"{what}, and the {len(within)} that it builds on,", "all of it"
         changes = "; ".join(dict.fromkeys(change for run in self.runs for change in run.changes))
-        remedy = first.remedy if len({run.remedy for run in self.runs}) == 1 else ""
-        return f"{what} with other settings ({changes}); choose another --out or delete {it}{remedy}"
+        hint = first.hint if len({run.hint for run in self.runs}) == 1 else ""
+        return f"{what} with other settings ({changes}); choose another --out or delete {it}{hint}"
 
 
 def join_refusals(calls: Iterable[Callable[[], Value]]) -> list[Value]:
@@ -166,17 +166,15 @@ def finished_run(directory: str, settings: dict[str, Any]) -> RunResult | None:
             flat["data"] = str(flat["data"]).rstrip("/")
         for name in ("data_fingerprint", *ignored):
             flat.pop(name, None)
-    data_change, remedy = describe_data_change(written, settings)
+    data_change, hint = describe_data_change(written, settings)
     changes = [*setting_differences(before, now), *data_change]
     if changes:
-        raise OtherRunsError(
-            [OtherRun(directory=directory, is_finished=finished, changes=tuple(changes), remedy=remedy)]
-        )
+        raise OtherRunsError([OtherRun(directory=directory, is_finished=finished, changes=tuple(changes), hint=hint)])
     return as_compared(read_result(f"{directory}/{RESULT_FILE}"), settings) if finished else None
 
 
 def describe_data_change(stored: Mapping[str, Any], settings: Mapping[str, Any]) -> tuple[list[str], str]:
-    """Return the change of the data of a run or a search since it began, in a list, and the end of a remedy.
+    """Return the change of the data of a run or a search since it began, in a list, and the end of a hint.
 
     The list is empty if nothing has changed. ``stored`` are the settings that it began with.
     """
@@ -185,10 +183,10 @@ def describe_data_change(stored: Mapping[str, Any], settings: Mapping[str, Any])
     before, now = (flatten_settings(each).get(f"blend.{HOLDOUT_LIMIT}") for each in (stored, settings))
     if before not in (None, now) and stored.get(ANNOTATIONS_FILE) == settings.get(ANNOTATIONS_FILE):
         return ["the held-out clips or the data have changed"], f", or go on with --blend.holdout-max-clips {before}"
-    file, remedy = stored.get(ANNOTATIONS_FILE), ""
+    file, hint = stored.get(ANNOTATIONS_FILE), ""
     if file and file != settings[ANNOTATIONS_FILE] and exists(f"{settings['data']}/{file}"):
-        remedy = f", or go on with the annotations that it began with: --annotations-file {file}"
-    return ["the clips, annotations or features of the data set have changed"], remedy
+        hint = f", or go on with the annotations that it began with: --annotations-file {file}"
+    return ["the clips, annotations or features of the dataset have changed"], hint
 
 
 def save_checkpoint(module: nn.Module, path: str) -> None:

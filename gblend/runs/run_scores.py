@@ -47,7 +47,7 @@ from gblend.training.measure import keep_on_first_worker, measure_outputs, piece
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class RunScores:
-    """What the heads of a run answer on every split, and how good the answers are."""
+    """What the heads of a run predict on every split, and how good the predictions are."""
 
     outputs: dict[str, dict[str, HeadOutputs]]
     """Outputs of all heads, per split, V included, and task key (`gblend.config.heads`)."""
@@ -56,7 +56,7 @@ class RunScores:
     predictions: PredictionScores | None
     """Scores of the predictors that combine the heads; None for a network with a single branch."""
     without: dict[str, ScoresBySplit]
-    """Per modality, scores if all clips lack it, by each predictor that still has an answer."""
+    """Per modality, scores if all clips lack it, by each predictor that still has a prediction."""
 
 
 def score_run(
@@ -70,7 +70,7 @@ def score_run(
 ) -> RunScores | None:
     """Score a trained network, and the branch with the refitted fused head if there is one, on V and on all splits.
 
-    No predictor joins the heads in ``untrained``. With ``missing="drop"``, the fused head answers for complete clips
+    No predictor joins the heads in ``untrained``. With ``missing="drop"``, the fused head predicts for complete clips
     only (`gblend.config.TrainConfig.missing_in_training`). ``metric`` chooses the best head on V.
 
     All workers compute outputs. Worker 0 alone keeps and scores them; the others return None.
@@ -106,7 +106,7 @@ def score_run(
         return {split: {name: score for name, score in by.items() if score.count} for split, by in by_split.items()}
 
     for name in several:
-        if missing == "drop":  # The other heads answer as before.
+        if missing == "drop":  # The other heads predict as before.
             lacking_refitted = _without_heads(refitted_outputs, (FUSED,))
             without[name] = score_lacking(_without_heads(splits, (name, FUSED)), lacking_refitted)
         else:
@@ -166,7 +166,7 @@ def _measure(
 
 
 def _without_heads(outputs: Mapping[str, SplitOutputs], hidden: Collection[str]) -> dict[str, dict[str, HeadOutputs]]:
-    """Return the outputs as if some heads had not answered."""
+    """Return the outputs as if some heads had no predictions."""
     return {
         split: {
             key: replace(task, counted=task.counted & ~np.isin(task.heads, list(hidden))[:, None])
@@ -215,7 +215,7 @@ def with_best_head_by(metric: str, result: RunResult, directory: str, *, missing
     """Return a finished run whose ``best-head`` is the best on V by this metric. It may have chosen it by another one.
 
     A run without stored predictions stays as it is. ``missing`` is as for `score_run`. With "zero", it is unknown what
-    the new head answers without a modality, so ``best-head`` has no score there.
+    the new head predicts without a modality, so ``best-head`` has no score there.
     """
     if result.predictions is None:
         return result
@@ -231,8 +231,8 @@ def with_best_head_by(metric: str, result: RunResult, directory: str, *, missing
     predictions = replace(result.predictions, ranking=ranking)
     choices = {key: choice_of(predictions, task.heads, key) for key, task in heldout.items()}
 
-    def rescore(scores: ScoresBySplit, answers: Mapping[str, SplitOutputs]) -> ScoresBySplit:
-        again = {split: score_predictors(tasks, choices) for split, tasks in answers.items()}
+    def rescore(scores: ScoresBySplit, predicted: Mapping[str, SplitOutputs]) -> ScoresBySplit:
+        again = {split: score_predictors(tasks, choices) for split, tasks in predicted.items()}
         return {
             split: {
                 name: new

@@ -135,7 +135,7 @@ class Trainer:
 
     @property
     def untrained_heads(self) -> tuple[str, ...]:
-        """Heads whose loss weight was 0 in all epochs so far, so that they answer at random.
+        """Heads whose loss weight was 0 in all epochs so far, so that they predict at random.
 
         Heads that come from single-modality runs are not among them.
         """
@@ -271,7 +271,7 @@ class Trainer:
 
         def after_epoch(epoch: int, learning_rate: float) -> None:
             with torch.no_grad():
-                weights = {head: float(weight) for head, weight in learner.weights_after_remedies().items()}
+                weights = {head: float(weight) for head, weight in learner.weights_after_hooks().items()}
             self._record(epoch, weights, learning_rate)
             if self.config.patience > 0 or self.spec.method == "early-stop":
                 self._keep_best_epoch()

@@ -1,7 +1,7 @@
-"""From the outputs of a network to its answers: for scores, `gblend predict`, `gblend.load_network` and ONNX.
+"""From the outputs of a network to its predictions: for scores, `gblend predict`, `gblend.load_network` and ONNX.
 
-`head_mask` says which clips a head answers for, and `combine_heads` how several heads become one answer. The formulas
-take NumPy arrays, which are added in double precision, or PyTorch tensors, so that a network can contain them
+`head_mask` says which clips a head predicts for, and `combine_heads` how several heads become one prediction. The
+formulas take NumPy arrays, which are added in double precision, or PyTorch tensors, so that a network can contain them
 (`gblend.load_network`, ONNX). A clip is predicted by its usable heads; without any, all probabilities are equal.
 
 For a multi-label task, the mean and the stack work on logits, l = log p - log(1 - p), which determine p and 1 - p with
@@ -37,12 +37,12 @@ class MaskedLogProbs:
 
     log_probs: Any
     """Log-softmax or log-sigmoid, (clips, classes)."""
-    answered: Any
+    has_prediction: Any
     """bool (clips): clips that have a prediction and are scored."""
 
 
 def head_mask(head: str, present: Mapping[str, Tensor], *, missing: Literal["zero", "drop"] = "zero") -> Tensor:
-    """Return the clips that a head can answer for, given the clips that have each modality of the network.
+    """Return the clips that a head can predict for, given the clips that have each modality of the network.
 
     The head of a modality needs that modality. A fused head, also a refitted one, needs any modality. If the run was
     trained with ``missing="drop"``, on complete clips only, it needs all of them.
@@ -87,7 +87,7 @@ def combine_heads(
     """
     if FUSED in heads:
         fused = heads.index(FUSED)
-        yield FUSED, MaskedLogProbs(log_probs=log_probs[fused], answered=counted[fused])
+        yield FUSED, MaskedLogProbs(log_probs=log_probs[fused], has_prediction=counted[fused])
     for name in COMBINED:
         yield name, combine_by(name, log_probs, counted, ranking=ranking, weights=weights, logits=logits)
 
@@ -107,7 +107,7 @@ def combine_by(
         combined = stack(log_probs, usable, weights)
     else:
         combined = log_sigmoid(stack_of_logits(logits, usable, weights))
-    return MaskedLogProbs(log_probs=combined, answered=_library(usable).any(usable, axis=0))
+    return MaskedLogProbs(log_probs=combined, has_prediction=_library(usable).any(usable, axis=0))
 
 
 def best_available(log_probs: Array, usable: Array, ranking: Sequence[int]) -> Array:
@@ -162,8 +162,8 @@ def mean_of_logits(logits: Array, usable: Array) -> Array:
         log_sum = xp.where(has, xp.logaddexp(log_sum, log_sigmoid(values)), log_sum)
         complement = xp.logaddexp(log_sum_of_complement, log_sigmoid(-values))
         log_sum_of_complement = xp.where(has, complement, log_sum_of_complement)
-    answered = (xp.sum(usable, axis=0) > 0)[:, None]
-    return xp.where(answered, log_sum, 0.0) - xp.where(answered, log_sum_of_complement, 0.0)
+    has_prediction = (xp.sum(usable, axis=0) > 0)[:, None]
+    return xp.where(has_prediction, log_sum, 0.0) - xp.where(has_prediction, log_sum_of_complement, 0.0)
 
 
 def stack_of_logits(logits: Array, usable: Array, weights: Array) -> Array:

@@ -1,7 +1,7 @@
 """Score events over time: average precision at overlaps, as ActivityNet defines it, and the share of right seconds.
 
 The overlap of two events is the length of their intersection over that of their union. The events that a network
-predicts are taken in the order of their probability. Each takes the annotated event of its class and film that it
+predicts are taken in the order of their probability. Each takes the annotated event of its class and video that it
 overlaps most, among those that are still free, and is right if they overlap enough. The average precision of a class is
 the area under the best precision that is reached at each recall or a higher one.
 
@@ -71,7 +71,7 @@ def _match(
     for event in truth:
         free[event.label][event.file].append(event)
         counts[event.label] += 1
-    unknown = _spans_by_film(left_out)
+    unknown = _spans_by_video(left_out)
     hits: dict[str, list[bool]] = defaultdict(list)
     for event in sorted(predicted, key=lambda event: -(event.probability or 0.0)):
         candidates = free[event.label][event.file]
@@ -101,9 +101,9 @@ def right_seconds(
     lengths_s: Mapping[str, float],
     left_out: Iterable[Event] = (),
 ) -> float:
-    """Return the share of the seconds of all films in which exactly the right classes are predicted.
+    """Return the share of the seconds of all videos in which exactly the right classes are predicted.
 
-    ``lengths_s`` has the length of every film. At moments without an event, predicting none is right. If all time is
+    ``lengths_s`` has the length of every video. At moments without an event, predicting none is right. If all time is
     left out, the result is NaN.
 
     >>> dog = Event(file="a", start_s=0, end_s=4, label="dog")
@@ -111,21 +111,21 @@ def right_seconds(
     0.6
     """
     changes: dict[str, list[tuple[float, str, int]]] = {
-        film: [(length_s, "", 0)] for film, length_s in lengths_s.items()
+        video: [(length_s, "", 0)] for video, length_s in lengths_s.items()
     }
     unknown = [replace(event, label="") for event in left_out]  # No time is right while an event without a class lasts.
     for sign, events in ((1, [*truth, *unknown]), (-1, predicted)):
-        for film, start_s, end_s, label in _joined(events):
-            if film in changes:
-                changes[film] += [
-                    (min(start_s, lengths_s[film]), label, sign),
-                    (min(end_s, lengths_s[film]), label, -sign),
+        for video, start_s, end_s, label in _joined(events):
+            if video in changes:
+                changes[video] += [
+                    (min(start_s, lengths_s[video]), label, sign),
+                    (min(end_s, lengths_s[video]), label, -sign),
                 ]
     right_s = 0.0
-    for of_film in changes.values():
+    for of_video in changes.values():
         difference: dict[str, int] = defaultdict(int)  # 1: only in the truth, -1: only predicted.
         wrong, before_s = 0, 0.0
-        for time_s, label, sign in sorted(of_film):
+        for time_s, label, sign in sorted(of_video):
             right_s += 0.0 if wrong else time_s - before_s
             wrong -= difference[label] != 0
             difference[label] += sign
@@ -136,20 +136,20 @@ def right_seconds(
 
 
 def left_out_s(left_out: Iterable[Event], *, lengths_s: Mapping[str, float]) -> float:
-    """Return how many seconds of these films are left out.
+    """Return how many seconds of these videos are left out.
 
     >>> left_out_s([Event(file="a", start_s=8, end_s=float("inf"), label="")], lengths_s={"a": 10.0, "b": 5.0})
     2.0
     """
-    unknown = _spans_by_film(left_out)
-    return sum(_shared_s(unknown[film], 0.0, length_s) for film, length_s in lengths_s.items())
+    unknown = _spans_by_video(left_out)
+    return sum(_shared_s(unknown[video], 0.0, length_s) for video, length_s in lengths_s.items())
 
 
-def _spans_by_film(events: Iterable[Event]) -> dict[str, list[tuple[float, float]]]:
-    """Return the spans of each film in which something happens. They do not overlap."""
+def _spans_by_video(events: Iterable[Event]) -> dict[str, list[tuple[float, float]]]:
+    """Return the spans of each video in which something happens. They do not overlap."""
     spans = defaultdict(list)
-    for film, start_s, end_s, _ in _joined(replace(event, label="") for event in events):
-        spans[film].append((start_s, end_s))
+    for video, start_s, end_s, _ in _joined(replace(event, label="") for event in events):
+        spans[video].append((start_s, end_s))
     return spans
 
 
@@ -159,16 +159,16 @@ def _shared_s(spans: Iterable[tuple[float, float]], start_s: float, end_s: float
 
 
 def _joined(events: Iterable[Event]) -> Iterable[tuple[str, float, float, str]]:
-    """Yield film, start, end and class, with events of one class that overlap joined to one."""
+    """Yield video, start, end and class, with events of one class that overlap joined to one."""
     by_class: dict[tuple[str, str], list[Event]] = defaultdict(list)
     for event in events:
         by_class[event.file, event.label].append(event)
-    for (film, label), of_class in by_class.items():
+    for (video, label), of_class in by_class.items():
         of_class.sort(key=lambda event: event.start_s)
         start_s, end_s = of_class[0].start_s, of_class[0].end_s
         for event in of_class[1:]:
             if event.start_s > end_s:
-                yield film, start_s, end_s, label
+                yield video, start_s, end_s, label
                 start_s, end_s = event.start_s, event.end_s
             end_s = max(end_s, event.end_s)
-        yield film, start_s, end_s, label
+        yield video, start_s, end_s, label

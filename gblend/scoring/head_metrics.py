@@ -4,9 +4,9 @@
   ``measure_by`` may choose one of the last two as the first metric.
 - Multi-label task: mAP, mAUC, d_prime and LRAP. Estimates of O and G use LRAP, because only LRAP has a value per clip.
   mAP belongs to a set of clips, so it has no paired differences, no standard error, and no resampling by clip.
-- Several tasks together: accuracy, the share of clips with correct answers in all tasks, and top5 by the product of the
-  tasks' probabilities. If one of the tasks is multi-label, or no clip has labels for all tasks: mean, the mean of the
-  tasks' first metrics.
+- Several tasks together: accuracy, the share of clips with correct predictions in all tasks, and top5 by the product of
+  the tasks' probabilities. If one of the tasks is multi-label, or no clip has labels for all tasks: mean, the mean of
+  the tasks' first metrics.
 """
 
 from collections.abc import Sequence
@@ -26,7 +26,7 @@ ACCURACY, TOP5, MEAN_OF_TASKS = "accuracy", "top5", "mean"
 BALANCED_ACCURACY, F1 = "balanced_accuracy", "f1"
 
 CLASSES_FOR_TOP5 = 6
-"""Smallest number of classes for top-5 accuracy. With fewer classes, nearly every answer would be correct."""
+"""Smallest number of classes for top-5 accuracy. With fewer classes, nearly every prediction would be correct."""
 
 METRIC_TEXTS = {
     TOP5: "top-5 accuracy",

@@ -55,7 +55,7 @@ class HeadOutputs:
     positions: Int[np.ndarray, " clips"]
     """Position of each clip in its split."""
     untrained: tuple[str, ...] = ()
-    """Those of the heads that were never trained. They answer at random, so no predictor joins them."""
+    """Those of the heads that were never trained. They predict at random, so no predictor joins them."""
 
     @property
     def several(self) -> bool:
@@ -157,7 +157,7 @@ def join_outputs(outputs: Mapping[str, HeadOutputs]) -> HeadOutputs:
         same_clips = np.array_equal(first.labels, other.labels) and np.array_equal(first.positions, other.positions)
         if not same_clips or first.log_probs.shape[2] != other.log_probs.shape[2]:
             raise ValueError(
-                f"{first_name} and {name} answered for different clips or classes; join runs of one comparison, which "
+                f"{first_name} and {name} predicted for different clips or classes; join runs of one comparison, which "
                 "share the data and the hold-out"
             )
     return HeadOutputs(

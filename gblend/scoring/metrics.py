@@ -110,13 +110,13 @@ def class_averages(scores: Scores, labels: Labels) -> tuple[float, float]:
     (0.5, 0.428...)
     """
     classes = scores.shape[1]
-    has_answer = ~np.isnan(scores.max(axis=1))
-    labelled, answered, right = (
+    predicted_counts = ~np.isnan(scores.max(axis=1))
+    labelled, has_prediction, right = (
         np.bincount(chosen, minlength=classes)
-        for chosen in (labels, scores.argmax(axis=1)[has_answer], labels[top_k_right(scores, labels, k=1)])
+        for chosen in (labels, scores.argmax(axis=1)[predicted_counts], labels[top_k_right(scores, labels, k=1)])
     )
-    recall, f1 = right[labelled > 0] / labelled[labelled > 0], 2 * right / np.maximum(labelled + answered, 1)
-    return float(recall.mean()), float(f1[labelled + answered > 0].mean())
+    recall, f1 = right[labelled > 0] / labelled[labelled > 0], 2 * right / np.maximum(labelled + has_prediction, 1)
+    return float(recall.mean()), float(f1[labelled + has_prediction > 0].mean())
 
 
 def joint_top_k_right(
@@ -138,7 +138,9 @@ def joint_top_k_right(
     """
     _require_k(k)
     if not log_probs or len(log_probs) != len(labels):
-        raise ValueError(f"got answers to {len(log_probs)} tasks and labels of {len(labels)}; give both for every task")
+        raise ValueError(
+            f"got predictions to {len(log_probs)} tasks and labels of {len(labels)}; give both for every task"
+        )
     clips = np.arange(len(labels[0]))
     # (tasks, clips)
     label_ranks = np.stack([ranks(values, task_labels) for values, task_labels in zip(log_probs, labels, strict=True)])

@@ -40,7 +40,7 @@ LogProbs = Float[np.ndarray, "clips classes"]
 Truth = Int[np.ndarray, " clips"] | Bool[np.ndarray, "clips classes"]
 
 SplitOutputs = Mapping[str, HeadOutputs]
-"""What some heads answer on the clips of one split, by task key (`gblend.config.heads`)."""
+"""What some heads predict on the clips of one split, by task key (`gblend.config.heads`)."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -93,7 +93,7 @@ def combine_outputs(predictor: str, outputs: HeadOutputs, choice: Choice) -> Mas
     They are computed in double precision, for some clips at a time.
     """
     heads, clips, classes = outputs.log_probs.shape
-    log_probs, answered = np.empty((clips, classes), outputs.log_probs.dtype), np.empty(clips, dtype=bool)
+    log_probs, has_prediction = np.empty((clips, classes), outputs.log_probs.dtype), np.empty(clips, dtype=bool)
     weights = torch.tensor(choice.stack_weights, dtype=torch.float64)
     needs_logits = outputs.several and predictor != BEST_HEAD
     for part in chunks(clips, heads * classes):
@@ -106,8 +106,8 @@ def combine_outputs(predictor: str, outputs: HeadOutputs, choice: Choice) -> Mas
             weights=weights,
             logits=torch.from_numpy(logits_of(values)).double() if needs_logits else None,
         )
-        log_probs[part], answered[part] = combined.log_probs, combined.answered
-    return MaskedLogProbs(log_probs=log_probs, answered=answered)
+        log_probs[part], has_prediction[part] = combined.log_probs, combined.has_prediction
+    return MaskedLogProbs(log_probs=log_probs, has_prediction=has_prediction)
 
 
 def head_predictions(outputs: HeadOutputs) -> Iterator[tuple[str, MaskedLogProbs]]:
@@ -118,7 +118,7 @@ def head_predictions(outputs: HeadOutputs) -> Iterator[tuple[str, MaskedLogProbs
 def prediction_of_head(outputs: HeadOutputs, head: str) -> MaskedLogProbs:
     """Return the predictions of one head."""
     i = outputs.heads.index(head)
-    return MaskedLogProbs(log_probs=outputs.log_probs[i], answered=np.asarray(outputs.counted[i]))
+    return MaskedLogProbs(log_probs=outputs.log_probs[i], has_prediction=np.asarray(outputs.counted[i]))
 
 
 def score(log_probs: LogProbs, labels: Truth, counted: Bool[np.ndarray, " clips"]) -> HeadScore:
@@ -247,7 +247,7 @@ def score_heads(outputs: SplitOutputs) -> dict[str, HeadScore]:
 def _score_tasks(outputs: SplitOutputs, predictions: Sequence[MaskedLogProbs]) -> dict[str | None, HeadScore]:
     """Score a prediction for each task, by task key. With several tasks, None has the score of all of them together."""
     scores: dict[str | None, HeadScore] = {
-        key: score(prediction.log_probs, task.labels, prediction.answered)
+        key: score(prediction.log_probs, task.labels, prediction.has_prediction)
         for (key, task), prediction in zip(outputs.items(), predictions, strict=True)
     }
     return scores | ({None: joint_score(predictions, outputs)} if len(outputs) > 1 else {})
@@ -265,7 +265,7 @@ def joint_score(predictions: Sequence[MaskedLogProbs], tasks: SplitOutputs) -> H
     The clips are those with labels and predictions for every task. With a multi-label task, or if no clip has labels
     for every task, every task has its own clips.
 
-    >>> prediction = MaskedLogProbs(log_probs=np.log([[0.5, 0.5]]), answered=np.array([True]))
+    >>> prediction = MaskedLogProbs(log_probs=np.log([[0.5, 0.5]]), has_prediction=np.array([True]))
     >>> task = HeadOutputs(
     ...     heads=("a",), log_probs=prediction.log_probs[None], counted=np.array([[True]]), labels=np.array([0]),
     ...     positions=np.array([0]))
@@ -279,7 +279,7 @@ def joint_score(predictions: Sequence[MaskedLogProbs], tasks: SplitOutputs) -> H
     no_common_clip = any(scorable) and not np.all(labelled, axis=0).any()
     if no_common_clip or any(task_labels.ndim == 2 for task_labels in labels):
         scores = [
-            score(prediction.log_probs, task_labels, prediction.answered)
+            score(prediction.log_probs, task_labels, prediction.has_prediction)
             for prediction, task_labels, has_score in zip(predictions, labels, scorable, strict=True)
             if has_score or not any(scorable)
         ]
@@ -288,9 +288,9 @@ def joint_score(predictions: Sequence[MaskedLogProbs], tasks: SplitOutputs) -> H
             metrics={MEAN_OF_TASKS: math.fsum(task_score.value for task_score in scores) / len(scores)},
             count=sum(task_score.count for task_score in scores),
         )
-    answered = np.all([prediction.answered for prediction in predictions], axis=0)
-    log_probs = [prediction.log_probs[answered] for prediction in predictions]
-    truth = [task_labels[answered] for task_labels in labels]
+    has_prediction = np.all([prediction.has_prediction for prediction in predictions], axis=0)
+    log_probs = [prediction.log_probs[has_prediction] for prediction in predictions]
+    truth = [task_labels[has_prediction] for task_labels in labels]
     losses = np.sum([clip_losses(*task) for task in zip(log_probs, truth, strict=True)], axis=0)
     return HeadScore(
         loss_nats=float(losses.mean()) if losses.size else math.nan,

@@ -45,7 +45,7 @@ class HeadScore:
 
     @property
     def lacks_classes(self) -> bool:
-        """Whether no clip has a class of a multi-label task. Then there is no mAP, whatever the network answers."""
+        """Whether no clip has a class of a multi-label task. Then there is no mAP, whatever the network predicts."""
         return self.count > 0 and math.isnan(self.metrics.get("mAP", 0.0))
 
 
@@ -210,8 +210,8 @@ class RunResult:
     predict_by: str = FUSED
     """Predictor by which a network with several heads is compared."""
     without: dict[str, dict[str, dict[str, HeadScore]]] = field(default_factory=dict)
-    """Per modality, what is left without it: scores on the same splits, by each predictor that still answers. Empty for
-    a network that reads a single modality."""
+    """Per modality, what is left without it: scores on the same splits, by each predictor that still predicts. Empty
+    for a network that reads a single modality."""
     fold: str = ""
     """Fold that is the test split, as "COLUMN=VALUE"; empty if the dataset decides the splits."""
     notes: tuple[str, ...] = ()

@@ -3,7 +3,7 @@
     run_search.py              has Ray Tune start trials at points (sampling.py) of a space (search_spaces.py)
       trial_callback.py        queues them for workers (`gblend.cluster`), and records their ends
         trial_task.py          trains one, and measures its objective after every epoch
-          trial_desk.py        passes that to Ray Tune, which decides whether the trial goes on
+          trial_relay.py        passes that to Ray Tune, which decides whether the trial goes on
         trial_files.py         keeps its state, from which a restarted search continues
       trial_results.py         the best trial, and ``trials.parquet``
     final_comparison.py        trains the winner and the baselines with new seeds

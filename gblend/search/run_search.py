@@ -44,8 +44,8 @@ from gblend.search.sampling import (
 )
 from gblend.search.search_config import SchedulerName, Search, SearchOptions
 from gblend.search.trial_callback import TRIALS_FILE, TrialCallback, trial_number
-from gblend.search.trial_desk import EPOCH, OBJECTIVE, TrialDesk
 from gblend.search.trial_files import RUN_DIRECTORY, load_trials, trial_directory
+from gblend.search.trial_relay import EPOCH, OBJECTIVE, TrialRelay
 from gblend.search.trial_results import Trial, write_trials
 from gblend.storage.files import delete
 
@@ -198,8 +198,8 @@ def run_search(
     if trials:
         say(f"{len(trials)} trials have begun before, {len(ended)} of them have ended")
     if remaining := set(range(samples)) - ended:
-        desk = start_on_this_node(TrialDesk, threads=4 + 4 * options.max_concurrent)
-        callback = TrialCallback(search=search, desk=desk, say=say, step=step, samples=samples, trials=trials)
+        relay = start_on_this_node(TrialRelay, threads=4 + 4 * options.max_concurrent)
+        callback = TrialCallback(search=search, relay=relay, say=say, step=step, samples=samples, trials=trials)
         try:
             with listen_to_workers(say, search.compute) as listener:
                 workers = workers or make_ray_workers(
@@ -217,7 +217,7 @@ def run_search(
                         skipped = ended if options.scheduler == "none" else set()
                         run({at: sample for at, sample in enumerate(points) if at not in skipped}, searcher=searcher)
         finally:
-            ray.kill(desk)
+            ray.kill(relay)
     return _finish_search(search, samples)
 
 
@@ -235,7 +235,7 @@ def _run_tuner(
     filesystem, root = ray_storage(search.out)
     trials = [{"number": number, "point": dict(sample.point)} for number, sample in points.items()]
     tuner = tune.Tuner(
-        make_trainable(callback.desk),
+        make_trainable(callback.relay),
         param_space={} if searcher is not None else {"trial": tune.grid_search(cast(list, trials))},
         tune_config=tune.TuneConfig(
             metric=OBJECTIVE,
@@ -259,11 +259,11 @@ def _run_tuner(
     tuner.fit()
 
 
-def make_trainable(desk: Any) -> Any:
+def make_trainable(relay: Any) -> Any:
     """Make the function that Tune calls for each trial, in a process on this node that passes on its results."""
 
     def trial(config: dict[str, Any]) -> None:
-        while (result := ray.get(desk.next_result.remote(config["trial"]["number"]))) is not None:
+        while (result := ray.get(relay.next_result.remote(config["trial"]["number"]))) is not None:
             tune.report(result)
 
     here = {f"node:{ray.util.get_node_ip_address()}": 0.001}

@@ -16,8 +16,8 @@ from gblend.durations import LINE_EVERY_S, Step, Timer
 from gblend.scoring.head_metrics import metric_text
 from gblend.search.sampling import Point
 from gblend.search.search_config import Search
-from gblend.search.trial_desk import EPOCH, OBJECTIVE
 from gblend.search.trial_files import begin_trial, end_trial, load_trial, trial_directory
+from gblend.search.trial_relay import EPOCH, OBJECTIVE
 from gblend.search.trial_results import Trial, write_trials
 from gblend.search.trial_task import TrialTask, add_trial, epoch_result
 from gblend.storage.store_errors import FILE_ERROR
@@ -30,8 +30,8 @@ class TrialCallback(tune.Callback):
     """Connects Ray Tune, the workers and the files of a search."""
 
     search: Search
-    desk: Any
-    """Handle of the `gblend.search.trial_desk.TrialDesk`."""
+    relay: Any
+    """Handle of the `gblend.search.trial_relay.TrialRelay`."""
     say: Callable[[str], object]
     samples: int
     step: Step | None = None
@@ -81,9 +81,9 @@ class TrialCallback(tune.Callback):
         last_epoch = self.pause_epoch or self.search.recipe.epochs
         seen, reached = self.epochs.get(number, 0), () if begun is None else begun.reached
         results = [epoch_result(each) for each in reached if each.epoch > seen and (ended or each.epoch < last_epoch)]
-        ray.get(self.desk.begin.remote(number, results, epoch=seen))
+        ray.get(self.relay.begin.remote(number, results, epoch=seen))
         if begun is not None and ended:
-            ray.get(self.desk.end.remote(number, failure=self.interrupted.get(number, begun.reason)))
+            ray.get(self.relay.end.remote(number, failure=self.interrupted.get(number, begun.reason)))
             return
         self.training.add(number)
         trial_config = self.search.at(point).output if begun is None else begun.trial_config
@@ -91,7 +91,7 @@ class TrialCallback(tune.Callback):
             begin_trial(directory, number=number, point=point, trial_config=trial_config, seed=self.search.seed)
         try:
             add_trial(
-                self.queue, self.search, trial_config, number=number, pause_epoch=self.pause_epoch, desk=self.desk
+                self.queue, self.search, trial_config, number=number, pause_epoch=self.pause_epoch, relay=self.relay
             )
         except (OSError, ValueError) as error:  # It does not end the search.
             self._end_training(number, failure=str(error))
@@ -121,7 +121,7 @@ class TrialCallback(tune.Callback):
         assert trial is not None
         result = None if failure or trial.last is None else epoch_result(trial.last)
         self.training.discard(number)
-        ray.get(self.desk.end.remote(number, result, failure))
+        ray.get(self.relay.end.remote(number, result, failure))
 
     def on_trial_result(self, *, trial: Any, result: dict[str, Any], **_: Any) -> None:
         """Log a finished epoch."""
@@ -153,7 +153,7 @@ class TrialCallback(tune.Callback):
             self.say(f"trial {number} is interrupted: {self.interrupted[number]}")
             return
         end_trial(directory, state, reason)  # This changes nothing if its worker has ended it.
-        ray.get(self.desk.end.remote(number))
+        ray.get(self.relay.end.remote(number))
         trial = load_trial(directory)
         assert trial is not None
         if self.trials.get(number) != trial:

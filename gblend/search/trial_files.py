@@ -48,13 +48,13 @@ def require_same_search(out: str, settings: Mapping[str, Any]) -> None:
     defaults = {name: value for name, value in flatten_settings(with_defaults({})).items() if name in current}
     written = read_object(path)
     stored = {**defaults, **written}
-    data_change, remedy = describe_data_change(written, current)
+    data_change, hint = describe_data_change(written, current)
     for settings in (stored, current):
         for name in ("data_fingerprint", ANNOTATIONS_FILE, f"blend.{HOLDOUT_LIMIT}"):
             settings.pop(name, None)
     if differences := [*setting_differences(stored, current), *data_change]:
         raise ValueError(
-            f"{out} holds another search ({'; '.join(differences)}); choose another --out or delete it{remedy}"
+            f"{out} holds another search ({'; '.join(differences)}); choose another --out or delete it{hint}"
         )
 
 

@@ -28,8 +28,8 @@ from gblend.schemas.features import fingerprint_of
 from gblend.scoring.head_metrics import metric_text
 from gblend.search.search_config import Search
 from gblend.search.trial_config import TrialConfig
-from gblend.search.trial_desk import EPOCH, OBJECTIVE, EpochResult
 from gblend.search.trial_files import RUN_DIRECTORY, read_reached, trial_directory, write_reached
+from gblend.search.trial_relay import EPOCH, OBJECTIVE, EpochResult
 from gblend.search.trial_results import TrialEpoch
 
 SHARED_DIRECTORY = "shared"
@@ -48,8 +48,8 @@ class TrialTask:
     needed: Mapping[str, str]
     pause_epoch: int | None
     """Epoch after which the trial pauses. None: it trains to the end."""
-    desk: Any
-    """Handle of the `gblend.search.trial_desk.TrialDesk`."""
+    relay: Any
+    """Handle of the `gblend.search.trial_relay.TrialRelay`."""
 
     @property
     def title(self) -> str:
@@ -124,7 +124,7 @@ class TrialEvaluator:
             self.epochs = [*(earlier for earlier in self.epochs if earlier.epoch < epoch), current]
             write_reached(task.directory, score.metric, self.epochs)
             if epoch not in (task.pause_epoch, task.config.epochs):  # The driver reports the last one, after the run.
-                goes_on = bool(ray.get(task.desk.report.remote(task.number, epoch_result(current))))
+                goes_on = bool(ray.get(task.relay.report.remote(task.number, epoch_result(current))))
         device = next(trainer.model.parameters()).device
         if epoch == task.pause_epoch or not distributed.all_true(goes_on, device=device):
             raise PauseError
@@ -136,7 +136,7 @@ def epoch_result(epoch: TrialEpoch) -> EpochResult:
 
 
 def add_trial(
-    queue: RunQueue, search: Search, trial_config: TrialConfig, *, number: int, pause_epoch: int | None, desk: Any
+    queue: RunQueue, search: Search, trial_config: TrialConfig, *, number: int, pause_epoch: int | None, relay: Any
 ) -> None:
     """Add a trial to the queue, and before it the runs that it builds on, unless another trial has added them."""
     config = trial_config.config(search.recipe)
@@ -169,7 +169,7 @@ def add_trial(
             directory=trial_directory(search.out, number),
             needed={head: f"{directory}/{spec.name}" for head, spec in needed.items()},
             pause_epoch=pause_epoch,
-            desk=desk,
+            relay=relay,
         )
     )
 

@@ -25,19 +25,19 @@ from gblend.schemas.layout import (
 from gblend.schemas.tables import LEDGER_SCHEMA
 from gblend.storage.files import Store
 
-REMEDY = "rerun `gblend preprocess`"
-"""Remedy for missing or damaged shard files."""
+HINT = "rerun `gblend preprocess`"
+"""Hint for missing or damaged shard files."""
 
 
 def read_dataset_info(data: str) -> DatasetInfo:
     """Read ``dataset.json``. A directory without this file is not a finished dataset."""
     path, stored = f"{data.rstrip('/')}/{DATASET_FILE}", Store(data).read(DATASET_FILE)
     if stored is None:
-        raise ValueError(f"{path} does not exist: {data} is not a finished data set; {REMEDY}")
+        raise ValueError(f"{path} does not exist: {data} is not a finished dataset; {HINT}")
     try:
         return DatasetInfo.loads(stored.decode(), what=path)
     except UnicodeDecodeError as error:
-        raise ValueError(f"{path} is damaged ({error}); {REMEDY}") from None
+        raise ValueError(f"{path} is damaged ({error}); {HINT}") from None
 
 
 def find_dataset_info(data: str) -> DatasetInfo | None:
@@ -55,7 +55,7 @@ def read_done(store: Store, shard: str) -> ShardDone | None:
         return None if stored is None else ShardDone.loads(stored.decode())
     except ValueError as error:
         path = f"{store.url.rstrip('/')}/{shard}/{DONE_FILE}"
-        raise ValueError(f"{path} cannot be read ({error}); {REMEDY}") from None
+        raise ValueError(f"{path} cannot be read ({error}); {HINT}") from None
 
 
 def find_done(store: Store, shard: str) -> ShardDone | None:
@@ -91,22 +91,22 @@ def read_shard_table(store: Store, name: str, file: str) -> pa.Table:
 
 def read_ledger(data: str) -> pa.Table | None:
     """Read the ledger of a dataset, with a row for every clip of its manifest; None if there is none."""
-    ledger = _find_table(data, LEDGER_FILE, remedy=f"delete it and {REMEDY}")
+    ledger = _find_table(data, LEDGER_FILE, hint=f"delete it and {HINT}")
     if ledger is not None:
-        require_schema(ledger.schema, LEDGER_SCHEMA, what=f"{data.rstrip('/')}/{LEDGER_FILE}", remedy=REMEDY)
+        require_schema(ledger.schema, LEDGER_SCHEMA, what=f"{data.rstrip('/')}/{LEDGER_FILE}", remedy=HINT)
     return ledger
 
 
 def read_annotations_table(data: str, file: str) -> pa.Table:
     """Read the annotations that a dataset has beside its shards, from the file that ``dataset.json`` names."""
-    remedy = f"delete {DATASET_FILE} beside it and {REMEDY}"  # Otherwise that job would read the table, too.
-    table = _find_table(data, file, remedy=remedy)
+    hint = f"delete {DATASET_FILE} beside it and {HINT}"  # Otherwise that job would read the table, too.
+    table = _find_table(data, file, hint=hint)
     if table is None:
-        raise ValueError(f"{data.rstrip('/')}/{file} is missing; {remedy}")
+        raise ValueError(f"{data.rstrip('/')}/{file} is missing; {hint}")
     return table
 
 
-def _find_table(data: str, file: str, *, remedy: str) -> pa.Table | None:
+def _find_table(data: str, file: str, *, hint: str) -> pa.Table | None:
     """Read a Parquet file of a dataset; None if there is none.
 
     Only this thread reads it: a thread of Arrow that still holds the bytes when Python ends would abort the process.
@@ -116,7 +116,7 @@ def _find_table(data: str, file: str, *, remedy: str) -> pa.Table | None:
     try:
         return None if stored is None else pq.ParquetFile(pa.BufferReader(stored)).read(use_threads=False)
     except pa.ArrowInvalid as error:
-        raise ValueError(f"{data.rstrip('/')}/{file} is not a Parquet file ({error}); {remedy}") from None
+        raise ValueError(f"{data.rstrip('/')}/{file} is not a Parquet file ({error}); {hint}") from None
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -1,6 +1,6 @@
 """Reads and writes JSON documents at any path or URL.
 
-Documents are written atomically. A document that cannot be read is an error that names the file and the remedy. Numbers
+Documents are written atomically. A document that cannot be read is an error that names the file and the hint. Numbers
 that are not finite are written as null, because JSON has no form for them.
 """
 
@@ -13,7 +13,7 @@ from typing import Any
 from gblend.storage.files import read_bytes, write_bytes
 
 DAMAGED = "restore it, or delete its directory and repeat the command that wrote it"
-"""Remedy for a document that cannot be read."""
+"""Hint for a document that cannot be read."""
 
 
 def to_json(record: Any) -> Any:

@@ -3,7 +3,7 @@
 - A file is either complete or absent. On a local disk, files are written under temporary names and then renamed. An
   object store publishes an object only when all of it has arrived.
 - A request to a remote store that fails is repeated a few times (`gblend.storage.store_errors.retry`). When that does
-  not help, the error is a `StoreError`: one line with the URL and a remedy, whatever exception the client of the store
+  not help, the error is a `StoreError`: one line with the URL and a hint, whatever exception the client of the store
   has raised. Errors of local files are raised as they are.
 - Listings never come from a cache, because other processes write to the same directories.
 
@@ -36,7 +36,7 @@ from gblend.storage.store_errors import (
     retry,
 )
 
-Answer = TypeVar("Answer")
+Response = TypeVar("Response")
 
 REQUESTS_IN_FLIGHT = 32
 """Requests of a process to a store at a time. With a latency of 50 ms, that allows 640 a second."""
@@ -102,7 +102,7 @@ class Store:
         """Return the path of a file in the file system."""
         return posixpath.join(self.root, name) if name else self.root
 
-    def request(self, name: str, request: Callable[[Any, str], Answer]) -> Answer:
+    def request(self, name: str, request: Callable[[Any, str], Response]) -> Response:
         """Call ``request(file_system, path)`` for a file and return its result; repeat it if a remote store fails."""
         path = self.path(name)
         return request(self.fs, path) if self.is_local else retry(lambda: request(self.fs, path), url=self.url)
@@ -242,7 +242,7 @@ def is_local(url: str) -> bool:
     return isinstance(open_fs(url)[0], LocalFileSystem)
 
 
-def with_retries(url: str, request: Callable[[Any, str], Answer]) -> Answer:
+def with_retries(url: str, request: Callable[[Any, str], Response]) -> Response:
     """Call ``request(file_system, path)`` and return its result; repeat it if a remote store fails."""
     return Store(url).request("", request)
 
@@ -317,14 +317,14 @@ def sha256_of(path: str) -> str:
 
 
 @contextmanager
-def one_line_no_space(directory: str, remedy: str) -> Iterator[None]:
-    """Raise a `StoreError` with a remedy when the disk of a directory is full."""
+def one_line_no_space(directory: str, hint: str) -> Iterator[None]:
+    """Raise a `StoreError` with a hint when the disk of a directory is full."""
     try:
         yield
     except OSError as error:
         if error.errno not in NO_SPACE:
             raise
-        raise StoreError(f"there is no space left at {directory}; {remedy}: what is finished is kept") from error
+        raise StoreError(f"there is no space left at {directory}; {hint}: what is finished is kept") from error
 
 
 def _type(entry: dict[str, Any]) -> str:

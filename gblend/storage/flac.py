@@ -1,4 +1,4 @@
-"""Encode mono sound as FLAC with 16 bits a sample, and decode it.
+"""Encode mono audio as FLAC with 16 bits a sample, and decode it.
 
 The bytes come from preprocessing and not from users, so they are decoded in this process.
 """
@@ -10,20 +10,20 @@ from typing import Any
 import numpy as np
 from jaxtyping import Float32, Int16
 
-Sound = Float32[np.ndarray, " sample"]
+Audio = Float32[np.ndarray, " sample"]
 """Values in [-1, 1]."""
 
 LARGEST = 32767
-"""Largest 16-bit value, which stands for 1. Programs that divide by 32768 read the sound softer by 0.003 %."""
+"""Largest 16-bit value, which stands for 1. Programs that divide by 32768 read the audio softer by 0.003 %."""
 
 FRAME_SAMPLES = 4096
 
 
-def to_flac(sound: Sound, sample_rate_hz: int) -> bytes:
-    """Return the sound as a FLAC file."""
+def to_flac(audio: Audio, sample_rate_hz: int) -> bytes:
+    """Return the audio as a FLAC file."""
     import av  # Only here and below, because PyAV takes time to load, and most readers of clips need no waveform.
 
-    levels = np.round(np.clip(sound, -1.0, 1.0) * LARGEST).astype(np.int16)
+    levels = np.round(np.clip(audio, -1.0, 1.0) * LARGEST).astype(np.int16)
     file = io.BytesIO()
     with av.open(file, "w", format="flac") as container:
         stream = container.add_stream("flac", rate=sample_rate_hz, layout="mono")
@@ -37,14 +37,14 @@ def to_flac(sound: Sound, sample_rate_hz: int) -> bytes:
     return file.getvalue()
 
 
-def from_flac(data: bytes | memoryview) -> Sound:
-    """Return the sound of a FLAC file that `to_flac` has made.
+def from_flac(data: bytes | memoryview) -> Audio:
+    """Return the audio of a FLAC file that `to_flac` has made.
 
-    >>> sound = np.sin(np.arange(10_000) / 9).astype(np.float32)
-    >>> float(np.abs(from_flac(to_flac(sound, 16_000)) - sound).max()) < 1 / LARGEST
+    >>> audio = np.sin(np.arange(10_000) / 9).astype(np.float32)
+    >>> float(np.abs(from_flac(to_flac(audio, 16_000)) - audio).max()) < 1 / LARGEST
     True
     """
-    return to_sound(read_levels(data))
+    return to_waveform(read_levels(data))
 
 
 def read_levels(data: bytes | memoryview) -> Int16[np.ndarray, " sample"]:
@@ -56,7 +56,7 @@ def read_levels(data: bytes | memoryview) -> Int16[np.ndarray, " sample"]:
         return np.concatenate([frame.to_ndarray()[0] for frame in container.decode(audio=0)])
 
 
-def to_sound(levels: Int16[np.ndarray, " sample"]) -> Sound:
+def to_waveform(levels: Int16[np.ndarray, " sample"]) -> Audio:
     """Return stored samples as values in [-1, 1]."""
     return levels.astype(np.float32) / LARGEST
 

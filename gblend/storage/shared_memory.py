@@ -1,6 +1,6 @@
 """Arrays in the memory of this machine, which processes share so that each is read or decoded once.
 
-They are files in a directory that the kernel keeps in memory. All processes that read the same data set share one, and
+They are files in a directory that the kernel keeps in memory. All processes that read the same dataset share one, and
 the last of them removes it. If that was killed, the job or the next process that needs such a directory does
 (`remove_unused_memory`).
 
@@ -39,7 +39,7 @@ FREE_SHARE = 0.5
 
 @dataclass(frozen=True, slots=True)
 class SharedMemory:
-    """The arrays of one data set."""
+    """The arrays of one dataset."""
 
     key: str
     """Says what the arrays are made of. Processes with the same key share them."""
@@ -81,7 +81,7 @@ class SharedMemory:
             return pa.py_buffer(mmap.mmap(descriptor, HEADER_BYTES + size, access=mmap.ACCESS_READ)).slice(HEADER_BYTES)
 
     def _folder(self) -> str:
-        """Join the other processes. What this process used for another data set is left; its arrays stay valid."""
+        """Join the other processes. What this process used for another dataset is left; its arrays stay valid."""
         if self.key not in _joined:
             leave_memory()
             remove_unused_memory()
@@ -119,13 +119,13 @@ def make_row(at: int, make: Callable[[], memoryview]) -> memoryview:
 
 
 NO_ROOM = 1
-"""Marks a clip, or a whole data set, without room in the table of `SharedRows`."""
+"""Marks a clip, or a whole dataset, without room in the table of `SharedRows`."""
 
 
 class SharedRows:
     """Rows of bytes, such as decoded images. Any process makes a row when it first needs it.
 
-    They are in one file. It begins with a table of 8 bytes for the data set and for each clip, which say where the rows
+    They are in one file. It begins with a table of 8 bytes for the dataset and for each clip, which say where the rows
     of a clip begin. Behind it, each clip has its place from the moment when it is first needed: a byte for every row,
     written last, says that the row is complete, and then come the rows, which have the same size.
     """
@@ -166,7 +166,7 @@ class SharedRows:
     def _begin(self, file: int, clip: int, size: int) -> int:
         """Give a clip its place in the file, unless another process has just done so, and return that.
 
-        If the whole data set has no room, judged by the first clip, nothing of it is kept.
+        If the whole dataset has no room, judged by the first clip, nothing of it is kept.
         """
         with locked(f"/proc/self/fd/{file}") as own:  # Threads that share ``file`` would share its lock.
             start = _read_start(own, clip) or _read_start(own, -1)
@@ -186,7 +186,7 @@ class SharedRows:
 
 
 def _read_start(file: int, clip: int) -> int:
-    """Return where the rows of a clip begin. Clip -1 stands for the data set."""
+    """Return where the rows of a clip begin. Clip -1 stands for the dataset."""
     return int.from_bytes(os.pread(file, 8, 8 * (1 + clip)), "little")
 
 

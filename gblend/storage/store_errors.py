@@ -1,4 +1,4 @@
-"""Errors of remote stores: those that another attempt may mend, and one line with a remedy for the others.
+"""Errors of remote stores: those that another attempt may mend, and one line with a hint for the others.
 
 Every client library has its own exceptions, and some of their messages contain the endpoint or the key. Therefore the
 explanations use only the code of an error, not its message.
@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-Answer = TypeVar("Answer")
+Response = TypeVar("Response")
 
 WAITS_S = (1.0, 4.0, 16.0)
 """Seconds to wait before each repetition of a failed request. s3fs and gcsfs already repeat a request a few times
@@ -31,7 +31,7 @@ PACKAGES = {
 }
 """Package to install for each URL scheme."""
 
-REMEDIES = {
+HINTS = {
     "NoSuchBucket": "there is no such bucket; make it or correct the URL (AWS_ENDPOINT_URL and AWS_DEFAULT_REGION say "
     "where it is looked for)",
     "ContainerNotFound": "there is no such container; make it or correct the URL",
@@ -56,7 +56,7 @@ REMEDIES = {
     "ClientAuthenticationError": "Azure does not know the credentials; check AZURE_STORAGE_CONNECTION_STRING or the "
     "role, on Ray's nodes too",
 }
-"""Explanations and remedies by error code or exception class. Another attempt does not help against these errors."""
+"""Explanations and hints by error code or exception class. Another attempt does not help against these errors."""
 
 
 FILE_ERROR = re.compile(r" cannot be used[:,]|no space left|\[Errno \d+\]", re.IGNORECASE)
@@ -67,8 +67,8 @@ class StoreError(OSError):
     """A path cannot be read or written, for a reason that the user can fix. The message is one readable line."""
 
 
-def retry(request: Callable[[], Answer], *, url: str) -> Answer:
-    """Return what ``request`` returns; repeat it if a remote store fails. That a file is missing is an answer."""
+def retry(request: Callable[[], Response], *, url: str) -> Response:
+    """Return what ``request`` returns; repeat it if a remote store fails. That a file is missing is a response."""
     for wait_s in (*WAITS_S, None):
         try:
             return request()
@@ -101,8 +101,8 @@ def is_object_store(fs: Any) -> bool:
 def missing_client_text(url: str, error: ImportError) -> str:
     """Explain that the client library for a URL is not installed."""
     package = PACKAGES.get(url.partition("://")[0])
-    remedy = f"pip install '{package}', on Ray's nodes too" if package else "install it, on Ray's nodes too"
-    return f"{url} cannot be used: {str(error).rstrip('.') or 'its client is not installed'}: {remedy}"
+    hint = f"pip install '{package}', on Ray's nodes too" if package else "install it, on Ray's nodes too"
+    return f"{url} cannot be used: {str(error).rstrip('.') or 'its client is not installed'}: {hint}"
 
 
 def _error_code(error: BaseException) -> str:
@@ -145,14 +145,14 @@ def _is_denied(error: BaseException) -> bool:
 
 def is_permanent(error: BaseException) -> bool:
     """Whether another attempt cannot help."""
-    return isinstance(error, FileNotFoundError) or _is_denied(error) or _error_code(error) in REMEDIES
+    return isinstance(error, FileNotFoundError) or _is_denied(error) or _error_code(error) in HINTS
 
 
 def error_text(error: BaseException) -> str:
-    """Explain an error in one line, with the remedy."""
+    """Explain an error in one line, with the hint."""
     code = _error_code(error)
-    if code in REMEDIES:
-        return REMEDIES[code]
+    if code in HINTS:
+        return HINTS[code]
     if isinstance(error, FileNotFoundError):  # Callers handle missing files, and gcsfs drops the reason of a 404.
         return "there is no such bucket or container; make it or correct the URL"
     if _is_denied(error):

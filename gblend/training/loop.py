@@ -28,8 +28,8 @@ from gblend.networks.encoders import CustomEncoder
 from gblend.networks.model import BlendModel
 from gblend.schedule import learning_rate_at
 from gblend.training.loss import class_weights_by_task
-from gblend.training.remedies import LearnedWeights
 from gblend.training.step import ActiveLearner, head_masks, repeat_first_pass, train_step
+from gblend.training.step_hooks import LearnedWeights
 from gblend.training.train_state import RATE_FACTOR, Learner, TrainState
 
 RUN_STREAM = 0

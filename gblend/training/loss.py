@@ -19,7 +19,7 @@ from gblend.config import LossConfig
 from gblend.config.heads import task_key_of
 from gblend.config.settings import import_callable
 from gblend.schemas import Task
-from gblend.training.remedies import LearnedWeights as LearnedWeights  # Programs import it from this module.
+from gblend.training.step_hooks import LearnedWeights as LearnedWeights  # Programs import it from this module.
 
 PLAIN_LOSS = LossConfig()
 
@@ -41,13 +41,13 @@ def blended_loss(
     A head of weight 0 is left out. Multiplying its loss by 0 would not be enough, because 0 * NaN is NaN, and a
     diverged head would then spoil the others. Parameters that only such heads use get no gradient and no weight decay.
 
-    `gblend.training.step` adds up the same terms itself, because remedies such as MMPareto need each of them.
+    `gblend.training.step` adds up the same terms itself, because hooks such as MMPareto need each of them.
 
     Args:
         logits: Logits by head, float (batch, classes).
         labels: Labels of the only task, or of each task by task key (`gblend.config.heads`): int64 (batch), or float32
             (batch, classes) for a multi-label task.
-        masks: Labelled clips that each head can answer for, bool (batch) by head.
+        masks: Labelled clips that each head can predict for, bool (batch) by head.
         weights: Loss weight of each head.
         counts: Number of clips that count for each head, or the sum of their class weights.
         loss: Label smoothing or custom loss.

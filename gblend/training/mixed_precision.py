@@ -51,13 +51,13 @@ def bf16_autocast(device: torch.device) -> Iterator[None]:
 @cache
 def slow_bf16_warning(device: torch.device) -> str | None:
     """Return a warning if the device has no fast bfloat16. A CPU is measured, which takes a fraction of a second."""
-    remedy = "--precision fp32 trains faster"
+    hook = "--precision fp32 trains faster"
     if device.type == "cuda":
         is_native = torch.cuda.is_bf16_supported(including_emulation=False)
-        return None if is_native else f"{torch.cuda.get_device_name(device)} only emulates bf16; {remedy}"
+        return None if is_native else f"{torch.cuda.get_device_name(device)} only emulates bf16; {hook}"
     slowdown = _convolution_seconds(torch.bfloat16) / _convolution_seconds(torch.float32)
     return (
-        f"a convolution on this CPU takes {slowdown:.1f} times as long in bf16; {remedy}" if slowdown > SLOWER else None
+        f"a convolution on this CPU takes {slowdown:.1f} times as long in bf16; {hook}" if slowdown > SLOWER else None
     )
 
 

@@ -1,4 +1,4 @@
-"""One optimiser step of a network: forward and backward passes, the blended loss, remedies and the update.
+"""One optimiser step of a network: forward and backward passes, the blended loss, hooks and the update.
 
 Workers train the same network on different parts of a batch. The losses are divided so that the mean of the workers'
 gradients is the gradient for the whole batch.
@@ -109,7 +109,7 @@ class ActiveLearner:
     randomness: Randomness
     """Random generators for dropout, different on each worker."""
     noise: torch.Generator
-    """Random generator for remedies, the same on all workers."""
+    """Random generator for hooks, the same on all workers."""
 
     @classmethod
     def begin(
@@ -157,15 +157,15 @@ def train_step(
             parameter.grad = None
     heads = trained_heads(learner.weights)
     counts = _loss_counts(heads, masks, batch.labels, class_weights)
-    for remedy in learner.remedies:
-        remedy.before_forward(model, batch)
+    for hook in learner.hooks:
+        hook.before_forward(model, batch)
 
     # Micro-batches add up their gradients, which workers average in the last backward pass.
     pieces = list(zip(batch.split(config.micro_batches), masks.tensor_split(config.micro_batches, dim=1), strict=True))
     for index, (piece, piece_masks) in enumerate(pieces):
         is_last = index == len(pieces) - 1
         with nullcontext() if is_last else distributed.keep_gradients(active.network):
-            logits, weights = _forward(active, piece, config), learner.weights_after_remedies()
+            logits, weights = _forward(active, piece, config), learner.weights_after_hooks()
             losses = weighted_losses(
                 {name: logits[name] for name in heads},
                 piece.labels,
@@ -176,12 +176,12 @@ def train_step(
                 class_weights=class_weights,
             )
             loss = losses.sum()  # The sum of w_i L_i (Eq. 7).
-            for remedy in learner.remedies:
-                loss = loss + remedy.before_backward(dict(zip(heads, losses, strict=True)), is_last=is_last)
+            for hook in learner.hooks:
+                loss = loss + hook.before_backward(dict(zip(heads, losses, strict=True)), is_last=is_last)
             loss.backward()
 
-    for remedy in learner.remedies:
-        remedy.after_backward(model, batch, active.noise)
+    for hook in learner.hooks:
+        hook.after_backward(model, batch, active.noise)
     if config.optim.clip_norm is not None:
         trained = [parameter for group in optimizer.param_groups for parameter in group["params"]]
         torch.nn.utils.clip_grad_norm_(trained, config.optim.clip_norm)
@@ -189,7 +189,7 @@ def train_step(
 
 
 def head_masks(learner: Learner, batch: Batch, device: torch.device) -> Tensor:
-    """Return the labelled clips that each trained head can answer for: bool (heads, batch), on the device.
+    """Return the labelled clips that each trained head can predict for: bool (heads, batch), on the device.
 
     The batch must still be on the CPU. On a GPU, this would wait for all work that is queued there.
     """

@@ -18,7 +18,7 @@ import torch
 from torch import Tensor, nn
 
 from gblend.networks.model import BlendModel
-from gblend.training.remedies import Remedy
+from gblend.training.step_hooks import StepHook
 
 State = dict[str, Any]
 """Values by dotted name. Tensors are not copied, so write a state before the next step."""
@@ -42,15 +42,15 @@ class Learner:
     weights: Mapping[str, float]
     """Loss weight of every head of ``model``. Empty until the run has decided them."""
     optimizer: torch.optim.Optimizer
-    """Optimiser of the parameters of the network and of the remedies."""
-    remedies: Sequence[Remedy] = ()
+    """Optimiser of the parameters of the network and of the hooks."""
+    hooks: Sequence[StepHook] = ()
     """What the method changes in every step, in this order."""
 
-    def weights_after_remedies(self) -> Mapping[str, float | Tensor]:
-        """Return the loss weights of the next forward pass, after all remedies."""
+    def weights_after_hooks(self) -> Mapping[str, float | Tensor]:
+        """Return the loss weights of the next forward pass, after all hooks."""
         weights: Mapping[str, Any] = self.weights
-        for remedy in self.remedies:
-            weights = remedy.loss_weights(weights)
+        for hook in self.hooks:
+            weights = hook.loss_weights(weights)
         return weights
 
 
@@ -74,8 +74,8 @@ class TrainState:
             state[f"{index}.parameters"] = _values(learner.model.named_parameters())
             state[f"{index}.buffers"] = _values(learner.model.named_buffers())
             state[f"{index}.optimizer"] = learner.optimizer.state_dict()
-            for remedy in _trained_remedies(learner):
-                state[f"{index}.learned"] = _values(remedy.named_parameters())
+            for hook in _trained_hooks(learner):
+                state[f"{index}.learned"] = _values(hook.named_parameters())
         return state
 
     def load_state_dict(self, state: State) -> None:
@@ -87,8 +87,8 @@ class TrainState:
             _fill(learner.model.named_buffers(), state[f"{index}.buffers"])
             learner.optimizer.load_state_dict(state[f"{index}.optimizer"])
             _match_memory_formats(learner.optimizer)
-            for remedy in _trained_remedies(learner):
-                _fill(remedy.named_parameters(), state[f"{index}.learned"])
+            for hook in _trained_hooks(learner):
+                _fill(hook.named_parameters(), state[f"{index}.learned"])
 
     def progress_text(self, start_epoch: int, epochs: int) -> str:
         """Describe how much of these epochs is done.
@@ -102,9 +102,9 @@ class TrainState:
         return f"{self.epoch - start_epoch} of {epochs} epochs{steps}"
 
 
-def _trained_remedies(learner: Learner) -> list[nn.Module]:
-    """Return the remedies with parameters, of which a learner has one at most: its learned weights."""
-    return [remedy for remedy in learner.remedies if isinstance(remedy, nn.Module)]
+def _trained_hooks(learner: Learner) -> list[nn.Module]:
+    """Return the hooks with parameters, of which a learner has one at most: its learned weights."""
+    return [hook for hook in learner.hooks if isinstance(hook, nn.Module)]
 
 
 def with_prefix(name: str, state: State) -> State:

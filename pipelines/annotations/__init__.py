@@ -3,9 +3,9 @@
     your own table        user_table.py      what its columns mean (column_names.py, times.py), and its rows as text
                                              (table_files.py, text_files.py)
     a folder tree         folder.py          the folders name classes and splits
-    events in films       events/            read_events.py tells which tool wrote a file, cut_clips.py makes clips
-    large data sets       kinetics.py ...    a file for each, in whole columns (table.py)
-    small data sets       crema_d.py ...     a file for each, clip by clip (clip_list.py)
+    events in videos       events/            read_events.py tells which tool wrote a file, cut_clips.py makes clips
+    large datasets       kinetics.py ...    a file for each, in whole columns (table.py)
+    small datasets       crema_d.py ...     a file for each, clip by clip (clip_list.py)
 
 labels.py turns the text of labels into classes, and splits.py draws the splits that are not given. Then
 `gblend.pipelines.build_manifest` finds the file of every clip (match_files.py), and writes and reports what is there.
@@ -27,9 +27,9 @@ from gblend.pipelines.annotations import (
     vggsound,
 )
 from gblend.pipelines.annotations.class_names import class_list
-from gblend.pipelines.annotations.events.cut_clips import CutConfig, CutFilms, cut_clips, events_by_film
-from gblend.pipelines.annotations.events.films import Films
+from gblend.pipelines.annotations.events.cut_clips import CutConfig, CutVideos, cut_clips, events_by_video
 from gblend.pipelines.annotations.events.read_events import read_events
+from gblend.pipelines.annotations.events.videos import SourceVideos
 from gblend.pipelines.annotations.file_names import FileContents, name_files
 from gblend.pipelines.annotations.files import list_files, pick_files
 from gblend.pipelines.annotations.folder import from_folder
@@ -43,9 +43,9 @@ __all__ = [
     "BadRow",
     "BadRows",
     "CutConfig",
-    "CutFilms",
+    "CutVideos",
     "FileContents",
-    "Films",
+    "SourceVideos",
     "audioset",
     "ave",
     "class_list",
@@ -53,7 +53,7 @@ __all__ = [
     "cut_clips",
     "draw_validation",
     "epic_kitchens",
-    "events_by_film",
+    "events_by_video",
     "find_copies",
     "from_csv",
     "from_folder",

@@ -1,4 +1,4 @@
-"""Make annotations from a plain list of clips: those of smaller data sets, and those that are cut from films.
+"""Make annotations from a plain list of clips: those of smaller datasets, and those that are cut from videos.
 
 The larger sets are read in whole columns (`gblend.pipelines.annotations.table`), which is faster and harder to follow.
 """
@@ -41,13 +41,13 @@ class Clip:
     end_s: float | None = None
     """End in the file; None means its end."""
     utterance: str | None = None
-    """What is said in it, if the data set has that."""
+    """The speech in it, if the dataset has that."""
     source: str | None = None
     line: int | None = None
 
 
 class ClipList:
-    """The clips of a data set, and what the report says about them."""
+    """The clips of a dataset, and what the report says about them."""
 
     def __init__(self, clips: Iterable[Clip] = (), *, bad_rows: BadRows = "refuse") -> None:
         self.clips, self.bad, self.notes = list(clips), list[BadRow](), list[str]()
@@ -80,12 +80,12 @@ class ClipList:
         self.left_out += [clip.name for clip in left_out]
         self.clips = [clip for clip in self.clips if not is_left_out(clip)]
 
-    def leave_out_leaks(self, group: str, *, remedy: str = "") -> None:
-        """Remove training clips whose group, such as a video, is in val or test, too. ``remedy`` ends the note."""
+    def leave_out_leaks(self, group: str, *, hint: str = "") -> None:
+        """Remove training clips whose group, such as a video, is in val or test, too. ``hint`` ends the note."""
         evaluated = {clip.group for clip in self.clips if clip.split != "train"}
         self.leave_out(
             lambda clip: clip.split == "train" and clip.group in evaluated,
-            f"training clips are left out, because val or test has clips of the same {group}{remedy}",
+            f"training clips are left out, because val or test has clips of the same {group}{hint}",
         )
 
     def to_annotations(self, task: str, classes: Sequence[str], *, matched_by: MatchedBy = "stem") -> Annotations:

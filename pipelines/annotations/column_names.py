@@ -37,8 +37,8 @@ COMMON_NAMES = {
 """Column -> its names without punctuation, the preferred one first."""
 
 EVENT_NAMES = {
-    "path": "film filmname mediafile mediafilename recording recordingname soundfile videoid youtubeid segmentid ytid",
-    "label": "eventlabel event eventname eventtype behavior behaviour activity action sound annotation text",
+    "path": "video filmname mediafile mediafilename recording recordingname soundfile videoid youtubeid segmentid ytid",
+    "label": "eventlabel event eventname eventtype behavior behaviour activity action audio annotation text",
 }
 """Further names in tables of events, which count if the common ones are missing."""
 
@@ -88,7 +88,7 @@ class Columns:
     kept: tuple[str, ...]
     """Names of the cells to keep: as in ``names``, with `OWN_PREFIX` for columns that are not read."""
     events: bool = False
-    """Whether the rows are events: they may have no split, and name films as an annotation tool does."""
+    """Whether the rows are events: they may have no split, and name videos as an annotation tool does."""
 
 
 def find_columns(
@@ -125,21 +125,21 @@ def find_columns(
     for column, needed in (("path", "path" in names), ("split", events or "split" in names), ("label", tasks)):
         if not needed:
             or_task = " or 'label.TASK'" if column == "label" else ""
-            remedy = (
+            hint = (
                 MISSING_COLUMN[column]
                 if any(names)
                 else "the first line must name the columns, for example path, split and label"
             )
             others = [given for given, name in zip(header, names, strict=True) if given and not name]
             if column == "label" and any(names) and len(others) > 1:
-                remedy += (
+                hint += (
                     f"; if {shorten(others)} are classes, marked by 1 and 0, write the names of those with a 1 into "
                     "it, separated by '|'"
                 )
             if column == "path" and lists:
-                remedy = f"if the clips are features ({shorten(lists)}), use --videos {what}; otherwise, {remedy}"
+                hint = f"if the clips are features ({shorten(lists)}), use --videos {what}; otherwise, {hint}"
             header_text = ", ".join(filter(None, header)) or "empty"
-            raise ValueError(f"{what} has no column {column!r}{or_task}; its header is: {header_text}; {remedy}")
+            raise ValueError(f"{what} has no column {column!r}{or_task}; its header is: {header_text}; {hint}")
     taken = {"", *annotations_schema(()).names}
     own = ["" if given in taken or given.startswith(LABEL_PREFIX) else OWN_PREFIX + given for given in header]
     return Columns(
@@ -188,7 +188,7 @@ def _similar_column(name: str) -> str | None:
 
 
 def _notes(header: Sequence[str], names: Sequence[str], units_s: Mapping[str, float]) -> list[str]:
-    """Say which columns have other names than ours, and which are not read."""
+    """Report which columns have other names than ours, and which are not read."""
     pairs = [(given, name) for given, name in zip(header, names, strict=True) if given]
     renamed = [
         f"{given!r} as {name}{UNIT_NAMES.get(units_s.get(name, 1.0), '')}"

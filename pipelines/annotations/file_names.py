@@ -1,4 +1,4 @@
-"""Find out how the media files of a data set of YouTube videos are named, because copies of it differ.
+"""Find out how the media files of a dataset of YouTube videos are named, because copies of it differ.
 
 A template such as ``{id}_{start_ms}_{end_ms}`` makes the name of each clip's file, without folder and extension.
 """

@@ -1,7 +1,7 @@
 """List the files below the video root, and tell media files from others by their names.
 
-Pictures are clips, too, but only where there are no films: beside these, they are covers or previews. If they are the
-frames of films, they have to be joined.
+Images are clips, too, but only where there are no videos: beside these, they are covers or previews. If they are the
+frames of videos, they have to be joined.
 
 Manifest and prediction use this one list of extensions. Files that operating systems and archives hide are no media,
 whatever their extension: the resource forks of macOS (``._a.mp4``, ``__MACOSX/``), hidden folders, and the thumbnails
@@ -22,7 +22,7 @@ from gblend.pipelines.annotations.column_names import find_table_columns
 from gblend.pipelines.annotations.columns import pc, to_mask
 from gblend.pipelines.annotations.table_files import open_table, to_text
 from gblend.pipelines.annotations.text_files import shorten
-from gblend.pipelines.decoding.clip_types import PICTURE_EXTENSIONS
+from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS
 from gblend.pipelines.settings import is_table
 from gblend.storage.files import Store, list_directory
 
@@ -41,7 +41,7 @@ VIDEO_EXTENSIONS_BY_FORMAT = {
     "dv": ".dv .dif",
     "rm": ".rm .rmvb",
 }
-"""FFmpeg's names of the formats, and the extensions of files that can have pictures."""
+"""FFmpeg's names of the formats, and the extensions of files that can have images."""
 
 AUDIO_EXTENSIONS_BY_FORMAT = {
     "wav": ".wav .wave",
@@ -65,18 +65,18 @@ AUDIO_EXTENSIONS_BY_FORMAT = {
     "voc": ".voc",
     "ac3,eac3": ".ac3 .eac3 .ec3",
 }
-"""The same for files with sound alone."""
+"""The same for files with audio alone."""
 
 VIDEO_EXTENSIONS = tuple(" ".join(VIDEO_EXTENSIONS_BY_FORMAT.values()).split())
 AUDIO_EXTENSIONS = tuple(" ".join(AUDIO_EXTENSIONS_BY_FORMAT.values()).split())
 MEDIA_EXTENSIONS = frozenset(VIDEO_EXTENSIONS + AUDIO_EXTENSIONS)
 """Extensions of media files, in lower case."""
 
-PICTURES_AND_GIF = (*PICTURE_EXTENSIONS, ".gif")
-"""A GIF is a picture or a film."""
+IMAGES_AND_GIF = (*IMAGE_EXTENSIONS, ".gif")
+"""A GIF is an image or a video."""
 
 OTHER_FILES = {
-    "pictures of other formats": (
+    "images of other formats": (
         ".heic .heif .jxl .svg .psd .dcm .dicom .dng .cr2 .nef .arw",
         "save them as .jpg or .png",
     ),
@@ -113,13 +113,13 @@ def media_paths(paths: Any) -> Any:
 
 
 def are_clips(paths: Any) -> np.ndarray:
-    """Tell which files of a folder are clips: films and sound or, if there are none, pictures.
+    """Tell which files of a folder are clips: videos and audio or, if there are none, images.
 
     >>> are_clips(pa.array(["a.mp4", "a.jpg", "a.txt"])).tolist(), are_clips(pa.array(["a.gif", "b.jpg"])).tolist()
     ([True, False, False], [True, True])
     """
-    media, pictures = are_media(paths), are_media(paths, PICTURES_AND_GIF)
-    return media if (media & ~pictures).any() else pictures
+    media, images = are_media(paths), are_media(paths, IMAGES_AND_GIF)
+    return media if (media & ~images).any() else images
 
 
 def clip_paths(paths: Any) -> Any:
@@ -147,28 +147,28 @@ def count_other_files(paths: Any) -> dict[str, int]:
 
 
 def explain_files(paths: Any) -> str:
-    """Say what the files are that people take for clips, and what to do with them; empty if there are none.
+    """Describe what the files are that people take for clips, and what to do with them; empty if there are none.
 
     >>> explain_files(pa.array(["run/a.heic", "notes.txt"]))
-    'pictures of other formats (.heic: 1); save them as .jpg or .png'
+    'images of other formats (.heic: 1); save them as .jpg or .png'
     """
-    for kind, (extensions, remedy) in OTHER_FILES.items():
+    for kind, (extensions, hint) in OTHER_FILES.items():
         files = paths.filter(pa.array(are_media(paths, extensions.split())))
         if len(files):
-            return f"{kind} ({_count_text(files)}); {remedy}"
+            return f"{kind} ({_count_text(files)}); {hint}"
     return ""
 
 
-def explain_frames(pictures: Any) -> str:
-    """Say what to do with pictures that are the frames of films.
+def explain_frames(images: Any) -> str:
+    """Describe what to do with images that are the frames of videos.
 
     >>> explain_frames(pa.array(["run/v1/img_00001.jpg"]))
-    'pictures (.jpg: 1) that are the frames of films; join those of each, such as: ffmpeg ... img_%05d.jpg video.mp4'
+    'images (.jpg: 1) that are the frames of videos; join those of each, such as: ffmpeg ... img_%05d.jpg video.mp4'
     """
-    name = pictures[0].as_py().rpartition("/")[2]
+    name = images[0].as_py().rpartition("/")[2]
     pattern = re.sub(r"\d+(?=\.\w+$)", lambda number: f"%0{len(number[0])}d", name)
     return (
-        f"pictures ({_count_text(pictures)}) that are the frames of films; join those of each, such as: "
+        f"images ({_count_text(images)}) that are the frames of videos; join those of each, such as: "
         f"ffmpeg -framerate 25 -i {pattern} video.mp4"
     )
 
@@ -229,7 +229,7 @@ def pick_files(given: Sequence[str], names: Sequence[str]) -> list[str]:
     """Return the annotation files with these names, among given files and those in given folders.
 
     A ``*`` in a name stands for any text. Files that are not directly in a folder are looked for further below. In a
-    folder, every name needs a file, because without one of its lists, a data set would lack a split and nobody would
+    folder, every name needs a file, because without one of its lists, a dataset would lack a split and nobody would
     notice. Whoever names files may leave some out.
     """
     folders = {path.rstrip("/"): list_directory(path) for path in given}

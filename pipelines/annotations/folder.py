@@ -29,12 +29,12 @@ from gblend.pipelines.annotations.source_names import are_frames, join_groups, s
 from gblend.pipelines.annotations.splits import check_shares, draw_splits, splits_of_folders
 from gblend.pipelines.annotations.table import Annotations, clip_table, draw_validation
 from gblend.pipelines.annotations.text_files import counted, shorten
-from gblend.pipelines.decoding.clip_types import PICTURE_EXTENSIONS
+from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS
 from gblend.pipelines.settings import TENSOR_EXTENSIONS
 from gblend.schemas.task import Task
 
 KINDS_OF_MEDIA = (
-    r"(?i)^((audio|sound|video|wav|mp3|mp4|flac|avi|flv|flash|frame|image|img|photo|picture|jpe?g|png)s?[\W_\d]*)+$"
+    r"(?i)^((audio|audio|video|wav|mp3|mp4|flac|avi|flv|flash|frame|image|img|photo|image|jpe?g|png)s?[\W_\d]*)+$"
 )
 """Matches folder names that only say what kind of media is in them."""
 
@@ -62,9 +62,9 @@ def from_folder(
     ``files`` (every file for itself), or a regular expression for a part of the path. ``copies`` are in the group of
     the file that they are a copy of. Groups in ``known`` keep the split that an earlier draw gave them.
 
-    Files of features are clips if there are no media files, and pictures if there is neither. Pictures that are the
-    frames of films are an error, unless ``groups`` says what they are. Files outside of a class folder get no
-    annotation, nor does sound beside a video of the same name; `gblend.pipelines.build_manifest.build_manifest` reports
+    Files of features are clips if there are no media files, and images if there is neither. Images that are the
+    frames of videos are an error, unless ``groups`` says what they are. Files outside of a class folder get no
+    annotation, nor does audio beside a video of the same name; `gblend.pipelines.build_manifest.build_manifest` reports
     them.
 
     >>> from_folder(["train/dog/a.mp4", "valid/dog/b.mp4"]).table["split"].to_pylist()
@@ -98,7 +98,7 @@ def from_folder(
     if groups == "names":
         _refuse_frames(files, label)
     notes = list(levels.notes) if groups == "names" else []
-    notes += counted(int(beside_video.sum()), "sound files beside a video of the same name are no clips")
+    notes += counted(int(beside_video.sum()), "audio files beside a video of the same name are no clips")
     names = class_names(pc.unique(label).to_pylist())
     labels = [names[folder] for folder in label.to_pylist()]
     classes = sorted(set(labels))
@@ -106,7 +106,7 @@ def from_folder(
     group = _groups(uris, label.to_pylist(), groups)
     with_copies = join_groups(group, uris, copies or {})
     if _single_groups(labels, with_copies).keys() == _single_groups(labels, group).keys():
-        group = with_copies  # Otherwise, a class has one film alone, and could not be split.
+        group = with_copies  # Otherwise, a class has one video alone, and could not be split.
     if levels.split is None:
         group, single = _split_up_single_groups(uris, labels, group)
         drawn = draw_splits(labels, group, val=shares[0], test=shares[1], seed=seed, known=known)
@@ -129,7 +129,7 @@ def from_folder(
 
 
 def _refuse_frames(files: Any, labels: Any) -> None:
-    if not are_media(files, PICTURE_EXTENSIONS).any():
+    if not are_media(files, IMAGE_EXTENSIONS).any():
         return
     paths = files.to_pylist()
     parents = [path.rpartition("/")[0].rpartition("/")[2] for path in paths]
@@ -139,18 +139,18 @@ def _refuse_frames(files: Any, labels: Any) -> None:
     ]
     if are_frames(paths, in_own_folders=in_own_folders):
         raise ValueError(
-            f"the folder holds no film but {explain_frames(files)}; if each is a picture of its own, add --groups "
+            f"the folder holds no video but {explain_frames(files)}; if each is an image of its own, add --groups "
             "folders or --groups files"
         )
 
 
 def lie_beside_video(files: Any) -> np.ndarray:
-    """Tell which files are the sound of a video: they have its name, in the same folder or in one called ``audio``."""
+    """Tell which files are the audio of a video: they have its name, in the same folder or in one called ``audio``."""
     is_audio = are_media(files, AUDIO_EXTENSIONS)
     if not is_audio.any():
         return is_audio
     clips = pc.replace_substring_regex(files, r"\.[^./]*$", "")
-    clips = pc.replace_substring_regex(clips, r"(?i)/(audio|sound|wav|mp3|video|mp4)s?/", "/")
+    clips = pc.replace_substring_regex(clips, r"(?i)/(audio|audio|wav|mp3|video|mp4)s?/", "/")
     return is_audio & to_mask(pc.is_in(clips, clips.filter(pa.array(~is_audio))))
 
 
@@ -281,16 +281,16 @@ def _find_split_level(paths: Sequence[Sequence[str]]) -> int | None:
     return None
 
 
-def _refuse_folders_in_single_class(paths: Sequence[Sequence[str]], remedy: str) -> None:
+def _refuse_folders_in_single_class(paths: Sequence[Sequence[str]], hint: str) -> None:
     """Raise ``ValueError`` if the only class folder holds nothing but folders, which are probably the classes."""
     way: list[str] = []
     for level in range(max(map(len, paths))):
         names = {path[level] if len(path) > level else "" for path in paths}
         if len(names) > 1 and "" not in names:
-            remedy = remedy or f"give --videos the folder {'/'.join(way)} in it"
+            hint = hint or f"give --videos the folder {'/'.join(way)} in it"
             raise ValueError(
                 f"all files would have the class {way[0]!r}; if its folders {shorten(sorted(names))} are classes, "
-                f"{remedy}; otherwise list the clips in a table: gblend manifest csv"
+                f"{hint}; otherwise list the clips in a table: gblend manifest csv"
             )
         if len(names - {""}) != 1:
             return

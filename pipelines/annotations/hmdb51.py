@@ -1,4 +1,4 @@
-"""Read HMDB51: clips of actions from films and the web.
+"""Read HMDB51: clips of actions from videos and the web.
 
 There is a list per class and fold, ``CLASS_test_splitN.txt``, with rows ``NAME FLAG``: 1 is train, 2 is test, and 0 is
 not used in this fold. The class cannot be read from the name of a clip, because some class names begin with another.
@@ -44,7 +44,7 @@ def parse(
     clips.read(texts, _to_clip)
     clips.leave_out(lambda clip: not clip.split, "clips are not used in this fold")
     if split == "clean":
-        clips.leave_out_leaks("source", remedy="; --split official keeps them, for comparison with papers")
+        clips.leave_out_leaks("source", hint="; --split official keeps them, for comparison with papers")
     return draw_validation(clips.to_annotations(task, sorted(map(_class_of, texts))), val, seed=seed)
 
 

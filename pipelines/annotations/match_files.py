@@ -4,7 +4,7 @@ The same path can be stored in several ways: macOS takes accents apart, Windows 
 ``./a.mp4``, and scripts write paths that begin with the video root. All of these match. Names in another letter case or
 with another extension are different files on some systems, so they only give a hint.
 
-Copies of a data set have different folders, so most readers of annotations name only the stem of a file. If several
+Copies of a dataset have different folders, so most readers of annotations name only the stem of a file. If several
 files have this stem, the best one is the first in this order:
 
 1. in a folder ``replacement*``, whose files replace corrupt ones
@@ -12,7 +12,7 @@ files have this stem, the best one is the first in this order:
 3. in a folder that is not named after a split
 4. in a folder named after another split
 
-Video is preferred to sound in the same kind of folder. If several files are equally good, the first path is used and
+Video is preferred to audio in the same kind of folder. If several files are equally good, the first path is used and
 the clip is reported as ambiguous.
 """
 

@@ -1,7 +1,7 @@
 """Read RAVDESS: actors who speak or sing with an acted emotion.
 
 File names are seven two-digit numbers: modality, channel, emotion, intensity, statement, repetition, actor. Each
-performance exists three times: with sound and picture, as picture alone and as sound alone. Only the first is a clip;
+performance exists three times: with audio and video, as video alone and as audio alone. Only the first is a clip;
 the others would put the same performance into the data again. Every actor is in one split.
 """
 
@@ -48,7 +48,7 @@ def parse(
     chosen = [match for match in performances if match["modality"] == "01"]
     if not chosen:
         raise ValueError(
-            f"no file below the video root has sound and picture ({channel}), as 01-01-03-01-01-01-24.mp4 has; "
+            f"no file below the video root has audio and video ({channel}), as 01-01-03-01-01-01-24.mp4 has; "
             f"{len(matches)} other files of RAVDESS are there"
         )
     actors = {int(match["actor"]) for match in chosen}
@@ -66,7 +66,7 @@ def parse(
     clips.left_out += sorted({match[0] for match in matches} - {match[0] for match in chosen})
     clips.notes += [
         "every actor is in one split",
-        *counted(repeated, "files with picture or sound alone are left out, because they repeat the performances"),
+        *counted(repeated, "files with video or audio alone are left out, because they repeat the performances"),
         *counted(others, "files of the other channel are left out; see --channel"),
     ]
     return clips.to_annotations(task, EMOTIONS[:6] if channel == "song" else EMOTIONS)

@@ -47,10 +47,10 @@ VERSION = re.compile(r"(?P<name>.*[^\W_])[_ .-]+(?:[a-z]+|\(\d+\))", re.IGNORECA
 MIN_SOURCES = 5
 
 FRAME = re.compile(r"(.*[\W_\d])?(frame|frm)s?[\W_]*\d+", re.IGNORECASE)
-"""Matches the names that programs give to the frames of a film."""
+"""Matches the names that programs give to the frames of a video."""
 
 MANY_FRAMES = 10
-"""So many pictures in a folder, counted without a gap, are frames even if their numbers have no leading zeros."""
+"""So many images in a folder, counted without a gap, are frames even if their numbers have no leading zeros."""
 
 
 def source_names(paths: Sequence[str]) -> list[str]:
@@ -87,9 +87,9 @@ def source_names(paths: Sequence[str]) -> list[str]:
 
 
 def are_frames(paths: Sequence[str], *, in_own_folders: Sequence[bool]) -> bool:
-    """Tell whether most of some pictures are the frames of films.
+    """Tell whether most of some images are the frames of videos.
 
-    They are called so, or they are counted in the folder of each film. ``in_own_folders`` says which pictures lie in
+    They are called so, or they are counted in the folder of each video. ``in_own_folders`` says which images lie in
     folders that are no classes or splits.
 
     >>> are_frames(["run/v0/img_00001.jpg", "run/v0/img_00002.jpg"], in_own_folders=[True, True])

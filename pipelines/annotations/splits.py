@@ -19,7 +19,7 @@ SPLIT_ALIASES = {
     "testing": "test",
     "eval": "test",
 }
-"""Other data sets' names of the splits."""
+"""Other datasets' names of the splits."""
 
 DEVELOPMENT = ("dev", "development")
 """Names of the validation split beside a training split. Alone, they can mean the training split."""

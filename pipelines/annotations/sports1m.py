@@ -2,7 +2,7 @@
 
 Every line has the form ``URL label[,label...]``. A label is a line number of ``labels.txt``, counted from 0. Each clip
 is a whole video, and its file is named after the video id. `gblend manifest` refuses videos that are in several splits,
-because the cross-validation folds of this data set put videos into both train and test.
+because the cross-validation folds of this dataset put videos into both train and test.
 """
 
 import hashlib

@@ -1,6 +1,6 @@
 """The table of annotated clips that every reader of annotations returns, and the checks that its rows pass.
 
-It says which clips a data set should have. `gblend.pipelines.build_manifest.build_manifest` then finds their files.
+It says which clips a dataset should have. `gblend.pipelines.build_manifest.build_manifest` then finds their files.
 
 Every check handles a whole column at once. A row that fails a check is a bad row, and the first failure is its reason.
 """
@@ -51,7 +51,7 @@ OWN_PREFIX = "own."
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Annotations:
-    """The annotated clips of a data set."""
+    """The annotated clips of a dataset."""
 
     table: pa.Table
     """One row per clip, with these columns:

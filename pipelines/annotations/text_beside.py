@@ -1,4 +1,4 @@
-"""Read the text of a picture or film from a file beside it: ``photo.txt``, or the subtitles of a film.
+"""Read the text of an image or video from a file beside it: ``photo.txt``, or the subtitles of a video.
 
 `gblend manifest folder` makes a column of these texts, and `gblend predict` reads them for networks on text.
 """
@@ -26,7 +26,7 @@ MAX_BYTES = 1 << 20
 """Size of the largest text that is read."""
 
 REQUESTS = 16
-"""Texts that are read at the same time, because a remote store takes long to answer."""
+"""Texts that are read at the same time, because a remote store takes long to respond."""
 
 
 def read_text_beside(videos: str, uri: str) -> str | None:
@@ -86,5 +86,5 @@ def _read(videos: str, uri: str) -> str | None:
     if is_audacity(text):  # Such labels are no words, but may name the class.
         return None
     if is_subtitles(text):
-        text = " ".join(event.label for event in read_subtitles(text, film=uri, what=uri).events)
+        text = " ".join(event.label for event in read_subtitles(text, video=uri, what=uri).events)
     return text.strip() or None

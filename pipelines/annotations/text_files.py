@@ -116,7 +116,7 @@ def lines(text: Text, *, what: str) -> Iterator[str]:
 
 
 def _undecodable_text(error: UnicodeDecodeError, what: str, lines_read: int) -> str:
-    """Say which line is in another encoding. ``error.object`` begins after the lines that were read."""
+    """Report which line is in another encoding. ``error.object`` begins after the lines that were read."""
     if error.encoding != "utf-8":
         return f"{what} is damaged after line {lines_read}: it is not valid {error.encoding}; save it again as UTF-8"
     before = re.split(rb"\r\n|\r|\n", error.object[: error.start])
@@ -259,10 +259,10 @@ def to_columns(
                 line_numbers.append(line)
                 complete.append(row)
             else:
-                remedy = "put a cell that holds a comma in quotes"
+                hint = "put a cell that holds a comma in quotes"
                 if len(row) < len(names):
-                    remedy = "add separators for empty cells"
-                reason = f"{len(row)} cells where {len(names)} belong; {remedy}"
+                    hint = "add separators for empty cells"
+                reason = f"{len(row)} cells where {len(names)} belong; {hint}"
                 bad.append(BadRow(source=what, line=line, reason=reason))
         cells = list(zip(*complete, strict=True)) or [()] * len(names)
         columns: list[Any] = [pc.utf8_trim_whitespace(pa.array(cells[index], pa.string())) for index, _ in kept]

@@ -1,7 +1,7 @@
 """Read UCF101: short clips of actions, cut from a few videos per class.
 
 ``trainlist01.txt`` has ``CLASS/v_CLASS_gNN_cNN.avi NUMBER``, with numbers from 1 on, and ``testlist01.txt`` has no
-numbers. gNN is the source video, which the official folds keep in one split. Half of the classes have no sound.
+numbers. gNN is the source video, which the official folds keep in one split. Half of the classes have no audio.
 """
 
 import re
@@ -18,14 +18,14 @@ LISTS = ("trainlist0{fold}.txt", "testlist0{fold}.txt", "classInd.txt")
 """Names of the lists of a fold, and of the class list."""
 
 Keep = Literal["all", "with-sound"]
-"""All classes, or those whose clips have sound."""
+"""All classes, or those whose clips have audio."""
 
 SILENT = """BaseballPitch Basketball BenchPress Biking Billiards BreastStroke CleanAndJerk Diving Drumming Fencing
 GolfSwing HighJump HorseRace HorseRiding HulaHoop JavelinThrow JugglingBalls JumpRope JumpingJack Kayaking Lunges
 MilitaryParade Mixing Nunchucks PizzaTossing PlayingGuitar PlayingPiano PlayingTabla PlayingViolin PoleVault PommelHorse
 PullUps Punch PushUps RockClimbingIndoor RopeClimbing Rowing SalsaSpin SkateBoarding Skiing Skijet SoccerJuggling Swing
 TaiChi TennisSwing ThrowDiscus TrampolineJumping VolleyballSpiking WalkingWithDog YoYo"""
-"""The 50 classes without sound, which UCF50 had before."""
+"""The 50 classes without audio, which UCF50 had before."""
 
 ROW = re.compile(r"(?:.*/)?(?P<class>[^/]+)/(?P<stem>(?P<group>v_.+_g\d+)_c\d+)\.\w+(?:\s+(?P<number>\d+))?")
 
@@ -67,8 +67,8 @@ def parse(
     clips.read(lists, to_clip)
     if keep == "with-sound":
         classes = [name for name in classes if name not in silent]
-        clips.leave_out(lambda clip: clip.labels[0] in silent, "clips of classes without sound are left out")
+        clips.leave_out(lambda clip: clip.labels[0] in silent, "clips of classes without audio are left out")
     else:
         count = sum(clip.labels[0] in silent for clip in clips.clips)
-        clips.notes += counted(count, "clips are of classes without any sound; --keep with-sound leaves them out")
+        clips.notes += counted(count, "clips are of classes without any audio; --keep with-sound leaves them out")
     return draw_validation(clips.to_annotations(task, classes), val, seed=seed)

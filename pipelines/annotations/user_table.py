@@ -195,7 +195,7 @@ def _to_annotations(
     longest_s = pc.max(length_s).as_py()
     if longest_s and 0 < longest_s < SHORTEST_S:
         raise ValueError(
-            f"{rows.sources[0]} has no clip as long as a picture ({SHORTEST_S:g} s); write start and end in seconds, "
+            f"{rows.sources[0]} has no clip as long as an image ({SHORTEST_S:g} s); write start and end in seconds, "
             "not in parts of a day, as spreadsheets store times"
         )
     notes = [*columns.notes, *(_time_notes(start_s, end_s, length_s) or _rate_notes(rows, columns))]

@@ -18,7 +18,7 @@ from gblend.pipelines.annotations.text_files import BadRow, Text, csv_rows, plai
 from gblend.pipelines.annotations.times import padded_seconds
 
 CLASSES = 309
-"""Number of classes in the complete data set."""
+"""Number of classes in the complete dataset."""
 
 LENGTH_S = 10.0
 """Annotated length of every clip."""

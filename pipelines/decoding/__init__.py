@@ -1,1 +1,1 @@
-"""Decode media files: pick the frames and the sound of each clip, in a child process."""
+"""Decode media files: pick the frames and the audio of each clip, in a child process."""

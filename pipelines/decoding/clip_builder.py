@@ -1,4 +1,4 @@
-"""Collect the frames and the sound of one clip while its file is decoded."""
+"""Collect the frames and the audio of one clip while its file is decoded."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -10,7 +10,7 @@ from gblend.pipelines.decoding.clip_types import CUT_AT_END, ClipFailure, ClipRe
 from gblend.pipelines.decoding.errors import BadSpanError, DecodeError, TooLongError, at_stage
 from gblend.pipelines.decoding.frame_sampler import MAX_STILL_S, DecodedVideo, FrameSampler, Scaler
 from gblend.pipelines.decoding.media_file import MediaFile
-from gblend.pipelines.decoding.mono_sound import AudioJoiner, DecodedAudio
+from gblend.pipelines.decoding.mono_audio import AudioJoiner, DecodedAudio
 from gblend.pipelines.decoding.timestamps import OnScreen
 from gblend.schemas.features import RgbSpec
 from gblend.schemas.tables import BREAKS_OFF
@@ -27,7 +27,7 @@ class DecodedClip:
     audio: DecodedAudio | None
     """None if the clip has no audio sample."""
     waveform: DecodedAudio | None = None
-    """The same sound at the rate of the stored waveform. None if it is not stored."""
+    """The same audio at the rate of the stored waveform. None if it is not stored."""
     no_video: str | None = None
     """Why ``video`` is None: no-video-stream, no-frames or bad-span (the video ends before the clip starts)."""
     no_audio: str | None = None
@@ -36,12 +36,12 @@ class DecodedClip:
     """What is damaged, repaired or left out, for the ledger (`gblend.schemas.tables`)."""
 
 
-MAX_LOST_SOUND_S = 0.5
-"""Longer sound after the last picture, or a longer gap in it, is noted. Encoders add up to 0.1 s."""
+MAX_LOST_AUDIO_S = 0.5
+"""Longer audio after the last frame, or a longer gap in it, is noted. Encoders add up to 0.1 s."""
 
 
 class ClipBuilder:
-    """Collects the frames and the sound of one clip."""
+    """Collects the frames and the audio of one clip."""
 
     def __init__(
         self, index: int, clip: ClipRequest, *, rgb: RgbSpec, rates_hz: Sequence[int], limits: DecodeLimits
@@ -77,7 +77,7 @@ class ClipBuilder:
         return collector is not None and not collector.done
 
     def shows(self, on_screen: OnScreen) -> bool:
-        """Tell whether the clip may need the picture that is on screen at a time."""
+        """Tell whether the clip may need the frame that is on screen at a time."""
         return self.needs("video") and self.video is not None and self.video.shows(on_screen)
 
     @property
@@ -102,7 +102,7 @@ class ClipBuilder:
                 scaler=scaler,
             )
         if file.audio is not None:
-            # A clip without an end still stops here: sound beyond the longest clip allowed is never used.
+            # A clip without an end still stops here: audio beyond the longest clip allowed is never used.
             span_s = min(self.span_s, self._limits.max_duration_s + 1.0)
             for rate_hz in reversed(self._rates_hz):
                 self.audio = AudioJoiner(start_s=self.start_s, span_s=span_s, rate_hz=rate_hz, other=self.audio)
@@ -122,7 +122,7 @@ class ClipBuilder:
         except DecodeError as error:
             return self.failure(error)
         finally:
-            self.video = self.audio = None  # Hundreds of clips of a long film would fill the memory.
+            self.video = self.audio = None  # Hundreds of clips of a long video would fill the memory.
 
     def failure(self, error: DecodeError) -> ClipResult[DecodedClip]:
         """Return the failure of this clip."""
@@ -139,7 +139,7 @@ class ClipBuilder:
             with at_stage("audio"):
                 self.audio.flush()
         if video is not None and self._shows_only_a_cover():
-            self._lost_media.append("picture left out because it is the cover of longer sound")
+            self._lost_media.append("video left out because it is the cover of longer audio")
             self.video = video = None
         if self.video is not None and video is not None:
             duration_s = min(self.span_s, self.video.duration_s)
@@ -166,11 +166,11 @@ class ClipBuilder:
         )
 
     def _shows_only_a_cover(self) -> bool:
-        """Tell whether the film has a single picture and much longer sound. In format 3 such a clip had no sound."""
-        if self._file is None or self._file.format_version == 3 or self.video is None or self.video.pictures != 1:
+        """Tell whether the video has a single frame and much longer audio. In format 3 such a clip had no audio."""
+        if self._file is None or self._file.format_version == 3 or self.video is None or self.video.frames != 1:
             return False
         end_s = self._stored_duration_s or (self.audio.end_s if self.audio is not None else 0.0)
-        return end_s > self.video.duration_s + MAX_LOST_SOUND_S
+        return end_s > self.video.duration_s + MAX_LOST_AUDIO_S
 
     def _notes(self, duration_s: float, *, has_video: bool) -> Iterator[str]:
         """Yield what is damaged, repaired or left out."""
@@ -183,21 +183,21 @@ class ClipBuilder:
         if self.late_frames:
             yield f"frames dropped because time stamps run backwards: {self.late_frames}"
         if self.video is not None and self.video.repeated:
-            yield f"frames repeated because no new picture came for {MAX_STILL_S:g} s: {self.video.repeated}"
-        if self.video is not None and self.video.late_s > MAX_LOST_SOUND_S:
-            yield f"first picture shown from the start on, because none comes before: {self.video.late_s:.1f} s"
+            yield f"frames repeated because no new frame came for {MAX_STILL_S:g} s: {self.video.repeated}"
+        if self.video is not None and self.video.late_s > MAX_LOST_AUDIO_S:
+            yield f"first frame shown from the start on, because none comes before: {self.video.late_s:.1f} s"
         if self.video is not None and self.video.is_reshaped:
-            yield "pictures squeezed, because their shape changes within the clip"
+            yield "frames squeezed, because their shape changes within the clip"
         if self.video is not None and self.video.is_hdr:
             yield "HDR colours stored without tone mapping"
-        if MAX_LOST_SOUND_S < (missing_s := self.span_s - duration_s) < np.inf and self._stored_duration_s is None:
+        if MAX_LOST_AUDIO_S < (missing_s := self.span_s - duration_s) < np.inf and self._stored_duration_s is None:
             yield f"{CUT_AT_END}: {missing_s:.1f} s"
         if self._file is not None:
             if jumps := self._file.jumps_before(self.start_s + duration_s):
                 yield f"jumps of the time stamps bridged: {jumps}"
             yield from self._file.notes(self.end_s)
         if self.audio is not None:
-            if has_video and (rest_s := self.audio.end_s - duration_s) > MAX_LOST_SOUND_S:
-                yield f"sound left out after the last picture: {rest_s:.1f} s"
-            if (gaps_s := self.audio.gaps_s) > MAX_LOST_SOUND_S:
-                yield f"gaps of the sound filled with silence: {gaps_s:.1f} s"
+            if has_video and (rest_s := self.audio.end_s - duration_s) > MAX_LOST_AUDIO_S:
+                yield f"audio left out after the last frame: {rest_s:.1f} s"
+            if (gaps_s := self.audio.gaps_s) > MAX_LOST_AUDIO_S:
+                yield f"gaps of the audio filled with silence: {gaps_s:.1f} s"

@@ -2,10 +2,10 @@
 
     ClipRequest    the part of a media file that is wanted
     DecodeLimits   what it may cost, so that damaged and malicious files do not stop a job
-    DecodedClip    its frames and its sound as arrays (`gblend.pipelines.decoding.clip_builder`)
+    DecodedClip    its frames and its audio as arrays (`gblend.pipelines.decoding.clip_builder`)
     EncodedClip    its rows in the files of a shard
     ClipFailure    the reason why there is no clip
-    FilmLength     how long a whole file is, without decoding it
+    VideoLength     how long a whole file is, without decoding it
 
 `ClipResult` pairs a decoded or encoded clip, or the failure, with its request. Decoded clips exist only in the child
 process. The worker that writes shards imports this module, so it loads neither FFmpeg nor PyTorch.
@@ -60,11 +60,11 @@ CUT_AT_END = "clip cut, because the file ends before it"
 Medium = Literal["video", "audio"]
 """A kind of stream in a media file."""
 
-PICTURE_EXTENSIONS = (
+IMAGE_EXTENSIONS = (
     *(".jpg", ".jpeg", ".jpe", ".jfif", ".png", ".apng", ".webp", ".bmp", ".tif", ".tiff"),
     *(".avif", ".jp2", ".ppm", ".pgm"),
 )
-"""Extensions of pictures, in lower case. A picture is a film with one frame."""
+"""Extensions of images, in lower case. An image is a video with one frame."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -79,7 +79,7 @@ class ClipRequest:
     duration_s: float | None = None
     """Length of a clip that is stored already and gets more modalities. None: a new clip.
 
-    It replaces the length of the video, which is not decoded again when only sound is needed.
+    It replaces the length of the video, which is not decoded again when only audio is needed.
     """
     frames: Sequence[int] | None = None
     """Numbers of the frames that are encoded, each with the flow that begins with it. Others are empty. None: all.
@@ -112,7 +112,7 @@ class SourceRequest:
     """Either all new or all stored already."""
     modalities: tuple[StoredModality, ...]
     threads: int = 1
-    """Threads that decode pictures. With several, a clip is encoded while the next one is decoded. They help if the
+    """Threads that decode images. With several, a clip is encoded while the next one is decoded. They help if the
     other cores have no clips of their own to decode."""
 
     @property
@@ -168,7 +168,7 @@ def one_line(text: str) -> str:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class FilmLength:
+class VideoLength:
     """What a media file states about its length. None: it does not say."""
 
     length_s: float | None = None

@@ -1,4 +1,4 @@
-"""Decode the frames and the sound of clips: a media file goes in, arrays come out.
+"""Decode the frames and the audio of clips: a media file goes in, arrays come out.
 
 Clips that lie close together are decoded in one pass, and each frame is decoded once for all of them. A longer gap is
 skipped by seeking to a keyframe.
@@ -8,12 +8,12 @@ skipped by seeking to a keyframe.
     decoded     |===|=========|===|=======|                             |====|=======|
               seek (margin)                                           seek (margin)
 
-The frames of a clip do not depend on the clips decoded with it, unless the film is damaged: decoders hide errors with
-pictures that another clip may not need (`gblend.pipelines.decoding.timestamps`). Its sound depends on them by rounding,
+The frames of a clip do not depend on the clips decoded with it, unless the video is damaged: decoders hide errors with
+frames that another clip may not need (`gblend.pipelines.decoding.timestamps`). Its audio depends on them by rounding,
 because AAC and AC-3 decoders add noise that depends on where they start.
 
-A clip with video ends with its last frame, and its sound is cut or padded to that length. A clip without video ends
-with its sound. Damaged packets are skipped and counted in `DecodedClip.notes`.
+A clip with video ends with its last frame, and its audio is cut or padded to that length. A clip without video ends
+with its audio. Damaged packets are skipped and counted in `DecodedClip.notes`.
 """
 
 import errno
@@ -54,7 +54,7 @@ def decode_clips(
 ) -> Iterator[ClipResult[DecodedClip]]:
     """Decode clips of one file, in any order, and yield each as soon as it is complete.
 
-    The path has been checked by `gblend.pipelines.decoding.local_media.resolve`. With ``waveform_rate_hz`` the sound is
+    The path has been checked by `gblend.pipelines.decoding.local_media.resolve`. With ``waveform_rate_hz`` the audio is
     returned at that rate too. A `DecodeError` concerns all clips that have not been yielded yet.
     """
     limits = limits or DecodeLimits()
@@ -108,7 +108,7 @@ def _decode_group(file: MediaFile, group: list[ClipBuilder], limits: DecodeLimit
 
 
 SEEK_MARGIN_S = 1.0
-"""How long before a clip decoding starts. In the file, sound may lie this far before its video."""
+"""How long before a clip decoding starts. In the file, audio may lie this far before its video."""
 
 BY_TIME = attrgetter("start_s", "end_s")
 """Key by which clips are sorted."""
@@ -123,7 +123,7 @@ class DecodePass:
     ``remaining`` lists the clips that need another pass, for one of four reasons:
 
     - Seeking landed after the start of the first clip (``sought_too_far``).
-    - A picture came too late, so the time stamps may be wrong (``is_out_of_order``).
+    - A frame came too late, so the time stamps may be wrong (``is_out_of_order``).
     - A decoder was flushed to end an earlier clip, and a flushed decoder gives no more frames.
     - An earlier clip took too long.
     """
@@ -137,7 +137,7 @@ class DecodePass:
         self._first_end_s = np.inf  # End of the active clip that ends first.
         self._last_frame: Any = None  # Of the video. A clip that starts now begins with it.
         self._last_frame_s = 0.0
-        self._skips: bool | None = None  # Whether the decoder leaves out pictures. An earlier pass may have set it.
+        self._skips: bool | None = None  # Whether the decoder leaves out frames. An earlier pass may have set it.
         rate = (file.video.average_rate or file.video.guessed_rate or 25) if file.video is not None else 25
         self._clocks: dict[Medium, StreamClock] = {
             "video": StreamClock(
@@ -145,14 +145,14 @@ class DecodePass:
                 interval_s=1 / float(rate),
                 increasing=True,
                 untimed=file.untimed,
-                delay_s=file.picture_delay_s,
+                delay_s=file.reorder_delay_s,
             ),
             "audio": StreamClock(
                 zero_s=file.zero_s,
                 interval_s=0.0,
                 increasing=False,
                 untimed=file.untimed,
-                is_sound=file.format_version > 3,
+                is_audio=file.format_version > 3,
             ),
         }
 
@@ -199,14 +199,14 @@ class DecodePass:
             yield builder.result()
 
     def _packets(self) -> Iterator[tuple[Any, OnScreen | None]]:
-        """Yield the packets of the file, with the time on screen if the decoder can leave pictures out."""
+        """Yield the packets of the file, with the time on screen if the decoder can leave frames out."""
         video = self._file.video
         if video is None or video.codec_context.name not in SKIPPING_CODECS:
             return ((packet, None) for packet in self._file.packets())
-        return look_ahead(self._file.packets(), self._file.picture_times)
+        return look_ahead(self._file.packets(), self._file.frame_times)
 
     def _skip(self, on_screen: OnScreen | None) -> None:
-        """Let the decoder leave out the next picture if no clip and no other picture needs it."""
+        """Let the decoder leave out the next frame if no clip and no other frame needs it."""
         builders = itertools.chain(self._active, itertools.islice(self._waiting, 1))  # The others start later.
         skips = on_screen is not None and not any(builder.shows(on_screen) for builder in builders)
         if skips != self._skips:

@@ -1,4 +1,4 @@
-"""Say what a file is that FFmpeg cannot open. Downloads often leave something else under the name of a video."""
+"""Describe what a file is that FFmpeg cannot open. Downloads often leave something else under the name of a video."""
 
 import errno
 import re
@@ -27,10 +27,10 @@ TEXTS = (
 )
 """Patterns for the start of text files, and what such a file is."""
 
-A_PICTURE = "a picture, not a video; end its name as that of one, such as .jpg"
-"""What a picture is that has the name of a film."""
+AN_IMAGE = "an image, not a video; end its name as that of one, such as .jpg"
+"""What an image is that has the name of a video."""
 
-A_DAMAGED_FILM = "an MP4 file whose index is missing or damaged, as after an interrupted recording or download"
+A_DAMAGED_VIDEO = "an MP4 file whose index is missing or damaged, as after an interrupted recording or download"
 
 SIGNATURES = (
     (rb"\x1f\x8b", "compressed by gzip; unpack it"),
@@ -50,9 +50,9 @@ SIGNATURES = (
     (rb"\x28\xb5\x2f\xfd", "compressed by zstd; unpack it"),
     (rb".{257}ustar", "a tar archive; unpack it"),
     (rb"%PDF", "a PDF document, not a video"),
-    (rb"....ftyp(heic|heix|mif1)", "a picture in the format HEIC; convert it to .jpg"),
-    (rb"\x89PNG|\xff\xd8\xff|RIFF....WEBP|....ftypavif", A_PICTURE),
-    (rb"....(ftyp|moov|mdat|wide|free|skip)", A_DAMAGED_FILM),
+    (rb"....ftyp(heic|heix|mif1)", "an image in the format HEIC; convert it to .jpg"),
+    (rb"\x89PNG|\xff\xd8\xff|RIFF....WEBP|....ftypavif", AN_IMAGE),
+    (rb"....(ftyp|moov|mdat|wide|free|skip)", A_DAMAGED_VIDEO),
 )
 """Patterns for the start of binary files, and what such a file is."""
 
@@ -70,13 +70,13 @@ def open_error(path: str, error: FFmpegError) -> Exception:
 
 
 def describe_file(path: str) -> str | None:
-    """Say what an unreadable file is and what to do; None if it may be a damaged video."""
+    """Describe what an unreadable file is and what to do; None if it may be a damaged video."""
     with open(path, "rb") as file:
         return describe_head(file.read(HEAD_BYTES))
 
 
 def describe_head(head: bytes) -> str | None:
-    """Say what a file is that starts with these bytes.
+    """Describe what a file is that starts with these bytes.
 
     >>> describe_head(b"")
     'empty (0 bytes); copy or download it again'

@@ -34,7 +34,7 @@ class Scaler:
     """Scales and rotates frames. All clips of a file share one scaler, because a new reformatter is expensive."""
 
     def __init__(self, *, format_version: int = FORMAT_VERSION) -> None:
-        """Create a scaler. In datasets of format 3, mirrored films stay so, and HD has the colours of SD."""
+        """Create a scaler. In datasets of format 3, mirrored videos stay so, and HD has the colours of SD."""
         self._format_version = format_version
         self._reformatter = VideoReformatter()
         self._source: Any = None
@@ -48,7 +48,7 @@ class Scaler:
         if frame is not self._source or size != self._size:
             turns = quarter_turns(frame.rotation)
             height, width = size if turns % 2 == 0 else size[::-1]
-            picture = self._reformatter.reformat(
+            source_frame = self._reformatter.reformat(
                 frame,
                 width=width,
                 height=height,
@@ -57,8 +57,8 @@ class Scaler:
                 threads=1,
                 src_colorspace=Colorspace.ITU709 if self._format_version > 3 and _lacks_hd_flag(frame) else None,
             )
-            assert picture is not None
-            upright = _to_array(picture.planes[0])
+            assert source_frame is not None
+            upright = _to_array(source_frame.planes[0])
             if self._format_version > 3 and self._is_mirrored(frame):
                 upright = upright[::-1]
             if turns:
@@ -93,7 +93,7 @@ class PixelShape:
 
 
 def _to_array(plane: Any) -> Frame:
-    """Return a view of the picture, in a seventh of the time of PyAV's ``to_ndarray``."""
+    """Return a view of the frame, in a seventh of the time of PyAV's ``to_ndarray``."""
     lines = np.frombuffer(plane, np.uint8).reshape(plane.height, plane.line_size)
     return lines[:, : 3 * plane.width].reshape(plane.height, plane.width, 3)
 
@@ -108,7 +108,7 @@ def quarter_turns(rotation_deg: int) -> int:
 
 
 def is_mirrored(matrix: np.ndarray) -> bool:
-    """Tell whether a display matrix flips the picture, besides rotating it.
+    """Tell whether a display matrix flips the frame, besides rotating it.
 
     The frame must then be flipped upside down before it is rotated. The matrix has 3 x 3 values in rows.
 
@@ -126,7 +126,7 @@ def _lacks_hd_flag(frame: Any) -> bool:
 
 
 MAX_STILL_S = 1.0
-"""If no new picture comes for longer than this, the frames that repeat the old one are counted."""
+"""If no new frame comes for longer than this, the frames that repeat the old one are counted."""
 
 SAME_ASPECT = 0.02
 """Aspect ratios that differ by less are taken as the same: sizes are rounded to whole blocks of pixels."""
@@ -135,7 +135,7 @@ ROUNDING_S = 1e-6
 """More than the rounding of times."""
 
 HDR_TRANSFERS = frozenset({16, 18})
-"""FFmpeg's values for the brightness curves of HDR films (PQ and HLG). Players map them to the range of the screen."""
+"""FFmpeg's values for the brightness curves of HDR videos (PQ and HLG). Players map them to the range of the screen."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -185,8 +185,8 @@ class FrameSampler:
         self.no_video = "no-frames"  # The reason if `finish` returns None.
         self.duration_s = 0.0  # Known after `finish`.
         self.is_hdr = False  # Whether the colours are too bright for a usual screen.
-        self.pictures = 0  # Source frames on screen during the clip.
-        self.repeated = 0  # Frames that repeat a picture because no new one came for `MAX_STILL_S`.
+        self.frames = 0  # Source frames on screen during the clip.
+        self.repeated = 0  # Frames that repeat a frame because no new one came for `MAX_STILL_S`.
         self._pixels = pixels
         self._pixel_aspect = 1.0  # Of the frame on screen.
         self._first_aspect = 0.0  # Width of the first stored frame by its height.
@@ -200,7 +200,7 @@ class FrameSampler:
         self._size: tuple[int, int] | None = None
 
     def shows(self, on_screen: OnScreen) -> bool:
-        """Tell whether the clip may need the picture that is on screen at a time, before that picture is decoded."""
+        """Tell whether the clip may need the frame that is on screen at a time, before that frame is decoded."""
         start_s, end_s = on_screen.start_s - self._start_s - ROUNDING_S, on_screen.end_s - self._start_s + ROUNDING_S
         if self._on_screen is None:
             return end_s > 0
@@ -231,7 +231,7 @@ class FrameSampler:
             raise TooLongError(f"the clip lasts longer than {self._limits.max_duration_s:g} s; give it spans")
         self._on_screen, self._on_screen_s = frame, shown_s
         self._pixel_aspect = self._pixels.aspect if 0.1 < self._pixels.aspect < 10 else 1.0
-        self.pictures += 1
+        self.frames += 1
         self.is_hdr = frame.color_trc in HDR_TRANSFERS
 
     def finish(self) -> DecodedVideo | None:
@@ -263,8 +263,8 @@ class FrameSampler:
         aspect = self._on_screen.width / self._on_screen.height * self._pixel_aspect
         self._first_aspect = self._first_aspect or aspect
         self.is_reshaped |= abs(aspect / self._first_aspect - 1) > SAME_ASPECT and self._rgb.fixed_size_px is None
-        picture = self._scaler.scaled(self._on_screen, size)
-        self._frames.extend([picture] * missing)
+        frame = self._scaler.scaled(self._on_screen, size)
+        self._frames.extend([frame] * missing)
         self._pts_s.extend([self._on_screen_s] * missing)
 
     def _stored_size(self) -> tuple[int, int]:

@@ -20,27 +20,27 @@ import av.container
 import numpy as np
 from av.error import FFmpegError
 
-from gblend.pipelines.decoding.clip_types import DecodeLimits, FilmLength, Medium
+from gblend.pipelines.decoding.clip_types import DecodeLimits, Medium, VideoLength
 from gblend.pipelines.decoding.file_contents import open_error
 from gblend.pipelines.decoding.frame_sampler import PixelShape
-from gblend.pipelines.decoding.mono_sound import MonoMixer, unmixable_channels
+from gblend.pipelines.decoding.mono_audio import MonoMixer, unmixable_channels
 from gblend.pipelines.decoding.timestamps import (
     GENERATED_PTS,
-    PictureTimes,
+    FrameTimes,
     RecordingClock,
     may_lack_pts,
-    picture_delay,
+    reorder_delay,
     run_backwards,
 )
 from gblend.pipelines.decoding.tracks import (
-    SECOND_FILM,
+    SECOND_VIDEO,
     TRIAL_PACKETS,
-    Mp4Films,
+    Mp4Videos,
     choose_track,
     ends_early,
-    has_second_film,
+    has_second_video,
     pixels,
-    read_mp4_films,
+    read_mp4_videos,
     stated_length_s,
 )
 from gblend.schemas.features import FORMAT_VERSION
@@ -62,7 +62,7 @@ UNINDEXED_FORMATS = frozenset({"mpegts", "mpeg"})
 
 
 WRONG_TIMES_PACKETS = 64
-"""Number of packets that show whether pictures have wrong time stamps."""
+"""Number of packets that show whether frames have wrong time stamps."""
 
 
 class MediaFile:
@@ -80,12 +80,12 @@ class MediaFile:
         """Open a file whose path `gblend.pipelines.decoding.local_media.resolve` has checked, or raise a `DecodeError`.
 
         In format 3 the first track of each kind is read, and the time stamps are FFmpeg's. Streams with frames of more
-        than ``max_pixels`` are not decoded to learn more about the file. ``threads`` decode pictures.
+        than ``max_pixels`` are not decoded to learn more about the file. ``threads`` decode frames.
         """
         self.format_version, self._threads = format_version, threads
         self._path, self._media, self._max_pixels = path, media, max_pixels
         self._tracks: dict[Medium, int | None] = {"video": None, "audio": None}
-        self._first_dts_s = np.inf  # Known if the pictures have wrong time stamps, and so perhaps a wrong start.
+        self._first_dts_s = np.inf  # Known if the frames have wrong time stamps, and so perhaps a wrong start.
         self._is_joined = False  # An earlier pass has found a jump in the time stamps.
         self._open()
         notes: list[str] = []
@@ -95,10 +95,10 @@ class MediaFile:
             self._tracks[medium], self._at_start = choice.index, not choice.has_read
             notes += choice.notes
         self._notes = tuple(notes)  # Tracks that are left out, for the ledger.
-        self._second_film_s = np.inf  # Where the first film ends, if another one follows.
+        self._second_video_s = np.inf  # Where the first video ends, if another one follows.
         self._take_streams()
-        self.picture_delay_s = self._measure_delay() if format_version > 3 else None
-        self.order_is_known = format_version < 5 or self.picture_delay_s is not None  # See `find_wrong_times`.
+        self.reorder_delay_s = self._measure_delay() if format_version > 3 else None
+        self.order_is_known = format_version < 5 or self.reorder_delay_s is not None  # See `find_wrong_times`.
 
     def _open(self) -> None:
         try:
@@ -148,8 +148,8 @@ class MediaFile:
         packets = self._first_packets(index, TRIAL_PACKETS)
         self._container.flags &= ~GENERATED_PTS
         delay = None
-        with suppress(FFmpegError):  # The file breaks off before the first picture.
-            delay = picture_delay(
+        with suppress(FFmpegError):  # The file breaks off before the first frame.
+            delay = reorder_delay(
                 packets, format_name=format_name, ignore_pts=ignore_pts, may_be_cut=self.format_version > 4
             )
         self._container.flags |= GENERATED_PTS
@@ -164,11 +164,11 @@ class MediaFile:
         return islice((packet for packet in packets if packet.size), count)
 
     def find_wrong_times(self) -> None:
-        """Find out whether the pictures have wrong time stamps. If so, the next pass takes those of the packets."""
+        """Find out whether the frames have wrong time stamps. If so, the next pass takes those of the packets."""
         self.order_is_known = True
         index = self._tracks["video"]
         if index is not None and run_backwards(self._first_packets(index, WRONG_TIMES_PACKETS)):
-            self.picture_delay_s = self._measure_delay(ignore_pts=True)
+            self.reorder_delay_s = self._measure_delay(ignore_pts=True)
             for packet in self._first_packets(index, 1):
                 if packet.dts is not None:
                     self._first_dts_s = max(0.0, float(packet.dts * packet.time_base))  # An edit cuts what is before 0.
@@ -186,19 +186,19 @@ class MediaFile:
         is_indexed = not self.untimed and self._container.format.name not in UNINDEXED_FORMATS
         if not is_indexed or self._is_joined or self._clock.jumps_s:
             return False
-        return self.format_version == 3 or self._films is None or self._films.count == 1
+        return self.format_version == 3 or self._videos is None or self._videos.count == 1
 
     @cached_property
-    def _films(self) -> Mp4Films | None:
-        """The films in an MP4 file; None for other formats."""
-        return read_mp4_films(self._path) if self._container.format.name.startswith("mov") else None
+    def _videos(self) -> Mp4Videos | None:
+        """The videos in an MP4 file; None for other formats."""
+        return read_mp4_videos(self._path) if self._container.format.name.startswith("mov") else None
 
     @property
-    def length(self) -> FilmLength:
+    def length(self) -> VideoLength:
         """The length that the file states, which may be wrong if the file is damaged."""
-        streams = [self.video] if self.video is not None else self._streams  # Clips of a film end with its pictures.
+        streams = [self.video] if self.video is not None else self._streams  # Clips of a video end with its frames.
         rate = self.video.average_rate if self.video is not None else None
-        return FilmLength(
+        return VideoLength(
             length_s=stated_length_s(self._container, streams) or None, frames_per_s=float(rate) if rate else None
         )
 
@@ -230,10 +230,10 @@ class MediaFile:
         self._at_start = False
         if self.video is None and self.audio is None:
             return
-        # The clock needs the packets of both streams, or sound that is added later would get other times.
+        # The clock needs the packets of both streams, or audio that is added later would get other times.
         packets = self._container.demux(self._streams)
         latest = deque[Any](maxlen=8)
-        stop_at = None if self.format_version == 3 or self._films is None else self._films.other_settings_at
+        stop_at = None if self.format_version == 3 or self._videos is None else self._videos.other_settings_at
         while True:
             try:
                 packet = next(packets)
@@ -246,7 +246,7 @@ class MediaFile:
                 yield None
                 return
             if stop_at is not None and (packet.pos or 0) >= stop_at:
-                self._end_first_film(latest)
+                self._end_first_video(latest)
                 continue
             latest.append(packet)
             if self.format_version > 3:
@@ -260,17 +260,17 @@ class MediaFile:
     def _look_behind(self, latest: Iterable[Any]) -> None:
         """Note whether the file goes on after the last packets."""
         end = max((packet.pos + packet.size for packet in latest if packet.pos is not None), default=0)
-        is_cut = self._films is not None and self._films.is_cut
-        if is_cut or (end and has_second_film(self._path, format_name=self._container.format.name, start=end)):
-            self._end_first_film(latest)
+        is_cut = self._videos is not None and self._videos.is_cut
+        if is_cut or (end and has_second_video(self._path, format_name=self._container.format.name, start=end)):
+            self._end_first_video(latest)
 
-    def _end_first_film(self, latest: Iterable[Any]) -> None:
-        """Remember the time of the last packets before another film."""
-        self._second_film_s = min(self._second_film_s, max(map(self.time_s, latest), default=0.0))
+    def _end_first_video(self, latest: Iterable[Any]) -> None:
+        """Remember the time of the last packets before another video."""
+        self._second_video_s = min(self._second_video_s, max(map(self.time_s, latest), default=0.0))
 
     def notes(self, end_s: float) -> tuple[str, ...]:
         """Return what was left out of the file, for a clip that ends at a time."""
-        return (*self._notes, SECOND_FILM) if end_s > self._second_film_s else self._notes
+        return (*self._notes, SECOND_VIDEO) if end_s > self._second_video_s else self._notes
 
     def _ends_early(self) -> bool:
         if self._clock.end_s is None:
@@ -284,14 +284,14 @@ class MediaFile:
         FFmpeg leaves out what an edit has cut away, and the first fragment after time stamps that start again.
         """
         is_before_start = packet.pts is not None and packet.pts * packet.time_base < self.zero_s
-        if is_before_start or self._films is None or not self._films.has_fragments:
+        if is_before_start or self._videos is None or not self._videos.has_fragments:
             return packet
         return _copy_packet(packet)
 
     def _move(self, packet: Any) -> None:
         """Change the time stamps of a packet if the clock of the recording has jumped."""
         stream = packet.stream
-        lacks_pts = self.picture_delay_s is not None and stream.type == "video"
+        lacks_pts = self.reorder_delay_s is not None and stream.type == "video"
         stamp = packet.dts if lacks_pts else packet.pts
         if stamp is None:
             return
@@ -303,14 +303,14 @@ class MediaFile:
             packet.pts = None if packet.pts is None else packet.pts + offset
             packet.dts = None if packet.dts is None else packet.dts + offset
 
-    def picture_times(self, packet: Any) -> PictureTimes | None:
-        """Return the time stamps of a packet; None if it has no picture, or if they may be wrong."""
-        if packet.stream is not self.video or None in (packet.pts, packet.dts) or self.picture_delay_s is not None:
+    def frame_times(self, packet: Any) -> FrameTimes | None:
+        """Return the time stamps of a packet; None if it has no video, or if they may be wrong."""
+        if packet.stream is not self.video or None in (packet.pts, packet.dts) or self.reorder_delay_s is not None:
             return None
         ticks, per_s = self._time_bases[packet.stream.index]
         if packet.pts < packet.dts or not packet.duration:
             return None
-        return PictureTimes(packet.pts * ticks / per_s - self.zero_s, packet.dts * ticks / per_s - self.zero_s)
+        return FrameTimes(packet.pts * ticks / per_s - self.zero_s, packet.dts * ticks / per_s - self.zero_s)
 
     def time_s(self, packet: Any) -> float:
         """Return when a packet is decoded, which is never after it is shown; -inf if the packet has no time stamp."""
@@ -318,7 +318,7 @@ class MediaFile:
         base = self._time_bases.get(packet.stream.index)
         if stamp is None or base is None:
             return -np.inf
-        delay_s = (self.picture_delay_s or 0.0) if packet.stream.type == "video" else 0.0
+        delay_s = (self.reorder_delay_s or 0.0) if packet.stream.type == "video" else 0.0
         # `packet.time_base` would create a Fraction for every packet, whose arithmetic is slow.
         return stamp * base[0] / base[1] - self.zero_s - delay_s
 

@@ -23,8 +23,8 @@ from gblend.pipelines.decoding.clip_types import (
     ClipResult,
     DecodeJob,
     EncodedClip,
-    FilmLength,
     SourceRequest,
+    VideoLength,
 )
 from gblend.pipelines.decoding.downloads import hold_download
 from gblend.pipelines.decoding.errors import DecodeError, DecoderCrashError, OutOfMemoryError, TooSlowError
@@ -76,15 +76,15 @@ class DecoderClient(ChildProcess):
             yield replace(result, index=index)
             hangs += isinstance(result.outcome, ClipFailure) and result.outcome.reason == TooSlowError.reason
 
-    def measure(self, uri: str, videos: str) -> FilmLength:
+    def measure(self, uri: str, videos: str) -> VideoLength:
         """Return how long a local file is, as it states. It may be damaged, so this needs the child process, too."""
         self.start()
         try:
             self.write(pack_json({"measure": uri, "videos": videos}), GRACE_S)
-            return FilmLength(**self.read_json(GRACE_S))
+            return VideoLength(**self.read_json(GRACE_S))
         except (ChildDiedError, ChildHungError, TypeError):
             self.close()
-            return FilmLength()
+            return VideoLength()
 
     def _request_with_retries(self, request: SourceRequest, job: DecodeJob) -> Iterator[ClipResult[EncodedClip]]:
         """Yield results for the clips of a request, and start a new process if the old one dies.
@@ -162,7 +162,7 @@ class DecoderClient(ChildProcess):
             encoded = EncodedClip(presence=head["presence"], batches=batches, note=head["note"])
             return ClipResult(index=index, outcome=encoded)
         except (KeyError, IndexError, TypeError, ValueError, pa.ArrowException) as error:
-            raise ChildDiedError(f"its answer made no sense: {error}") from error
+            raise ChildDiedError(f"its response made no sense: {error}") from error
 
 
 class _ThreadClient(threading.local):

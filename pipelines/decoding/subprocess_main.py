@@ -31,7 +31,7 @@ from gblend.schemas.features import FeatureSpec
 
 
 def main() -> None:
-    """Answer requests until standard input ends."""
+    """Serve requests until standard input ends."""
     requests = os.fdopen(os.dup(0), "rb")
     results = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)  # Text that libraries print must not mix with the results.
@@ -39,10 +39,10 @@ def main() -> None:
     results.write(pack_json({"ready": True, "versions": library_versions()}))
     results.flush()
     while (length := requests.read(LENGTH.size)) != b"":
-        answer(json.loads(requests.read(*LENGTH.unpack(length))), results)
+        response(json.loads(requests.read(*LENGTH.unpack(length))), results)
 
 
-def answer(message: dict[str, Any], results: BinaryIO) -> None:
+def response(message: dict[str, Any], results: BinaryIO) -> None:
     """Write the results of one request."""
     if "measure" in message:
         results.write(pack_json(_measure(message["videos"], message["measure"])))

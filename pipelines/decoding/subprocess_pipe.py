@@ -78,7 +78,7 @@ class ChildDiedError(Exception):
 
 
 class ChildHungError(Exception):
-    """The child process did not answer in time."""
+    """The child process did not respond in time."""
 
 
 def _waiter(descriptor: int, event: int, timeout_s: float) -> Callable[[], None]:
@@ -89,7 +89,7 @@ def _waiter(descriptor: int, event: int, timeout_s: float) -> Callable[[], None]
     def wait() -> None:
         left_s = deadline_s - time.monotonic()
         if left_s <= 0 or not poll.poll(left_s * 1000):
-            raise ChildHungError(f"no answer in {timeout_s:.0f} s")
+            raise ChildHungError(f"no response in {timeout_s:.0f} s")
 
     return wait
 
@@ -199,13 +199,13 @@ class ChildProcess:
         """Receive a JSON object."""
         (length,) = LENGTH.unpack(self.read(LENGTH.size, timeout_s))
         if length > MAX_JSON_BYTES:
-            raise ChildDiedError("its answer made no sense")
+            raise ChildDiedError("its response made no sense")
         try:
             values = json.loads(self.read(length, timeout_s))
         except ValueError as error:
-            raise ChildDiedError(f"its answer made no sense: {error}") from None
+            raise ChildDiedError(f"its response made no sense: {error}") from None
         if not isinstance(values, dict):
-            raise ChildDiedError("its answer made no sense")
+            raise ChildDiedError("its response made no sense")
         return values
 
     def _exit_text(self) -> str:

@@ -1,34 +1,34 @@
 """When packets and frames are shown. Some files leave time stamps out, let them run backwards or start them again.
 
 **Missing.** AVI, ASF and old Matroska files store no presentation times, only one time stamp per packet. With B-frames,
-packets are not in the order of the pictures. FFmpeg can guess presentation times (`GENERATED_PTS`), but guesses wrong
-for most such files. Its decoders return the pictures in the right order, though, each with the time stamp of the packet
+packets are not in the order of the frames. FFmpeg can guess presentation times (`GENERATED_PTS`), but guesses wrong
+for most such files. Its decoders return the frames in the right order, though, each with the time stamp of the packet
 read last:
 
     packets read       I0  P3  B1  B2  P6  B4  B5
     time stamps        0   1   2   3   4   5   6
-    pictures out       -   I0  B1  B2  P3  B4  B5
+    frames out       -   I0  B1  B2  P3  B4  B5
 
-**Wrong.** If such a film is copied into an MP4 or Matroska file, this file has what FFmpeg guessed. Pictures then come
-out of the decoder with time stamps that run backwards, from the start of the film on (`run_backwards`), and the time
+**Wrong.** If such a video is copied into an MP4 or Matroska file, this file has what FFmpeg guessed. Frames then come
+out of the decoder with time stamps that run backwards, from the start of the video on (`run_backwards`), and the time
 stamps of the packets tell the truth here, too.
 
 ASF files store when packets are decoded, so these time stamps are right. AVI numbers the packets from 0, when the first
-picture is shown. There the time stamps are late by what the decoder holds back, here by 1.
+frame is shown. There the time stamps are late by what the decoder holds back, here by 1.
 
 **Starting again.** Cameras that start a new file every few minutes, DVDs and ``cat a.ts b.ts`` give files whose time
 stamps start again or jump. Every part then has a clock of its own. The first packet of a part shows by how much the
-clock differs, and the packets of all streams are moved by the same time, so picture and sound stay together.
+clock differs, and the packets of all streams are moved by the same time, so video and audio stay together.
 
     time stamps    0 ------ 2  0 ------ 2          5000 ------ 5002
     in the clip    0 ------ 2 -------- 4 ----------------------- 6
 
 Streams change to a new part one after the other, because their packets are interleaved.
 
-**On screen.** A film often has more pictures a second than a dataset. A decoder can leave out those that nobody needs
-if no other picture refers to them, which saves up to a third of its time. A packet says when its picture appears, but
-not when the next picture replaces it, because packets are not in the order of the pictures. So packets are held back
-until that is certain (`look_ahead`): no picture appears before its packet is decoded.
+**On screen.** A video often has more frames a second than a dataset. A decoder can leave out those that nobody needs
+if no other frame refers to them, which saves up to a third of its time. A packet says when its frame appears, but
+not when the next frame replaces it, because packets are not in the order of the frames. So packets are held back
+until that is certain (`look_ahead`): no frame appears before its packet is decoded.
 
     packets    I0  P3  B1  B2  P6  B4  B5
     decoded    -1  0   1   2   3   4   5
@@ -49,7 +49,7 @@ GENERATED_PTS = 0x1
 
 
 MIN_LATE = 3
-"""Fewer pictures can be late because two recordings overlap where they were joined."""
+"""Fewer frames can be late because two recordings overlap where they were joined."""
 
 
 def may_lack_pts(format_name: str, stream: Any) -> bool:
@@ -65,11 +65,11 @@ def may_lack_pts(format_name: str, stream: Any) -> bool:
         return True
 
 
-def picture_delay(packets: Iterable[Any], *, format_name: str, ignore_pts: bool, may_be_cut: bool) -> int | None:
-    """Return by how much the time stamps of pictures are late, in units of the stream.
+def reorder_delay(packets: Iterable[Any], *, format_name: str, ignore_pts: bool, may_be_cut: bool) -> int | None:
+    """Return by how much the time stamps of frames are late, in units of the stream.
 
     The packets are those of a video stream, from its start, without `GENERATED_PTS`. None: it has presentation times,
-    which are not to be ignored. ``may_be_cut`` allows for a gap after the first picture.
+    which are not to be ignored. ``may_be_cut`` allows for a gap after the first frame.
     """
     start: int | None = None
     found_key = False
@@ -80,7 +80,7 @@ def picture_delay(packets: Iterable[Any], *, format_name: str, ignore_pts: bool,
         if format_name == "asf":
             return 0
         if start is None or (packet.is_keyframe and not found_key):
-            start = packet.dts  # Packets before the first keyframe give no picture.
+            start = packet.dts  # Packets before the first keyframe give no frame.
         found_key |= packet.is_keyframe
         stamps.append(packet.dts)
         try:
@@ -94,7 +94,7 @@ def picture_delay(packets: Iterable[Any], *, format_name: str, ignore_pts: bool,
 
 
 def run_backwards(packets: Iterable[Any]) -> bool:
-    """Tell whether the time stamps of pictures run backwards again and again, in the first packets of a stream."""
+    """Tell whether the time stamps of frames run backwards again and again, in the first packets of a stream."""
     latest, late = None, 0
     for packet in packets:
         try:
@@ -110,10 +110,10 @@ def run_backwards(packets: Iterable[Any]) -> bool:
 
 
 def _without_gap(delay: int, stamps: Sequence[int], stream: Any) -> int:
-    """Return the delay without a gap after the first picture, or pictures that a cut has made useless.
+    """Return the delay without a gap after the first frame, or frames that a cut has made useless.
 
-    A film that was cut without decoding it begins with a keyframe, which can lie long before the next packet. What the
-    decoder still holds tells the delay in pictures.
+    A video that was cut without decoding it begins with a keyframe, which can lie long before the next packet. What the
+    decoder still holds tells the delay in frames.
     """
     steps = [later - earlier for earlier, later in pairwise(stamps) if later > earlier]
     try:
@@ -134,17 +134,17 @@ class StreamClock:
         increasing: bool,
         untimed: bool = False,
         delay_s: float | None = None,
-        is_sound: bool = False,
+        is_audio: bool = False,
     ) -> None:
         """Start a clock at the time stamp ``zero_s`` of the start of the file.
 
         Frames without a time stamp are ``interval_s`` apart until two stamps are known. With ``increasing``, a frame
         whose time stamp is not later than the one before is skipped. ``untimed`` files have no time stamps at all.
-        ``delay_s`` is the result of `picture_delay` in seconds. With ``is_sound``, the samples of a frame tell when the
+        ``delay_s`` is the result of `reorder_delay` in seconds. With ``is_audio``, the samples of a frame tell when the
         next one starts, because some packets of broadcasts hold several frames and one time stamp.
         """
         self._zero_s, self._interval_s, self._increasing = zero_s, interval_s, increasing
-        self._untimed, self._delay_s, self._is_sound = untimed, delay_s, is_sound
+        self._untimed, self._delay_s, self._is_audio = untimed, delay_s, is_audio
         self._last_s: float | None = None
 
     @property
@@ -163,7 +163,7 @@ class StreamClock:
             now_s = 0.0
         else:
             return None  # Frames before the first time stamp were cut away by an edit list or a negative start.
-        if self._is_sound:
+        if self._is_audio:
             self._interval_s = frame.samples / frame.sample_rate
         elif last_s is not None and now_s > last_s:
             self._interval_s = now_s - last_s
@@ -258,13 +258,13 @@ class RecordingClock:
 
 
 MAX_HELD = 64
-"""Number of packets that are held back at most. Codecs reorder up to 16 pictures."""
+"""Number of packets that are held back at most. Codecs reorder up to 16 frames."""
 
 SKIPPING_CODECS = frozenset({"h264", "hevc", "mpeg4", "mpeg2video", "mpeg1video"})
-"""Decoders that can leave out pictures to which no other refers."""
+"""Decoders that can leave out frames to which no other refers."""
 
 
-class PictureTimes(NamedTuple):
+class FrameTimes(NamedTuple):
     """Time stamps of a packet, in seconds from the start of the file."""
 
     shown_s: float
@@ -272,32 +272,32 @@ class PictureTimes(NamedTuple):
 
 
 class OnScreen(NamedTuple):
-    """The time that a picture is on screen, in seconds from the start of the file."""
+    """The time that a frame is on screen, in seconds from the start of the file."""
 
     start_s: float
     end_s: float
 
 
 def look_ahead(
-    packets: Iterable[Any], times: Callable[[Any], PictureTimes | None]
+    packets: Iterable[Any], times: Callable[[Any], FrameTimes | None]
 ) -> Iterator[tuple[Any, OnScreen | None]]:
-    """Yield every packet, in the same order, with the time that its picture is on screen; None if it is unknown.
+    """Yield every packet, in the same order, with the time that its frame is on screen; None if it is unknown.
 
     A packet can also be None, where a file breaks off. ``times`` returns the time stamps of a packet; None if it has no
-    picture or lacks them.
+    frame or lacks them.
 
     >>> stamps = {"I0": (0, -1), "P3": (3, 0), "B1": (1, 1), "B2": (2, 2)}
     >>> for packet, on_screen in look_ahead(["I0", "P3", "sound", "B1", "B2"], lambda p: stamps.get(p) and
-    ...                                     PictureTimes(*stamps[p])):
+    ...                                     FrameTimes(*stamps[p])):
     ...     print(packet, on_screen and tuple(on_screen))
     I0 (0, 1)
     P3 None
-    sound None
+    audio None
     B1 (1, 2)
     B2 (2, 3)
     """
     held = deque[_Held]()
-    shown: list[float] = []  # When recent pictures appear, in order.
+    shown: list[float] = []  # When recent frames appear, in order.
     decoded_s = -math.inf
     for packet in packets:
         stamps = None if packet is None else times(packet)
@@ -314,7 +314,7 @@ def look_ahead(
 
 
 _Held = tuple[Any, float | None]
-"""A packet and when its picture appears."""
+"""A packet and when its frame appears."""
 
 
 def _release(held: deque[_Held], shown: list[float], decoded_s: float) -> Iterator[tuple[Any, OnScreen | None]]:

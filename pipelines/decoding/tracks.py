@@ -1,15 +1,15 @@
 """What a media file holds: which of its tracks to decode, how long they are, and what FFmpeg does not read of it.
 
-The best track can be decoded, is a film and no cover picture, lasts as long as the others and is marked as default. A
+The best track can be decoded, is a video and no cover image, lasts as long as the others and is marked as default. A
 header tells only a part of this, so the first packets of all tracks are decoded if there is a choice.
 
 FFmpeg does not report what it leaves out. People join videos with ``cat``, and it plays only the first one in some
-formats. Interrupted downloads and recordings end in the middle; most formats state how long the film should be.
+formats. Interrupted downloads and recordings end in the middle; most formats state how long the video should be.
 
-An MP4 film has a box ``moov``, which describes its tracks, and its pictures and sound in boxes ``mdat``. Recordings
+An MP4 video has a box ``moov``, which describes its tracks, and its video and audio in boxes ``mdat``. Recordings
 that may be interrupted have fragments instead: each ``mdat`` follows a ``moof`` that describes it. FFmpeg reads the
-tracks of the first film alone, and then all fragments. Those of a second film therefore have the wrong codec settings,
-unless both films come from the same camera or program.
+tracks of the first video alone, and then all fragments. Those of a second video therefore have the wrong codec
+settings, unless both videos come from the same camera or program.
 """
 
 import os
@@ -31,7 +31,7 @@ TRIAL_PACKETS = 500
 """Packets that are decoded at most to learn more about a file than its header says."""
 
 TRIAL_FRAMES = 2
-"""Frames that show that a track is no cover picture, which is a track of one frame."""
+"""Frames that show that a track is no cover image, which is a track of one frame."""
 
 SAME_LENGTH = 0.9
 """A track lasts as long as the longest one if it has this share of its length."""
@@ -66,16 +66,15 @@ def choose_track(container: Any, medium: Medium, *, format_version: int, max_pix
 
     Tracks with frames of more than ``max_pixels`` are not tried.
     """
-    name = {"video": "picture", "audio": "sound"}[medium]
-    # A cover picture is stored as a video track.
+    # A cover image is stored as a video track.
     tracks = [s for s in container.streams if s.type == medium and not s.disposition & Disposition.attached_pic]
     decodable = [stream for stream in tracks if stream.codec_context is not None]
     notes = []
     if lacking := len(tracks) - len(decodable):
-        notes.append(f"{name} tracks left out because FFmpeg has no decoder: {lacking}")
+        notes.append(f"{medium} tracks left out because FFmpeg has no decoder: {lacking}")
     if len(decodable) < 2 or (format_version == 3 and decodable[0] is tracks[0]):
         return TrackChoice(index=decodable[0].index if decodable else None, notes=tuple(notes))
-    notes.append(f"other {name} tracks left out: {len(decodable) - 1}")
+    notes.append(f"other {medium} tracks left out: {len(decodable) - 1}")
     candidates = [stream for stream in decodable if pixels(stream) <= max_pixels]
     if not candidates:
         return TrackChoice(index=decodable[0].index, notes=tuple(notes))
@@ -83,7 +82,7 @@ def choose_track(container: Any, medium: Medium, *, format_version: int, max_pix
 
 
 def pixels(stream: Any) -> int:
-    """Return the size of a frame as stated by the file; 0 for sound."""
+    """Return the size of a frame as stated by the file; 0 for audio."""
     return stream.codec_context.width * stream.codec_context.height if stream.type == "video" else 0
 
 
@@ -145,18 +144,18 @@ def _count_frames(container: Any, streams: Iterable[Any]) -> Counter[int]:
     return frames
 
 
-SECOND_FILM = "another film that follows in the same file is left out"
+SECOND_VIDEO = "another video that follows in the same file is left out"
 """Note on files joined in a format for which FFmpeg reads only the first."""
 
 TAIL_BYTES = 1 << 26
-"""Bytes after the last packet that are searched for another film."""
+"""Bytes after the last packet that are searched for another video."""
 
 STARTS = {
     "flv": rb"FLV\x01.\0\0\0\x09",
     "asf": rb"\x30\x26\xb2\x75\x8e\x66\xcf\x11",
     "wav": rb"RIFF....WAVE",
 }
-"""Patterns for the start of a file, by format. In the others FFmpeg reads on to a second film."""
+"""Patterns for the start of a file, by format. In the others FFmpeg reads on to a second video."""
 
 ESTIMATED_LENGTH = frozenset({"mpegts", "mpeg", "mp3", "aac"})
 """Formats that do not state a length. FFmpeg guesses one from the size or the last time stamps."""
@@ -165,11 +164,11 @@ UNKNOWN_SIZE = 0x7FFF_0000
 """Programs that write WAV files to a pipe state a size from here on."""
 
 MAX_MISSING_S, MAX_MISSING_SHARE = 0.5, 0.05
-"""A film ends early if it lacks more than both. Stated lengths are rounded, or include the end of a subtitle."""
+"""A video ends early if it lacks more than both. Stated lengths are rounded, or include the end of a subtitle."""
 
 
-def has_second_film(path: str, *, format_name: str, start: int) -> bool:
-    """Tell whether another film of the same format follows after the last packet, which ends at ``start``."""
+def has_second_video(path: str, *, format_name: str, start: int) -> bool:
+    """Tell whether another video of the same format follows after the last packet, which ends at ``start``."""
     pattern = STARTS.get(format_name)
     if pattern is None:
         return False
@@ -192,7 +191,7 @@ def ends_early(path: str, container: Any, streams: Sequence[Any], *, end_s: floa
 
 def stated_length_s(container: Any, streams: Sequence[Any]) -> float:
     """Return the length that a file states, or that FFmpeg estimates; 0 if there is none."""
-    # Each can be too long: that of the file by other tracks, that of a track by a tag copied from a longer film.
+    # Each can be too long: that of the file by other tracks, that of a track by a tag copied from a longer video.
     lengths_s = [
         (container.duration or 0) / av.time_base,
         max((duration_s(stream) or 0.0 for stream in streams), default=0.0),
@@ -201,42 +200,42 @@ def stated_length_s(container: Any, streams: Sequence[Any]) -> float:
 
 
 MAX_BOXES, MAX_MOOV_BYTES = 1 << 20, 1 << 26
-"""Boxes and bytes that are looked at. No film has more, but a malicious file may."""
+"""Boxes and bytes that are looked at. No video has more, but a malicious file may."""
 
 DECODER_BOX = rb"(?:avc|hvc|vvc|av1|vpc)C"
 """Matches the kind of a box with the settings of a decoder."""
 
 TRACK_NUMBERS = rb"(?s)(?:avc1|avc3|hvc1|hev1|mp4v|mp4a|Opus|ac-3).{28}|mdhd\0.{11}(?P<unit>.{4})"
-"""Matches the size of pictures, the channels and rate of sound, and the unit of time stamps."""
+"""Matches the size of frames, the channels and rate of audio, and the unit of time stamps."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Mp4Films:
-    """The films in an MP4 file."""
+class Mp4Videos:
+    """The videos in an MP4 file."""
 
     count: int
     has_fragments: bool
-    """Whether any film has fragments."""
+    """Whether any video has fragments."""
     is_cut: bool
-    """Whether FFmpeg reads nothing of a later film, because it has no fragments."""
+    """Whether FFmpeg reads nothing of a later video, because it has no fragments."""
     other_settings_at: int | None
-    """Where a film begins that needs other codec settings than the first; None if there is none."""
+    """Where a video begins that needs other codec settings than the first; None if there is none."""
 
 
-def read_mp4_films(path: str) -> Mp4Films:
-    """Return which films an MP4 file holds."""
+def read_mp4_videos(path: str) -> Mp4Videos:
+    """Return which videos an MP4 file holds."""
     with open(path, "rb") as file:
         boxes = [box for box in islice(_outer_boxes(file), MAX_BOXES) if box[0] in (b"moov", b"moof", b"mdat")]
-        films = [(start, size) for kind, start, size in boxes if kind == b"moov"]
-        settings = [_settings(file, start, size) for start, size in films] if len(films) > 1 else []
-    other_films = (start for (start, _), each in zip(films, settings, strict=False) if each != settings[0])
+        videos = [(start, size) for kind, start, size in boxes if kind == b"moov"]
+        settings = [_settings(file, start, size) for start, size in videos] if len(videos) > 1 else []
+    other_videos = (start for (start, _), each in zip(videos, settings, strict=False) if each != settings[0])
     kinds = [kind for kind, _, _ in boxes]
     after_moov = [following for kind, following in pairwise([*kinds, b""]) if kind == b"moov"]
-    return Mp4Films(
-        count=len(films),
+    return Mp4Videos(
+        count=len(videos),
         has_fragments=b"moof" in kinds,
         is_cut=any(following != b"moof" for following in after_moov[1:]),
-        other_settings_at=next(other_films, None),
+        other_settings_at=next(other_videos, None),
     )
 
 

@@ -6,7 +6,7 @@ give N - stride flow images, because the last frames have no partner. OpenCV's a
 
 DIS shrinks both frames of a pair, matches patches, refines the flow with a variational method and enlarges it. OpenCV
 does this for pair after pair. Here each frame is shrunk once. If the frames are small, the refinement mostly prepares
-its work. So several pairs are then refined side by side, as one wide picture, which saves a quarter of the time.
+its work. So several pairs are then refined side by side, as one wide image, which saves a quarter of the time.
 Neighbours change the flow by 0.01 to 0.02 px on average, as much as another video decoder does.
 """
 
@@ -144,7 +144,7 @@ _PAIRS = 8
 """Number of pairs that are refined together."""
 
 _MARGIN_PX = 2
-"""Width of the margin that repeats the first and the last column of a picture, to keep its neighbours away."""
+"""Width of the margin that repeats the first and the last column of an image, to keep its neighbours away."""
 
 _Gray = UInt8[np.ndarray, "height width"]
 
@@ -206,7 +206,7 @@ def _refiner(solver: Any, *, iterations: int) -> Any:
 
 
 def _match_and_refine(pairs: Sequence[tuple[_Gray, _Gray]], solver: Any, refiner: Any) -> Iterator[FlowPx]:
-    """Yield the flow of small frames, which are refined as one picture."""
+    """Yield the flow of small frames, which are refined as one image."""
     margin_px = _MARGIN_PX if len(pairs) > 1 else 0
     flow_px = _side_by_side([solver.calc(first, second, None) for first, second in pairs], margin_px=margin_px)
     first, second = (_side_by_side(frames, margin_px=margin_px) for frames in zip(*pairs, strict=True))
@@ -215,11 +215,11 @@ def _match_and_refine(pairs: Sequence[tuple[_Gray, _Gray]], solver: Any, refiner
         yield part[:, margin_px : part.shape[1] - margin_px]
 
 
-def _side_by_side(pictures: Sequence[np.ndarray], *, margin_px: int) -> np.ndarray:
-    """Join pictures of equal size to a wide one, each between its margins.
+def _side_by_side(images: Sequence[np.ndarray], *, margin_px: int) -> np.ndarray:
+    """Join images of equal size to a wide one, each between its margins.
 
     >>> _side_by_side([np.array([[1, 2]], np.uint8), np.array([[7, 8]], np.uint8)], margin_px=1).tolist()
     [[1, 1, 2, 2, 7, 7, 8, 8]]
     """
     margins = 0, 0, margin_px, margin_px
-    return np.concatenate([cv2.copyMakeBorder(picture, *margins, cv2.BORDER_REPLICATE) for picture in pictures], axis=1)
+    return np.concatenate([cv2.copyMakeBorder(image, *margins, cv2.BORDER_REPLICATE) for image in images], axis=1)

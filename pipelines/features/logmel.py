@@ -76,7 +76,7 @@ def _gblend(windows: Windows, spec: LogmelSpec) -> Values:
 
 def _vggish(windows: Windows, spec: LogmelSpec) -> Values:
     magnitude = np.sqrt(_power(windows * _hann(spec.window_samples), spec))
-    return np.log(magnitude @ _filters_in_mel(spec) + np.float32(spec.numbers.log_offset))
+    return np.log(magnitude @ _filters_in_mel(spec) + np.float32(spec.params.log_offset))
 
 
 def _kaldi(windows: Windows, spec: LogmelSpec) -> Values:
@@ -121,8 +121,8 @@ def _power(windows: Windows, spec: LogmelSpec) -> Float32[np.ndarray, "frame bin
 @lru_cache(maxsize=4)
 def _filters_in_hz(spec: LogmelSpec) -> Float32[np.ndarray, "bin mel"]:
     """Return filters that are linear in Hz. The weights of each band sum to 1."""
-    numbers = spec.numbers
-    lowest, highest = _mel(np.array([numbers.min_hz, numbers.max_hz]))
+    params = spec.params
+    lowest, highest = _mel(np.array([params.min_hz, params.max_hz]))
     edges_hz = 700.0 * np.expm1(np.linspace(lowest, highest, spec.mels + 2) / 1127.0)
     filters = _triangles(_bins_hz(spec), edges_hz)
     _require_bins(filters, spec)
@@ -132,8 +132,8 @@ def _filters_in_hz(spec: LogmelSpec) -> Float32[np.ndarray, "bin mel"]:
 @lru_cache(maxsize=4)
 def _filters_in_mel(spec: LogmelSpec) -> Float32[np.ndarray, "bin mel"]:
     """Return filters that are linear in mel. Each band has weight 1 at its centre."""
-    numbers = spec.numbers
-    lowest, highest = _mel(np.array([numbers.min_hz, numbers.max_hz]))
+    params = spec.params
+    lowest, highest = _mel(np.array([params.min_hz, params.max_hz]))
     filters = _triangles(_mel(_bins_hz(spec)), np.linspace(lowest, highest, spec.mels + 2))
     if spec.formula != "kaldi":
         _require_bins(filters, spec)

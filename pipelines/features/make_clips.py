@@ -27,9 +27,9 @@ from gblend.pipelines.decoding.clip_types import (
 from gblend.pipelines.decoding.decode_frames import decode_clips
 from gblend.pipelines.decoding.errors import DecodeError, OutOfMemoryError, at_stage
 from gblend.pipelines.decoding.frame_sampler import DecodedVideo
+from gblend.pipelines.decoding.image_file import decode_image, is_image
 from gblend.pipelines.decoding.local_media import local_media
-from gblend.pipelines.decoding.mono_sound import DecodedAudio
-from gblend.pipelines.decoding.picture_file import decode_picture, is_picture
+from gblend.pipelines.decoding.mono_audio import DecodedAudio
 from gblend.pipelines.features.flow import flow_images
 from gblend.pipelines.features.logmel import logmel
 from gblend.pipelines.read_ahead import read_ahead
@@ -45,8 +45,8 @@ def make_clips(request: SourceRequest, job: DecodeJob) -> Iterator[ClipResult[En
     waiting = set(range(len(request.clips)))
     try:
         with local_media(job.videos, request.uri, max_bytes=limits.max_file_bytes) as path, at_stage("video"):
-            if is_picture(path, request.uri, format_version=features.format_version):
-                decoded = decode_picture(path, request.clips, rgb=features.rgb, limits=limits)
+            if is_image(path, request.uri, format_version=features.format_version):
+                decoded = decode_image(path, request.clips, rgb=features.rgb, limits=limits)
             else:
                 decoded = decode_clips(
                     path,
@@ -123,7 +123,7 @@ STAGES: dict[StoredModality, Stage] = {"rgb": "encode", "flow": "flow", "logmel"
 """The ledger's stage for errors in computing a modality."""
 
 SILENT_PEAK = 1e-4
-"""Sound that never exceeds this value (-80 dB of full scale) counts as silent."""
+"""Audio that never exceeds this value (-80 dB of full scale) counts as silent."""
 
 Row = dict[str, Any]
 """Column name to value."""
@@ -137,14 +137,12 @@ def encode_clip(
     if video is None and audio is None and clip.duration_s is None:
         return _empty_clip(decoded)
     stored = 0 if video is None else len(video.frames)
-    pictures, moving = (
-        clip.wanted_frames(decoded.duration_s, stored=stored, stills=stills) for stills in (True, False)
-    )
+    frames, moving = (clip.wanted_frames(decoded.duration_s, stored=stored, stills=stills) for stills in (True, False))
     batches: dict[StoredModality, pa.RecordBatch] = {}
     for modality in modalities:
         with at_stage(STAGES[modality]):
             if modality == "rgb":
-                row = None if video is None else _rgb_row(video, features.rgb, pictures)
+                row = None if video is None else _rgb_row(video, features.rgb, frames)
             elif modality == "flow":
                 row = None if video is None else _flow_row(video, features.flow, moving)
             elif modality == "waveform":
@@ -154,9 +152,9 @@ def encode_clip(
         batches[modality] = _record_batch({"clip_id": clip.clip_id, **(row or {})}, feature_schema(modality, features))
     notes = list(decoded.notes)
     if decoded.no_video is not None:
-        notes.append("the span starts after the picture's end" if decoded.no_video == "bad-span" else "no picture")
+        notes.append("the span starts after the video's end" if decoded.no_video == "bad-span" else "no video")
     if decoded.no_audio is not None:
-        notes.append("no sound")
+        notes.append("no audio")
     presence = {
         "duration_s": decoded.duration_s,
         "frames": 0 if video is None else len(video.frames),
@@ -228,14 +226,14 @@ def _empty_clip(decoded: DecodedClip) -> ClipFailure:
     stage: Stage
     if decoded.no_video == "bad-span":
         stage, reason = "plan", "bad-span"
-        message = "the span starts after the end of the picture, and there is no sound in it"
+        message = "the span starts after the end of the video, and there is no audio in it"
     elif decoded.no_video == "no-frames":
         stage, reason = "video", "no-frames"
-        message = "no frame of the picture can be decoded in the span, and there is no sound in it"
+        message = "no frame of the video can be decoded in the span, and there is no audio in it"
     elif decoded.no_audio == "no-samples":
         stage, reason = "audio", "no-samples"
-        message = "there is no picture, and no sound in the span"
+        message = "there is no video, and no audio in the span"
     else:
         stage, reason = "open", "no-streams"
-        message = "there is neither a picture nor a sound stream"
+        message = "there is neither a video nor an audio stream"
     return ClipFailure(stage=stage, reason=reason, message="; ".join([message, *decoded.notes]))

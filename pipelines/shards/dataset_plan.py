@@ -100,15 +100,13 @@ def plan_dataset(manifest: Manifest, config: PreprocessConfig) -> DatasetPlan:
         conflicts |= changed
     if conflicts and config.on_change == "refuse":
         how = "with other settings"
-        remedy = "repeat the settings it was made with, write to another directory, or replace it with --on-change redo"
+        hint = "repeat the settings it was made with, write to another directory, or replace it with --on-change redo"
         if changed:
             how, conflicts = "from other features", changed
-            remedy = "write to another directory, or make such shards again with --on-change redo"
+            hint = "write to another directory, or make such shards again with --on-change redo"
         name, differences = next(iter(conflicts.items()))
         more = f" (and {len(conflicts) - 1} more shards)" if len(conflicts) > 1 else ""
-        raise ChangedDatasetError(
-            f"{config.out} was made {how}: shard {name}{more}: {'; '.join(differences)}; {remedy}"
-        )
+        raise ChangedDatasetError(f"{config.out} was made {how}: shard {name}{more}: {'; '.join(differences)}; {hint}")
     finished = read_ledgers(store, {name: done for name, done in documents.items() if name not in conflicts})
     newer = find_newer_media(store, finished, config.videos) if config.features.modalities else {}
     if config.on_change == "redo":

@@ -202,7 +202,7 @@ def find_newer_media(store: Store, finished: dict[str, FinishedShard], videos: s
     """Return for each shard the media files of its whole clips that have changed since, if there are any.
 
     Only their times are compared, because decoding a file to compare it would take as long as making its clips again. A
-    shard stays if one of its films is gone, because its clips could not be made again.
+    shard stays if one of its videos is gone, because its clips could not be made again.
     """
     media = Store(videos)
 

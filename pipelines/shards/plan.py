@@ -221,8 +221,8 @@ def balanced_bounds(sources: list[np.ndarray], lengths_ms: list[np.ndarray]) -> 
 
     >>> balanced_bounds([np.arange(24), np.arange(2)], [np.full(24, 9000), np.full(2, 9000)])
     [[(0, 5), (5, 9), (9, 13), (13, 17), (17, 21), (21, 24)], [(0, 2)]]
-    >>> film, others = [0] * 4, [1, 2]
-    >>> balanced_bounds([np.array([*film, *others])], [np.array([50_000] * 4 + [9000] * 2)])
+    >>> video, others = [0] * 4, [1, 2]
+    >>> balanced_bounds([np.array([*video, *others])], [np.array([50_000] * 4 + [9000] * 2)])
     [[(0, 1), (1, 2), (2, 3), (3, 4), (4, 6)]]
     """
     clips, left_ms = sum(map(len, lengths_ms)), sum(int(lengths.sum()) for lengths in lengths_ms)

@@ -151,18 +151,18 @@ def _decode_clips(
             )
             for row in source_rows
         )
-        answers = shared_decoder().clips(SourceRequest(uri=uri, clips=clips, modalities=modalities), job)
-        for row, answer in zip(source_rows, _in_order(answers), strict=True):
-            yield row, answer.outcome
+        responses = shared_decoder().clips(SourceRequest(uri=uri, clips=clips, modalities=modalities), job)
+        for row, response in zip(source_rows, _in_order(responses), strict=True):
+            yield row, response.outcome
 
 
-def _in_order(answers: Iterator[ClipResult[EncodedClip]]) -> Iterator[ClipResult[EncodedClip]]:
-    """Sort answers by index. Few have to wait, because the plan lists clips in the order in which decoding ends."""
+def _in_order(responses: Iterator[ClipResult[EncodedClip]]) -> Iterator[ClipResult[EncodedClip]]:
+    """Sort responses by index. Few have to wait, because the plan lists clips in the order in which decoding ends."""
     waiting: dict[int, ClipResult[EncodedClip]] = {}
     index = 0
-    for answer in answers:
-        waiting[answer.index] = answer
+    for response in responses:
+        waiting[response.index] = response
         while index in waiting:
             yield waiting.pop(index)
             index += 1
-    assert not waiting, "every clip has one answer"
+    assert not waiting, "every clip has one response"

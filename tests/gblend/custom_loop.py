@@ -12,14 +12,14 @@ class Net(nn.Module):
 
     def __init__(self) -> None:
         super().__init__()
-        self.sound, self.picture = nn.Sequential(nn.Linear(5, 8), nn.ReLU()), nn.Sequential(nn.Linear(3, 8), nn.ReLU())
+        self.audio, self.image = nn.Sequential(nn.Linear(5, 8), nn.ReLU()), nn.Sequential(nn.Linear(3, 8), nn.ReLU())
         self.norm, self.dropout = nn.BatchNorm1d(16), nn.Dropout(0.3)
-        self.heads = nn.ModuleDict({"sound": nn.Linear(8, 3), "picture": nn.Linear(8, 3), "fused": nn.Linear(16, 3)})
+        self.heads = nn.ModuleDict({"sound": nn.Linear(8, 3), "image": nn.Linear(8, 3), "fused": nn.Linear(16, 3)})
 
-    def forward(self, sound, picture):
-        sound_features, picture_features = self.sound(sound), self.picture(picture)
-        fused_features = self.dropout(self.norm(torch.cat([sound_features, picture_features], dim=1)))
-        features = {"sound": sound_features, "picture": picture_features, "fused": fused_features}
+    def forward(self, audio, image):
+        audio_features, image_features = self.audio(audio), self.image(image)
+        fused_features = self.dropout(self.norm(torch.cat([audio_features, image_features], dim=1)))
+        features = {"sound": audio_features, "image": image_features, "fused": fused_features}
         return {name: head(features[name]) for name, head in self.heads.items()}
 
 
@@ -32,8 +32,8 @@ def net(seed: int = 0) -> Net:
 def samples(count: int, seed: int) -> TensorDataset:
     generator = torch.Generator().manual_seed(seed)
     labels = torch.randint(3, (count,), generator=generator)
-    sound, picture = (torch.randn(count, size, generator=generator) + labels[:, None] for size in (5, 3))
-    return TensorDataset(sound, picture, labels)
+    audio, image = (torch.randn(count, size, generator=generator) + labels[:, None] for size in (5, 3))
+    return TensorDataset(audio, image, labels)
 
 
 TRAINING, HELDOUT = samples(48, 1), samples(30, 2)
@@ -44,8 +44,8 @@ def fit(network: nn.Module, weights: dict[str, float], epochs: int, loader: Data
     optimizer = optimizer or torch.optim.SGD(network.parameters(), lr=0.2, momentum=0.9)
     network.train()
     for _ in range(epochs):
-        for sound, picture, labels in loader:
-            logits = network(sound + 0.01 * np.random.rand(), picture)  # noqa: NPY002
+        for audio, image, labels in loader:
+            logits = network(audio + 0.01 * np.random.rand(), image)  # noqa: NPY002
             loss = sum(weight * F.cross_entropy(logits[head], labels) for head, weight in weights.items())
             optimizer.zero_grad()
             loss.backward()

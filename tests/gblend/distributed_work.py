@@ -27,25 +27,25 @@ from gblend.scoring.predictors import score_predictions
 from gblend.storage.documents import to_json
 from gblend.training.loop import EpochRange, make_optimizer, train, train_networks
 from gblend.training.measure import measure, measure_outputs
-from gblend.training.remedies import LearnedWeights, MMPareto, OgmGe, Remedy, Teachers
 from gblend.training.snapshots import snapshots_to_state
+from gblend.training.step_hooks import LearnedWeights, MMPareto, OgmGe, StepHook, Teachers
 from gblend.training.train_state import Learner, TrainState
 from tests.gblend.tiny import CLASSES, EVENT, MODALITIES, TASK, VERB, MemoryClips, tiny_config, tiny_data
 
 HEADS = (*MODALITIES, "fused")
 ABSENT = {"logmel": [0, 3, 4]}
-"""Clips without sound, so that the workers' shares of a batch differ in the number of clips that count."""
+"""Clips without audio, so that the workers' shares of a batch differ in the number of clips that count."""
 
 BY_ACCURACY = {"measure": "accuracy", "overfitting_floor": "standard-error", "fused_floor": 0.2}
 ZERO_BUT_ONE = {"rgb": 0.0, "flow": 0.0, "logmel": 1.0, "fused": 0.0}
 STEPS = ("blend", "weighted", "learned", "modulated", "pareto", "taught", "detached", "experts", "probes", "tasks")
 """Kinds of training: a blend; with class weights; with learned weights; with modulated gradients; with those of
-MMPareto; with teachers; with a fused head whose gradient does not reach the encoders; with experts whose answers are
-joined with that of the network; branches side by side; and several tasks, one of them multi-label, with unlabelled
+MMPareto; with teachers; with a fused head whose gradient does not reach the encoders; with experts whose predictions
+are joined with that of the network; branches side by side; and several tasks, one of them multi-label, with unlabelled
 clips."""
 
 MICRO_BATCHED = ("blend", "learned", "modulated", "pareto", "taught", "tasks", "scarce")
-"""Kinds that are also trained with three micro-batches per worker. In ``scarce``, no last micro-batch contains sound,
+"""Kinds that are also trained with three micro-batches per worker. In ``scarce``, no last micro-batch contains audio,
 but one worker's first does."""
 
 TASKS = (replace(VERB, name="unlabelled"), replace(EVENT, name="event-unlabelled"))
@@ -63,7 +63,7 @@ def odd_data(tasks=(TASK,)):
 
 
 def scarce_data():
-    """Return data in which only the first two clips of worker 0 have sound.
+    """Return data in which only the first two clips of worker 0 have audio.
 
     With a single worker, both clips are in the first of three micro-batches.
     """
@@ -102,7 +102,7 @@ def one_sgd_step(kind: str, *, micro_batches: int = 1) -> dict[str, torch.Tensor
         networks["fused"].add_experts({name: joint_model().branch(name) for name in MODALITIES})
     other = make_model(MODALITIES, len(CLASSES), tiny_config().model, seed=1)
     learned = LearnedWeights(HEADS)
-    remedies: dict[str, Remedy] = {
+    hooks: dict[str, StepHook] = {
         "learned": learned,
         "modulated": OgmGe(alpha=0.5),
         "pareto": MMPareto(gain=1.5),
@@ -120,7 +120,7 @@ def one_sgd_step(kind: str, *, micro_batches: int = 1) -> dict[str, torch.Tensor
                 model=network,
                 weights=weights if name == "blend" else {name: 1.0},
                 optimizer=make_optimizer(network, config, learned if kind == "learned" else None),
-                remedies=[remedies[kind]] if kind in remedies else [],
+                hooks=[hooks[kind]] if kind in hooks else [],
             )
         )
     data = {"tasks": lambda: odd_data(TASKS), "scarce": scarce_data}.get(kind, odd_data)()
@@ -157,7 +157,7 @@ def synced_norm() -> dict:
 
 
 def one_step_with_synced_norm(missing: str) -> dict[str, torch.Tensor]:
-    """Train one step in training mode without dropout. With ``zero``, worker 1 has no clip with sound."""
+    """Train one step in training mode without dropout. With ``zero``, worker 1 has no clip with audio."""
     optim = OptimConfig(learning_rate=0.1, schedule="constant")
     config = tiny_config(batch_size=100, optim=optim, missing=missing, batch_norm="sync")
     network = joint_model()

@@ -1,4 +1,4 @@
-"""Write a small data set of noisy clips, and train runs on it in seconds."""
+"""Write a small dataset of noisy clips, and train runs on it in seconds."""
 
 from pathlib import Path
 
@@ -24,7 +24,7 @@ CONFIG = tiny_config(
 )
 
 
-def noisy_clip(name: str, seed: int, *, sound: bool = True, frames: int = 9, **given) -> Clip:
+def noisy_clip(name: str, seed: int, *, audio: bool = True, frames: int = 9, **given) -> Clip:
     """Make a clip of noise that depends a little on its label ``seed % 3``. All frames differ."""
     rng = np.random.default_rng(seed)
     level = 60 * (seed % 3)
@@ -33,7 +33,7 @@ def noisy_clip(name: str, seed: int, *, sound: bool = True, frames: int = 9, **g
         name=name,
         frames=rng.integers(level, level + 100, (frames, 16, 24, 3)).astype(np.uint8) if frames else None,
         flow=rng.integers(level, level + 100, (frames - 1, 32, 24)).astype(np.uint8) if frames > 1 else None,
-        logmel=mel if sound else None,
+        logmel=mel if audio else None,
         **given,
     )
 
@@ -41,7 +41,7 @@ def noisy_clip(name: str, seed: int, *, sound: bool = True, frames: int = 9, **g
 def write_noisy(root: Path, *, tasks: tuple[Task, ...] = (ACTION,), spec: FeatureSpec = SPEC) -> str:
     """Write 24 clips for train, 4 for val and 7 for test.
 
-    In every split, clip 1 has no sound, clip 2 is shorter than a window, and clip 3 has a single frame.
+    In every split, clip 1 has no audio, clip 2 is shorter than a window, and clip 3 has a single frame.
     """
     splits = {}
     for split, count in (("train", 24), ("val", 4), ("test", 7)):
@@ -49,7 +49,7 @@ def write_noisy(root: Path, *, tasks: tuple[Task, ...] = (ACTION,), spec: Featur
             noisy_clip(
                 f"{split}{i}",
                 100 * len(split) + i,
-                sound=i != 1,
+                audio=i != 1,
                 frames={2: 2, 3: 1}.get(i, 9),
                 labels={
                     "action": None if i == 4 and len(tasks) > 1 else (100 * len(split) + i) % 3,

@@ -37,12 +37,12 @@ def run(probes, config=PAPER, **changes):
     return estimate(probes, config, **{"epoch": 3, "probe_epochs": 2, **changes})
 
 
-def answers(right: str) -> HeadLosses:
-    """Return correct ("+") and wrong ("-") answers, with a loss that is higher for correct ones."""
+def predictions(right: str) -> HeadLosses:
+    """Return correct ("+") and wrong ("-") predictions, with a loss that is higher for correct ones."""
     correct = np.array([letter == "+" for letter in right])
     return HeadLosses(loss_nats=np.where(correct, 5.0, 1.0), correct=correct, counted=np.ones(len(right), dtype=bool))
 
 
 def graded(start_train: str, start_valid: str, end_train: str, end_valid: str) -> ProbeLosses:
     values = (start_train, start_valid, end_train, end_valid)
-    return ProbeLosses(**{end: answers(part) for end, part in zip(ENDS, values, strict=True)})
+    return ProbeLosses(**{end: predictions(part) for end, part in zip(ENDS, values, strict=True)})

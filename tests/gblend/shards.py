@@ -44,16 +44,16 @@ class Clip:
 
 
 def gradient_clip(name: str, *, length: int = 6, height: int = 20, width: int = 24, seed: int = 0, **given) -> Clip:
-    """Return a clip with smooth pictures (which JPEG preserves), no motion and a log-mel ramp.
+    """Return a clip with smooth frames (which JPEG preserves), no motion and a log-mel ramp.
 
     Values differ between seeds.
     """
     y, x, t = np.mgrid[0:height, 0:width, 0:length]
     plane = (4 * x + 3 * y + 8 * t + 10 * seed).transpose(2, 0, 1) % 256
-    pictures = np.stack([plane, plane // 2, 255 - plane], axis=-1).astype(np.uint8)
+    frames = np.stack([plane, plane // 2, 255 - plane], axis=-1).astype(np.uint8)
     flow = np.full((length - 1, 2 * height, width), 128, dtype=np.uint8)
     mel = (np.arange(40)[None, :] * 0.1 + np.arange(30)[:, None] + seed).astype(np.float16)
-    return Clip(name=name, **{"frames": pictures, "flow": flow, "logmel": mel, **given})
+    return Clip(name=name, **{"frames": frames, "flow": flow, "logmel": mel, **given})
 
 
 def write_dataset(
@@ -154,15 +154,15 @@ def _values(clip: Clip, modality: str, spec: FeatureSpec) -> dict:
         if clip.logmel is None:
             return {}
         frames, mels = clip.logmel.shape
-        sound = {"audio_start_s": 0.0, "audio_end_s": frames * spec.logmel.hop_s}
-        return {"n_frames": frames, "n_mels": mels, **sound, "values": clip.logmel.reshape(-1)}
+        audio = {"audio_start_s": 0.0, "audio_end_s": frames * spec.logmel.hop_s}
+        return {"n_frames": frames, "n_mels": mels, **audio, "values": clip.logmel.reshape(-1)}
     if modality == "waveform":
         if clip.waveform is None:
             return {}
-        sound, rate_hz = io.BytesIO(), spec.waveform.sample_rate_hz
-        soundfile.write(sound, clip.waveform, rate_hz, format="FLAC", subtype="PCM_16")
+        audio, rate_hz = io.BytesIO(), spec.waveform.sample_rate_hz
+        soundfile.write(audio, clip.waveform, rate_hz, format="FLAC", subtype="PCM_16")
         times = {"audio_start_s": 0.0, "audio_end_s": len(clip.waveform) / rate_hz}
-        return {"sample_rate_hz": rate_hz, **times, "sound": sound.getvalue()}
+        return {"sample_rate_hz": rate_hz, **times, "sound": audio.getvalue()}
     images = clip.frames if modality == "rgb" else clip.flow
     if images is None:
         return {}

@@ -175,7 +175,7 @@ def test_online_blend_measures_on_the_gpu_and_restores_its_random_state(cuda):
     assert measured_on == {cuda}
 
 
-def test_a_loaded_network_answers_as_on_the_cpu_wherever_the_masks_are(cuda, tmp_path):
+def test_a_loaded_network_predicts_as_on_the_cpu_wherever_the_masks_are(cuda, tmp_path):
     data = write_noisy(tmp_path / "data")
     network = load_network(train_on(data, tmp_path / "run", "equal"))
     batch = next(iter(DataLoader(network.open_clips(data), 7)))
@@ -184,5 +184,5 @@ def test_a_loaded_network_answers_as_on_the_cpu_wherever_the_masks_are(cuda, tmp
         network.to(cuda)
         inputs, masks = ({name: x.to(cuda) for name, x in batch[part].items()} for part in ("inputs", "present"))
         for present in (batch["present"], masks):
-            answers = {name: values.cpu() for name, values in network(inputs, present).items()}
-            torch.testing.assert_close(answers, expected, rtol=0, atol=1e-3, equal_nan=True)
+            predictions = {name: values.cpu() for name, values in network(inputs, present).items()}
+            torch.testing.assert_close(predictions, expected, rtol=0, atol=1e-3, equal_nan=True)

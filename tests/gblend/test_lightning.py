@@ -33,8 +33,8 @@ class Module(LightningModule):
         self.seen: list[dict[str, float]] = []
 
     def training_step(self, batch, index):
-        sound, picture, labels = batch
-        logits = self.network(sound, picture)
+        audio, image, labels = batch
+        logits = self.network(audio, image)
         if index == 0:
             self.seen.append(self.loss_weights)
         return sum(weight * F.cross_entropy(logits[head], labels) for head, weight in self.loss_weights.items())
@@ -132,10 +132,10 @@ def test_the_examples_of_the_library_page_run_as_they_are_printed():
     names: dict = {}
     for example in re.findall(r"```python\n(.*?)```", page, flags=re.DOTALL):
         exec(compile(example, "library.md", "exec"), names)
-    assert set(names["module"].loss_weights) == {"sound", "picture", "fused"}
+    assert set(names["module"].loss_weights) == {"sound", "image", "fused"}
 
 
-def test_without_lightning_the_remedy_is_named(monkeypatch):
+def test_without_lightning_the_hint_is_named(monkeypatch):
     monkeypatch.setitem(sys.modules, "lightning.pytorch", None)
     monkeypatch.delitem(sys.modules, "gblend.lightning")
     with pytest.raises(ImportError, match=re.escape('pip install "gblend[lightning]"')):

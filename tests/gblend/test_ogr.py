@@ -88,7 +88,7 @@ def test_the_raw_weights_are_undefined_where_a_gap_did_not_change():
 
 
 def test_changes_within_single_precision_count_as_0():
-    """The head of a silent sound track neither learns nor overfits, except for rounding."""
+    """The head of a silent audio track neither learns nor overfits, except for rounding."""
     losses = ([1.8, 1.8], [1.8, 1.8], [1.8 - 2e-7, 0.9], [1.8 - 1e-7, 1.1])
     np.testing.assert_array_equal(estimate(losses).weights, [0.0, 1.0])
 

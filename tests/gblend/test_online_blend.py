@@ -16,7 +16,7 @@ from gblend.estimation.custom_network import forward_batch, measure_samples
 from gblend.training.step import preserve_random_state
 from tests.gblend.custom_loop import HELDOUT, TRAINING, fit, net
 
-HEADS = ("sound", "picture", "fused")
+HEADS = ("sound", "image", "fused")
 EPOCHS = 4
 
 
@@ -59,8 +59,8 @@ def test_weights_are_g_over_o_squared_of_every_head_trained_alone():
         for _ in range(probe.epochs):
             network.eval()
             optimizer.zero_grad()
-            sound, picture, labels = TRAINING.tensors
-            F.cross_entropy(network(sound, picture)[probe.head], labels).backward()
+            audio, image, labels = TRAINING.tensors
+            F.cross_entropy(network(audio, image)[probe.head], labels).backward()
             optimizer.step()
 
     weights = online(train).weights_at(0, net())
@@ -102,7 +102,7 @@ def test_a_loaders_generator_is_restored_and_starts_alike_in_all_probes():
     loader, orders = DataLoader(TRAINING, 16, shuffle=True, generator=generator), []
 
     def train(network, probe):
-        orders.append([sound.sum().item() for sound, _, _ in loader])
+        orders.append([audio.sum().item() for audio, _, _ in loader])
 
     before = generator.get_state()
     online(train, generators=(generator,)).weights_at(0, net())
@@ -146,21 +146,21 @@ def test_a_probe_does_not_train_parameters_that_its_head_does_not_use():
         probed[probe.head] = branch
 
     online(train).weights_at(0, network)
-    assert torch.equal(probed["sound"].picture[0].weight, network.picture[0].weight)
-    assert not torch.equal(probed["sound"].sound[0].weight, network.sound[0].weight)
+    assert torch.equal(probed["sound"].image[0].weight, network.image[0].weight)
+    assert not torch.equal(probed["sound"].audio[0].weight, network.audio[0].weight)
 
 
 def test_of_a_blend_model_only_the_branch_is_copied():
     branches = {}
-    batches = [({"sound": sound, "picture": picture}, labels) for sound, picture, labels in DataLoader(TRAINING, 16)]
+    batches = [({"sound": audio, "image": image}, labels) for audio, image, labels in DataLoader(TRAINING, 16)]
     blend = online(
         lambda branch, probe: branches.update({probe.head: branch}), train_batches=batches, valid_batches=batches
     )
     blend.weights_at(0, blend_model())
     assert {head: branch.modalities for head, branch in branches.items()} == {
         "sound": ("sound",),
-        "picture": ("picture",),
-        "fused": ("sound", "picture"),
+        "image": ("image",),
+        "fused": ("sound", "image"),
     }
 
 
@@ -187,10 +187,10 @@ def test_smoothing_uses_the_previous_estimate():
 
 def test_a_sample_can_be_excluded_for_a_single_head():
     def forward(network, batch):
-        sound, picture, labels = batch
-        silent = sound[:, 0] < 0
-        by_head = {"sound": labels.masked_fill(silent, -1), "picture": labels, "fused": labels}
-        return network(sound, picture), by_head
+        audio, image, labels = batch
+        silent = audio[:, 0] < 0
+        by_head = {"sound": labels.masked_fill(silent, -1), "image": labels, "fused": labels}
+        return network(audio, image), by_head
 
     blend = online(forward=forward)
     blend.weights_at(0, net())
@@ -231,24 +231,24 @@ def test_measurement_batches_that_can_be_read_only_once_are_an_error():
 
 
 def test_a_branch_that_shares_parameters_with_the_network_is_an_error():
-    refused("what it returned for sound shares parameters", branch=lambda network, head: copy.copy(network))
+    refused("what it returned for audio shares parameters", branch=lambda network, head: copy.copy(network))
 
 
 def test_a_loss_that_is_a_mean_is_refused():
     refused("loss must return one number for each of 16 samples", loss=F.cross_entropy)
 
 
-def test_a_network_that_answers_with_a_tensor_is_refused():
+def test_a_network_that_predicts_with_a_tensor_is_refused():
     batches = [(torch.zeros(4, 5), torch.zeros(4, dtype=torch.int64))]
     refused(
-        "the network must answer with a dict", network=nn.Linear(5, 3), train_batches=batches, valid_batches=batches
+        "the network must predict with a dict", network=nn.Linear(5, 3), train_batches=batches, valid_batches=batches
     )
 
 
 @pytest.mark.parametrize("nested", [False, True])
 def test_batches_can_be_dicts_with_the_inputs_by_name(nested):
     def as_dicts(data):
-        names = ("sound", "picture", "labels")
+        names = ("sound", "image", "labels")
         batches = [dict(zip(names, batch, strict=True)) for batch in DataLoader(data, 16)]
         if nested:  # as those of ClipDataset
             return [{"label": batch.pop("labels"), "inputs": batch, "clip_id": ["a"]} for batch in batches]
@@ -263,7 +263,7 @@ def test_batches_can_be_dicts_with_the_inputs_by_name(nested):
 
 def test_a_dict_without_labels_is_refused():
     batches = [{"sound": torch.zeros(4, 5), "target": torch.zeros(4)}]
-    refused("a batch is a dict without labels; it has sound, target; give a function forward=", train_batches=batches)
+    refused("a batch is a dict without labels; it has audio, target; give a function forward=", train_batches=batches)
 
 
 def test_labels_that_lack_a_head_are_refused():
@@ -283,7 +283,7 @@ def test_an_epoch_beyond_the_run_is_refused():
 
 def blend_model() -> BlendModel:
     torch.manual_seed(0)
-    encoders = {"sound": nn.Linear(5, 8), "picture": nn.Linear(3, 8)}
+    encoders = {"sound": nn.Linear(5, 8), "image": nn.Linear(3, 8)}
     for encoder in encoders.values():
         encoder.output_dim = 8
     return BlendModel(
@@ -294,25 +294,25 @@ def blend_model() -> BlendModel:
 @pytest.mark.parametrize("several", [False, True])
 @pytest.mark.parametrize("own_loss", [False, True])
 def test_a_head_has_no_loss_for_samples_that_lack_its_modality(several, own_loss):
-    sound, picture, label = HELDOUT[:6]
-    present = {"sound": torch.tensor([1, 1, 1, 1, 0, 0]).bool(), "picture": torch.tensor([1, 1, 0, 0, 1, 0]).bool()}
+    audio, image, label = HELDOUT[:6]
+    present = {"sound": torch.tensor([1, 1, 1, 1, 0, 0]).bool(), "image": torch.tensor([1, 1, 0, 0, 1, 0]).bool()}
     label = F.one_hot(label, 3).float() if several else label
-    batch = {"inputs": {"sound": sound, "picture": picture}, "present": present, "label": label}
+    batch = {"inputs": {"sound": audio, "image": image}, "present": present, "label": label}
 
     def loss(logits, labels):
         return (logits.argmax(dim=1) != (labels.argmax(dim=1) if several else labels)).float()
 
     measured = measure_samples(blend_model(), [batch], **({"loss": loss} if own_loss else {}))
-    assert {head: int(of.losses.count()) for head, of in measured.items()} == {"sound": 4, "picture": 3, "fused": 5}
+    assert {head: int(of.losses.count()) for head, of in measured.items()} == {"sound": 4, "image": 3, "fused": 5}
     blend = online(lambda branch, probe: None, train_batches=[batch], valid_batches=[batch])
     blend.weights_at(0, blend_model())
     assert blend.estimates[0].valid_clips == (4, 3, 5)
 
 
 def test_an_own_loss_gets_labelled_samples_only():
-    sound, picture, labels = HELDOUT[:6]
+    audio, image, labels = HELDOUT[:6]
     labels = labels.masked_fill(torch.tensor([0, 1, 0, 0, 0, 1]).bool(), -1)
-    batches = [(sound, picture, labels), (sound, picture, labels.new_full((6,), -1))]
+    batches = [(audio, image, labels), (audio, image, labels.new_full((6,), -1))]
     own = measure_samples(net(), batches, loss=lambda logits, labels: F.cross_entropy(logits, labels, reduction="none"))
     for head, measured in measure_samples(net(), batches).items():
         assert own[head].losses.count() == 4
@@ -322,12 +322,12 @@ def test_an_own_loss_gets_labelled_samples_only():
 def test_a_network_can_take_all_inputs_by_name():
     class Named(type(net())):
         def forward(self, **inputs):
-            return super().forward(inputs["sound"], inputs["picture"])
+            return super().forward(inputs["sound"], inputs["image"])
 
-    sound, picture, labels = HELDOUT[:6]
+    audio, image, labels = HELDOUT[:6]
     network = Named()
-    logits, _ = forward_batch(network.eval(), {"sound": sound, "picture": picture, "labels": labels})
-    assert torch.equal(logits["fused"], network(sound=sound, picture=picture)["fused"])
+    logits, _ = forward_batch(network.eval(), {"sound": audio, "image": image, "labels": labels})
+    assert torch.equal(logits["fused"], network(audio=audio, image=image)["fused"])
 
 
 def test_a_floor_for_the_fused_head_needs_its_name():
@@ -336,4 +336,4 @@ def test_a_floor_for_the_fused_head_needs_its_name():
         return {"joint": logits["fused"], "sound": logits["sound"]}, batch[-1]
 
     floor = BlendConfig(first_epochs=3, next_epochs=2, fused_floor=0.3)
-    refused("fused_floor is for a head called 'fused', and the network has joint, sound;", forward=forward, blend=floor)
+    refused("fused_floor is for a head called 'fused', and the network has joint, audio;", forward=forward, blend=floor)

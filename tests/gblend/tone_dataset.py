@@ -24,7 +24,7 @@ def write_tones(
     """Write ``data`` and ``videos`` below a folder and return both.
 
     Clips have names like ``train-0``, and last 0.9 s, or 0.3 s if they are ``short``. Those that are ``blind`` have no
-    picture, and those that are ``silent`` no sound.
+    frame, and those that are ``silent`` no audio.
     """
     data, videos, entries = str(root / "data"), root / "videos", []
     job = PreprocessConfig(manifest="", out=data, videos=str(videos), features=features)
@@ -36,8 +36,8 @@ def write_tones(
             write_media(
                 videos / name,
                 pts_s=None if clip in blind else steady(seconds),
-                picture=lambda at, i=i: gray_level(40 + 60 * (i % 3) + 3 * at, height=24, width=32),
-                sound=None if clip in silent else tone(300.0 * (1 + i % 3), seconds=seconds),
+                frame=lambda at, i=i: gray_level(40 + 60 * (i % 3) + 3 * at, height=24, width=32),
+                audio=None if clip in silent else tone(300.0 * (1 + i % 3), seconds=seconds),
             )
             rows.append({"clip_id": name, "uri": name, "split": split, "group": name, "label.action": i % 3})
         write_shard(shard_name(split, 0), pa.Table.from_pylist(rows, manifest_schema((ACTION,))), job)

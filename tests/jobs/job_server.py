@@ -39,8 +39,8 @@ class JobServer:
     def ended(self, *command: str, cwd: Path = ROOT) -> subprocess.CompletedProcess[str]:
         """A job that was submitted, when it has ended."""
         client = self.submit(*command, cwd=cwd, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
-        said, errors = client.communicate()
-        return subprocess.CompletedProcess(client.args, client.returncode, said, errors)
+        logged, errors = client.communicate()
+        return subprocess.CompletedProcess(client.args, client.returncode, logged, errors)
 
     def done(self, line: str) -> str:
         """What a submitted job prints that ends well."""
@@ -55,7 +55,7 @@ def free_port() -> int:
         return probe.getsockname()[1]
 
 
-def answers(url: str) -> bool:
+def responses(url: str) -> bool:
     try:
         with urllib.request.urlopen(url, timeout=10):
             return True
@@ -84,7 +84,7 @@ def cluster_of_two() -> Iterator[JobServer]:
         try:
             start("--head", f"--port={port}", "--include-dashboard=true", f"--dashboard-port={dashboard}")
             deadline = time.monotonic() + 120
-            while not answers(f"http://127.0.0.1:{dashboard}/api/jobs/"):
+            while not responses(f"http://127.0.0.1:{dashboard}/api/jobs/"):
                 assert nodes[0].poll() is None, "ray start --head ended by itself"
                 assert time.monotonic() < deadline, "the job server did not come up"
                 time.sleep(0.2)

@@ -48,7 +48,7 @@ CONFIG = TrainConfig(
 
 @pytest.fixture(scope="module")
 def data(tmp_path_factory, ray_session) -> str:
-    """Brightness and pitch both follow the label; one clip has no sound."""
+    """Brightness and pitch both follow the label; one clip has no audio."""
     root = tmp_path_factory.mktemp("chain")
     rows, rng = [], np.random.default_rng(0)
     for split, count in (("train", 8), ("val", 2), ("test", 3)):
@@ -60,8 +60,8 @@ def data(tmp_path_factory, ray_session) -> str:
                 write_media(
                     path,
                     pts_s=steady(0.6),
-                    picture=lambda i, level=level: gray_level(level + i, height=32, width=32),
-                    sound=None if silent else tone(300.0 * 3**place, seconds=0.6),
+                    figure=lambda i, level=level: gray_level(level + i, height=32, width=32),
+                    audio=None if silent else tone(300.0 * 3**place, seconds=0.6),
                 )
                 rows.append((path.name, label, split))
     with (root / "clips.csv").open("w", newline="") as file:
@@ -69,7 +69,7 @@ def data(tmp_path_factory, ray_session) -> str:
     clips = manifest["csv"](
         annotations=str(root / "clips.csv"),
         flags=SpanFlags(videos=str(root / "videos"), out=str(root / "clips.parquet")),
-    ).place
+    ).path
     return preprocess(
         manifest=clips,
         videos=str(root / "videos"),
@@ -77,7 +77,7 @@ def data(tmp_path_factory, ray_session) -> str:
         clips_per_shard=10,
         rgb=RgbSpec(fps=10.0, fixed_size_px=(40, 40)),
         flow=FlowSpec(bound_px=4.0),
-    ).place
+    ).path
 
 
 @pytest.fixture(scope="module")
@@ -113,7 +113,7 @@ def test_every_run_has_scored_every_test_clip(comparison):
 
 
 @pytest.mark.slow
-def test_the_clip_without_sound_is_left_out_and_counted(comparison):
+def test_the_clip_without_audio_is_left_out_and_counted(comparison):
     for run in load_runs(str(comparison)):
         assert run.result.excluded_clips == {"train": 1, "val": 0, "test": 0}
         assert run.result.train_clips + run.result.heldout_clips == 23
@@ -215,9 +215,9 @@ def test_a_value_out_of_range_names_the_flag_the_value_and_what_is_allowed(data,
     assert "blend.holdout_share must be in (0, 0.5), got 0.7" in capsys.readouterr().err
 
 
-def test_a_directory_that_is_no_data_set_is_named(tmp_path, capsys):
+def test_a_directory_that_is_no_dataset_is_named(tmp_path, capsys):
     assert main(["compare", "small-cpu", "--data", str(tmp_path), "--out", str(tmp_path / "out")]) == 1
-    assert "is not a finished data set; rerun `gblend preprocess`" in capsys.readouterr().err
+    assert "is not a finished dataset; rerun `gblend preprocess`" in capsys.readouterr().err
 
 
 def test_a_misspelt_recipe_is_wrong_usage_with_a_suggestion(capsys):

@@ -122,9 +122,9 @@ def test_the_console_script_tells_its_version(capsys):
     ("arguments", "said"),
     [(["predict"], "predict: loading PyTorch\n"), (["predict", "--quiet"], ""), (["manifest"], "")],
 )
-def test_a_job_that_starts_slowly_says_so_at_once(arguments, said, capsys, monkeypatch):
+def test_a_job_that_starts_slowly_says_so_at_once(arguments, logged, capsys, monkeypatch):
     def load(name: str) -> SimpleNamespace:
-        assert capsys.readouterr() == ("", said)
+        assert capsys.readouterr() == ("", logged)
         return SimpleNamespace(**{arguments[0]: lambda: "done"})
 
     monkeypatch.delitem(sys.modules, "torch", raising=False)

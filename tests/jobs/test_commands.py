@@ -154,7 +154,7 @@ def test_a_network_is_used_as_its_features_and_classes_allow(tmp_path, encoders,
         (("a.wav", "b.mp4"), "video.mp4 --every 0.5"),
     ],
 )
-def test_the_file_to_predict_is_of_the_kind_that_the_data_set_was_made_of(tmp_path, names, use):
+def test_the_file_to_predict_is_of_the_kind_that_the_dataset_was_made_of(tmp_path, names, use):
     run = trained(tmp_path, "equal", 0, small_cpu())
     task = {"name": "label", "kind": "single", "classes": ["a", "none"]}
     inputs = {"tasks": [task], "modalities": ["rgb"], "features": FeatureSpec().to_json(), "columns": {}}

@@ -69,13 +69,13 @@ def test_terminal_report_document_and_commands_name_the_same_method(concluded, t
     assert "gblend train small-cpu --data data --out cmp/best --method equal" in page
 
 
-def test_the_picture_is_a_file_of_its_own_with_every_score_and_that_of_guessing(concluded, tmp_path):
+def test_the_figure_is_a_file_of_its_own_with_every_score_and_that_of_guessing(concluded, tmp_path):
     concluded(0.5)
-    picture = (tmp_path / "cmp" / "comparison.svg").read_text()
-    assert picture.startswith('<svg xmlns="http://www.w3.org/2000/svg" viewBox=')
+    figure = (tmp_path / "cmp" / "comparison.svg").read_text()
+    assert figure.startswith('<svg xmlns="http://www.w3.org/2000/svg" viewBox=')
     for text in (".805", ".455", ".405", "guessing .500", "equal weights", "naive joint training", "rgb alone"):
-        assert f">{text}</text>" in picture
-    assert len(picture) < 12_000
+        assert f">{text}</text>" in figure
+    assert len(figure) < 12_000
 
 
 def test_if_nothing_was_learned_no_method_is_recommended(concluded, tmp_path):

@@ -83,7 +83,7 @@ def test_one_refusal_names_all_runs_that_were_trained_on_other_data(tmp_path):
         write_json(f"{run.directory}/config.json", run_settings(run.spec, config, loaded, data))
     make_data(tmp_path, table.assign(label="eel"))
     why = (
-        r"with other settings \(the clips, annotations or features of the data set have changed\); choose another --out"
+        r"with other settings \(the clips, annotations or features of the dataset have changed\); choose another --out"
     )
     with pytest.raises(ValueError, match=rf"{out}/run holds an unfinished run, and the 2 that it builds on, {why}"):
         plan(nested)
@@ -134,5 +134,5 @@ def test_without_the_former_annotations_nobody_knows_what_was_in_train(corrected
     assert "The annotations that the run was trained on are gone" in capsys.readouterr().out
 
 
-def test_a_finished_run_answers_by_the_predictor_that_was_asked_for_last(corrected):
+def test_a_finished_run_predictions_by_the_predictor_that_was_asked_for_last(corrected):
     assert load_trained(corrected[1]).result.primary == "mean"

@@ -44,8 +44,8 @@ def test_a_note_names_rules_of_weights_that_change_after_the_last_estimate(tmp_p
     late = replace(recipe, later=(*later, "8 blend.shrinkage 0.5"))
     assert not capsys.readouterr().err
     note_late_changes(late, "")
-    assert "'8 blend.shrinkage 0.5' changes nothing" in (said := capsys.readouterr().err)
-    assert "last estimated after epoch 7" in said
+    assert "'8 blend.shrinkage 0.5' changes nothing" in (logged := capsys.readouterr().err)
+    assert "last estimated after epoch 7" in logged
     write_schedule(f"{tmp_path}/best.json", TrialConfig(method="online", settings={"later": late.later}), about={})
     note_late_changes(late, f"{tmp_path}/best.json")
     assert not capsys.readouterr().err

@@ -18,26 +18,26 @@ class Made:
 
 
 @pytest.fixture
-def said(monkeypatch, tmp_path, capsys) -> list[str]:
+def logged(monkeypatch, tmp_path, capsys) -> list[str]:
     """Lines on standard output of a demo of which every step is done at once, run in a shell without gblend."""
     monkeypatch.chdir(tmp_path)
     report = f"{tmp_path}/demo-out/comparison/report.html"
     monkeypatch.setattr(gblend.jobs.demo, "generate", lambda *_, **__: Made(annotations=tmp_path))
-    monkeypatch.setattr(gblend.jobs.demo, "manifest", {"csv": lambda **_: Result(place="clips")})
-    monkeypatch.setattr(gblend.jobs.demo, "preprocess", lambda **_: Result(place="data"))
-    monkeypatch.setattr(gblend.jobs.demo, "compare", lambda **_: Result(place=report))
+    monkeypatch.setattr(gblend.jobs.demo, "manifest", {"csv": lambda **_: Result(path="clips")})
+    monkeypatch.setattr(gblend.jobs.demo, "preprocess", lambda **_: Result(path="data"))
+    monkeypatch.setattr(gblend.jobs.demo, "compare", lambda **_: Result(path=report))
     monkeypatch.setenv("PATH", "")
     assert run(gblend.jobs.demo.demo, []) == 0
     return capsys.readouterr().out.splitlines()
 
 
-def test_how_long_it_takes_is_said_first_and_every_step_has_a_number(said):
-    assert said[0].startswith("four steps, with two seeds about 7 minutes on two cores: play, manifest,")
-    assert [line[3:6] for line in said if line.startswith("== ")] == ["1/4", "2/4", "3/4", "4/4"]
+def test_how_long_it_takes_is_said_first_and_every_step_has_a_number(logged):
+    assert logged[0].startswith("four steps, with two seeds about 7 minutes on two cores: play, manifest,")
+    assert [line[3:6] for line in logged if line.startswith("== ")] == ["1/4", "2/4", "3/4", "4/4"]
 
 
-def test_it_ends_with_what_to_run_next_and_then_the_report(said):
-    methods, inspect, own, browser, report = said[-5:]
+def test_it_ends_with_what_to_run_next_and_then_the_report(logged):
+    methods, inspect, own, browser, report = logged[-5:]
     assert methods.endswith("gblend compare demo --data demo-out/data --out demo-out/comparison --seeds 0 1")
     assert inspect.endswith("gblend inspect demo-out/data --contact-sheet demo-out/sheet.png")
     assert own.endswith('README.md, "Your own videos"')
@@ -45,8 +45,8 @@ def test_it_ends_with_what_to_run_next_and_then_the_report(said):
     assert report.endswith("/demo-out/comparison/report.html")
 
 
-def test_where_gblend_is_not_on_the_path_it_is_named_by_its_place(said, tmp_path):
-    command = said[-4].removeprefix("look at the clips:").split()[0]
+def test_where_gblend_is_not_on_the_path_it_is_named_by_its_place(logged, tmp_path):
+    command = logged[-4].removeprefix("look at the clips:").split()[0]
     assert (tmp_path / command).exists()
 
 

@@ -1,4 +1,4 @@
-"""`gblend embed` on data sets that grow."""
+"""`gblend embed` on datasets that grow."""
 
 import re
 import shlex

@@ -1,4 +1,4 @@
-"""`gblend embed --text` on a data set that was made of a table with features, labels and text."""
+"""`gblend embed --text` on a dataset that was made of a table with features, labels and text."""
 
 import json
 import re
@@ -24,13 +24,13 @@ def letters(texts):
 
 
 class Table:
-    """The user's table, and the data set made of it."""
+    """The user's table, and the dataset made of it."""
 
     def __init__(self, root):
         self.file, self.manifest, self.data = (str(root / name) for name in ("t.parquet", "m.parquet", "data"))
 
     def preprocess(self, titles, **columns) -> None:
-        """Write the table and make the data set."""
+        """Write the table and make the dataset."""
         rows = {
             "path": [f"clip{i}" for i in range(len(titles))],
             "split": ["train", "train", "train", "val"] * (len(titles) // 4),
@@ -45,7 +45,7 @@ class Table:
         assert main(["preprocess", "--manifest", self.manifest, *places, "--out", self.data]) == 0
 
     def words(self) -> dict[str, list[float]]:
-        """What the data set has of the modality, by clip."""
+        """What the dataset has of the modality, by clip."""
         info, words = read_dataset_info(self.data), {}
         for split in info.splits:
             index = read_index(self.data, info, split, ("words",))
@@ -113,14 +113,14 @@ def test_another_column_of_text_replaces_the_first_only_on_request(table, capsys
     assert table.words() == {clip: [0.0, 1.0] for clip in expected(TITLES)}
 
 
-def test_a_run_on_text_of_a_table_says_why_it_reads_no_film(table, tmp_path, capsys):
+def test_a_run_on_text_of_a_table_says_why_it_reads_no_video(table, tmp_path, capsys):
     table.preprocess(TITLES)
     assert embed(table) == 0
     run = str(tmp_path / "run")
     assert main(["train", "features", "--data", table.data, "--out", run, "--method", "equal", "--epochs", "1"]) == 0
     assert json.loads((tmp_path / "run" / "inputs.json").read_text())["encoders"]["words"]["column"] == "title"
     assert "gblend evaluate" in capsys.readouterr().out
-    assert main(["predict", "--run", run, str(tmp_path / "film.mp4")]) == 1
+    assert main(["predict", "--run", run, str(tmp_path / "video.mp4")]) == 1
     assert "column of your own, which a video file does not hold" in capsys.readouterr().err
 
 

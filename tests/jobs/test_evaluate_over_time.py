@@ -1,4 +1,4 @@
-"""Scores of a run that answers perfectly, without a network: what counts is how answers and annotations meet."""
+"""Scores of a run that predicts perfectly, without a network: what counts is how predictions and annotations meet."""
 
 import json
 from inspect import signature
@@ -10,8 +10,8 @@ import pytest
 from gblend.jobs import evaluate_over_time as job
 from gblend.jobs.evaluate import evaluate as evaluate_job
 from gblend.over_time.curves import Curves
-from gblend.pipelines.annotations import Films
-from gblend.pipelines.decoding.clip_types import FilmLength
+from gblend.pipelines.annotations import SourceVideos
+from gblend.pipelines.decoding.clip_types import VideoLength
 from gblend.schemas.task import Task
 
 TASKS = {
@@ -19,12 +19,12 @@ TASKS = {
     "size": Task(name="size", kind="single", classes=("big", "other")),
 }
 LOW = np.array([0, 1, 1, 0], np.float32)
-"""Whether the tone is low in each second of every film."""
+"""Whether the tone is low in each second of every video."""
 
 
 @pytest.fixture
 def evaluate(tmp_path, monkeypatch):
-    def answer(sources, *_, **__):
+    def prediction(sources, *_, **__):
         size = np.array([[1, 0]] * 4, np.float32)
         probabilities = {"tone": np.stack([LOW, LOW * 0, LOW * 0], axis=1), "size": size}
         for source in sources:
@@ -33,14 +33,14 @@ def evaluate(tmp_path, monkeypatch):
             )
             yield source, SimpleNamespace(curves=curves)
 
-    films = Films(["a.mp4", "b.mp4"], measure=lambda _: FilmLength(length_s=4.0, frames_per_s=25.0))
+    videos = SourceVideos(["a.mp4", "b.mp4"], measure=lambda _: VideoLength(length_s=4.0, frames_per_s=25.0))
     for name, value in {
         "load_trained": lambda _: SimpleNamespace(inputs=SimpleNamespace(by_key=TASKS)),
         "window_s": lambda _: 1.0,
         "decode_job": lambda *_, **__: None,
-        "FilmPredictor": lambda **_: None,
-        "predict_films": answer,
-        "measured_films": lambda *_, **__: films,
+        "VideoPredictor": lambda **_: None,
+        "predict_videos": prediction,
+        "measured_videos": lambda *_, **__: videos,
     }.items():
         monkeypatch.setattr(job, name, value)
 
@@ -48,7 +48,7 @@ def evaluate(tmp_path, monkeypatch):
         (tmp_path / name).write_text(text)
         flags = {"threshold": None, "smooth": None, "shortest": None, "device": "cpu", "out": ""}
         places = {"run": str(tmp_path / "run"), "annotations": str(tmp_path / name), "videos": str(tmp_path)}
-        return job.evaluate_over_time(**places, bad_rows=bad_rows, split="test", every=every, **flags).numbers
+        return job.evaluate_over_time(**places, bad_rows=bad_rows, split="test", every=every, **flags).data
 
     return evaluate
 
@@ -58,9 +58,9 @@ def test_a_run_of_several_tasks_is_scored_on_those_that_are_annotated(evaluate, 
     assert scores["average_precision"]["classes"]["tone/low"]["0.7"] == 1.0
     assert scores["right_seconds"] == 0.75
     assert json.loads((tmp_path / "run/evaluation/event-rules.json").read_text())["films"] == 1
-    said = "".join(capsys.readouterr())
-    assert "the run has no class car" in said
-    assert "no event is annotated for size" in said
+    logged = "".join(capsys.readouterr())
+    assert "the run has no class car" in logged
+    assert "no event is annotated for size" in logged
 
 
 @pytest.mark.parametrize(
@@ -77,9 +77,9 @@ def test_what_is_doubtful_about_the_annotations_is_said(evaluate, capsys):
     regions = [{"ranges": [{"start": at, "end": at + 48}], "timelinelabels": ["low"]} for at in (25, 2401)]
     result = [{"value": region} for region in regions]
     evaluate(json.dumps([{"data": {"video": "a.mp4"}, "annotations": [{"result": result}]}]), name="export.json")
-    said = "".join(capsys.readouterr())
-    assert "note: frames are counted at 24 a second" in said
-    assert "note: 1 events begin after the end of their film" in said
+    logged = "".join(capsys.readouterr())
+    assert "note: frames are counted at 24 a second" in logged
+    assert "note: 1 events begin after the end of their video" in logged
 
 
 def test_rules_are_not_chosen_on_events_that_the_run_cannot_find(evaluate, tmp_path):
@@ -94,9 +94,9 @@ def test_the_time_of_events_that_are_left_out_is_not_scored(evaluate, capsys):
     assert "bad_rows" in signature(evaluate_job).parameters
     scores = evaluate(rows, bad_rows="report")
     assert (scores["right_seconds"], scores["left_out_s"]) == (1.0, 1.0)
-    said = "".join(capsys.readouterr())
-    assert "1 film of test, 4 s without 1 s in which events are left out: 100.0% of the seconds are right" in said
-    assert "1 events cannot be used, and are left out" in said
+    logged = "".join(capsys.readouterr())
+    assert "1 video of test, 4 s without 1 s in which events are left out: 100.0% of the seconds are right" in logged
+    assert "1 events cannot be used, and are left out" in logged
     scores = evaluate(rows.replace("2,3,", "3,2,low"), bad_rows="report")  # It may be anywhere.
     assert (scores["right_seconds"], scores["left_out_s"]) == (None, 4.0)
 

@@ -1,4 +1,4 @@
-"""The way of the manual's page on events, with films in which events are seen and heard at known times."""
+"""The way of the manual's page on events, with videos in which events are seen and heard at known times."""
 
 import json
 import re
@@ -9,10 +9,10 @@ import pytest
 
 from gblend.jobs.cli import main
 from tests.commands import commands_in
-from tests.event_films import random_events, write_event_film
+from tests.event_videos import random_events, write_event_video
 from tests.paths import ROOT
 
-FILMS = ("sea", "wood", "lake", "town", "farm", "hill", "road")
+VIDEOS = ("sea", "wood", "lake", "town", "farm", "hill", "road")
 SECONDS = 30.0
 SMALLER = {
     "preprocess": "--rgb.short-side-px 32",
@@ -23,18 +23,18 @@ SMALLER = {
 
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory):
-    """Films, an export of Label Studio, and what the commands of the page make of them."""
+    """Videos, an export of Label Studio, and what the commands of the page make of them."""
     folder = tmp_path_factory.mktemp("events")
     rng, tasks = np.random.default_rng(0), []
-    for number, name in enumerate(FILMS):
+    for number, name in enumerate(VIDEOS):
         events = random_events(rng, seconds=SECONDS)
-        write_event_film(folder / "videos" / f"{name}.mp4", events, seconds=SECONDS, seed=number)
+        write_event_video(folder / "videos" / f"{name}.mp4", events, seconds=SECONDS, seed=number)
         regions = [{"value": {"start": start, "end": end, "labels": [label]}} for start, end, label in events]
         data = {"video": f"/data/upload/1/0a1b2c3d-{name}.mp4"}
         tasks.append({"id": number, "data": data, "annotations": [{"result": regions}]})
     (folder / "export.json").write_text(json.dumps(tasks))
     events = random_events(rng, seconds=SECONDS)
-    write_event_film(folder / "new.mp4", events, seconds=SECONDS, seed=99)
+    write_event_video(folder / "new.mp4", events, seconds=SECONDS, seed=99)
     (folder / "new").mkdir()
     shutil.copy(folder / "new.mp4", folder / "new")
     rows = [f"new.mp4,{start},{end},{label}\n" for start, end, label in events]
@@ -54,7 +54,7 @@ def evaluate(folder, *options):
 
 
 @pytest.mark.slow
-def test_the_events_of_an_unseen_film_are_found(folder):
+def test_the_events_of_an_unseen_video_are_found(folder):
     status, out = evaluate(folder, "--annotations", str(folder / "truth.csv"), "--videos", str(folder / "new"))
     assert status == 0
     scores = json.loads(out.read_text())
@@ -68,13 +68,13 @@ def test_the_events_of_an_unseen_film_are_found(folder):
 
 
 @pytest.mark.slow
-def test_films_of_the_test_split_are_scored(folder):
+def test_videos_of_the_test_split_are_scored(folder):
     scores = json.loads((folder / "run" / "evaluation" / "test-over-time.json").read_text())
     rows = [line.split(",") for line in (folder / "clips.events.csv").read_text().splitlines()[1:]]
-    films = {film for film, split, *_ in rows if split == "test"}
-    assert {event["file"] for event in scores["events"]} <= films
-    assert scores["films"] == len(films)
-    assert scores["annotated"] == sum(film in films for film, *_ in rows)
+    videos = {video for video, split, *_ in rows if split == "test"}
+    assert {event["file"] for event in scores["events"]} <= videos
+    assert scores["films"] == len(videos)
+    assert scores["annotated"] == sum(video in videos for video, *_ in rows)
 
 
 @pytest.mark.slow
@@ -83,7 +83,7 @@ def test_what_counts_as_an_event_is_chosen_on_val_alone(folder, tmp_path, capsys
     before = chosen.read_text()
     assert json.loads(before)["films"] >= 1
     lines = (folder / "clips.events.csv").read_text().splitlines()
-    other = tmp_path / "other.csv"  # In the test films, everything is called something else.
+    other = tmp_path / "other.csv"  # In the test videos, everything is called something else.
     other.write_text("\n".join(re.sub("[a-z]+$", "car", line) if ",test," in line else line for line in lines))
     chosen.unlink()
     assert evaluate(folder, "--annotations", str(other), "--videos", str(folder / "videos"))[0] == 0
@@ -99,13 +99,13 @@ def test_what_is_missing_is_said_in_one_line(folder, capsys):
     for options, reason in (
         (["--clips", "3"], "--clips changes nothing with --over-time; leave it out"),
         ([], "--over-time needs --annotations"),
-        (["--annotations", table, "--videos", str(folder / "new")], "names no film of test below"),
+        (["--annotations", table, "--videos", str(folder / "new")], "names no video of test below"),
     ):
         assert evaluate(folder, *options)[0] == 1
         assert reason in capsys.readouterr().err
     (folder / "bad").mkdir()
-    (folder / "bad" / "new.mp4").write_bytes(b"no film")
+    (folder / "bad" / "new.mp4").write_bytes(b"no video")
     assert evaluate(folder, "--annotations", str(folder / "truth.csv"), "--videos", str(folder / "bad"))[0] == 1
-    assert "none of the 1 films could be predicted" in capsys.readouterr().err
+    assert "none of the 1 videos could be predicted" in capsys.readouterr().err
     assert main(["evaluate", "--run", str(folder / "run"), "--annotations", table]) == 1
     assert "add --over-time" in capsys.readouterr().err

@@ -34,19 +34,19 @@ def export_network(run: str, out: Path) -> onnxruntime.InferenceSession:
     return onnxruntime.InferenceSession(out.read_bytes())
 
 
-def assert_answers_of_the_module(session: onnxruntime.InferenceSession, run: str, data: str) -> None:
+def assert_predictions_of_the_module(session: onnxruntime.InferenceSession, run: str, data: str) -> None:
     """Compare all outputs in batches of several sizes, also where a clip lacks a modality."""
     network = gblend.load_network(run)
     clips, names = network.open_clips(data), [output.name for output in session.get_outputs()]
     for batch in (batch for size in (1, 3, 7) for batch in DataLoader(clips, size)):
         arrays = {name: values.numpy() for name, values in batch["inputs"].items()}
         masks = {f"has_{name}": values.numpy() for name, values in batch["present"].items()}
-        answers = dict(zip(names, session.run(names, arrays | masks), strict=True))
+        predictions = dict(zip(names, session.run(names, arrays | masks), strict=True))
         with torch.inference_mode():
             expected = network(batch["inputs"], batch["present"])
-        assert list(answers) == [f"probabilities/{name}" for name in expected]
+        assert list(predictions) == [f"probabilities/{name}" for name in expected]
         for name, values in expected.items():
-            np.testing.assert_allclose(answers[f"probabilities/{name}"], values, atol=1e-5)
+            np.testing.assert_allclose(predictions[f"probabilities/{name}"], values, atol=1e-5)
 
 
 @pytest.mark.parametrize("cells", [(1, 1, 1), (1, 4, 4), (3, 2, 9), (5, 7, 8)])
@@ -59,7 +59,7 @@ def test_onnx_runtime_gives_the_probabilities_of_the_module(data, tmp_path, caps
     run = train_on(data, tmp_path / "run", "equal")
     session = export_network(run, tmp_path / "network.onnx")
     assert capsys.readouterr().out.splitlines()[-1] == str(tmp_path / "network.onnx")
-    assert_answers_of_the_module(session, run, data)
+    assert_predictions_of_the_module(session, run, data)
     described = {key: json.loads(text) for key, text in session.get_modelmeta().custom_metadata_map.items()}
     assert described["classes"] == ["a", "b", "c"]
     assert described["predict_by"] == "probabilities/stack"
@@ -84,7 +84,7 @@ def test_onnx_runtime_gives_the_probabilities_of_the_module(data, tmp_path, caps
 )
 def test_other_layers_can_be_exported(changes, data, tmp_path):
     run = train_on(data, tmp_path / "run", "naive", replace(CONFIG, epochs=1, model=replace(CONFIG.model, **changes)))
-    assert_answers_of_the_module(export_network(run, tmp_path / "network.onnx"), run, data)
+    assert_predictions_of_the_module(export_network(run, tmp_path / "network.onnx"), run, data)
 
 
 def test_a_network_of_tokens_with_several_tasks_and_an_own_modality_can_be_exported(tmp_path, capsys):
@@ -96,7 +96,7 @@ def test_a_network_of_tokens_with_several_tasks_and_an_own_modality_can_be_expor
     config = replace(CONFIG, epochs=1, modalities=("rgb", "pose"), model=model)
     run = train_on(data, tmp_path / "run", "equal", config)
     session = export_network(run, tmp_path / "network.onnx")
-    assert_answers_of_the_module(session, run, data)
+    assert_predictions_of_the_module(session, run, data)
     main_outputs = json.loads(session.get_modelmeta().custom_metadata_map["predict_by"])
     assert main_outputs == {"action": "probabilities/action/stack", "event": "probabilities/event/stack"}
     assert set(main_outputs.values()) <= {output.name for output in session.get_outputs()}

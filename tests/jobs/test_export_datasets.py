@@ -23,7 +23,7 @@ from tests.gblend.noisy_dataset import ACTION, EVENT, write_noisy
 from tests.gblend.shards import gradient_clip, write_dataset, write_done
 from tests.pipelines.corrected_jobs import AFTER, BEFORE, config
 from tests.pipelines.one_process import write_in_one_process
-from tests.pipelines.small_jobs import run, write_films
+from tests.pipelines.small_jobs import run, write_videos
 
 pytestmark = pytest.mark.slow
 
@@ -39,7 +39,7 @@ def corrected(tmp_path_factory) -> Path:
     """Return a dataset whose labels, splits and groups were corrected after its shards were made."""
     folder = tmp_path_factory.mktemp("corrected")
     videos = folder / "videos"
-    write_films(videos)
+    write_videos(videos)
     with pytest.MonkeyPatch.context() as patch:
         write_in_one_process(patch)
         run(config(videos, folder, BEFORE))
@@ -47,14 +47,14 @@ def corrected(tmp_path_factory) -> Path:
     return folder / "data"
 
 
-def pictures_in(data: Path) -> dict[str, list[bytes]]:
+def images_in(data: Path) -> dict[str, list[bytes]]:
     """Read the stored JPEGs of every clip with pyarrow alone."""
-    pictures = {}
+    images = {}
     for path in data.rglob("rgb.arrow"):
         with pa.memory_map(str(path)) as file:
             for row in pa.ipc.open_file(file).read_all().to_pylist():
-                pictures[row["clip_id"]] = row["frames"]
-    return pictures
+                images[row["clip_id"]] = row["frames"]
+    return images
 
 
 def export(kind: str, data: str | Path, out: Path, *flags: str) -> None:
@@ -68,7 +68,7 @@ def samples(out: Path, split: str) -> list[dict]:
 
 
 def rows_of(out: Path, cache: Path) -> dict[str, datasets.Dataset]:
-    """Read all splits with `datasets` alone. Pictures stay encoded."""
+    """Read all splits with `datasets` alone. Images stay encoded."""
     loaded = datasets.load_dataset(str(out), cache_dir=str(cache))
     raw = datasets.List(datasets.Image(decode=False))
     return {name: split.cast_column("rgb", raw) for name, split in loaded.items()}
@@ -80,10 +80,10 @@ def expected_clips(split: str) -> dict[str, tuple[str, str]]:
     return {name: (label, group) for name, (of_split, label, group) in rows.items() if of_split == split}
 
 
-def test_webdataset_reads_labels_groups_times_and_the_stored_pictures(corrected, tmp_path):
+def test_webdataset_reads_labels_groups_times_and_the_stored_images(corrected, tmp_path):
     export("webdataset", corrected, tmp_path / "out")
     classes = json.loads((tmp_path / "out" / "description.json").read_text())["classes"]["label"]
-    stored, splits_of = pictures_in(corrected), defaultdict(set)
+    stored, splits_of = images_in(corrected), defaultdict(set)
     for split in SPLITS:
         found = {}
         for sample in samples(tmp_path / "out", split):
@@ -100,17 +100,17 @@ def test_webdataset_reads_labels_groups_times_and_the_stored_pictures(corrected,
     assert all(len(splits) == 1 for splits in splits_of.values())
 
 
-def test_hugging_face_reads_labels_groups_times_and_the_stored_pictures(corrected, tmp_path):
+def test_hugging_face_reads_labels_groups_times_and_the_stored_images(corrected, tmp_path):
     export("huggingface", corrected, tmp_path / "out")
     loaded = rows_of(tmp_path / "out", tmp_path / "cache")
     assert set(loaded) == set(SPLITS.values())
-    stored = pictures_in(corrected)
+    stored = images_in(corrected)
     for split, name in SPLITS.items():
         classes = loaded[name].features["label"]
         rows = list(loaded[name])
         assert {row["clip_id"]: (classes.int2str(row["label"]), row["group"]) for row in rows} == expected_clips(split)
         for row in rows:
-            assert [picture["bytes"] for picture in row["rgb"]] == stored[row["clip_id"]]
+            assert [image["bytes"] for image in row["rgb"]] == stored[row["clip_id"]]
             assert row["rgb_times_s"] == pytest.approx([0.0, 0.2], abs=0.05)
             assert row["duration_s"] == pytest.approx(0.4, abs=0.05)
             assert np.shape(row["logmel"]) == (40, 40)
@@ -118,9 +118,9 @@ def test_hugging_face_reads_labels_groups_times_and_the_stored_pictures(correcte
     assert sum(map(len, groups)) == len(set.union(*groups))
 
 
-def test_lance_reads_labels_groups_times_and_the_stored_pictures(corrected, tmp_path):
+def test_lance_reads_labels_groups_times_and_the_stored_images(corrected, tmp_path):
     export("lance", corrected, tmp_path / "out")
-    stored, groups = pictures_in(corrected), []
+    stored, groups = images_in(corrected), []
     assert {path.name for path in (tmp_path / "out").iterdir()} == {f"{split}.lance" for split in SPLITS}
     for split in SPLITS:
         table = lance.dataset(tmp_path / "out" / f"{split}.lance")
@@ -178,7 +178,7 @@ def test_a_modality_does_not_replace_another_column(tmp_path, capsys):
     assert "the modality group has the name of another column" in capsys.readouterr().err
 
 
-def test_raw_pictures_become_png(tmp_path):
+def test_raw_images_become_png(tmp_path):
     spec = FeatureSpec(rgb=RgbSpec(codec="raw"), flow=FlowSpec(codec="raw"))
     clip = gradient_clip("a")
     export("webdataset", write_dataset(tmp_path / "data", {"train": [clip]}, spec=spec), tmp_path / "out")
@@ -189,14 +189,14 @@ def test_raw_pictures_become_png(tmp_path):
 
 def test_waveforms_stay_the_stored_flac_files(tmp_path):
     spec = FeatureSpec(modalities=("waveform",))
-    sound = (9000 * np.sin(np.arange(8000) / 9)).astype(np.int16)
+    audio = (9000 * np.sin(np.arange(8000) / 9)).astype(np.int16)
     data = write_dataset(
-        tmp_path / "data", {"train": [gradient_clip("a", waveform=sound), gradient_clip("b")]}, spec=spec
+        tmp_path / "data", {"train": [gradient_clip("a", waveform=audio), gradient_clip("b")]}, spec=spec
     )
     export("webdataset", data, tmp_path / "tars")
     sounding, silent = samples(tmp_path / "tars", "train")
     assert "waveform.flac" not in silent
-    np.testing.assert_array_equal(soundfile.read(io.BytesIO(sounding["waveform.flac"]), dtype="int16")[0], sound)
+    np.testing.assert_array_equal(soundfile.read(io.BytesIO(sounding["waveform.flac"]), dtype="int16")[0], audio)
     export("huggingface", data, tmp_path / "tables")
     rows = datasets.load_dataset(str(tmp_path / "tables"), cache_dir=str(tmp_path / "cache"))["train"]
     assert rows.features["waveform"].sampling_rate == 16_000

@@ -10,7 +10,7 @@ from torchvision.models.optical_flow import raft_small
 from gblend.jobs.cli import main, run
 from gblend.jobs.preprocess import FLOW, LOGMEL
 from gblend.schemas.flow import FlowSpec
-from gblend.schemas.logmel import LogmelNumbers, LogmelSpec
+from gblend.schemas.logmel import LogmelParams, LogmelSpec
 from tests.media import ordinary_clip
 
 
@@ -34,7 +34,7 @@ def test_custom_numbers_have_flags_of_their_own():
     _, logmel = specs_of(
         *("--logmel.recipe", "custom", "--logmel.custom.mels", "80", "--logmel.custom.fft-samples", "1024")
     )
-    assert logmel == LogmelSpec(recipe="custom", custom=LogmelNumbers(mels=80, fft_samples=1024))
+    assert logmel == LogmelSpec(recipe="custom", custom=LogmelParams(mels=80, fft_samples=1024))
 
 
 @pytest.mark.parametrize("algorithm", ["dis", "farneback", "tvl1", "raft"])
@@ -54,7 +54,7 @@ def test_the_weights_of_raft_are_a_flag():
         (("--flow.algorithm", "tvl1", "--flow.preset", "medium"), "flow.preset is an option of the algorithm dis"),
     ],
 )
-def test_what_does_not_fit_together_is_refused_with_a_remedy(arguments, message, capsys):
+def test_what_does_not_fit_together_is_refused_with_a_hint(arguments, message, capsys):
     def job(*, flow: FlowSpec = FLOW, logmel: LogmelSpec = LOGMEL) -> None:
         raise AssertionError("called")
 

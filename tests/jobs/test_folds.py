@@ -37,18 +37,18 @@ FOLD_OF = {f"{i:02}.mp4": "" if i == 30 else str(8 + i // 2 % 3) for i in range(
 def data(tmp_path_factory, ray_session) -> str:
     root = tmp_path_factory.mktemp("folds")
     for i, name in enumerate(FOLD_OF):
-        ordinary_clip(root / "videos" / name, seconds=0.4, hz=300 + 300 * (i % 2) + i)  # Equal films would be copies.
+        ordinary_clip(root / "videos" / name, seconds=0.4, hz=300 + 300 * (i % 2) + i)  # Equal videos would be copies.
     rows = [f"{name},train,{'ab'[i % 2]},{fold}" for i, (name, fold) in enumerate(FOLD_OF.items())]
     rows[1] = rows[1].replace("train", "val")
     (root / "clips.csv").write_text("\n".join(["path,split,label,fold", *rows]))
     clips = manifest["csv"](
         annotations=str(root / "clips.csv"),
         flags=SpanFlags(videos=str(root / "videos"), out=str(root / "clips.parquet")),
-    ).place
+    ).path
     rgb = RgbSpec(fps=5.0, fixed_size_px=(24, 24))
     return preprocess(
         manifest=clips, videos=str(root / "videos"), out=str(root / "data"), modalities=("rgb", "logmel"), rgb=rgb
-    ).place
+    ).path
 
 
 @pytest.mark.parametrize(("fold", "val"), [("8", "9"), ("9", "10"), ("10", "8")])
@@ -71,10 +71,10 @@ def test_the_fold_of_a_run_counts_only_for_the_clips_that_it_was_trained_on(data
 def test_a_comparison_over_folds(data, tmp_path, capsys):
     out = str(tmp_path / "comparison")
     result = compare(config=CONFIG, data=data, out=out, methods=("naive", "equal"), folds="fold")
-    said = capsys.readouterr().out
-    assert "clips by fold: 8 10, 9 10, 10 10" in said
-    assert "clips without fold, which are left out: 1" in said
-    assert "Mean ± standard deviation over folds" in " ".join(said.split())
+    logged = capsys.readouterr().out
+    assert "clips by fold: 8 10, 9 10, 10 10" in logged
+    assert "clips without fold, which are left out: 1" in logged
+    assert "Mean ± standard deviation over folds" in " ".join(logged.split())
     table = json.loads((tmp_path / "comparison" / "table.json").read_text())
     assert (table["folds"], table["clips"]) == (3, 30)
     runs = load_runs(out)
@@ -85,7 +85,7 @@ def test_a_comparison_over_folds(data, tmp_path, capsys):
     assert "not only in method and seed" not in (tmp_path / "comparison" / "report.html").read_text()
     scored = evaluate(run=f"{out}/runs/naive-s1", data=data, split="test", clips=1)
     assert json.loads(Path(scored.place).read_text())["clips"] == 10
-    assert result.place.endswith("report.html")
+    assert result.path.endswith("report.html")
 
 
 @pytest.mark.parametrize(

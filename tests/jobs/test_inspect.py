@@ -36,10 +36,10 @@ def test_json_is_one_document_and_nothing_else(tmp_path, capsys):
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        ([], "name one data set: gblend inspect DATA"),
-        (["a", "--data", "b"], "name one data set: gblend inspect DATA"),
+        ([], "name one dataset: gblend inspect DATA"),
+        (["a", "--data", "b"], "name one dataset: gblend inspect DATA"),
         (["nowhere"], "nowhere/dataset.json does not exist: "),
-        (["nowhere", "--clips", "a"], "clips are for the picture; name its file with --contact-sheet FILE.png"),
+        (["nowhere", "--clips", "a"], "clips are for the image; name its file with --contact-sheet FILE.png"),
     ],
 )
 def test_what_cannot_be_inspected_is_one_clear_line(arguments, message, capsys):
@@ -58,7 +58,7 @@ def test_a_sheet_that_cannot_be_drawn_leaves_nothing_on_standard_output(tmp_path
     assert "sheet.gif has another suffix" in captured.err
 
 
-def test_a_data_set_in_a_bucket_is_what_the_local_one_is(tmp_path, capsys, s3_client, s3_bucket):
+def test_a_dataset_in_a_bucket_is_what_the_local_one_is(tmp_path, capsys, s3_client, s3_bucket):
     write_dataset(tmp_path / "data")
     for path in (tmp_path / "data").rglob("*"):
         if path.is_file():

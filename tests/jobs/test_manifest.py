@@ -117,22 +117,22 @@ def test_events_become_clips_and_a_table_of_events(tmp_path, capsys):
     assert read_manifest(str(tmp_path / "again.parquet")).table.equals(read_manifest(out).table)
 
 
-def test_added_and_moved_films_change_no_split_of_the_others(tmp_path):
-    films, clips = tmp_path / "films", str(tmp_path / "clips.parquet")
+def test_added_and_moved_videos_change_no_split_of_the_others(tmp_path):
+    videos, clips = tmp_path / "films", str(tmp_path / "clips.parquet")
     for label in "abc":
-        (films / label).mkdir(parents=True)
+        (videos / label).mkdir(parents=True)
         for i in range(12):
-            (films / label / f"{label}{'xyzuvwklmnop'[i]}.mp4").write_bytes(f"{label}{i}".encode())
+            (videos / label / f"{label}{'xyzuvwklmnop'[i]}.mp4").write_bytes(f"{label}{i}".encode())
 
     def draw(*flags: str) -> dict[str, str]:
-        assert main(["manifest", "folder", "--videos", str(films), "--out", clips, "--quiet", *flags]) == 0
+        assert main(["manifest", "folder", "--videos", str(videos), "--out", clips, "--quiet", *flags]) == 0
         table = pq.read_table(clips)
         return dict(zip(table["uri"].to_pylist(), table["split"].to_pylist(), strict=True))
 
     before = draw()
     for i in range(8):
-        (films / "a" / f"new{'xyzuvwkl'[i]}.mp4").write_bytes(f"n{i}".encode())
-    (films / "b" / "bx.mp4").rename(films / "c" / "bx.mp4")
+        (videos / "a" / f"new{'xyzuvwkl'[i]}.mp4").write_bytes(f"n{i}".encode())
+    (videos / "b" / "bx.mp4").rename(videos / "c" / "bx.mp4")
     after = draw()
     assert {uri: split for uri, split in after.items() if uri in before} == {
         uri: split for uri, split in before.items() if uri != "b/bx.mp4"
@@ -141,15 +141,13 @@ def test_added_and_moved_films_change_no_split_of_the_others(tmp_path):
     assert [*draw("--test", "0.3").values()].count("test") > 9
 
 
-def test_added_films_with_events_change_no_split_of_the_others(tmp_path, capsys):
+def test_added_videos_with_events_change_no_split_of_the_others(tmp_path, capsys):
     videos, clips = tmp_path / "v", str(tmp_path / "clips.parquet")
     names = ("sea", "wood", "lake", "town", "farm", "hill", "road", "yard", "moor", "dune", "cave", "isle")
 
     def draw(count: int, *flags: str) -> dict[str, str]:
         for at, name in enumerate(names[:count]):  # No two are copies.
-            write_media(
-                videos / f"{name}.mkv", pts_s=steady(4.0, fps=5.0), picture=lambda _, at=at: gray_level(20 * at)
-            )
+            write_media(videos / f"{name}.mkv", pts_s=steady(4.0, fps=5.0), image=lambda _, at=at: gray_level(20 * at))
         rows = [f"{name}.mkv,1,3,{label}\n" for name in names[:count] for label in ("dog", "cat")[: 1 + count % 2]]
         (tmp_path / "events.csv").write_text("".join(["file,start,end,label\n", *rows]))
         command = ["manifest", "events", "--annotations", str(tmp_path / "events.csv"), "--videos", str(videos)]
@@ -161,7 +159,7 @@ def test_added_films_with_events_change_no_split_of_the_others(tmp_path, capsys)
         before = draw(5)
     capsys.readouterr()
     after = draw(12)
-    assert {film: after[film] for film in before} == before
-    assert "5 films keep their split of the earlier manifest" in capsys.readouterr().out
+    assert {video: after[video] for video in before} == before
+    assert "5 videos keep their split of the earlier manifest" in capsys.readouterr().out
     assert [*after.values()].count("test") >= 1
     assert [*draw(12, "--test", "0.5").values()].count("test") == 6

@@ -48,10 +48,10 @@ def splits_by_group(rows):
     return splits
 
 
-def test_crema_d_has_every_actor_in_one_split_and_prefers_videos_to_sound(make):
+def test_crema_d_has_every_actor_in_one_split_and_prefers_videos_to_audio(make):
     names = lines("crema-d/names.txt")
-    sounds = [f"AudioWAV/{name[:-4]}.wav" for name in names]
-    rows, report = make("crema-d", [*(f"VideoFlash/{name}" for name in names), *sounds])
+    waveforms = [f"AudioWAV/{name[:-4]}.wav" for name in names]
+    rows, report = make("crema-d", [*(f"VideoFlash/{name}" for name in names), *waveforms])
     assert len(rows) == len(names) == 40
     assert {row["uri"][:11] for row in rows} == {"VideoFlash/"}
     words = {"ANG": "anger", "DIS": "disgust", "FEA": "fear", "HAP": "happy", "NEU": "neutral", "SAD": "sad"}
@@ -113,9 +113,9 @@ def test_ucf101_keeps_source_videos_together_and_says_which_classes_are_silent(m
     assert {row["uri"] for row in rows if row["split"] != "test"} == set(train)
     assert all(row["uri"].split("/")[0] == row["label"] for row in rows)
     assert all(len(splits) == 1 for splits in splits_by_group(rows).values())
-    assert "clips are of classes without any sound" in report
+    assert "clips are of classes without any audio" in report
     heard, report = make("ucf101", [], "--annotations", str(LISTS / "ucf101"), "--keep", "with-sound", "--val", "0")
-    assert "ignored media files 0" in report  # The clips without sound are counted in a note.
+    assert "ignored media files 0" in report  # The clips without audio are counted in a note.
     assert {row["label"] for row in rows} - {row["label"] for row in heard} >= {"Basketball"}
     assert {row["split"] for row in heard} == {"train", "test"}
 

@@ -30,9 +30,9 @@ def make(tmp_path, monkeypatch, capsys):
         monkeypatch.chdir(CASES / case)
         out = tmp_path / "clips.parquet"
         status = main(["manifest", *words, "--videos", str(tmp_path / "videos"), "--out", str(out)])
-        said = capsys.readouterr()
+        logged = capsys.readouterr()
         if status:
-            return said.err, said.out
+            return logged.err, logged.out
         table = pq.read_table(out)
         rows = table.to_pylist()
         for task in decode_tasks(table.schema.metadata, what=case):
@@ -41,7 +41,7 @@ def make(tmp_path, monkeypatch, capsys):
                 row["label"] = [task.classes[each] for each in code] if isinstance(code, list) else code
                 row["label"] = task.classes[code] if isinstance(code, int) else row["label"]
                 row["code"] = code
-        return rows, said.out
+        return rows, logged.out
 
     return run
 
@@ -160,8 +160,8 @@ def test_resource_forks_of_macos_are_no_clips(make):
     assert "files that are not media: hidden 4" in report
 
 
-def test_sound_beside_a_video_is_no_clip_of_its_own(make):
-    rows, report = make("folder_sound_beside_video")
+def test_audio_beside_a_video_is_no_clip_of_its_own(make):
+    rows, report = make("folder_audio_beside_video")
     assert sorted(row["uri"] for row in rows) == ["cat/3.mp4", "dog/1.mp4", "dog/2.mp4"]
     assert "ignored media files 3" in report
 

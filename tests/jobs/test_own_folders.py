@@ -67,7 +67,7 @@ def test_training_works_beside_them(packages, tmp_path):
     assert load_run(str(tmp_path / "run")).result.epochs == 1
 
 
-def test_the_old_import_names_answer_where_the_user_has_no_such_folder(packages, tmp_path):
+def test_the_old_import_names_prediction_where_the_user_has_no_such_folder(packages, tmp_path):
     program = "import jobs.recipes, schemas, gblend.schemas; print(schemas.FeatureSpec is gblend.schemas.FeatureSpec)"
     assert run(packages, "-c", program, cwd=tmp_path) == "True\n"
     assert "usage: gblend train" in run(packages, "-m", "jobs.train", "--help", cwd=tmp_path)

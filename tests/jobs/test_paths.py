@@ -18,15 +18,15 @@ def test_a_run_on_s3_is_found_again_whether_urls_end_with_a_slash_or_not(s3_clie
     for path in filter(Path.is_file, local.rglob("*")):
         s3_client.put_object(Bucket=s3_bucket, Key=f"data/{path.relative_to(local)}", Body=path.read_bytes())
     url = f"s3://{s3_bucket}"
-    said = []
+    logged = []
     for end in ("/", ""):
         gblend.jobs.train.train(
             config=replace(CONFIG, epochs=1), data=f"{url}/data{end}", out=f"{url}/run{end}", method="uni:logmel"
         )
-        said.append(capsys.readouterr().out)
-    assert ["to train: 1 run" in lines for lines in said] == [True, False]
+        logged.append(capsys.readouterr().out)
+    assert ["to train: 1 run" in lines for lines in logged] == [True, False]
     for end in ("/", ""):
-        assert gblend.jobs.evaluate.evaluate(run=f"{url}/run{end}", data=f"{url}/data{end}", clips=1).place == (
+        assert gblend.jobs.evaluate.evaluate(run=f"{url}/run{end}", data=f"{url}/data{end}", clips=1).path == (
             f"{url}/run/evaluation/test-1xcentre.json"
         )
     keys = [item["Key"] for item in s3_client.list_objects_v2(Bucket=s3_bucket)["Contents"]]

@@ -41,7 +41,7 @@ COUNTS = {"train": 12, "val": 3, "test": 4}
 VIEWS = Views(windows_in_time=3, crops="three")
 
 
-def picture(i: int, level: int) -> np.ndarray:
+def frame(i: int, level: int) -> np.ndarray:
     image = gray_level(level, height=24, width=32)
     image[4:12, (2 * i) % 24 : (2 * i) % 24 + 8] = 255
     return image
@@ -49,7 +49,7 @@ def picture(i: int, level: int) -> np.ndarray:
 
 @pytest.fixture(scope="module")
 def made(tmp_path_factory) -> tuple[str, Path]:
-    """A data set made by the pipeline, and its videos; one of test has no sound, one of each split is short."""
+    """A dataset made by the pipeline, and its videos; one of test has no audio, one of each split is short."""
     root = tmp_path_factory.mktemp("predict")
     videos, entries = root / "videos", []
     job = PreprocessConfig(manifest="", out=str(root / "data"), videos=str(videos), features=FEATURES)
@@ -61,8 +61,8 @@ def made(tmp_path_factory) -> tuple[str, Path]:
             write_media(
                 videos / name,
                 pts_s=steady(seconds),
-                picture=lambda at, i=i: picture(at, 40 + 60 * (i % 3)),
-                sound=None if split == "test" and i == 2 else tone(300.0 * (1 + i % 3), seconds=seconds),
+                frame=lambda at, i=i: frame(at, 40 + 60 * (i % 3)),
+                audio=None if split == "test" and i == 2 else tone(300.0 * (1 + i % 3), seconds=seconds),
             )
             labels = {"label.action": i % 3, "label.event": [at for at in (0, 1) if (i + at) % 2]}
             rows.append({"clip_id": name, "uri": name, "split": split, "group": name, **labels})
@@ -90,14 +90,14 @@ def of_shards(run: str, data: str) -> list[dict[str, np.ndarray]]:
     trained, test = open_evaluation(run, data, "test", VIEWS)
     clips = [{} for _ in test.clips.index.clip_ids]
     for key, outputs in measure_views(trained.model, test.clips, spec=trained.spec).items():
-        said = {head: (outputs.log_probs[at], outputs.counted[at]) for at, head in enumerate(outputs.heads)}
+        logged = {head: (outputs.log_probs[at], outputs.counted[at]) for at, head in enumerate(outputs.heads)}
         if trained.choices:
             joined = predictors(outputs, trained.choices[key])
-            said |= {way: (one.log_probs, one.answered) for way, one in joined}
+            logged |= {way: (one.log_probs, one.has_prediction) for way, one in joined}
         if trained.refitted is not None:
             again = measure_views(trained.refitted, test.clips, spec=trained.spec)[key]
-            said["refit"] = again.log_probs[0], again.counted[0]
-        for name, (log_probs, counted) in said.items():
+            logged["refit"] = again.log_probs[0], again.counted[0]
+        for name, (log_probs, counted) in logged.items():
             for at in np.flatnonzero(counted):
                 clips[at][f"{key}/{name}"] = np.exp(log_probs[at])
     return clips
@@ -112,7 +112,7 @@ def test_a_file_says_what_the_shard_made_of_it_says(made, equal):
             np.testing.assert_allclose(found[name], values, rtol=1e-4, err_msg=name)
 
 
-def test_a_network_of_pictures_alone_is_asked_at_the_same_moments_without_computing_flow(made, tmp_path):
+def test_a_network_of_frames_alone_is_asked_at_the_same_moments_without_computing_flow(made, tmp_path):
     data, videos = made
     run = train_on(data, tmp_path, "uni:rgb", replace(CONFIG, epochs=1))
     assert required_modalities(load_trained(run)) == ("rgb",)
@@ -124,7 +124,7 @@ def test_a_network_of_pictures_alone_is_asked_at_the_same_moments_without_comput
 
 
 @pytest.mark.parametrize("policy", ["zero", "drop"])
-def test_without_sound_heads_that_need_it_say_so_and_the_fused_one_follows_the_policy(made, equal, policy):
+def test_without_audio_heads_that_need_it_say_so_and_the_fused_one_follows_the_policy(made, equal, policy):
     trained = load_trained(equal)
     trained = replace(trained, config=replace(trained.config, missing=policy))
     job = decode_job(trained, limits=DecodeLimits())
@@ -133,9 +133,9 @@ def test_without_sound_heads_that_need_it_say_so_and_the_fused_one_follows_the_p
     needs_all = {f"{task}/{way}" for task in ("action", "event") for way in ("fused", "refit")}
     silent = {"action/logmel", "event/logmel"} | (needs_all if policy == "drop" else set())
     assert found.missing.keys() == silent
-    assert found.missing["event/logmel"] == "no sound"
+    assert found.missing["event/logmel"] == "no audio"
     if policy == "drop":
-        assert found.missing["action/fused"].startswith("no sound (trained with --missing drop")
+        assert found.missing["action/fused"].startswith("no audio (trained with --missing drop")
     assert {"action/rgb", "action/stack", "event/mean"} <= found.probabilities.keys()
 
 
@@ -163,7 +163,7 @@ def test_classes_come_by_name_the_likeliest_first(made, equal, capsys):
     assert (line["predict_by"], line["duration_s"]) == ("stack", pytest.approx(0.88))  # 22 frames, 25 a second
 
 
-def test_a_line_begins_with_the_answer_of_the_main_predictor_for_every_task(made, equal, capsys):
+def test_a_line_begins_with_the_prediction_of_the_main_predictor_for_every_task(made, equal, capsys):
     assert main(["predict", "--run", equal, "--clips", "1", str(made[1] / "test-0.mkv")]) == 0
     (line,) = lines_of(capsys)
     assert list(line)[:3] == ["class", "probability", "file"]
@@ -172,15 +172,15 @@ def test_a_line_begins_with_the_answer_of_the_main_predictor_for_every_task(made
         assert (line["class"][task], line["probability"][task]) == (best["class"], best["probability"])
 
 
-def test_events_of_every_task_go_to_a_table_and_a_broken_film_costs_only_itself(made, equal, tmp_path, capsys):
+def test_events_of_every_task_go_to_a_table_and_a_broken_video_costs_only_itself(made, equal, tmp_path, capsys):
     (tmp_path / "broken.mp4").write_bytes(b"\0" * 5000)
-    film, out = str(made[1] / "test-0.mkv"), tmp_path / "events.csv"
+    video, out = str(made[1] / "test-0.mkv"), tmp_path / "events.csv"
     always = ["--every", "0.3", "--threshold", "0", "--smooth", "1"]
-    assert main(["predict", "--run", equal, *always, "--out", str(out), str(tmp_path / "broken.mp4"), film]) == 0
+    assert main(["predict", "--run", equal, *always, "--out", str(out), str(tmp_path / "broken.mp4"), video]) == 0
     assert "broken.mp4\n  error: " in capsys.readouterr().err
     with out.open(newline="") as table:
         rows = list(csv.DictReader(table))
-    assert {row["file"] for row in rows} == {film}
+    assert {row["file"] for row in rows} == {video}
     # Each moment has one action, and every label of the multi-label task, whose threshold is 0.
     spans = {row["class"]: (float(row["start"]), float(row["end"])) for row in rows}
     assert spans["event/x"] == spans["event/y"] == (0.0, pytest.approx(0.88))
@@ -190,7 +190,7 @@ def test_events_of_every_task_go_to_a_table_and_a_broken_film_costs_only_itself(
 
 def test_label_studio_gets_frames_at_the_rate_of_its_project(made, equal, capsys):
     always = ["predict", "--run", equal, str(made[1] / "test-0.mkv"), "--every", "0.3", "--threshold", "0"]
-    for flags, last in (([], 21), (["--frame-rate", "50"], 44)):  # The film lasts 0.88 s.
+    for flags, last in (([], 21), (["--frame-rate", "50"], 44)):  # The video lasts 0.88 s.
         assert main([*always, "--format", "label-studio", *flags]) == 0
         (task,) = json.loads(capsys.readouterr().out)
         results = task["predictions"][0]["result"]
@@ -199,39 +199,39 @@ def test_label_studio_gets_frames_at_the_rate_of_its_project(made, equal, capsys
     assert "--frame-rate changes nothing without --format label-studio" in capsys.readouterr().err
 
 
-def test_subtitles_of_several_films_go_to_a_folder_and_text_to_the_terminal(made, equal, tmp_path, capsys):
-    films = [str(made[1] / f"test-{i}.mkv") for i in (0, 3)]
+def test_subtitles_of_several_videos_go_to_a_folder_and_text_to_the_terminal(made, equal, tmp_path, capsys):
+    videos = [str(made[1] / f"test-{i}.mkv") for i in (0, 3)]
     always = ["predict", "--run", equal, "--every", "0.5", "--threshold", "0"]
-    assert main([*always, "--format", "srt", "--out", str(tmp_path / "subtitles"), *films]) == 0
+    assert main([*always, "--format", "srt", "--out", str(tmp_path / "subtitles"), *videos]) == 0
     assert sorted(path.name for path in (tmp_path / "subtitles").iterdir()) == ["test-0.srt", "test-3.srt"]
     capsys.readouterr()
-    assert main([*always, "--format", "table", films[0]]) == 0
-    assert capsys.readouterr().out.startswith(f"{films[0]}: 3 events in 00:00:00\n  class")
-    assert main([*always, "--json", *films]) == 0
+    assert main([*always, "--format", "table", videos[0]]) == 0
+    assert capsys.readouterr().out.startswith(f"{videos[0]}: 3 events in 00:00:00\n  class")
+    assert main([*always, "--json", *videos]) == 0
     document = json.loads(capsys.readouterr().out)
-    assert [(line["file"], len(line["events"])) for line in document["files"]] == [(films[0], 3), (films[1], 3)]
+    assert [(line["file"], len(line["events"])) for line in document["files"]] == [(videos[0], 3), (videos[1], 3)]
 
 
-def test_films_of_the_same_name_have_a_file_each(made, equal, tmp_path):
-    films = []
+def test_videos_of_the_same_name_have_a_file_each(made, equal, tmp_path):
+    videos = []
     for number in range(4):
         folder = tmp_path / f"d{number}"
         folder.mkdir()
-        films.append(str(shutil.copy(made[1] / "test-0.mkv", folder / "cam.mkv")))
+        videos.append(str(shutil.copy(made[1] / "test-0.mkv", folder / "cam.mkv")))
     out = tmp_path / "events"
-    assert main(["predict", "--run", equal, *films, "--every", "1", "--format", "srt", "--out", str(out)]) == 0
+    assert main(["predict", "--run", equal, *videos, "--every", "1", "--format", "srt", "--out", str(out)]) == 0
     assert len(list(out.iterdir())) == 4
 
 
-def test_one_film_has_its_file_in_the_folder_too(made, equal, tmp_path):
-    film, out = str(made[1] / "test-0.mkv"), tmp_path / "events"
-    assert main(["predict", "--run", equal, film, "--every", "1", "--format", "srt", "--out", str(out)]) == 0
+def test_one_video_has_its_file_in_the_folder_too(made, equal, tmp_path):
+    video, out = str(made[1] / "test-0.mkv"), tmp_path / "events"
+    assert main(["predict", "--run", equal, video, "--every", "1", "--format", "srt", "--out", str(out)]) == 0
     assert [path.name for path in out.rglob("*.srt")] == ["test-0.srt"]
 
 
 def test_events_in_a_named_format_are_printed_beside_a_page(made, equal, tmp_path, capsys):
-    film, page = str(made[1] / "test-0.mkv"), tmp_path / "page.html"
-    always = ["predict", "--run", equal, film, "--every", "0.2", "--threshold", "0.3", "--page", str(page)]
+    video, page = str(made[1] / "test-0.mkv"), tmp_path / "page.html"
+    always = ["predict", "--run", equal, video, "--every", "0.2", "--threshold", "0.3", "--page", str(page)]
     assert main([*always, "--format", "csv"]) == 0
     printed = capsys.readouterr().out.splitlines()
     assert "start" in printed[0]
@@ -240,9 +240,9 @@ def test_events_in_a_named_format_are_printed_beside_a_page(made, equal, tmp_pat
     assert capsys.readouterr().out.splitlines() == [str(page)]
 
 
-def test_a_page_links_the_film_and_changes_no_event(made, equal, tmp_path, capsys):
-    film, page, out = str(made[1] / "test-0.mkv"), tmp_path / "page.html", tmp_path / "events.csv"
-    always = ["predict", "--run", equal, film, "--every", "0.2", "--threshold", "0.3", "--out", str(out)]
+def test_a_page_links_the_video_and_changes_no_event(made, equal, tmp_path, capsys):
+    video, page, out = str(made[1] / "test-0.mkv"), tmp_path / "page.html", tmp_path / "events.csv"
+    always = ["predict", "--run", equal, video, "--every", "0.2", "--threshold", "0.3", "--out", str(out)]
     assert main(always) == 0
     events = out.read_text()
     assert main([*always, "--page", str(page)]) == 0
@@ -251,9 +251,9 @@ def test_a_page_links_the_film_and_changes_no_event(made, equal, tmp_path, capsy
     text = page.read_text()
     link = re.search('<video src="([^"]*)"', text)
     assert link is not None
-    assert (tmp_path / link[1]).samefile(film)
+    assert (tmp_path / link[1]).samefile(video)
     assert "data:image/webp" in text
-    assert "level of the sound" in text
+    assert "level of the audio" in text
 
 
 def test_a_file_that_fails_is_a_line_and_the_job_goes_on(made, equal, tmp_path, capsys):
@@ -278,7 +278,7 @@ def test_a_folder_a_list_and_a_link_are_what_they_name(made, equal, tmp_path, ca
     (folder / "inner").mkdir(parents=True)
     (folder / "notes.txt").write_text("no video")
     (folder / "inner" / "a.mkv").write_bytes((videos / "test-0.mkv").read_bytes())
-    (folder / "inner" / "a.wav").write_bytes(b"the sound of the film, which is no clip")
+    (folder / "inner" / "a.wav").write_bytes(b"the audio of the video, which is no clip")
     (folder / "out.mkv").symlink_to(videos / "test-0.mkv")
     (tmp_path / "link.mkv").symlink_to(videos / "test-0.mkv")
     monkeypatch.setattr("sys.stdin", io.StringIO(f"{tmp_path / 'link.mkv'}\n\n"))
@@ -295,16 +295,16 @@ def test_a_folder_a_list_and_a_link_are_what_they_name(made, equal, tmp_path, ca
 
 
 def test_a_file_named_on_standard_input_is_answered_before_the_next_one_is_named(made, equal, capsys, monkeypatch):
-    answers = []
+    predictions = []
 
     def names():
         for number in (0, 3):
             yield f"{made[1]}/test-{number}.mkv\n"
-            answers.append(capsys.readouterr().out)
+            predictions.append(capsys.readouterr().out)
 
     monkeypatch.setattr("sys.stdin", names())
     assert main(["predict", "--run", equal, "--clips", "1", "-"]) == 0
-    assert [json.loads(answer)["file"][-5:] for answer in answers] == ["0.mkv", "3.mkv"]
+    assert [json.loads(prediction)["file"][-5:] for prediction in predictions] == ["0.mkv", "3.mkv"]
 
 
 def test_the_lines_can_go_to_a_file_which_is_then_the_result(made, equal, tmp_path, capsys):
@@ -316,7 +316,10 @@ def test_the_lines_can_go_to_a_file_which_is_then_the_result(made, equal, tmp_pa
 
 
 def test_a_csv_file_is_a_table_with_every_probability(made, equal, tmp_path, capsys):
-    out, files = tmp_path / "answers.csv", [str(made[1] / "test-3.mkv"), str(made[1] / "test-0.mkv"), "/nowhere/x.mp4"]
+    out, files = (
+        tmp_path / "predictions.csv",
+        [str(made[1] / "test-3.mkv"), str(made[1] / "test-0.mkv"), "/nowhere/x.mp4"],
+    )
     assert main(["predict", "--run", equal, "--out", str(out), *files, "--top", "1"]) == 0
     capsys.readouterr()
     with out.open(newline="") as table:
@@ -328,8 +331,8 @@ def test_a_csv_file_is_a_table_with_every_probability(made, equal, tmp_path, cap
         assert float(rows[0][f"action/{each['class']}"]) == pytest.approx(each["probability"])
     assert [row["file"] for row in rows] == files
     assert (rows[2]["action/class"], rows[2]["error"]) == ("", "there is no file /nowhere/x.mp4")
-    assert main(["predict", "--run", equal, "--out", "answers.parquet", files[0]]) == 1
-    assert "answers.parquet would hold JSON lines" in capsys.readouterr().err
+    assert main(["predict", "--run", equal, "--out", "predictions.parquet", files[0]]) == 1
+    assert "predictions.parquet would hold JSON lines" in capsys.readouterr().err
 
 
 def test_a_document_has_all_files_those_that_fail_as_well(made, equal, tmp_path, capsys):
@@ -344,12 +347,12 @@ def test_a_document_has_all_files_those_that_fail_as_well(made, equal, tmp_path,
     assert capsys.readouterr().out == ""
 
 
-def test_text_begins_with_the_answer_and_has_a_row_for_every_head_of_a_single_file(made, equal, capsys):
+def test_text_begins_with_the_prediction_and_has_a_row_for_every_head_of_a_single_file(made, equal, capsys):
     assert main(["predict", "--run", equal, "--format", "table", str(made[1] / "test-2.mkv")]) == 0
     out = capsys.readouterr().out
     rows = {line.split()[0] for line in out.splitlines() if line.startswith("  ") and line.strip()}
     assert {"action/rgb", "event/stack", "action/refit"} <= rows
-    assert "action/logmel: no answer, no sound" in out
+    assert "action/logmel: no prediction, no audio" in out
     files = [str(made[1] / f"test-{number}.mkv") for number in (1, 2)]
     assert main(["predict", "--run", equal, "--format", "table", "--top", "1", *files]) == 0
     assert [line.partition(": ")[0] for line in capsys.readouterr().out.splitlines()] == files
@@ -365,7 +368,7 @@ def test_text_begins_with_the_answer_and_has_a_row_for_every_head_of_a_single_fi
         (["--page", "a.html", "x.mp4"], "--page shows when the classes happen; add --every 1"),
         (["--format", "srt", "x.mp4"], "format srt is for events; add --every 1"),
         (["--format", "jsonl", "--out", "a.csv", "x.mp4"], "format jsonl does not fit a.csv"),
-        (["--every", "1", "--out", "a.srt", "x.mp4", "y.mp4"], "a file of the format srt describes one film"),
+        (["--every", "1", "--out", "a.srt", "x.mp4", "y.mp4"], "a file of the format srt describes one video"),
         (["--every", "1", "--out", "a.xlsx", "x.mp4"], "a.xlsx must end with .csv, .jsonl"),
         (["s3://user:secret@bucket/x.mp4"], "a URL must not hold credentials"),
     ],

@@ -25,7 +25,7 @@ ENCODER = "tests.jobs.tiny_encoder:TinyEncoder"
 
 @pytest.fixture(scope="module")
 def made(tmp_path_factory) -> tuple[str, Path]:
-    """A data set with embedded features, and its videos; test-1 is short and test-2 has no picture."""
+    """A dataset with embedded features, and its videos; test-1 is short and test-2 has no video."""
     short = [f"{split}-1" for split in ("train", "val", "test")]
     data, videos = write_tones(tmp_path_factory.mktemp("embedded"), FEATURES, train=12, short=short, blind=["test-2"])
     assert main(["embed", "--data", data, "--encoder", ENCODER, "--name", "look", "--fps", "5"]) == 0
@@ -34,7 +34,7 @@ def made(tmp_path_factory) -> tuple[str, Path]:
 
 @pytest.fixture(scope="module")
 def run(made, tmp_path_factory) -> str:
-    """A run that reads sound and embedded features, but no pictures: these must not move its windows."""
+    """A run that reads audio and embedded features, but no frames: these must not move its windows."""
     return train_on(made[0], tmp_path_factory.mktemp("run"), "equal", replace(CONFIG, modalities=("logmel", "look")))
 
 
@@ -43,47 +43,47 @@ def predictions(out: str) -> list[dict]:
     return [{head: {b["class"]: b["probability"] for b in best} for head, best in line.items()} for line in lines]
 
 
-def test_a_file_is_predicted_like_its_clip_in_the_data_set(made, run, capsys):
+def test_a_file_is_predicted_like_its_clip_in_the_dataset(made, run, capsys):
     data, videos = made
     files = [str(videos / f"test-{i}.mkv") for i in range(4)]
     assert main(["predict", "--run", run, "--clips", "1", *files]) == 0
     trained, test = open_evaluation(run, data, "test", Views(windows_in_time=1))
     (outputs,) = measure_views(trained.model, test.clips, spec=trained.spec).values()
-    for clip, answers in enumerate(predictions(capsys.readouterr().out)):
-        assert ("look" in answers) == (clip != 2)
+    for clip, predicted in enumerate(predictions(capsys.readouterr().out)):
+        assert ("look" in predicted) == (clip != 2)
         for head, log_probs, counted in zip(outputs.heads, outputs.log_probs, outputs.counted, strict=True):
-            assert (head in answers) == counted[clip]
+            assert (head in predicted) == counted[clip]
             if counted[clip]:
-                by_class = [answers[head][name] for name in ACTION.classes]
+                by_class = [predicted[head][name] for name in ACTION.classes]
                 np.testing.assert_allclose(by_class, np.exp(log_probs[clip]), rtol=1e-4)
 
 
-def test_the_step_of_a_film_as_short_as_its_window_has_the_answer_for_the_file(made, run, capsys):
-    films = [str(made[1] / f"test-{i}.mkv") for i in (0, 1, 3)]
-    assert main(["predict", "--run", run, "--clips", "1", *films]) == 0
-    answers = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
+def test_the_step_of_a_video_as_short_as_its_window_has_the_prediction_for_the_file(made, run, capsys):
+    videos = [str(made[1] / f"test-{i}.mkv") for i in (0, 1, 3)]
+    assert main(["predict", "--run", run, "--clips", "1", *videos]) == 0
+    predictions = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
     always = ["--every", "1", "--threshold", "0", "--format", "jsonl"]
-    assert main(["predict", "--run", run, *always, *films]) == 0
+    assert main(["predict", "--run", run, *always, *videos]) == 0
     events = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
-    for event, answer in zip(events, answers, strict=True):
-        assert (event["file"], event["class"]) == (answer["file"], answer["class"])
-        assert event["probability"] == pytest.approx(answer["probability"], abs=0.01)
-        assert (event["start"], event["end"]) == (0.0, pytest.approx(answer["duration_s"], abs=0.001))
+    for event, prediction in zip(events, predictions, strict=True):
+        assert (event["file"], event["class"]) == (prediction["file"], prediction["class"])
+        assert event["probability"] == pytest.approx(prediction["probability"], abs=0.01)
+        assert (event["start"], event["end"]) == (0.0, pytest.approx(prediction["duration_s"], abs=0.001))
 
 
-def test_films_on_a_cluster_have_the_same_events_in_the_same_order(ray_session, made, run, tmp_path, monkeypatch):
+def test_videos_on_a_cluster_have_the_same_events_in_the_same_order(ray_session, made, run, tmp_path, monkeypatch):
     (tmp_path / "broken.mp4").write_bytes(b"\0" * 5000)
-    films = [
+    videos = [
         str(made[1] / "test-3.mkv"),
         str(tmp_path / "broken.mp4"),
         *(str(made[1] / f"test-{i}.mkv") for i in (0, 1)),
     ]
     written = []
     for on_cluster in (False, True):
-        monkeypatch.setattr("gblend.jobs.predict_films.is_on_cluster", lambda on_cluster=on_cluster: on_cluster)
+        monkeypatch.setattr("gblend.jobs.predict_videos.is_on_cluster", lambda on_cluster=on_cluster: on_cluster)
         out, page = tmp_path / f"{on_cluster}.csv", tmp_path / f"{on_cluster}.html"
         always = ["--every", "0.2", "--threshold", "0", "--out", str(out), "--page", str(page)]
-        assert main(["predict", "--run", run, *always, *films]) == 0
+        assert main(["predict", "--run", run, *always, *videos]) == 0
         written.append((out.read_text(), page.read_text()))
     assert written[0] == written[1]
     assert list(dict.fromkeys(re.findall(r"/(test-\d)\.mkv", written[0][0]))) == ["test-3", "test-0", "test-1"]
@@ -91,7 +91,7 @@ def test_films_on_a_cluster_have_the_same_events_in_the_same_order(ray_session, 
 
 def test_the_head_of_the_features_says_what_the_file_lacks(made, run, capsys):
     assert main(["predict", "--run", run, str(made[1] / "test-2.mkv")]) == 0
-    assert json.loads(capsys.readouterr().out)["missing"]["look"] == "no picture"
+    assert json.loads(capsys.readouterr().out)["missing"]["look"] == "no video"
 
 
 def test_other_weights_are_refused_in_one_line(made, run, capsys, monkeypatch):
@@ -103,7 +103,7 @@ def test_other_weights_are_refused_in_one_line(made, run, capsys, monkeypatch):
     assert err.count("\n") == 1
 
 
-def test_a_run_that_names_no_encoder_needs_its_data_set(made, run, tmp_path, capsys):
+def test_a_run_that_names_no_encoder_needs_its_dataset(made, run, tmp_path, capsys):
     old = tmp_path / "run"
     old.mkdir()
     for file in Path(run).iterdir():
@@ -117,7 +117,7 @@ def test_a_run_that_names_no_encoder_needs_its_data_set(made, run, tmp_path, cap
     assert main(["predict", "--run", str(old), "--data", made[0], video]) == 0
 
 
-def test_a_data_set_with_features_of_another_encoder_cannot_be_evaluated(made, run, tmp_path, capsys):
+def test_a_dataset_with_features_of_another_encoder_cannot_be_evaluated(made, run, tmp_path, capsys):
     other = str(shutil.copytree(made[0], tmp_path / "other"))
     again = ["--encoder", ENCODER, "--name", "look", "--fps", "10", "--on-change", "redo"]
     assert main(["embed", "--data", other, *again]) == 0

@@ -10,7 +10,7 @@ import sys
 import pytest
 
 from gblend.durations import RECENT_S, Rate
-from gblend.jobs.progress import LINE_EVERY_S, in_words, said_now_and_then
+from gblend.jobs.progress import LINE_EVERY_S, in_words, periodic_log
 from tests.paths import ROOT
 
 pytestmark = pytest.mark.slow
@@ -28,7 +28,7 @@ def work() -> Result:
             time.sleep(0.15)
             say(f"sheep {done}")
             shown.step(done, 4, "all white")
-    return Result(place="the meadow", numbers={"sheep": 4})
+    return Result(path="the meadow", data={"sheep": 4})
 
 sys.exit(run(work))
 """
@@ -89,13 +89,13 @@ def test_only_what_is_known_is_told(given, words):
 
 
 def test_without_a_terminal_there_is_a_line_now_and_then():
-    clock, said = Clock(), []
-    step = said_now_and_then("predict", "files", say=said.append, clock=clock)
+    clock, logged = Clock(), []
+    step = periodic_log("predict", "files", say=logged.append, clock=clock)
     for done in range(1, 100):
         clock.now_s += 1.0
         step(done, 100, "")
-    assert len(said) == 99 // LINE_EVERY_S
-    assert said[0] == "predict: 30 of 100 files, 1.0 files/s, 1:10 left"
+    assert len(logged) == 99 // LINE_EVERY_S
+    assert logged[0] == "predict: 30 of 100 files, 1.0 files/s, 1:10 left"
 
 
 def piped(*arguments: str) -> tuple[str, str]:

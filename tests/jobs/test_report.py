@@ -66,11 +66,11 @@ def test_a_page_says_that_its_runs_were_trained_on_different_annotations(tmp_pat
         config = {**small_cpu().to_json(), "data": str(tmp_path / "data"), "annotations": annotations}
         config["data_fingerprint"] = annotations * 2
         write_run(tmp_path / method, result(method, 0, {"fused": 0.5}), history(("fused",), {}), config=config)
-    for runs, said in ((["naive", "equal"], True), (["naive"], False)):
+    for runs, logged in ((["naive", "equal"], True), (["naive"], False)):
         assert run(report, [*(str(tmp_path / name) for name in runs), "--out", str(tmp_path / "page.html")]) == 0
         text = (tmp_path / "page.html").read_text(encoding="utf-8")
-        assert ("trained on different versions of the annotations" in text) == said
-        assert ("Version 0a: naive. Version 1b: equal." in text) == said
+        assert ("trained on different versions of the annotations" in text) == logged
+        assert ("Version 0a: naive. Version 1b: equal." in text) == logged
         assert "differ in data_fingerprint" not in text
 
 
@@ -83,11 +83,11 @@ def test_runs_of_different_releases_differ_only_in_settings_that_both_know(tmp_p
     configs = {"naive": earlier, "equal": now, "online": {**now, "epochs": 9}}
     for method, config in configs.items():
         write_run(tmp_path / method, result(method, 0, {"fused": 0.5}), history(("fused",), {}), config=config)
-    for methods, said in ((["naive", "equal"], False), (["naive", "equal", "online"], True)):
+    for methods, logged in ((["naive", "equal"], False), (["naive", "equal", "online"], True)):
         assert run(report, [*(str(tmp_path / name) for name in methods), "--out", str(tmp_path / "page.html")]) == 0
         text = (tmp_path / "page.html").read_text(encoding="utf-8")
-        assert ("These runs differ in" in text) == said
-        assert ("These runs differ in epochs, not only" in text) == said
+        assert ("These runs differ in" in text) == logged
+        assert ("These runs differ in epochs, not only" in text) == logged
         assert "rgb, 2 frames" in text
 
 
@@ -108,7 +108,7 @@ def test_runs_and_data_on_s3_become_the_page_that_local_ones_become(tmp_path: Pa
         if path.is_file():
             s3_client.upload_file(str(path), s3_bucket, str(path.relative_to(tmp_path / "s3")))
     out = f"s3://{s3_bucket}/page.html"
-    assert report((f"s3://{s3_bucket}/cmp",), out=out).place == out
+    assert report((f"s3://{s3_bucket}/cmp",), out=out).path == out
     text = s3_client.get_object(Bucket=s3_bucket, Key="page.html")["Body"].read().decode()
     assert 'data-method="naive"' in text
     assert text.count('class="clip"') == 4
@@ -124,7 +124,7 @@ def test_single_runs_are_put_side_by_side(tmp_path: Path):
 def test_data_that_cannot_be_reached_and_unfinished_runs_are_said_on_the_page(tmp_path: Path):
     write_comparison(tmp_path / "cmp", tmp_path / "nowhere")
     write_json(str(tmp_path / "cmp" / "runs" / "online-s0" / "config.json"), {})
-    out = report((str(tmp_path / "cmp"),), out=str(tmp_path / "page.html")).place
+    out = report((str(tmp_path / "cmp"),), out=str(tmp_path / "page.html")).path
     text = Path(out).read_text(encoding="utf-8")
     assert "Sample clips and the data section are left out" in text
     assert "Not finished, so not on this page: online-s0." in text
@@ -136,7 +136,7 @@ def test_data_that_cannot_be_reached_and_unfinished_runs_are_said_on_the_page(tm
     [
         (["{tmp}/absent"], 1, "does not exist"),
         (["{tmp}/empty"], 1, "holds no result.json"),
-        (["{tmp}/cmp", "--data", "{tmp}/empty"], 1, "is not a finished data set"),
+        (["{tmp}/cmp", "--data", "{tmp}/empty"], 1, "is not a finished dataset"),
         (["{tmp}/cmp", "{tmp}/cmp"], 1, "two runs of"),
         ([], 1, "no run given"),
         (["{tmp}/cmp", "--oot", "x"], 2, "--out"),

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from gblend.jobs.manifest import manifest
-from gblend.jobs.manifest_output import Places
+from gblend.jobs.manifest_output import ManifestPaths
 from gblend.runs.finished_runs import load_run
 from tests.jobs.own_folders import LOSS, write_folders
 from tests.media import ordinary_clip
@@ -36,8 +36,8 @@ with connect():
         steps, deadline = [], time.monotonic() + 60
         while not steps and time.monotonic() < deadline:
             time.sleep(0.2)
-            with urllib.request.urlopen(dashboard + ray.get_runtime_context().get_job_id(), timeout=60) as answer:
-                steps = [step["name"] for each in json.load(answer)["datasets"] for step in each["operators"]]
+            with urllib.request.urlopen(dashboard + ray.get_runtime_context().get_job_id(), timeout=60) as response:
+                steps = [step["name"] for each in json.load(response)["datasets"] for step in each["operators"]]
         print("steps:", json.dumps(steps))
 """
 """Prints the working directory and where `schemas` comes from, of the driver and of a task on each of two nodes. Then
@@ -52,12 +52,12 @@ def root(tmp_path_factory) -> Path:
 
 @pytest.fixture(scope="module")
 def preprocessed(job_server, root) -> str:
-    """What a submitted job prints that makes a data set."""
+    """What a submitted job prints that makes a dataset."""
     for split, count in (("train", 6), ("val", 1), ("test", 1)):
         for label in ("a", "b"):
             for number in range(count):
                 ordinary_clip(root / "videos" / split / label / f"{number}.mp4")
-    clips = manifest["folder"](flags=Places(videos=str(root / "videos"), out=str(root / "clips.parquet"))).place
+    clips = manifest["folder"](flags=ManifestPaths(videos=str(root / "videos"), out=str(root / "clips.parquet"))).path
     line = f"--manifest {clips} --videos {root}/videos --out {root}/data --modalities rgb logmel --rgb.short-side-px 36"
     ended = job_server.ended("-c", WHERE, f"{job_server.address}/api/data/datasets/", *line.split())
     assert ended.returncode == 0, ended.stdout + ended.stderr
@@ -75,7 +75,7 @@ def test_driver_and_workers_of_both_nodes_import_the_packages_that_were_uploaded
 
 
 @pytest.mark.slow
-def test_a_submitted_preprocess_job_writes_the_data_set(preprocessed, root):
+def test_a_submitted_preprocess_job_writes_the_dataset(preprocessed, root):
     assert f"{root}/data" in preprocessed
     counts = json.loads((root / "data" / "dataset.json").read_text())["counts"]
     assert {split: counts[split]["ok"] for split in counts} == {"train": 12, "val": 2, "test": 2}

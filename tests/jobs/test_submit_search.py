@@ -92,8 +92,8 @@ def search(job_server, data, s3_client, tmp_path_factory) -> Interrupted:
         for process in descendants(os.getpid()):
             if "jobs.tune" in process.command and process.kind == "driver" and process.pid != client.pid:
                 os.kill(process.pid, signal.SIGKILL)
-        said, _ = client.communicate()
-        print(said)
+        logged, _ = client.communicate()
+        print(logged)
     before = {trial.number: len(trial.reached) for trial in load_trials(out)}
     assert main(line.removeprefix("-m jobs.").split()) == 0
     copy = tmp_path_factory.mktemp("search")

@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from gblend.jobs.cli import JobError, main, run
-from gblend.jobs.terminal import Result, say, say_aside, speaking, terminal_columns
+from gblend.jobs.terminal import Result, say, say_aside, terminal_columns, using_output_options
 from tests.paths import ROOT
 
 
@@ -27,40 +27,40 @@ def work(*, clips: int, rate: float = 0.5) -> Result:
     say("working")
     print("a library speaks")
     say_aside("half of it")
-    return Result(place="/out", text="a table", numbers={"clips": clips, "rate": rate})
+    return Result(path="/out", text="a table", data={"clips": clips, "rate": rate})
 
 
-def said(capsys, *arguments: str) -> tuple[str, str]:
+def logged(capsys, *arguments: str) -> tuple[str, str]:
     assert run(work, ["--clips", "3", *arguments]) == 0
     return capsys.readouterr()
 
 
 def test_lines_come_first_and_the_result_last(capsys):
-    out, err = said(capsys)
+    out, err = logged(capsys)
     assert out.splitlines() == ["working", "a library speaks", "a table", "/out"]
     assert err == "half of it\n"
 
 
 def test_a_quiet_job_says_its_result_alone(capsys):
-    out, err = said(capsys, "--quiet")
+    out, err = logged(capsys, "--quiet")
     assert out.splitlines() == ["a library speaks", "a table", "/out"]
     assert err == ""
 
 
 def test_a_document_is_all_of_standard_output_whoever_prints(capsys):
-    out, err = said(capsys, "--json")
+    out, err = logged(capsys, "--json")
     assert json.loads(out) == {"result": "/out", "clips": 3, "rate": 0.5}
     assert err.splitlines() == ["working", "a library speaks", "half of it"]
 
 
 def test_a_quiet_document_is_said_alone(capsys):
-    out, err = said(capsys, "--quiet", "--json")
+    out, err = logged(capsys, "--quiet", "--json")
     assert json.loads(out)["clips"] == 3
     assert err == "a library speaks\n"
 
 
 def test_what_is_not_finite_is_null_in_a_document_and_a_result_may_be_no_place(capsys):
-    assert run(lambda: Result(numbers={"loss": float("nan"), "all": [float("inf")]}), ["--json"]) == 0
+    assert run(lambda: Result(data={"loss": float("nan"), "all": [float("inf")]}), ["--json"]) == 0
     assert json.loads(capsys.readouterr().out) == {"result": None, "loss": None, "all": [None]}
 
 
@@ -72,8 +72,8 @@ def test_how_to_speak_may_stand_anywhere_on_the_line(capsys, line):
 
 def test_before_the_job_and_before_the_recipe_too(capsys):
     assert main(["--json", "inspect"]) == 1
-    assert capsys.readouterr() == ("", "error: name one data set: gblend inspect DATA\n")
-    assert run(lambda *, config: Result(numbers={"of": config}), ["--json", "small"], recipes={"small": lambda: 3}) == 0
+    assert capsys.readouterr() == ("", "error: name one dataset: gblend inspect DATA\n")
+    assert run(lambda *, config: Result(data={"of": config}), ["--json", "small"], recipes={"small": lambda: 3}) == 0
     assert json.loads(capsys.readouterr().out) == {"result": None, "of": 3}
 
 
@@ -104,9 +104,9 @@ def test_every_job_has_these_flags_in_its_help_and_guesses_them(capsys):
 
 
 def test_a_job_speaks_as_before_when_another_has_ended(capsys):
-    from gblend.jobs.terminal import Speech
+    from gblend.jobs.terminal import OutputOptions
 
-    with speaking(Speech()):
+    with using_output_options(OutputOptions()):
         assert run(work, ["--clips", "3", "--quiet"]) == 0
         capsys.readouterr()
         say("still here")

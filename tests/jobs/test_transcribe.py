@@ -1,4 +1,4 @@
-"""`gblend transcribe`, and networks on what is said. The recogniser of these tests tells tones apart."""
+"""`gblend transcribe`, and networks on the transcript. The recogniser of these tests tells tones apart."""
 
 import json
 import re
@@ -31,9 +31,9 @@ RECOGNISER = "tests.jobs.test_transcribe:name_tone"
 WORDS = ["--text", "said", "--encoder", "tests.jobs.test_transcribe:letters", "--name", "words"]
 
 
-def name_tone(sound, rate_hz):
+def name_tone(audio, rate_hz):
     """Say a, b or c for tones of 300, 600 or 900 Hz. Nobody speaks at 600 Hz."""
-    letter = "a-c"[int(np.argmax(np.abs(np.fft.rfft(sound))) * rate_hz / len(sound) / 300 - 0.5)]
+    letter = "a-c"[int(np.argmax(np.abs(np.fft.rfft(audio))) * rate_hz / len(audio) / 300 - 0.5)]
     return [] if letter == "-" else [(0.1, 0.4, letter), (0.5, 0.8, letter)]
 
 
@@ -52,7 +52,7 @@ def said_in(data, shard):
 
 @pytest.fixture(scope="module")
 def made(tmp_path_factory) -> tuple[str, Path]:
-    """A data set, and its videos. test-2 has no sound."""
+    """A dataset, and its videos. test-2 has no audio."""
     return write_tones(tmp_path_factory.mktemp("speech"), FEATURES, train=12, silent=["test-2"])
 
 
@@ -64,12 +64,12 @@ def data(made, tmp_path) -> str:
 def test_phrases_have_times_and_a_clip_without_speech_has_none(data, capsys):
     assert transcribe(data) == 0
     out = capsys.readouterr().out
-    assert "somebody speaks in 12 of 19 clips; 18 have sound" in out
+    assert "somebody speaks in 12 of 19 clips; 18 have audio" in out
     assert "  a a\n" in out
-    spoken, quiet, without_sound, _ = said_in(data, "test/00000")
+    spoken, quiet, without_audio, _ = said_in(data, "test/00000")
     assert spoken == {"clip_id": "test-0.mkv", "start_s": [0.1, 0.5], "end_s": [0.4, 0.8], "text": ["a", "a"]}
     assert quiet == {"clip_id": "test-1.mkv", "start_s": [], "end_s": [], "text": []}
-    assert without_sound["text"] is None
+    assert without_audio["text"] is None
 
 
 def test_a_stopped_job_continues_and_its_text_is_whole_before_it_is_read(data, capsys, monkeypatch):
@@ -119,7 +119,7 @@ def test_a_better_recogniser_names_the_command_that_renews_the_words(data, capsy
     assert words == [[0, 0, 1], [0, 0, 1], None, [0, 0, 1]]
 
 
-def say_b(sound, rate_hz):
+def say_b(audio, rate_hz):
     return [(0.0, 0.1, "b")]
 
 
@@ -135,7 +135,7 @@ def test_workers_of_ray_write_the_same_text(ray_session, data, tmp_path, monkeyp
             assert (Path(data) / path).read_bytes() == (Path(here) / path).read_bytes()
 
 
-def test_a_film_is_predicted_by_what_is_said_in_it(made, data, tmp_path, capsys):
+def test_a_video_is_predicted_by_the_speech_in_it(made, data, tmp_path, capsys):
     assert transcribe(data) == 0
     assert main(["embed", "--data", data, *WORDS]) == 0
     run = train_on(data, tmp_path / "run", "equal", replace(CONFIG, modalities=("rgb", "words")))
@@ -146,14 +146,14 @@ def test_a_film_is_predicted_by_what_is_said_in_it(made, data, tmp_path, capsys)
     assert "reads 'words', the text of a whole clip, so it cannot say when" in capsys.readouterr().err
     trained, test = open_evaluation(run, data, "test", Views(windows_in_time=1))
     (outputs,) = measure_views(trained.model, test.clips, spec=trained.spec).values()
-    answers = predictions(lines)
+    predicted = predictions(lines)
     at = outputs.heads.index("words")
-    for clip, answer in enumerate(answers):
-        assert ("words" in answer) == (clip != 2) == outputs.counted[at][clip]
+    for clip, prediction in enumerate(predicted):
+        assert ("words" in prediction) == (clip != 2) == outputs.counted[at][clip]
         if clip != 2:
-            by_class = [answer["words"][name] for name in ACTION.classes]
+            by_class = [prediction["words"][name] for name in ACTION.classes]
             np.testing.assert_allclose(by_class, np.exp(outputs.log_probs[at][clip]), rtol=1e-4)
-    assert json.loads(lines.splitlines()[2])["missing"]["words"] == "no sound"
+    assert json.loads(lines.splitlines()[2])["missing"]["words"] == "no audio"
 
 
 def test_vectors_of_an_earlier_version_are_not_extended_and_their_run_predicts_as_before(made, data, tmp_path, capsys):

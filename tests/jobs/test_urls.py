@@ -48,7 +48,7 @@ def test_a_client_that_is_not_installed_is_one_line(job, tmp_path, capsys, monke
 
 @pytest.fixture
 def lost(monkeypatch):
-    """S3 where nobody answers, and no time that passes while waiting."""
+    """S3 where nobody predictions, and no time that passes while waiting."""
     s3 = pytest.importorskip("s3fs").S3FileSystem
     monkeypatch.setenv("AWS_ENDPOINT_URL", "http://127.0.0.1:9")
     monkeypatch.setenv("AWS_MAX_ATTEMPTS", "1")
@@ -59,7 +59,7 @@ def lost(monkeypatch):
 
 
 @pytest.mark.parametrize("job", ["train", "report"])
-def test_a_store_that_does_not_answer_is_one_line(job, lost, tmp_path, capsys):
+def test_a_store_that_does_not_respond_is_one_line(job, lost, tmp_path, capsys):
     assert main(command(job, data="s3://bucket/data", out=str(tmp_path / "out"))) == 1
     line = told(capsys)
     assert line.startswith("error: s3://bucket/data")

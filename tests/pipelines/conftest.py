@@ -1,4 +1,4 @@
-"""Preprocessing of small films in the test process, with forked decoders."""
+"""Preprocessing of small videos in the test process, with forked decoders."""
 
 from collections.abc import Iterator
 
@@ -7,7 +7,7 @@ import pytest
 from gblend.pipelines.decoding import subprocess_pipe
 from tests.pipelines.forked_decoder import FORKED
 from tests.pipelines.one_process import write_in_one_process
-from tests.pipelines.small_jobs import write_films
+from tests.pipelines.small_jobs import write_videos
 
 
 @pytest.fixture(scope="session", autouse=True)
@@ -25,7 +25,7 @@ def one_process(monkeypatch):
 
 @pytest.fixture(scope="session")
 def videos(tmp_path_factory):
-    """A folder of small films. Tests that change one copy it."""
+    """A folder of small videos. Tests that change one copy it."""
     root = tmp_path_factory.mktemp("videos")
-    write_films(root)
+    write_videos(root)
     return root

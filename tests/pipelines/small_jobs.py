@@ -1,4 +1,4 @@
-"""Preprocessing jobs on a few small films."""
+"""Preprocessing jobs on a few small videos."""
 
 from pathlib import Path
 
@@ -13,12 +13,12 @@ FEATURES = FeatureSpec(rgb=RgbSpec(fps=10.0, fixed_size_px=(48, 64)))
 GOOD = [f"{letter}.mp4" for letter in "abcdefgh"]
 
 
-def write_films(root: Path) -> None:
-    """Write good films, one without sound, one without pictures, and one that cannot be read."""
+def write_videos(root: Path) -> None:
+    """Write good videos, one without audio, one without frames, and one that cannot be read."""
     for i, name in enumerate(GOOD):
         ordinary_clip(root / name, hz=300 + 50 * i, seconds=0.4)
     write_media(root / "mute.mkv", pts_s=steady(0.4))
-    write_media(root / "sound.mkv", sound=tone(440, seconds=0.4))
+    write_media(root / "sound.mkv", audio=tone(440, seconds=0.4))
     (root / "corrupt.mp4").write_bytes(b"\0" * 5000)
 
 

@@ -39,7 +39,7 @@ def folder(tmp_path_factory):
     """Videos of an odd size, and their compact dataset."""
     root = tmp_path_factory.mktemp("compact")
     for name in NAMES:
-        write_media(root / "videos" / name, pts_s=steady(FRAMES / 25), picture=pan, sound=tone(440, seconds=1.6))
+        write_media(root / "videos" / name, pts_s=steady(FRAMES / 25), frame=pan, audio=tone(440, seconds=1.6))
     run(config(root / "videos", root, NAMES, features=COMPACT, clips_per_shard=1))
     return root
 
@@ -83,7 +83,7 @@ def test_a_window_has_the_images_of_the_whole_clip(folder):
 def test_exported_images_are_lossless_and_have_the_size_of_a_frame(folder):
     clip, whole = next(ExportSource(str(folder / "data")).clips("train", range(1))), whole_clip(folder)
     frames, levels = (
-        np.stack([cv2.imdecode(np.frombuffer(png, np.uint8), cv2.IMREAD_UNCHANGED) for png in clip.pictures(name)])
+        np.stack([cv2.imdecode(np.frombuffer(png, np.uint8), cv2.IMREAD_UNCHANGED) for png in clip.frames(name)])
         for name in ("rgb", "flow")
     )
     assert (clip.codec("rgb"), clip.codec("flow")) == ("png", "png")

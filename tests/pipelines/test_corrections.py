@@ -37,11 +37,11 @@ def test_a_corrected_dataset_is_read_like_one_made_from_the_corrected_manifest(o
     assert read(tmp_path) == read(tmp_path / "fresh")
     assert {path: files(tmp_path)[path] for path in before} == before
     assert (summary.ok, summary.shards - summary.kept_shards) == (7, 1)
-    said = "\n".join(lines)
-    assert "split changed: 1, such as b.mp4 (train -> val)" in said
-    assert "label.label changed: 2, such as a.mp4 (cat -> dog)" in said
-    assert "clips added: 1" in said
-    assert "clips left out: 1" in said
+    logged = "\n".join(lines)
+    assert "split changed: 1, such as b.mp4 (train -> val)" in logged
+    assert "label.label changed: 2, such as a.mp4 (cat -> dog)" in logged
+    assert "clips added: 1" in logged
+    assert "clips left out: 1" in logged
     ledger = pq.read_table(tmp_path / "data/ledger.parquet").to_pylist()
     assert [(row["clip_id"], row["split"]) for row in ledger] == [
         (f"{name}.mp4", row.split(",")[0]) for name, row in AFTER.items()
@@ -86,16 +86,18 @@ def test_a_modality_is_added_to_corrected_clips(one_process, videos, tmp_path):
     assert read(tmp_path) == read(tmp_path / "fresh")
 
 
-def test_a_modality_is_added_without_the_films_of_clips_that_were_left_out(one_process, videos, tmp_path):
-    films, rgb = shutil.copytree(videos, tmp_path / "films"), replace(FEATURES, modalities=("rgb",))
-    run(replace(config(films, tmp_path, BEFORE), features=rgb))
-    (films / "a.mp4").unlink()
-    shutil.copy(write_media(tmp_path / "mute.mkv", pts_s=steady(0.4)), films / "d.mp4")  # Another film of this name.
+def test_a_modality_is_added_without_the_videos_of_clips_that_were_left_out(one_process, videos, tmp_path):
+    source_videos, rgb = shutil.copytree(videos, tmp_path / "films"), replace(FEATURES, modalities=("rgb",))
+    run(replace(config(source_videos, tmp_path, BEFORE), features=rgb))
+    (source_videos / "a.mp4").unlink()
+    shutil.copy(
+        write_media(tmp_path / "mute.mkv", pts_s=steady(0.4)), source_videos / "d.mp4"
+    )  # Another video of this name.
     kept = {name: row for name, row in BEFORE.items() if name not in "ad"}
-    run(config(films, tmp_path, kept))
+    run(config(source_videos, tmp_path, kept))
     run(config(videos, tmp_path / "fresh", kept))
     assert read(tmp_path) == read(tmp_path / "fresh")
-    summary, _ = run(config(videos, tmp_path, BEFORE))  # All films are back.
+    summary, _ = run(config(videos, tmp_path, BEFORE))  # All videos are back.
     assert (summary.ok, summary.shards - summary.kept_shards) == (7, 1)
     run(config(videos, tmp_path / "fresh", BEFORE))
     assert read(tmp_path) == read(tmp_path / "fresh")
@@ -172,13 +174,13 @@ def test_a_stopped_run_can_go_on_with_the_annotations_that_it_began_with(one_pro
         assert one.index.labels == other.index.labels
 
 
-def test_former_annotations_of_silent_films_have_the_same_modalities(one_process, tmp_path):
+def test_former_annotations_of_silent_videos_have_the_same_modalities(one_process, tmp_path):
     rows = {
         name: f"{'train' if name in 'abcdef' else 'val'},{('cat', 'dog')[name in 'bdfh']},{name}" for name in "abcdefgh"
     }
     for i, name in enumerate(rows):
         path = tmp_path / "videos" / f"{name}.mkv"
-        write_media(path, pts_s=steady(0.4), picture=lambda at, i=i: gray_level(40 + 20 * i + at, height=48, width=64))
+        write_media(path, pts_s=steady(0.4), frame=lambda at, i=i: gray_level(40 + 20 * i + at, height=48, width=64))
         path.rename(path.with_suffix(".mp4"))
     settings = config(tmp_path / "videos", tmp_path, rows)
     run(settings)

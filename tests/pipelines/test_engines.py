@@ -23,7 +23,7 @@ def task_of(name: str) -> engines.ShardTask:
 
 @pytest.fixture
 def ended(monkeypatch) -> list[tuple[str, type]]:
-    """Let threads wait for an answer that never comes, if the shard is ``slow``. Returns how each has ended."""
+    """Let threads wait for a prediction that never comes, if the shard is ``slow``. Returns how each has ended."""
     ended, waits = [], threading.Event()
 
     def write_task(task, config):

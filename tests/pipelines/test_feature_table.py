@@ -256,7 +256,7 @@ BAD = {
 
 
 @pytest.mark.parametrize("text", BAD)
-def test_a_table_that_cannot_be_meant_is_refused_with_a_remedy(tmp_path, text):
+def test_a_table_that_cannot_be_meant_is_refused_with_a_hint(tmp_path, text):
     (tmp_path / "x.csv").write_text(text)
     with pytest.raises(ValueError, match=BAD[text]) as error:
         FeatureTable(str(tmp_path / "x.csv"), DecodeLimits())

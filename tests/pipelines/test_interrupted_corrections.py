@@ -1,4 +1,4 @@
-"""Corrections and repaired films take effect once and as a whole, whatever job was killed or failed in between."""
+"""Corrections and repaired videos take effect once and as a whole, whatever job was killed or failed in between."""
 
 import json
 import os
@@ -32,13 +32,13 @@ def test_corrections_before_a_killed_job_goes_on_keep_its_shards(one_process, vi
     assert read(tmp_path)[0] == read(tmp_path / "fresh")[0]
 
 
-def test_a_film_that_is_found_after_a_killed_job_is_decoded_with_a_corrected_manifest(one_process, videos, tmp_path):
-    films = shutil.copytree(videos, tmp_path / "films")
-    (films / "a.mp4").unlink()
-    run(config(films, tmp_path, BEFORE, max_error_rate=0.2))
+def test_a_video_that_is_found_after_a_killed_job_is_decoded_with_a_corrected_manifest(one_process, videos, tmp_path):
+    source_videos = shutil.copytree(videos, tmp_path / "films")
+    (source_videos / "a.mp4").unlink()
+    run(config(source_videos, tmp_path, BEFORE, max_error_rate=0.2))
     (tmp_path / "data/dataset.json").unlink()
-    shutil.copy(videos / "a.mp4", films)
-    summary, _ = run(config(films, tmp_path, {**BEFORE, "b": "train,cat,0"}))
+    shutil.copy(videos / "a.mp4", source_videos)
+    summary, _ = run(config(source_videos, tmp_path, {**BEFORE, "b": "train,cat,0"}))
     assert summary.ok == 7
 
 
@@ -107,15 +107,15 @@ def test_too_many_failures_before_older_shards_are_reached_are_told_in_one_line(
     assert sorted(row["clip_id"] for row in ledger) == sorted(f"{name}.mp4" for name in kept | broken)
 
 
-def test_repaired_films_are_decoded_again_once_whatever_happened_in_between(one_process, videos, tmp_path):
-    films = shutil.copytree(videos, tmp_path / "films")
-    steady_film = write_media(
-        tmp_path / "long.mkv", pts_s=steady(3.0), picture=lambda i: gray_level(i, height=48, width=64)
+def test_repaired_videos_are_decoded_again_once_whatever_happened_in_between(one_process, videos, tmp_path):
+    source_videos = shutil.copytree(videos, tmp_path / "films")
+    steady_video = write_media(
+        tmp_path / "long.mkv", pts_s=steady(3.0), frame=lambda i: gray_level(i, height=48, width=64)
     )
-    whole = steady_film.read_bytes()
-    (films / "a.mp4").write_bytes(whole[: len(whole) // 2])
-    (films / "b.mp4").write_bytes(bytes(5000))
-    settings = config(films, tmp_path, BEFORE, max_error_rate=0.2)
+    whole = steady_video.read_bytes()
+    (source_videos / "a.mp4").write_bytes(whole[: len(whole) // 2])
+    (source_videos / "b.mp4").write_bytes(bytes(5000))
+    settings = config(source_videos, tmp_path, BEFORE, max_error_rate=0.2)
     summary, _ = run(settings)
     assert (summary.ok, summary.reasons) == (6, {"unreadable": 1})
 
@@ -125,7 +125,7 @@ def test_repaired_films_are_decoded_again_once_whatever_happened_in_between(one_
 
     assert "cannot be read to its end" in note()
     for name in "ab":
-        (films / f"{name}.mp4").write_bytes(whole)
+        (source_videos / f"{name}.mp4").write_bytes(whole)
     pq.write_table(pa.table({"clip_id": ["c.mp4"], "pose": [[1.0]]}), tmp_path / "pose.parquet")
     add_column(ColumnConfig(data=settings.out, name="pose", values=str(tmp_path / "pose.parquet")))
     assert run(settings)[0].ok == 7

@@ -72,7 +72,7 @@ def test_a_file_put_back_is_tried_again_and_lasting_failures_are_kept(one_proces
     assert repaired.failed == 0
 
 
-def test_clips_of_a_replaced_film_are_made_again_on_request(one_process, videos, tmp_path):
+def test_clips_of_a_replaced_video_are_made_again_on_request(one_process, videos, tmp_path):
     root = shutil.copytree(videos, tmp_path / "videos")
     settings = config(root, tmp_path, GOOD)
     _, lines = run(settings)
@@ -97,18 +97,18 @@ def test_clips_of_a_replaced_film_are_made_again_on_request(one_process, videos,
 @pytest.mark.parametrize("max_error_rate", [0.9, 0.05])
 def test_all_clips_of_a_broken_download_come_with_the_whole_file(one_process, tmp_path, max_error_rate):
     (tmp_path / "videos").mkdir()
-    film, whole = tmp_path / "videos/film.mkv", write_media(tmp_path / "whole.mkv", pts_s=steady(4.0)).read_bytes()
-    film.write_bytes(whole[: len(whole) // 2])
-    settings = config(tmp_path / "videos", tmp_path, [film.name], max_error_rate=max_error_rate)
-    text = "path,split,label,start,end\n" + "".join(f"film.mkv,train,a,{i / 2},{i / 2 + 0.5}\n" for i in range(8))
-    write_manifest(build_manifest(parse_table(text, what="x"), files=[film.name])[0], settings.manifest)
+    video, whole = tmp_path / "videos/video.mkv", write_media(tmp_path / "whole.mkv", pts_s=steady(4.0)).read_bytes()
+    video.write_bytes(whole[: len(whole) // 2])
+    settings = config(tmp_path / "videos", tmp_path, [video.name], max_error_rate=max_error_rate)
+    text = "path,split,label,start,end\n" + "".join(f"video.mkv,train,a,{i / 2},{i / 2 + 0.5}\n" for i in range(8))
+    write_manifest(build_manifest(parse_table(text, what="x"), files=[video.name])[0], settings.manifest)
     if max_error_rate == 0.9:
         assert "bad-span" in run(settings)[0].reasons
     else:
         with pytest.raises(TooManyFailuresError):
             run(settings)
-    film.write_bytes(whole)
-    os.utime(film, (0, 0))  # Most tools that copy or unpack keep the old time.
+    video.write_bytes(whole)
+    os.utime(video, (0, 0))  # Most tools that copy or unpack keep the old time.
     assert run(settings)[0].ok == 8
     messages = pq.read_table(f"{settings.out}/ledger.parquet")["message"].to_pylist()
     assert not any("cannot be read to its end" in (message or "") for message in messages)

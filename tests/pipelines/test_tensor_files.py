@@ -156,7 +156,7 @@ def test_a_bad_file_costs_only_its_own_clip(one_process, features):
         run(config(features, names, out=str(features / "strict")))
 
 
-def test_what_says_the_answer_is_left_out_and_counted(one_process, tmp_path):
+def test_what_says_the_prediction_is_left_out_and_counted(one_process, tmp_path):
     (tmp_path / "features").mkdir()
     names = [f"{name}{i}.npz" for name in "abde" for i in range(2)]
     rng = np.random.default_rng(0)
@@ -176,7 +176,7 @@ def test_what_says_the_answer_is_left_out_and_counted(one_process, tmp_path):
     assert [(noted.note, noted.clips) for noted in inventory.summary.noted if noted.split == "train"] == [
         ("arrays left out, because they are no features: label, y, video_id, onehot, y_true", 4)
     ]
-    text = "has 2 values in 4 clips, which tell the class of label: networks can read the answer"
+    text = "has 2 values in 4 clips, which tell the class of label: networks can read the label"
     assert inventory.notes == (f"steps {text}", f"tells {text}")
 
 

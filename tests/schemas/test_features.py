@@ -6,16 +6,16 @@ import pytest
 import gblend.schemas.logmel
 from gblend.schemas.features import FeatureSpec, RgbSpec
 from gblend.schemas.flow import FlowSpec
-from gblend.schemas.logmel import RECIPES, LogmelNumbers, LogmelSpec
+from gblend.schemas.logmel import RECIPES, LogmelParams, LogmelSpec
 
 FIELDS = [
     (RgbSpec, "rgb", {"fps": [0.0, -1.0, math.inf, math.nan], "short_side_px": [15, 9000], "jpeg_quality": [0, 101]}),
     (RgbSpec, "rgb", {"fixed_size_px": [(48, 8)]}),
     (FlowSpec, "flow", {"stride": [0], "bound_px": [0.0, -1.0, math.inf, math.nan], "jpeg_quality": [0, 500]}),
-    (LogmelNumbers, "logmel.custom", {"sample_rate_hz": [0], "window_s": [0.0, 1e-5, math.nan], "mels": [0, -1]}),
-    (LogmelNumbers, "logmel.custom", {"hop_s": [0.0, -0.01, 1e-5, math.inf], "max_hz": [0.0, 8001.0, math.nan]}),
-    (LogmelNumbers, "logmel.custom", {"fft_samples": [0, 255], "min_hz": [-1.0, 8_000.0, math.nan]}),
-    (LogmelNumbers, "logmel.custom", {"log_offset": [0.0, -0.1, math.nan]}),
+    (LogmelParams, "logmel.custom", {"sample_rate_hz": [0], "window_s": [0.0, 1e-5, math.nan], "mels": [0, -1]}),
+    (LogmelParams, "logmel.custom", {"hop_s": [0.0, -0.01, 1e-5, math.inf], "max_hz": [0.0, 8001.0, math.nan]}),
+    (LogmelParams, "logmel.custom", {"fft_samples": [0, 255], "min_hz": [-1.0, 8_000.0, math.nan]}),
+    (LogmelParams, "logmel.custom", {"log_offset": [0.0, -0.1, math.nan]}),
 ]
 
 
@@ -38,17 +38,17 @@ def test_a_wrong_number_is_an_error_that_names_field_and_value(kind, prefix, nam
 @pytest.mark.parametrize(("name", "value"), [("mels", 80), ("hop_s", 0.02), ("max_hz", 7_000.0), ("formula", "kaldi")])
 @pytest.mark.parametrize("recipe", RECIPES)
 def test_other_numbers_require_the_recipe_custom(recipe, name, value):
-    numbers = LogmelNumbers(**{name: value})
+    numbers = LogmelParams(**{name: value})
     message = rf"^logmel\.custom\.{name} is a number of the recipe custom, got {value!r} with {recipe}.* to custom"
     with pytest.raises(ValueError, match=message):
         LogmelSpec(recipe=recipe, custom=numbers)
-    assert getattr(LogmelSpec(recipe="custom", custom=numbers).numbers, name) == value
+    assert getattr(LogmelSpec(recipe="custom", custom=numbers).params, name) == value
 
 
 def test_log_offset_belongs_to_one_formula():
     with pytest.raises(ValueError, match=r"log_offset is a number of the formula vggish, got 0\.1 with gblend"):
-        LogmelNumbers(log_offset=0.1)
-    assert LogmelSpec(recipe="custom", custom=LogmelNumbers(formula="vggish", log_offset=1.0)).silence == 0.0
+        LogmelParams(log_offset=0.1)
+    assert LogmelSpec(recipe="custom", custom=LogmelParams(formula="vggish", log_offset=1.0)).silence == 0.0
 
 
 @pytest.mark.parametrize(
@@ -136,7 +136,7 @@ def test_extreme_settings_are_accepted_and_read_back():
         flow=FlowSpec(preset="medium", stride=3, bound_px=0.5, codec="raw", jpeg_quality=100),
         logmel=LogmelSpec(
             recipe="custom",
-            custom=LogmelNumbers(sample_rate_hz=48_000, window_s=0.025, fft_samples=1200, mels=80, max_hz=24_000.0),
+            custom=LogmelParams(sample_rate_hz=48_000, window_s=0.025, fft_samples=1200, mels=80, max_hz=24_000.0),
         ),
     )
     assert FeatureSpec.from_json(spec.to_json()) == spec

@@ -1,1 +1,1 @@
-"""Pre-trained networks for pictures and videos, by name from the libraries timm, torchvision and transformers."""
+"""Pre-trained networks for images and videos, by name from the libraries timm, torchvision and transformers."""

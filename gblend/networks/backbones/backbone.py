@@ -13,18 +13,18 @@ import torch.nn.functional as F
 from jaxtyping import Float32, UInt8
 from torch import Tensor, nn
 
-Pictures = UInt8[Tensor, "picture 3 height width"]
+Images = UInt8[Tensor, "image 3 height width"]
 """Red, green and blue."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class PictureFormat:
-    """What a network expects of its pictures."""
+class ImageFormat:
+    """What a network expects of its images."""
 
     height_px: int
     width_px: int
     short_side_px: int | None
-    """Length of the shorter side before the centre is cropped. None: the picture is squeezed."""
+    """Length of the shorter side before the centre is cropped. None: the image is squeezed."""
     squeezed_px: tuple[int, int] | None = None
     """Height and width to which it is squeezed before the centre is cropped. None: those that the network reads."""
     interpolation: str
@@ -33,21 +33,21 @@ class PictureFormat:
     """Of red, green and blue, in [0, 1]."""
     sd: tuple[float, float, float]
 
-    def apply(self, pictures: Pictures) -> Float32[Tensor, "picture 3 h w"]:
-        """Scale, crop and standardise pictures.
+    def apply(self, images: Images) -> Float32[Tensor, "image 3 h w"]:
+        """Scale, crop and standardise images.
 
         >>> import torch
-        >>> pictures = torch.full((2, 3, 64, 96), 255, dtype=torch.uint8)
-        >>> format = PictureFormat(height_px=28, width_px=28, short_side_px=32, interpolation="bicubic",
+        >>> images = torch.full((2, 3, 64, 96), 255, dtype=torch.uint8)
+        >>> format = ImageFormat(height_px=28, width_px=28, short_side_px=32, interpolation="bicubic",
         ...                        mean=(0.5, 0.5, 0.5), sd=(0.25, 0.25, 0.25))
-        >>> format.apply(pictures).shape, float(format.apply(pictures).mean())
+        >>> format.apply(images).shape, float(format.apply(images).mean())
         (torch.Size([2, 3, 28, 28]), 2.0)
         """
         from torchvision.transforms.v2 import InterpolationMode, functional  # Training needs none of it.
 
         size = [self.height_px, self.width_px]
         scaled = functional.resize(
-            pictures,
+            images,
             [*(self.squeezed_px or size)] if self.short_side_px is None else [self.short_side_px],
             interpolation=InterpolationMode(self.interpolation),
             antialias=True,
@@ -61,16 +61,16 @@ class Backbone:
     """A pre-trained network without its classifier."""
 
     network: nn.Module
-    """Maps standardised pictures (n, 3, height, width), or videos (n, 3, time, height, width), to (n, output_dim).
-    One of sound maps samples from -1 to 1, (n, 1, samples)."""
+    """Maps standardised images (n, 3, height, width), or videos (n, 3, time, height, width), to (n, output_dim).
+    One of audio maps samples from -1 to 1, (n, 1, samples)."""
     output_dim: int
     """Length of the features."""
-    format: PictureFormat | None
-    """What it expects of its pictures. None: it reads sound."""
+    format: ImageFormat | None
+    """What it expects of its images. None: it reads audio."""
     frames: range | None = None
-    """Numbers of frames it can take. None: it takes single pictures."""
+    """Numbers of frames it can take. None: it takes single images."""
     sample_rate_hz: int | None = None
-    """Samples per second of the sound that it reads."""
+    """Samples per second of the audio that it reads."""
     architecture: Mapping[str, Any]
     """JSON values from which the library makes the same network without its weights."""
 
@@ -97,7 +97,7 @@ def require_size(
     set_size: Callable[[int], object] = lambda _: None,
     frames: int | None = None,
 ) -> None:
-    """Raise ``ValueError`` unless a network can read pictures of this height and width, or videos of so many frames.
+    """Raise ``ValueError`` unless a network can read images of this height and width, or videos of so many frames.
 
     Some networks take only multiples of 16 or 32 px, or one size. The message names sizes near this one that fit.
     ``set_size`` prepares the network for a size.
@@ -116,8 +116,8 @@ def require_size(
 
     if problem := problem_with(size_px):
         near = [side for side in (size_px // 32 * 32, size_px // 32 * 32 + 32) if side and not problem_with(side)]
-        remedy = f"choose {' or '.join(map(str, near))}" if near else "leave it out"
-        raise ValueError(f"{name} cannot read pictures of model.encoders.size_px {size_px} ({problem}); {remedy}")
+        hint = f"choose {' or '.join(map(str, near))}" if near else "leave it out"
+        raise ValueError(f"{name} cannot read images of model.encoders.size_px {size_px} ({problem}); {hint}")
 
 
 def used_by(features: Tensor, network: nn.Module) -> set[str]:

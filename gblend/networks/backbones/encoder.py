@@ -1,11 +1,11 @@
 """A pre-trained network as an encoder: from the standardised windows of a run to one feature vector per clip.
 
-Networks of pictures and videos have these names; for sound, see `gblend.networks.backbones.sound_from_transformers`.
+Networks of images and videos have these names; for audio, see `gblend.networks.backbones.audio_from_transformers`.
 
-timm:NAME              a picture network of timm, with weights from the Hugging Face hub or its cache
+timm:NAME              an image network of timm, with weights from the Hugging Face hub or its cache
 timm:FOLDER            the same from a folder with config.json and model.safetensors
-torchvision:NAME       a picture or video network of torchvision with its default weights
-transformers:NAME      a picture or video network of transformers, from the hub, its cache or a folder
+torchvision:NAME       an image or video network of torchvision with its default weights
+transformers:NAME      an image or video network of transformers, from the hub, its cache or a folder
 
 ``trained`` says which of its parameters are trained. Frozen layers before the first trained one need no memory for
 gradients, because PyTorch keeps intermediate results only from the first trained parameter on.
@@ -23,11 +23,11 @@ from torch import Tensor, nn
 from gblend.channel_statistics import RGB_MEAN, RGB_STD
 from gblend.config import EncodersConfig
 from gblend.config.model_config import Trained
+from gblend.networks.backbones.audio_from_transformers import load_audio_backbone
 from gblend.networks.backbones.backbone import Backbone, use_patch_layers
 from gblend.networks.backbones.from_timm import load_timm
 from gblend.networks.backbones.from_torchvision import load_torchvision
 from gblend.networks.backbones.from_transformers import load_transformers
-from gblend.networks.backbones.sound_from_transformers import load_sound_backbone
 from gblend.networks.pretrained import adapt_channels
 
 LISTS = (nn.Sequential, nn.ModuleList)
@@ -129,11 +129,11 @@ LOADERS = {"timm": load_timm, "torchvision": load_torchvision, "transformers": l
 
 
 class PretrainedEncoder(nn.Module):
-    """A pre-trained network that reads windows of frames, of optical flow or of sound.
+    """A pre-trained network that reads windows of frames, of optical flow or of audio.
 
-    Pictures are resized to the size that the network was trained with, and standardised as in its training. A network
-    of single pictures reads every frame, and its features are averaged over time. A network of videos with a fixed
-    number of frames reads frames at equal distances. A network of sound (`sound_from_transformers`) prepares it itself.
+    Images are resized to the size that the network was trained with, and standardised as in its training. A network
+    of single images reads every frame, and its features are averaged over time. A network of videos with a fixed
+    number of frames reads frames at equal distances. A network of audio (`audio_from_transformers`) prepares it itself.
 
     Its state contains its architecture, so `make_pretrained_encoder` can make it again without the library's files.
     """
@@ -160,11 +160,11 @@ class PretrainedEncoder(nn.Module):
         if self._frames is not None and (frames := min(max(time, self._frames[0]), self._frames[-1])) != time:
             x = x[:, :, [int((i + 0.5) * time / frames) for i in range(frames)]]
             time = frames
-        pictures = self._prepare(x.transpose(1, 2).flatten(0, 1))
+        images = self._prepare(x.transpose(1, 2).flatten(0, 1))
         if self._frames is None:
-            features = self.network(pictures)
+            features = self.network(images)
         else:
-            features = self.network(pictures.unflatten(0, (-1, time)).transpose(1, 2))
+            features = self.network(images.unflatten(0, (-1, time)).transpose(1, 2))
         features = self._require_features(features)
         return features.unflatten(0, (-1, time)).mean(dim=1) if self._frames is None else features
 
@@ -187,20 +187,20 @@ class PretrainedEncoder(nn.Module):
         if not isinstance(features, Tensor) or features.ndim != 2 or features.shape[1] != self.output_dim:
             shape = tuple(features.shape) if isinstance(features, Tensor) else type(features).__name__
             raise ValueError(
-                f"{self._name} must return (pictures, videos or sounds, {self.output_dim}), returned {shape}"
+                f"{self._name} must return (images, videos or sounds, {self.output_dim}), returned {shape}"
             )
         return features
 
-    def _prepare(self, pictures: Tensor) -> Tensor:
-        """Resize pictures, and standardise them as in the network's training. Flow stays in pixels."""
+    def _prepare(self, images: Tensor) -> Tensor:
+        """Resize images, and standardise them as in the network's training. Flow stays in pixels."""
         expected = self._format
         assert expected is not None
         height, width = expected.height_px, expected.width_px
-        if pictures.shape[2:] != (height, width):
-            shrinks = pictures.shape[2] > height or pictures.shape[3] > width
-            pictures = F.interpolate(pictures, size=(height, width), mode=expected.interpolation, antialias=shrinks)
+        if images.shape[2:] != (height, width):
+            shrinks = images.shape[2] > height or images.shape[3] > width
+            images = F.interpolate(images, size=(height, width), mode=expected.interpolation, antialias=shrinks)
         if not self._standardises:
-            return pictures
+            return images
         # From (level - RGB_MEAN) / RGB_STD to (level / 255 - mean) / sd.
         factors, offsets = zip(
             *(
@@ -210,9 +210,9 @@ class PretrainedEncoder(nn.Module):
             strict=True,
         )
         factor, offset = (
-            torch.tensor(values).to(pictures.device, non_blocking=True).view(3, 1, 1) for values in (factors, offsets)
+            torch.tensor(values).to(images.device, non_blocking=True).view(3, 1, 1) for values in (factors, offsets)
         )
-        return pictures * factor + offset
+        return images * factor + offset
 
 
 def make_pretrained_encoder(
@@ -223,11 +223,11 @@ def make_pretrained_encoder(
     With ``architecture``, a result of `PretrainedEncoder.get_extra_state`, it has random weights, and nothing is read
     or downloaded.
     """
-    path = config.places()[modality]
+    path = config.paths()[modality]
     name = f"model.encoders.{modality} ({path})"
     values = None if architecture is None else json.loads(bytes(architecture.tolist()))
     if modality == "waveform":
-        backbone = load_sound_backbone(path, architecture=values)
+        backbone = load_audio_backbone(path, architecture=values)
     else:
         backbone = load_backbone(path, architecture=values, size_px=config.size_px)
     encoder = PretrainedEncoder(backbone, name=name, in_channels=in_channels)
@@ -238,7 +238,7 @@ def make_pretrained_encoder(
 def load_backbone(name: str, *, architecture: Mapping[str, Any] | None = None, size_px: int | None = None) -> Backbone:
     """Load a network with its weights, or make it with random ones from `Backbone.architecture` of the same network.
 
-    In that case, nothing is read or downloaded. ``size_px`` is the height and width of the pictures; None stands for
+    In that case, nothing is read or downloaded. ``size_px`` is the height and width of the images; None stands for
     the size that it was trained with.
     """
     library, _, model = name.partition(":")

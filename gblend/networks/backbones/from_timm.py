@@ -1,4 +1,4 @@
-"""Picture networks of timm, from the Hugging Face hub, its cache or a folder. Weights are never unpickled."""
+"""Image networks of timm, from the Hugging Face hub, its cache or a folder. Weights are never unpickled."""
 
 import json
 import os
@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from importlib import import_module
 from typing import Any
 
-from gblend.networks.backbones.backbone import Backbone, PictureFormat, no_weights, require_size
+from gblend.networks.backbones.backbone import Backbone, ImageFormat, no_weights, require_size
 
 HUB_PREFIX = re.compile("hf[-_]hub:", re.IGNORECASE)
 """Prefix with which timm itself names models of the hub. A name such as ``timm/resnet18.a1_in1k`` needs none here."""
@@ -31,11 +31,11 @@ def load_timm(model: str, *, architecture: Mapping[str, Any] | None = None, size
     _, height, width = config["input_size"]
     scaled = int(height / config["crop_pct"]), int(width / config["crop_pct"])
     if config["crop_mode"] == "border":
-        raise ValueError(f"timm:{model} adds borders to its pictures, which gblend does not; choose another network")
+        raise ValueError(f"timm:{model} adds borders to its images, which gblend does not; choose another network")
     if size_px is not None:
 
         def set_size(side_px: int) -> None:
-            """Prepare a transformer for pictures of another size. Most convolutional networks take any."""
+            """Prepare a transformer for images of another size. Most convolutional networks take any."""
             if hasattr(network, "set_input_size"):
                 network.set_input_size(img_size=side_px)
             elif network.pretrained_cfg.get("fixed_input_size"):
@@ -47,7 +47,7 @@ def load_timm(model: str, *, architecture: Mapping[str, Any] | None = None, size
     return Backbone(
         network=network,
         output_dim=getattr(network, "head_hidden_size", None) or network.num_features,
-        format=PictureFormat(
+        format=ImageFormat(
             height_px=height,
             width_px=width,
             short_side_px=None if squeezes else min(scaled),

@@ -1,4 +1,4 @@
-"""Picture and video networks of torchvision with their default weights, which are read as tensors only."""
+"""Image and video networks of torchvision with their default weights, which are read as tensors only."""
 
 import sys
 from collections.abc import Mapping
@@ -6,7 +6,7 @@ from typing import Any
 
 from torch import nn
 
-from gblend.networks.backbones.backbone import Backbone, PictureFormat, no_weights, require_size
+from gblend.networks.backbones.backbone import Backbone, ImageFormat, no_weights, require_size
 
 FIXED_FRAMES = {"mvit_v1_b": range(16, 17), "mvit_v2_s": range(16, 17)}
 """Numbers of frames that networks with learned positions in time can take."""
@@ -24,11 +24,11 @@ def load_torchvision(
     weights = get_model_weights(model).DEFAULT  # pyright: ignore[reportAttributeAccessIssue]
     expected = weights.transforms()
     if not hasattr(expected, "crop_size"):
-        raise ValueError(f"torchvision:{model} is no network for the classification of pictures or videos")
+        raise ValueError(f"torchvision:{model} is no network for the classification of images or videos")
     # These two standardise their input again, which torchvision sets together with the weights.
     has_sides = model in ("googlenet", "inception_v3")
     options: dict[str, Any] = {"transform_input": True, "init_weights": False} if has_sides else {}
-    if model.startswith("vit_"):  # Their positions are those of one size of pictures.
+    if model.startswith("vit_"):  # Their positions are those of one size of images.
         options["image_size"] = weights.meta["min_size"][0]
     network: Any = get_model(model, weights=None, **options)
     if architecture is None:
@@ -50,7 +50,7 @@ def load_torchvision(
     return Backbone(
         network=network,
         output_dim=output_dim,
-        format=PictureFormat(
+        format=ImageFormat(
             height_px=height,
             width_px=width,
             short_side_px=expected.resize_size[0],

@@ -1,8 +1,8 @@
-"""Picture and video networks of transformers. Weights come from safetensors only, and a model's own code never runs.
+"""Image and video networks of transformers. Weights come from safetensors only, and a model's own code never runs.
 
 The features are what the model's classifier reads: of VideoMAE the normalised mean of all tokens, of ViT the class
-token, of a distilled DeiT the mean of its two. Models without a classifier must sum a picture up themselves, as DINOv3
-and the picture tower of CLIP do.
+token, of a distilled DeiT the mean of its two. Models without a classifier must sum an image up themselves, as DINOv3
+and the image tower of CLIP do.
 """
 
 import json
@@ -19,7 +19,7 @@ from torch import Tensor, nn
 
 from gblend.networks.backbones.backbone import (
     Backbone,
-    PictureFormat,
+    ImageFormat,
     clear_unused,
     no_weights,
     one_line,
@@ -30,7 +30,7 @@ INTERPOLATIONS = {2: "bilinear", 3: "bicubic"}
 """Names of Pillow's numbers."""
 
 COLOURS = (0, 0, 0), (255, 255, 255), (255, 102, 0)
-"""Levels of red, green and blue that show how pictures are standardised, and in which order the colours are."""
+"""Levels of red, green and blue that show how images are standardised, and in which order the colours are."""
 
 
 class Features(nn.Module):
@@ -45,7 +45,7 @@ class Features(nn.Module):
         self._output = output
 
     def forward(self, x: Tensor) -> Tensor:
-        """Map pictures (n, 3, height, width), or videos (n, 3, time, height, width), to (n, channels)."""
+        """Map images (n, 3, height, width), or videos (n, 3, time, height, width), to (n, channels)."""
         outputs = self.model(**{self._input: x if self.frames is None else x.transpose(1, 2)})
         return getattr(outputs, self._output).flatten(1)
 
@@ -109,11 +109,11 @@ def load_transformers(
         config = config_from_json(architecture["config"])
         network = class_for(config).from_config(config, dtype=torch.float32)
         stored = architecture["format"]
-        picture_format = PictureFormat(**{**stored, "mean": tuple(stored["mean"]), "sd": tuple(stored["sd"])})
+        image_format = ImageFormat(**{**stored, "mean": tuple(stored["mean"]), "sd": tuple(stored["sd"])})
     else:
         try:
             network, missing = load_model(model, class_for)
-            picture_format = _format_of(_load_processor(model), model)
+            image_format = _format_of(_load_processor(model), model)
         except OneLineError:
             raise
         except Exception as error:
@@ -124,10 +124,10 @@ def load_transformers(
             copy = class_for(config).from_config(deepcopy(config), dtype=torch.float32)
             features = _without_classifier(copy, config)
             time = () if features.frames is None else (features.frames,)
-            output = features.eval()(torch.zeros(1, 3, *time, picture_format.height_px, picture_format.width_px))
+            output = features.eval()(torch.zeros(1, 3, *time, image_format.height_px, image_format.width_px))
     except Exception as error:
         raise ValueError(
-            f"transformers:{model} ({config.model_type}) does not sum a picture up in one vector ({one_line(error)}); "
+            f"transformers:{model} ({config.model_type}) does not sum an image up in one vector ({one_line(error)}); "
             "choose a model for classification"
         ) from error
     features = _without_classifier(network, config)
@@ -136,9 +136,9 @@ def load_transformers(
     return Backbone(
         network=features,
         output_dim=output.shape[1],
-        format=picture_format,
+        format=image_format,
         frames=None if features.frames is None else range(features.frames, features.frames + 1),
-        architecture={"config": config_to_json(config), "format": asdict(picture_format)},
+        architecture={"config": config_to_json(config), "format": asdict(image_format)},
     )
 
 
@@ -147,7 +147,7 @@ class OneLineError(ValueError):
 
 
 def _load_processor(model: str) -> Any:
-    """Return what prepares the pictures of a model. Some models of videos have only a processor of videos."""
+    """Return what prepares the images of a model. Some models of videos have only a processor of videos."""
     transformers = import_transformers()
     try:
         return transformers.AutoImageProcessor.from_pretrained(model, trust_remote_code=False)
@@ -167,7 +167,7 @@ def _class_for(config: Any, model: str) -> Any:
     if hasattr(config, "vision_config") or reads.startswith("pixel_values"):
         return transformers.AutoModel
     raise OneLineError(
-        f"transformers:{model} ({config.model_type}) encodes neither pictures nor videos; for sound, see `gblend embed`"
+        f"transformers:{model} ({config.model_type}) encodes neither images nor videos; for audio, see `gblend embed`"
     )
 
 
@@ -192,8 +192,8 @@ def _output_dim(part: nn.Module) -> int | None:
     return next((layer.out_features for layer in reversed([*part.modules()]) if isinstance(layer, nn.Linear)), None)
 
 
-def _format_of(processor: Any, model: str) -> PictureFormat:
-    """Return what a processor does with pictures, as it does with three pictures of one colour.
+def _format_of(processor: Any, model: str) -> ImageFormat:
+    """Return what a processor does with images, as it does with three images of one colour.
 
     It is an error if it does something else than to resize, crop and standardise.
     """
@@ -204,8 +204,8 @@ def _format_of(processor: Any, model: str) -> PictureFormat:
         height_px, width_px = (size.get(edge) or size["shortest_edge"] for edge in ("height", "width"))
         prepared = []
         for colour in COLOURS:
-            picture = np.full((256, 256, 3), colour, np.uint8)
-            given = {"videos": [picture[None]]} if name.endswith("videos") else {"images": [picture]}
+            image = np.full((256, 256, 3), colour, np.uint8)
+            given = {"videos": [image[None]]} if name.endswith("videos") else {"images": [image]}
             values = processor(**given, return_tensors="pt")[name].reshape(3, height_px, width_px)
             prepared.append(values[:, height_px // 2, width_px // 2].double())
         black, white, orange = prepared
@@ -215,12 +215,12 @@ def _format_of(processor: Any, model: str) -> PictureFormat:
             raise ValueError("it mixes or swaps colours")
     except Exception as error:
         raise OneLineError(
-            f"transformers:{model} prepares its pictures in a way that gblend does not know ({type(processor).__name__}"
+            f"transformers:{model} prepares its images in a way that gblend does not know ({type(processor).__name__}"
             f": {one_line(error)}); choose another model, or the same from timm"
         ) from error
     stated = processor.image_mean, processor.image_std  # Some rescale before or after, or do not standardise.
     is_so = processor.do_normalize and np.allclose(stated, (mean, sd), atol=1e-5)
-    return PictureFormat(
+    return ImageFormat(
         height_px=height_px,
         width_px=width_px,
         short_side_px=dict(processor.size).get("shortest_edge") if crops else None,

@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from gblend.pipelines.annotations.events.films import EventList, Films, place_segments
 from gblend.pipelines.annotations.events.json_forms import read_json, read_short_form
 from gblend.pipelines.annotations.events.text_forms import (
     is_audacity,
@@ -20,6 +19,7 @@ from gblend.pipelines.annotations.events.text_forms import (
     read_subtitles,
     read_textgrid,
 )
+from gblend.pipelines.annotations.events.videos import EventList, SourceVideos, place_segments
 from gblend.pipelines.annotations.files import are_media, list_files
 from gblend.pipelines.annotations.splits import named_split
 from gblend.pipelines.annotations.table import BadRows, check_bad_rows
@@ -29,14 +29,16 @@ from gblend.pipelines.annotations.user_table import from_csv
 from gblend.schemas.task import UNCLEAR_EVENT, Event
 from gblend.storage.files import is_directory, read_bytes
 
-OF_ONE_FILM = (".txt", ".srt", ".vtt", ".textgrid", ".eaf")
-"""Extensions of files that describe one film, which has the same name."""
+OF_ONE_VIDEO = (".txt", ".srt", ".vtt", ".textgrid", ".eaf")
+"""Extensions of files that describe one video, which has the same name."""
 
-EXTENSIONS = (*OF_ONE_FILM, ".json", ".jsonl", ".ndjson", ".csv", ".tsv", ".xml", ".parquet", ".feather", ".arrow")
+EXTENSIONS = (*OF_ONE_VIDEO, ".json", ".jsonl", ".ndjson", ".csv", ".tsv", ".xml", ".parquet", ".feather", ".arrow")
 """Files that are read in a folder, where programs put others beside them."""
 
 
-def read_events(path: str, *, films: Films, tiers: Sequence[str] = (), bad_rows: BadRows = "refuse") -> EventList:
+def read_events(
+    path: str, *, videos: SourceVideos, tiers: Sequence[str] = (), bad_rows: BadRows = "refuse"
+) -> EventList:
     """Read the events of a file, or of all files in a folder, given as path or fsspec URL.
 
     ``tiers`` are those of ELAN and Praat to read; all by default.
@@ -51,18 +53,18 @@ def read_events(path: str, *, films: Films, tiers: Sequence[str] = (), bad_rows:
     splits: dict[str, str] = {}
     classes: dict[str, str] = {}
     for file, name in files.items():
-        film = name.rpartition(".")[0] or name
-        if len(files) > 1 and name.lower().endswith(OF_ONE_FILM) and not read_bytes(file).strip():
-            events.films.setdefault(film, "")  # Somebody has looked through it, and nothing happens.
+        video = name.rpartition(".")[0] or name
+        if len(files) > 1 and name.lower().endswith(OF_ONE_VIDEO) and not read_bytes(file).strip():
+            events.videos.setdefault(video, "")  # Somebody has looked through it, and nothing happens.
             continue
         if names := _class_names(file):
             classes |= names
             continue
-        of_file = _read_file(file, film=film, films=films, tiers=tiers, bad_rows=bad_rows)
-        splits |= dict.fromkeys(of_file.films, named_split(name))
+        of_file = _read_file(file, video=video, videos=videos, tiers=tiers, bad_rows=bad_rows)
+        splits |= dict.fromkeys(of_file.videos, named_split(name))
         events.join(of_file)
     if len(set(splits.values())) > 1 and "" not in splits.values():  # As in train.csv and test.csv.
-        events.films.update({film: split or splits.get(film, "") for film, split in events.films.items()})
+        events.videos.update({video: split or splits.get(video, "") for video, split in events.videos.items()})
     unclear = [event for event in events.events if event.label == UNCLEAR_EVENT]
     events.unclear.extend(replace(event, label="") for event in unclear)
     events.notes.extend(
@@ -76,7 +78,7 @@ def read_events(path: str, *, films: Films, tiers: Sequence[str] = (), bad_rows:
     check_bad_rows(events.bad, sources=list(files), has_good=bool(events.events), bad_rows=bad_rows)
     if not events.events:
         raise ValueError(f"{path} has no event with a start, an end and a label")
-    place_segments(events, films)
+    place_segments(events, videos)
     return events
 
 
@@ -88,7 +90,7 @@ def _class_names(path: str) -> dict[str, str]:
     return dict(line.split("\t", 1) for line in text.decode().splitlines())
 
 
-def _read_file(path: str, *, film: str, films: Films, tiers: Sequence[str], bad_rows: BadRows) -> EventList:
+def _read_file(path: str, *, video: str, videos: SourceVideos, tiers: Sequence[str], bad_rows: BadRows) -> EventList:
     if is_typed_table(path):
         return _read_table(path, bad_rows=bad_rows)
     with open_texts([path]) as texts:
@@ -98,24 +100,24 @@ def _read_file(path: str, *, film: str, films: Films, tiers: Sequence[str], bad_
         if start == "<":
             root = parse_xml(text, what=path)
             if root.tag == "ANNOTATION_DOCUMENT":
-                return read_elan(root, film=film, what=path, films=films, tiers=tiers)
+                return read_elan(root, video=video, what=path, videos=videos, tiers=tiers)
             if root.tag == "annotations":
-                return read_cvat(root, film=film, what=path, films=films)
+                return read_cvat(root, video=video, what=path, videos=videos)
             raise ValueError(f"{path} is XML of neither ELAN nor CVAT: it begins with <{root.tag}>")
         if start in ("{", "["):
-            events = read_json(_content(text), what=path, films=films)
+            events = read_json(_content(text), what=path, videos=videos)
             return _read_table(path, bad_rows=bad_rows) if events is None else events
         if is_textgrid(text):
-            return read_textgrid(text, film=film, what=path, tiers=tiers)
+            return read_textgrid(text, video=video, what=path, tiers=tiers)
         if is_subtitles(text):
-            return read_subtitles(text, film=film, what=path)
+            return read_subtitles(text, video=video, what=path)
         if is_audacity(text):
-            return read_audacity(text, film=film, what=path)
+            return read_audacity(text, video=video, what=path)
         rows = csv_rows(text, what=path)
         _, header = next(rows)
         if {"annotation_id", "lead_time"} <= set(header):
             entries = [dict(zip(header, row, strict=False)) for _, row in rows]
-            return read_short_form(entries, what=path, films=films)
+            return read_short_form(entries, what=path, videos=videos)
     except (AttributeError, IndexError, KeyError, TypeError) as error:
         missing = f"{type(error).__name__}: {error}"
         raise ValueError(f"{path} is not as its annotation tool writes it ({missing}); export it again") from error
@@ -130,37 +132,37 @@ def _content(text: str) -> Any:
 
 
 def _read_table(path: str, *, bad_rows: BadRows) -> EventList:
-    """Read a table with a row per event. A row without times and label is a film in which nothing happens."""
+    """Read a table with a row per event. A row without times and label is a video in which nothing happens."""
     annotations = from_csv(path, bad_rows=bad_rows, events=True)
     task, *others = annotations.tasks
     if others:
         raise ValueError(f"{path} has several columns of labels; events have one, 'label'")
     events = EventList(bad=list(annotations.bad), notes=list(annotations.notes))
     columns = ("name", "split", "start_s", "end_s", "line", task.column)
-    for film, split, start_s, end_s, line, label in zip(
+    for video, split, start_s, end_s, line, label in zip(
         *(annotations.table[name].to_pylist() for name in columns), strict=True
     ):
-        if events.films.setdefault(film, split or "") != (split or ""):
-            reason = f"{film} is in {events.films[film]} and in {split}; a film belongs to one split"
-            events.leave_out(film, reason, what=path, line=line)
+        if events.videos.setdefault(video, split or "") != (split or ""):
+            reason = f"{video} is in {events.videos[video]} and in {split}; a video belongs to one split"
+            events.leave_out(video, reason, what=path, line=line)
             continue
         labels = label if isinstance(label, list) else [] if label is None else [label]
         has_times = start_s is not None or end_s is not None
-        end_s = float("inf") if end_s is None else end_s  # It goes on to the end of the film.
+        end_s = float("inf") if end_s is None else end_s  # It goes on to the end of the video.
         if label is None and has_times:
-            events.add(film, start_s or 0.0, end_s, "", what=path, line=line)
+            events.add(video, start_s or 0.0, end_s, "", what=path, line=line)
         events.events.extend(
-            Event(file=film, start_s=start_s or 0.0, end_s=end_s, label=task.classes[each]) for each in labels
+            Event(file=video, start_s=start_s or 0.0, end_s=end_s, label=task.classes[each]) for each in labels
         )
-    if annotations.bad:  # Their events may be anywhere in their films.
+    if annotations.bad:  # Their events may be anywhere in their videos.
         good = Counter(annotations.table["name"].to_pylist())
-        films = [film for film, count in _count_rows(path, set(good)).items() if count > good[film]]
-        events.unclear.extend(Event(file=film, start_s=0.0, end_s=float("inf"), label="") for film in films)
+        videos = [video for video, count in _count_rows(path, set(good)).items() if count > good[video]]
+        events.unclear.extend(Event(file=video, start_s=0.0, end_s=float("inf"), label="") for video in videos)
     return events
 
 
-def _count_rows(path: str, films: set[str]) -> Counter[str]:
-    """Return how many rows of a table name each film. Bad rows count, too."""
+def _count_rows(path: str, videos: set[str]) -> Counter[str]:
+    """Return how many rows of a table name each video. Bad rows count, too."""
     if is_typed_table(path):
         with open_table(path) as table:
             rows = [row.values() for batch in table.read(table.schema.names) for row in batch.to_pylist()]
@@ -171,4 +173,4 @@ def _count_rows(path: str, films: set[str]) -> Counter[str]:
             rows = [entry.values() for _, entry in json_rows(text, what=path, bad=[])]
         else:
             rows = [row for _, row in csv_rows(text, what=path)]
-    return Counter(film for row in rows for film in films & {cell.strip() for cell in row if isinstance(cell, str)})
+    return Counter(video for row in rows for video in videos & {cell.strip() for cell in row if isinstance(cell, str)})

@@ -2,7 +2,7 @@ r"""Read events from text files: subtitles, labels of Audacity, TextGrids of Pra
 
     SRT, WebVTT    00:00:03,400 --> 00:00:06,100, and the label in the lines below, up to an empty one or other times
     Audacity       3.400000 \t 6.100000 \t label; a line that begins with a backslash has frequencies
-    TextGrid       tiers of intervals that fill the whole film. Those without a text are no events.
+    TextGrid       tiers of intervals that fill the whole video. Those without a text are no events.
     ELAN           annotations that begin and end at named moments (time slots, in milliseconds) or as their parent does
     CVAT           tracks, which tell in which frames an object is seen
 
@@ -20,7 +20,7 @@ from collections.abc import Iterator, Sequence
 from xml.etree.ElementTree import Element, TreeBuilder
 from xml.parsers import expat
 
-from gblend.pipelines.annotations.events.films import EventList, Films
+from gblend.pipelines.annotations.events.videos import EventList, SourceVideos
 from gblend.pipelines.annotations.text_files import BadRow
 from gblend.pipelines.annotations.times import to_seconds
 
@@ -45,13 +45,13 @@ def is_subtitles(text: str) -> bool:
     return re.search(rf"(?m)^{CUE}$", text[:4096]) is not None
 
 
-def read_subtitles(text: str, *, film: str, what: str) -> EventList:
+def read_subtitles(text: str, *, video: str, what: str) -> EventList:
     r"""Read SRT or WebVTT.
 
-    >>> read_subtitles("1\n00:00:03,400 --> 00:00:06,100\n<i>dog</i>\n", film="a", what="a.srt").events[0].end_s
+    >>> read_subtitles("1\n00:00:03,400 --> 00:00:06,100\n<i>dog</i>\n", video="a", what="a.srt").events[0].end_s
     6.1
     """
-    events = EventList(films={film: ""})
+    events = EventList(videos={video: ""})
     lines = [*text.splitlines(), ""]
     first = next((at for at, line in enumerate(lines) if re.fullmatch(CUE, line)), 0)
     are_numbered = first > 0 and lines[first - 1].strip().isdecimal()
@@ -66,7 +66,7 @@ def read_subtitles(text: str, *, film: str, what: str) -> EventList:
                 own.pop()  # The number of the next subtitle.
             label = re.sub(MARKUP, "", " ".join(own)).replace(NO_SPACE, "")
             label = html.unescape(label) if text.startswith("WEBVTT") else label
-            _add(events, film, times[1], times[2], label, what=what, line=at)
+            _add(events, video, times[1], times[2], label, what=what, line=at)
             at = end
     return events
 
@@ -76,30 +76,30 @@ def is_audacity(text: str) -> bool:
     return re.match(rf"{AUDACITY}(\r?\n|$)", text) is not None
 
 
-def read_audacity(text: str, *, film: str, what: str) -> EventList:
+def read_audacity(text: str, *, video: str, what: str) -> EventList:
     r"""Read labels of Audacity.
 
-    >>> read_audacity("3.4\t6.1\tdog\n\\\t90.5\t200.0\n", film="a", what="a.txt").events[0].label
+    >>> read_audacity("3.4\t6.1\tdog\n\\\t90.5\t200.0\n", video="a", what="a.txt").events[0].label
     'dog'
     """
-    events = EventList(films={film: ""})
+    events = EventList(videos={video: ""})
     for number, line in enumerate(text.splitlines(), start=1):
         if not line.strip() or line.startswith("\\"):
             continue
         if label := re.fullmatch(AUDACITY, line):
-            _add(events, film, label[1], label[2], label[3] or "", what=what, line=number)
+            _add(events, video, label[1], label[2], label[3] or "", what=what, line=number)
         else:
             reason = f"{line[:60]!r} is no label of Audacity, which has start, end and label with tabs between them"
-            events.leave_out(film, reason, what=what, line=number)
+            events.leave_out(video, reason, what=what, line=number)
     return events
 
 
-def _add(events: EventList, film: str, start: str, end: str, label: str, *, what: str, line: int) -> None:
+def _add(events: EventList, video: str, start: str, end: str, label: str, *, what: str, line: int) -> None:
     start_s, end_s = (to_seconds(time, decimal_comma=True) or to_seconds(time) for time in (start, end))
     if start_s is None or end_s is None:
-        events.leave_out(film, f"{start} and {end} are no times such as 0:01:02.5", what=what, line=line)
+        events.leave_out(video, f"{start} and {end} are no times such as 0:01:02.5", what=what, line=line)
     else:
-        events.add(film, start_s, end_s, label, what=what, line=line)
+        events.add(video, start_s, end_s, label, what=what, line=line)
 
 
 def is_textgrid(text: str) -> bool:
@@ -107,9 +107,9 @@ def is_textgrid(text: str) -> bool:
     return re.match(r'(?s)\s*(File type = )?"ooTextFile.{0,80}"TextGrid"', text) is not None
 
 
-def read_textgrid(text: str, *, film: str, what: str, tiers: Sequence[str] = ()) -> EventList:
+def read_textgrid(text: str, *, video: str, what: str, tiers: Sequence[str] = ()) -> EventList:
     """Read a TextGrid. ``tiers`` are the names of those to read; all if it is empty."""
-    events = EventList(films={film: ""})
+    events = EventList(videos={video: ""})
     tokens = _praat_tokens(text)
     names = []
     try:
@@ -124,7 +124,7 @@ def read_textgrid(text: str, *, film: str, what: str, tiers: Sequence[str] = ())
                 times = [float(next(tokens)) for _ in range(2 if kind == "IntervalTier" else 1)]
                 label = next(tokens)
                 if label.strip() and (not tiers or name in tiers):
-                    events.add(film, times[0], times[-1], label, what=what)
+                    events.add(video, times[0], times[-1], label, what=what)
     except (StopIteration, ValueError, RuntimeError):
         raise ValueError(f"{what} is not a whole TextGrid; save it again in Praat as a text file") from None
     require_tiers(tiers, names, what=what)
@@ -168,16 +168,16 @@ def parse_xml(text: str, *, what: str) -> Element:
     return builder.close()
 
 
-def read_elan(root: Element, *, film: str, what: str, films: Films, tiers: Sequence[str] = ()) -> EventList:
-    """Read an annotation document of ELAN. ``film`` is the name to look for if none that it links exists."""
+def read_elan(root: Element, *, video: str, what: str, videos: SourceVideos, tiers: Sequence[str] = ()) -> EventList:
+    """Read an annotation document of ELAN. ``video`` is the name to look for if none that it links exists."""
     media = sorted(
         root.findall("HEADER/MEDIA_DESCRIPTOR"), key=lambda each: not each.get("MIME_TYPE", "").startswith("video")
     )
-    names = {each.get("MEDIA_URL", ""): float(each.get("TIME_ORIGIN") or 0) / 1000 for each in media} | {film: 0.0}
-    film = next((name for name in names if films.find(name)), next(iter(names)))
-    origin_s = names[film]  # Where in this film the time of the document begins.
+    names = {each.get("MEDIA_URL", ""): float(each.get("TIME_ORIGIN") or 0) / 1000 for each in media} | {video: 0.0}
+    video = next((name for name in names if videos.find(name)), next(iter(names)))
+    origin_s = names[video]  # Where in this video the time of the document begins.
     slots_s = _time_slots(root, what=what)
-    events = EventList(films={film: ""})
+    events = EventList(videos={video: ""})
     spans, parents = {}, {}
     for each in root.iterfind("TIER/ANNOTATION/*"):
         name = each.get("ANNOTATION_ID", "")
@@ -201,7 +201,7 @@ def read_elan(root: Element, *, film: str, what: str, films: Films, tiers: Seque
                     f"{what}: the annotation {each.get('ANNOTATION_ID')} has no time; save it again in ELAN"
                 )
             label = (each.findtext("ANNOTATION_VALUE") or "").strip() or tier_name
-            events.add(film, start_s + origin_s, end_s + origin_s, label, what=what)
+            events.add(video, start_s + origin_s, end_s + origin_s, label, what=what)
     return events
 
 
@@ -223,33 +223,33 @@ def _time_slots(root: Element, *, what: str) -> dict[str, float]:
     return seconds
 
 
-def read_cvat(root: Element, *, film: str, what: str, films: Films) -> EventList:
+def read_cvat(root: Element, *, video: str, what: str, videos: SourceVideos) -> EventList:
     """Read tracks of CVAT for video: an event lasts as long as an object is seen."""
     jobs = root.findall("meta/job")
     tasks = {task.findtext("id", ""): task for task in (*root.iterfind("meta//task"), *jobs)}
     if root.find("image") is not None or not (tasks or root.find("track") is not None):
         raise ValueError(f"{what} has no tracks; export the task in the form 'CVAT for video 1.1'")
     names, steps, offsets = {}, {}, {}
-    offset, subset = 0, None  # A project numbers the frames of each subset through all of its films.
+    offset, subset = 0, None  # A project numbers the frames of each subset through all of its videos.
     for name, task in tasks.items():
-        names[name] = task.findtext("source") or root.findtext("meta/source") or task.findtext("name") or film
+        names[name] = task.findtext("source") or root.findtext("meta/source") or task.findtext("name") or video
         step = re.search(r"step=(\d+)", task.findtext("frame_filter") or "")
         steps[name] = int(step[1]) if step else 1
         if task.findtext("subset") != subset:
             offset, subset = 0, task.findtext("subset")
         offsets[name] = offset
         offset += int(task.findtext("start_frame") or 0) + steps[name] * int(task.findtext("size") or 0)
-    if jobs and film in names.values() and not films.find(film):
+    if jobs and video in names.values() and not videos.find(video):
         reason = (
-            f"a job of CVAT does not name its film, and none is called {film!r}; name this file after its film, or "
+            f"a job of CVAT does not name its video, and none is called {video!r}; name this file after its video, or "
             "export the task"
         )
         return EventList(bad=[BadRow(source=what, line=0, reason=reason)])
-    events = EventList(films=dict.fromkeys(names.values() or [film], ""))
+    events = EventList(videos=dict.fromkeys(names.values() or [video], ""))
     only = next(iter(tasks), "")
     for track in root.iterfind("track"):
         task = track.get("task_id", only)
-        name, step, label = names.get(task, film), steps.get(task, 1), track.get("label", "")
+        name, step, label = names.get(task, video), steps.get(task, 1), track.get("label", "")
         offset = offsets.get(task, 0)
         shapes = sorted((int(shape.get("frame", "0")) - offset, _is_outside(shape)) for shape in track)
         first = None
@@ -257,13 +257,13 @@ def read_cvat(root: Element, *, film: str, what: str, films: Films) -> EventList
             first = frame if first is None and not outside else first
             is_last = at + 1 == len(shapes)
             if first is not None and (outside or is_last):
-                end, rate = frame if outside else frame + step, films.frame_rate(name)
+                end, rate = frame if outside else frame + step, videos.frame_rate(name)
                 events.add(name, first / rate, end / rate, label, what=what)
                 first = None
     return events
 
 
 def _is_outside(shape: Element) -> bool:
-    """Whether an object has left the picture. Of a skeleton, each point says so."""
+    """Whether an object has left the image. Of a skeleton, each point says so."""
     points = [shape] if shape.get("outside") else [each for each in shape if each.get("outside")]
     return bool(points) and all(each.get("outside") == "1" for each in points)

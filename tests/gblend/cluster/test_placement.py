@@ -1,4 +1,4 @@
-"""Clusters without room for probe groups are refused with the remedy, and runs leave memory for their clips."""
+"""Clusters without room for probe groups are refused with the hint, and runs leave memory for their clips."""
 
 import pytest
 

@@ -89,7 +89,7 @@ def make_service(say: Callable[[str], object] = print) -> ProbeService:
 
 @pytest.fixture
 def service(monkeypatch) -> Iterator[ProbeService]:
-    """Answers requests on a cluster of 8 cores."""
+    """Responses requests on a cluster of 8 cores."""
     monkeypatch.setattr("gblend.cluster.probe_service.cluster_nodes", lambda: [{"CPU": 8.0}])
     monkeypatch.setattr("gblend.cluster.probe_service.ray.put", lambda task: task)
     service = make_service()
@@ -119,11 +119,11 @@ def wait_until(condition: Callable[[], bool]) -> None:
 
 
 def fail(*_arguments: Any, **_options: Any) -> Any:
-    raise ConnectionError("the cluster does not answer")
+    raise ConnectionError("the cluster does not respond")
 
 
 def test_run_learns_that_its_probes_could_not_be_started_and_can_request_them_again(service, monkeypatch):
-    """Without an answer it would wait for ever."""
+    """Without a response it would wait for ever."""
     with monkeypatch.context() as broken:
         broken.setattr("gblend.cluster.probe_service.cluster_nodes", fail)
         message = "the probes of run from epoch 0 could not be started: the cluster does not"
@@ -135,7 +135,7 @@ def test_run_learns_that_its_probes_could_not_be_started_and_can_request_them_ag
 def test_restarted_run_ignores_errors_from_before_its_restart(service, monkeypatch):
     """All probes fail. The run restarts after the first error, and the other one may still be in the queue."""
     with monkeypatch.context() as broken:
-        broken.setattr(FakeWorker, "error", RuntimeError("the cluster does not answer"))
+        broken.setattr(FakeWorker, "error", RuntimeError("the cluster does not respond"))
         with pytest.raises(RuntimeError, match=r"the probe of \w+ of run from epoch 0 failed: the cluster"):
             poll_all(service.client(TASK))
         wait_until(lambda: None not in service.states.values())
@@ -144,7 +144,7 @@ def test_restarted_run_ignores_errors_from_before_its_restart(service, monkeypat
 
 def test_restarted_run_gets_finished_results_again(service, monkeypatch):
     poll_all(service.client(TASK))
-    monkeypatch.setattr(FakeWorker, "error", RuntimeError("the cluster does not answer"))
+    monkeypatch.setattr(FakeWorker, "error", RuntimeError("the cluster does not respond"))
     poll_all(service.client(TASK))
 
 

@@ -28,7 +28,7 @@ CPU = torch.device("cpu")
 
 @pytest.fixture
 def data(tmp_path) -> Path:
-    """A dataset in which one clip has no sound."""
+    """A dataset in which one clip has no audio."""
     counts = {"train": 12, "test": 6}
     clips = {
         split: [gradient_clip(f"{split}{i}", seed=3 * i, label=i % 3) for i in range(count)]
@@ -69,7 +69,7 @@ def test_batches_are_pinned_for_a_gpu(ray_session, data, monkeypatch):
     assert [*clips.train.feed(("rgb",), [([0], None), ([1], None)])] == ["pinned", "pinned"]
 
 
-def test_ray_data_without_a_cpu_for_each_worker_is_refused_with_the_remedy(ray_session, data, tmp_path):
+def test_ray_data_without_a_cpu_for_each_worker_is_refused_with_the_hint(ray_session, data, tmp_path):
     compute = ComputeConfig(workers=2, ingest="ray")
     plan = make_plan(
         str(data), CONFIG, ["uni:rgb"], [0], compute=compute, directory_of=lambda run: str(tmp_path / run.name)

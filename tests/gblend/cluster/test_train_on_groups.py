@@ -54,9 +54,9 @@ def test_as_many_workers_as_there_is_room_for_give_the_bits_of_two_processes_alt
     with killing("ray::RayTrainWorker", when=lambda: any(out.glob("*/state/*/whole.json"))) as killed:
         train_on_cluster([plan], UP_TO_THREE, storage=str(out))
     assert len(killed) == 1
-    said = capsys.readouterr().out
-    assert "failed: " in said
-    assert "online seed 0 was stopped and goes on: " in said
+    logged = capsys.readouterr().out
+    assert "failed: " in logged
+    assert "online seed 0 was stopped and goes on: " in logged
     assert load_run(str(out / ONLINE.name)).result.workers == 2
     assert_same_run(out / ONLINE.name, alone / "run")
     assert [path.name for path in out.iterdir()] == [ONLINE.name], "Ray Train has left something"

@@ -89,7 +89,7 @@ def test_the_wait_ends_when_one_of_several_workers_is_left(listener, clock, line
     ("error", "reason"),
     [
         (NodeDiedError("gone"), PROCESS_LOST),
-        (WorkerHealthCheckFailedError("no answer", ActorUnavailableError("RpcError", None)), PROCESS_LOST),
+        (WorkerHealthCheckFailedError("no prediction", ActorUnavailableError("RpcError", None)), PROCESS_LOST),
         (WorkerGroupError("", {0: ConnectionError("reset by peer"), 1: ActorDiedError()}), PROCESS_LOST),
         (RayTaskError("fit", "", ControllerError(ActorDiedError())).as_instanceof_cause(), PROCESS_LOST),
         (RuntimeError(PROCESS_LOST), PROCESS_LOST),

@@ -82,7 +82,7 @@ def train_config(**changes) -> TrainConfig:
         (
             EncodersConfig,
             {"logmel": "timm:resnet18"},
-            "networks of timm read rgb and flow; for sound, .* `gblend embed`",
+            "networks of timm read rgb and flow; for audio, .* `gblend embed`",
         ),
         (EncodersConfig, {"last_blocks": 0}, "model.encoders.last_blocks must be at least 1, got 0"),
         (EncodersConfig, {"learning_rate_factor": NAN}, "learning_rate_factor must be positive, got nan"),
@@ -260,7 +260,7 @@ def test_networks_are_chosen_by_flags():
     flags = "--model.encoders.rgb mine:make --model.encoders.other imu mine:imu --model.visual-block ip_csn"
     more = "--model.visual-depth 152 --model.fusion lmf --model.audio-weights resnet18.pth"
     assert run(job, ["small-cpu", *flags.split(), *more.split()], recipes=RECIPES) == 0
-    assert seen[0].encoders.places() == {"rgb": "mine:make", "imu": "mine:imu"}
+    assert seen[0].encoders.paths() == {"rgb": "mine:make", "imu": "mine:imu"}
     assert (seen[0].visual_block, seen[0].visual_depth, seen[0].visual_layers) == ("ip_csn", 152, ())
     assert stage_blocks(seen[0].visual_depth, seen[0].visual_layers) == (3, 8, 36, 3)
     assert (seen[0].fusion, seen[0].audio_weights, seen[0].visual_weights) == ("lmf", "resnet18.pth", None)

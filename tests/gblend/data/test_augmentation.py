@@ -1,4 +1,4 @@
-"""Augmentation of training windows: random sizes with scaled motion, masks over sound, and none of it by default."""
+"""Augmentation of training windows: random sizes with scaled motion, masks over audio, and none of it by default."""
 
 import cv2
 import numpy as np
@@ -19,7 +19,7 @@ from tests.gblend.shards import Clip, gradient_clip, write_dataset
 from tests.gblend.tiny import tiny_config
 
 LEVEL = 204
-"""Stored flow level: 204 * 40 / 255 - 20 = 12 px in the stored picture."""
+"""Stored flow level: 204 * 40 / 255 - 20 = 12 px in the stored frame."""
 SPEC = FeatureSpec(rgb=RgbSpec(short_side_px=32, fps=20.0), flow=FlowSpec(codec="raw"))
 JITTER = InputConfig(frames=3, scale_px=24, jitter_px=(20, 36, 48), crop_px=16, mel_frames=10)
 
@@ -45,8 +45,8 @@ def batches_of(run, entropy=(0, 0, 0)):
     return list(training_loader(run.train, batches, entropy))
 
 
-def test_displacements_are_in_pixels_of_the_resized_pictures(data):
-    """12 of 32 px are 12 * s / 32 px in a picture with the short side s: 7.5, 13.5 and 18 px, and 9 px in central
+def test_displacements_are_in_pixels_of_the_resized_frames(data):
+    """12 of 32 px are 12 * s / 32 px in a frame with the short side s: 7.5, 13.5 and 18 px, and 9 px in central
     windows.
     """
     run = load_run_data(data, config())
@@ -76,7 +76,7 @@ def test_the_network_is_trained_on_resized_displacements(data):
     assert seen == {7.5, 13.5, 18.0}
 
 
-def test_resized_flow_equals_the_flow_of_resized_pictures():
+def test_resized_flow_equals_the_flow_of_resized_frames():
     """Compare with the flow of the resized frames themselves. The content moves 4 px to the right and 2 px up."""
     noise = np.random.default_rng(0).integers(0, 256, (160, 160), dtype=np.uint8)
     texture = cv2.normalize(cv2.GaussianBlur(noise, (0, 0), 5), None, 0, 255, cv2.NORM_MINMAX)
@@ -100,7 +100,7 @@ def test_resized_flow_equals_the_flow_of_resized_pictures():
     np.testing.assert_allclose(np.median(got[inside], axis=(1, 2)), np.median(expected[inside], axis=(1, 2)), atol=0.1)
 
 
-def test_masked_sound_is_zero_after_standardising_and_the_rest_is_unchanged(data):
+def test_masked_audio_is_zero_after_standardising_and_the_rest_is_unchanged(data):
     masked = InputConfig(frames=3, crop_px=16, mel_frames=10, time_masks=(1, 8), band_masks=(2, 12))
     plain = InputConfig(frames=3, crop_px=16, mel_frames=10)
     shares = []

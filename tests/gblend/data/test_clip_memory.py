@@ -22,11 +22,11 @@ PLAIN = replace(CONFIG, missing="zero", modalities=EVERYTHING, input=replace(CON
 
 @pytest.fixture(scope="module")
 def data(tmp_path_factory) -> str:
-    """Clips with all kinds of modalities, of which some lack one. The pictures have several sizes."""
+    """Clips with all kinds of modalities, of which some lack one. The frames have several sizes."""
     root, rng = tmp_path_factory.mktemp("clips") / "data", np.random.default_rng(0)
-    sounds = rng.integers(-9999, 9999, (20, 8000)).astype(np.int16)
+    waveforms = rng.integers(-9999, 9999, (20, 8000)).astype(np.int16)
     clips = [
-        gradient_clip(f"c{i}", seed=i, label=i % 3, waveform=sounds[i], height=20 + 2 * (i % 2), length=6 + i % 3)
+        gradient_clip(f"c{i}", seed=i, label=i % 3, waveform=waveforms[i], height=20 + 2 * (i % 2), length=6 + i % 3)
         for i in range(20)
     ]
     clips[3] = replace(clips[3], frames=None, flow=None)

@@ -1,4 +1,4 @@
-"""Network inputs from stored bytes: alignment of picture and motion, mirroring, codecs, and missing modalities."""
+"""Network inputs from stored bytes: alignment of frame and motion, mirroring, codecs, and missing modalities."""
 
 import cv2
 import numpy as np
@@ -6,7 +6,7 @@ import pytest
 import torch
 
 from gblend.config import InputConfig
-from gblend.data.choose_window import Views, Window, choose_window, sound_mask
+from gblend.data.choose_window import Views, Window, choose_window, window_audio_mask
 from gblend.data.inputs import RGB_MEAN, RGB_STD, cut_window, to_inputs, window_spec
 from gblend.data.stored_clip import StoredClip
 from gblend.schemas import FeatureSpec, FlowSpec, LogmelSpec, RgbSpec
@@ -61,7 +61,7 @@ def test_jpeg_flow_is_read_back_within_the_codec_error():
 
 @pytest.mark.parametrize("scale_px", [None, 12, 30])
 @pytest.mark.parametrize("mirrored", [False, True])
-def test_picture_and_motion_show_the_same_place(scale_px, mirrored):
+def test_frame_and_motion_show_the_same_place(scale_px, mirrored):
     """The vertical flow component equals the green channel. So the two must be equal in every window."""
     y, x = np.mgrid[0:20, 0:26]
     green = (5 * x + 4 * y).astype(np.uint8)
@@ -73,7 +73,7 @@ def test_picture_and_motion_show_the_same_place(scale_px, mirrored):
     np.testing.assert_array_equal(got["rgb"][..., 1], got["flow"][:, 1])
 
 
-def test_mirroring_reverses_the_picture_and_the_sign_of_horizontal_displacement_only():
+def test_mirroring_reverses_the_frame_and_the_sign_of_horizontal_displacement_only():
     frames, flow = noise(4, 10, 10, 3), noise(4, 2, 10, 10, seed=1)
     config, clip = InputConfig(frames=2, crop_px=8), stored(frames, flow)
     plain, mirror = (
@@ -133,7 +133,7 @@ def test_missing_modalities_are_zeros_of_the_right_shape_and_type():
     assert not any(array.any() for array in got.values())
 
 
-def test_sound_covers_the_same_seconds_as_the_pictures():
+def test_audio_covers_the_same_seconds_as_the_frames():
     ramp = np.arange(200, dtype=np.float16)[:, None].repeat(40, axis=1)  # value i at 10 ms times i
     clip = stored(noise(10, 8, 8, 3), logmel=ramp)
     config = InputConfig(frames=4, crop_px=8, mel_frames=40)
@@ -154,15 +154,15 @@ def test_padding_after_the_log_mel_is_the_silence_of_the_recipe(recipe, alignmen
     np.testing.assert_array_equal(got[20:], spec.logmel.silence)
 
 
-def test_the_part_of_a_window_before_the_sound_track_starts_is_padding():
+def test_the_part_of_a_window_before_the_audio_track_starts_is_padding():
     clip = StoredClip(logmel=np.zeros((100, 40), np.float16), audio_start_s=0.65, audio_end_s=0.8)
     config = InputConfig(frames=4, crop_px=8, mel_frames=40)
-    mask = sound_mask(clip, at(start=5), config, RAW)  # 0.5 s to 0.9 s, a frame every 10 ms
+    mask = window_audio_mask(clip, at(start=5), config, RAW)  # 0.5 s to 0.9 s, a frame every 10 ms
     assert np.flatnonzero(mask).tolist() == list(range(15, 30))
 
 
-def test_a_clip_without_sound_has_only_padding():
-    assert not sound_mask(StoredClip(), at(), InputConfig(mel_frames=5), RAW).any()
+def test_a_clip_without_audio_has_only_padding():
+    assert not window_audio_mask(StoredClip(), at(), InputConfig(mel_frames=5), RAW).any()
 
 
 @pytest.mark.parametrize(
@@ -176,7 +176,7 @@ def test_log_mel_is_standardised_by_its_recipe(recipe, mean, sd):
 
 
 @pytest.mark.parametrize("scale_px", [None, 64, 32])
-def test_resized_flow_equals_the_flow_of_resized_pictures(scale_px):
+def test_resized_flow_equals_the_flow_of_resized_frames(scale_px):
     """Compare with the flow of the resized frames themselves. The content moves 4 px to the right and 2 px up."""
     texture = cv2.GaussianBlur(noise(160, 160), (0, 0), 5)
     texture = cv2.normalize(texture, None, 0, 255, cv2.NORM_MINMAX)
@@ -219,7 +219,7 @@ def test_scaling_keeps_the_whole_short_side():
     np.testing.assert_allclose(got[8, :, 0], np.arange(16) * 16 + 4, atol=1)
 
 
-def test_pictures_and_log_mel_are_standardised_and_flow_is_in_pixels():
+def test_frames_and_log_mel_are_standardised_and_flow_is_in_pixels():
     arrays = {
         "rgb": torch.full((1, 2, 4, 4, 3), 100, dtype=torch.uint8),
         "flow": torch.tensor([0, 255], dtype=torch.uint8).reshape(1, 1, 2, 1, 1).expand(1, 2, 2, 4, 4),
@@ -245,15 +245,15 @@ def test_the_central_window_is_in_the_middle_and_never_mirrored():
     assert window == Window(start_frame=3, top=0.5, left=0.5, mirrored=False)  # starts 0..6
 
 
-def test_random_windows_reach_every_start_that_fits_picture_and_motion():
-    clip = stored(noise(7, 8, 8, 3), noise(6, 2, 8, 8))  # one motion field fewer than pictures
+def test_random_windows_reach_every_start_that_fits_frame_and_motion():
+    clip = stored(noise(7, 8, 8, 3), noise(6, 2, 8, 8))  # one motion field fewer than frames
     config = InputConfig(frames=3, crop_px=8)
     starts = {choose_window(clip, config, np.random.default_rng(i), spec=FeatureSpec()).start_frame for i in range(200)}
     assert starts == {0, 1, 2, 3}
 
 
 @pytest.mark.parametrize("seed", [None, *range(20)])
-def test_windows_of_sound_alone_lie_where_those_of_the_film_do(seed):
+def test_windows_of_audio_alone_lie_where_those_of_the_video_do(seed):
     config, views = InputConfig(frames=3, crop_px=8), Views(windows_in_time=4)
     starts = []
     for clip in (stored(noise(30, 8, 8, 3)), StoredClip(logmel=noise(200, 40), audio_end_s=2.0)):
@@ -264,8 +264,8 @@ def test_windows_of_sound_alone_lie_where_those_of_the_film_do(seed):
     assert seed is not None or starts[0] == [0, 9, 18, 27]
 
 
-def test_windows_of_sound_alone_end_with_the_clip():
-    config = InputConfig(frames=8, mel_frames=100, mel_alignment="exact")  # 1 s of sound, longer than eight frames
+def test_windows_of_audio_alone_end_with_the_clip():
+    config = InputConfig(frames=8, mel_frames=100, mel_alignment="exact")  # 1 s of audio, longer than eight frames
     clip, views = StoredClip(logmel=noise(200, 40), audio_end_s=2.0), Views(windows_in_time=2)
     starts = [choose_window(clip, config, None, spec=FeatureSpec(), views=views, view=i).start_frame for i in range(2)]
     assert starts == [0, 15]
@@ -285,6 +285,6 @@ def test_allowing_flips_changes_nothing_else_about_a_window():
 
 @pytest.mark.parametrize("modality", ["rgb", "flow"])
 def test_a_damaged_image_says_what_to_do(modality):
-    clip = StoredClip(rgb=[b"not a picture"], flow=[b"not a picture"], height=8, width=8)
+    clip = StoredClip(rgb=[b"not a frame"], flow=[b"not a frame"], height=8, width=8)
     with pytest.raises(ValueError, match=r"cannot be decoded.*rerun `gblend preprocess`"):
         cut_window(clip, at(), InputConfig(frames=1, crop_px=8), JPEG, (modality,))

@@ -102,13 +102,13 @@ def test_a_clip_with_none_of_the_events_is_a_labelled_one(tmp_path):
     assert (run.unlabelled, len(run.train) + len(run.heldout)) == ({"train": 0}, 12)
 
 
-def test_a_class_without_sound_is_named_with_the_flag_that_keeps_it(tmp_path):
+def test_a_class_without_audio_is_named_with_the_flag_that_keeps_it(tmp_path):
     mute = {"logmel": None}
     clips = [gradient_clip(f"c{i}", seed=i, label=i % 3, **(mute if i % 3 == 2 else {})) for i in range(12)]
     data = write_dataset(tmp_path, {"train": clips}, spec=FeatureSpec(rgb=RgbSpec(fps=20.0)))
-    lost, remedy, *_ = load_run_data(data, CONFIG).notes
-    assert lost == "Left out: 4 of 12 train clips, which lack sound (logmel)."
-    assert remedy.startswith("So no clip is left of c (train). --missing zero keeps clips that lack a modality")
+    lost, hint, *_ = load_run_data(data, CONFIG).notes
+    assert lost == "Left out: 4 of 12 train clips, which lack audio (logmel)."
+    assert hint.startswith("So no clip is left of c (train). --missing zero keeps clips that lack a modality")
     assert len(load_run_data(data, replace(CONFIG, missing="zero")).notes) == 1
 
 

@@ -151,7 +151,7 @@ def test_threads_that_fetch_ahead_agree_on_where_they_are(died):
     assert (died, sorted(file.url for file in fetched)) == ([], names)
 
 
-def test_a_source_that_does_not_answer_ends_fetching_ahead_without_a_traceback(flaky, died):
+def test_a_source_that_does_not_respond_ends_fetching_ahead_without_a_traceback(flaky, died):
     flaky.period = 1
     files = ShardFiles("memory://flaky", ShardCache(limit_bytes=1))
     files.cache.fetch = pytest.fail

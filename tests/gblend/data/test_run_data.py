@@ -66,15 +66,15 @@ def test_epochs_are_shuffled_differently():
 
 
 @pytest.mark.parametrize(
-    ("asked", "remedy"),
+    ("asked", "hint"),
     [
         ({"batch_size": 6, "world": 4}, "use at most 3 workers, or a larger batch_size"),
         ({"batch_size": 6, "world": 2, "micro_batches": 3}, "use at most 1 worker, or fewer micro_batches or a larger"),
         ({"batch_size": 1, "world": 1}, "; use a larger batch_size"),
     ],
 )
-def test_batches_too_small_for_the_workers_are_refused_and_never_made_larger(asked, remedy):
-    with pytest.raises(ValueError, match=rf"48 training clips in batches of {asked['batch_size']} .*{remedy}"):
+def test_batches_too_small_for_the_workers_are_refused_and_never_made_larger(asked, hint):
+    with pytest.raises(ValueError, match=rf"48 training clips in batches of {asked['batch_size']} .*{hint}"):
         training_batches(48, entropy=(0,), rank=0, **asked)
 
 
@@ -204,7 +204,7 @@ def test_v_does_not_depend_on_other_settings(data):
 def patchy(tmp_path) -> str:
     """20 clips of one class.
 
-    Clips 0 to 2 have no sound, 3 and 4 no picture, and clip 5 has one frame and so no flow.
+    Clips 0 to 2 have no audio, 3 and 4 no frame, and clip 5 has one frame and so no flow.
     """
 
     def clip(i: int):
@@ -249,7 +249,7 @@ def test_zero_leaves_out_clips_without_any_modality_of_the_run(patchy):
     assert open_data(patchy, missing="zero", modalities=("rgb", "flow")).excluded == {"train": 2, "test": 2}
 
 
-def test_a_picture_of_one_frame_has_no_flow(patchy):
+def test_a_frame_of_one_frame_has_no_flow(patchy):
     clips = open_data(patchy, missing="zero").splits["test"]
     position = clips.index.clip_ids.index("c5")
     assert clips[position, None]["present"] == {"rgb": True, "flow": False, "logmel": True}

@@ -131,7 +131,7 @@ def test_a_reader_is_pickled_without_its_open_files(tmp_path):
     np.testing.assert_array_equal(copied.read("train/00000", 1).logmel, reader.read("train/00000", 1).logmel)
 
 
-def test_a_remote_data_set_is_read_like_a_local_one(tmp_path):
+def test_a_remote_dataset_is_read_like_a_local_one(tmp_path):
     import fsspec
 
     local = three_clips(tmp_path)
@@ -142,8 +142,8 @@ def test_a_remote_data_set_is_read_like_a_local_one(tmp_path):
     memory.rm("/clips-test", recursive=True)
 
 
-def test_a_directory_without_dataset_json_is_not_a_data_set(tmp_path):
-    with pytest.raises(ValueError, match=r"dataset.json does not exist: .* is not a finished data set; rerun"):
+def test_a_directory_without_dataset_json_is_not_a_dataset(tmp_path):
+    with pytest.raises(ValueError, match=r"dataset.json does not exist: .* is not a finished dataset; rerun"):
         read_dataset_info(str(tmp_path))
 
 

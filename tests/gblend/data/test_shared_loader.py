@@ -144,7 +144,7 @@ def test_a_damaged_file_is_a_one_line_error_and_the_processes_continue(tmp_path)
     assert len(epoch(run)) == 4
 
 
-def test_a_killed_process_is_a_one_line_error_with_a_remedy(data):
+def test_a_killed_process_is_a_one_line_error_with_a_hint(data):
     run = load_run_data(data, CONFIG, LoaderSettings(processes=1))
     batches = training_batches(len(run.train), batch_size=2, entropy=ENTROPY, rank=0, world=1)
     loop = training_loader(run.train, batches, ENTROPY)
@@ -193,7 +193,7 @@ def test_the_number_of_processes_is_checked():
         ComputeConfig(loader_processes=-1)
 
 
-def test_missing_shared_memory_is_a_one_line_error_with_a_remedy(data):
+def test_missing_shared_memory_is_a_one_line_error_with_a_hint(data):
     run = load_run_data(data, CONFIG, LoaderSettings(processes=1))
     batches = training_batches(len(run.train), batch_size=2, entropy=ENTROPY, rank=0, world=1)
     loop = training_loader(run.train, batches, ENTROPY)

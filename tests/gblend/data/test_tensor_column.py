@@ -78,10 +78,10 @@ def test_custom_modalities_come_after_the_known_ones(data):
 
 
 @pytest.mark.parametrize(
-    ("wanted", "remedy"), [("flow", "preprocess --modalities flow"), ("touch", "column --name touch")]
+    ("wanted", "hint"), [("flow", "preprocess --modalities flow"), ("touch", "column --name touch")]
 )
-def test_the_error_for_a_missing_modality_says_how_to_add_it(data, wanted, remedy):
-    with pytest.raises(ValueError, match=rf"no modality '{wanted}'; it holds rgb, logmel, pose; add .*{remedy}"):
+def test_the_error_for_a_missing_modality_says_how_to_add_it(data, wanted, hint):
+    with pytest.raises(ValueError, match=rf"no modality '{wanted}'; it holds rgb, logmel, pose; add .*{hint}"):
         resolve_modalities(read_dataset_info(data), ("rgb", wanted))
 
 

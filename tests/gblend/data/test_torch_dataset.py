@@ -28,7 +28,7 @@ EVENT = Task(name="event", kind="multi", classes=("x", "y", "z"))
 
 @pytest.fixture(scope="module")
 def data(tmp_path_factory) -> str:
-    """Return a dataset of seven clips. Clip 2 has no sound, clip 4 no picture, and clip 5 no label."""
+    """Return a dataset of seven clips. Clip 2 has no audio, clip 4 no frame, and clip 5 no label."""
     gaps = {2: {"logmel": None}, 4: {"frames": None, "flow": None}, 5: {"label": None}}
     clips = [gradient_clip(f"c{i}", length=5 + i, seed=i, **{"label": i % 3, **gaps.get(i, {})}) for i in range(7)]
     root = tmp_path_factory.mktemp("clips")
@@ -152,7 +152,7 @@ def test_padded_waveforms_have_lengths(tmp_path):
     assert batch["lengths"]["waveform"].tolist() == [4800, 1600]
 
 
-def test_pictures_of_different_sizes_need_a_window(tmp_path):
+def test_frames_of_different_sizes_need_a_window(tmp_path):
     clips = [gradient_clip("a"), gradient_clip("b", width=30)]
     clips = ClipDataset(write_dataset(tmp_path, {"train": clips}, spec=RAW), modalities=["rgb"])
     with pytest.raises(ValueError, match=r"rgb has clips of the shapes \[3, 20, 24\] and \[3, 20, 30\].*a window"):
@@ -194,16 +194,16 @@ def test_a_dataset_in_a_bucket_gives_the_clips_of_the_local_one(data, s3_client,
     assert_equal_batches(list(DataLoader(remote, 2, num_workers=2)), list(DataLoader(local, 2)))
 
 
-def test_the_waveform_of_a_window_has_the_time_of_its_pictures(tmp_path):
+def test_the_waveform_of_a_window_has_the_time_of_its_frames(tmp_path):
     spec = replace(RAW, modalities=("rgb", "waveform"))
-    sound = np.arange(9600, dtype=np.int16)  # 0.6 s at 16 kHz, and six pictures at 10 a second
-    members = [gradient_clip("a", length=6, waveform=sound), gradient_clip("b")]
+    audio = np.arange(9600, dtype=np.int16)  # 0.6 s at 16 kHz, and six frames at 10 a second
+    members = [gradient_clip("a", length=6, waveform=audio), gradient_clip("b")]
     data = write_dataset(tmp_path, {"train": members}, spec=spec)
     levels = ClipDataset(data)[0]["inputs"]["waveform"] * 32767
-    np.testing.assert_allclose(levels, sound, atol=0.01)
+    np.testing.assert_allclose(levels, audio, atol=0.01)
     batch = next(iter(DataLoader(ClipDataset(data, window=InputConfig(frames=3, crop_px=16)), 2)))
     window = batch["inputs"]["waveform"] * 32767  # The second of four windows is central: 0.1 to 0.4 s.
-    np.testing.assert_allclose(window[0], sound[1600:6400], atol=0.01)
+    np.testing.assert_allclose(window[0], audio[1600:6400], atol=0.01)
     assert not window[1].any()
     assert batch["present"]["waveform"].tolist() == [True, False]
     longer = ClipDataset(data, modalities=["waveform"], window=InputConfig(frames=8))[0]["inputs"]["waveform"]

@@ -11,9 +11,9 @@ from gblend.demo import atari
 from gblend.demo.atari import (
     AAC_HZ,
     ACTIONS,
+    AUDIO_HZ,
     FPS,
     GAMES,
-    SOUND_HZ,
     Recording,
     make_clips,
     plan_clips,
@@ -38,21 +38,21 @@ def flash_and_beep(*, at_frame: int) -> Recording:
     """Make a clip that is black and silent, and from one frame on white and loud."""
     frames = np.zeros((60, 210, 160, 3), np.uint8)
     frames[at_frame:] = 255
-    samples = np.zeros(60 * SOUND_HZ // FPS, np.int16)
-    loud = np.arange(len(samples) - at_frame * SOUND_HZ // FPS)
-    samples[at_frame * SOUND_HZ // FPS :] = 8000 * np.sign(np.cos(2 * np.pi * 440 * loud / SOUND_HZ))
+    samples = np.zeros(60 * AUDIO_HZ // FPS, np.int16)
+    loud = np.arange(len(samples) - at_frame * AUDIO_HZ // FPS)
+    samples[at_frame * AUDIO_HZ // FPS :] = 8000 * np.sign(np.cos(2 * np.pi * 440 * loud / AUDIO_HZ))
     return Recording(frames=frames, samples=samples)
 
 
 def decode(path: Path) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
-    """Return the time and mean grey level of each frame, and the samples of the sound."""
+    """Return the time and mean grey level of each frame, and the samples of the audio."""
     with av.open(str(path)) as container:
-        pictures = [(frame.time, frame.to_ndarray(format="gray").mean()) for frame in container.decode(video=0)]
+        frames = [(frame.time, frame.to_ndarray(format="gray").mean()) for frame in container.decode(video=0)]
     with av.open(str(path)) as container:
-        sound = list(container.decode(audio=0))
-    assert sound[0].pts == 0
-    times_s, greys = np.array(pictures).T
-    return times_s, greys, np.concatenate([frame.to_ndarray()[0] for frame in sound])
+        audio = list(container.decode(audio=0))
+    assert audio[0].pts == 0
+    times_s, greys = np.array(frames).T
+    return times_s, greys, np.concatenate([frame.to_ndarray()[0] for frame in audio])
 
 
 def test_every_class_is_equally_frequent_in_every_game_split_and_episode():
@@ -143,13 +143,13 @@ def test_a_clip_is_two_seconds_of_h264_and_aac(tmp_path):
 
 
 @pytest.mark.parametrize("at_frame", [0, 30])
-def test_picture_and_sound_start_together(tmp_path, at_frame):
+def test_video_and_audio_start_together(tmp_path, at_frame):
     atari.write_clip(flash_and_beep(at_frame=at_frame), tmp_path / "clip.mp4")
     times_s, greys, samples = decode(tmp_path / "clip.mp4")
     light_s = times_s[np.argmax(greys > 128)]
-    sound_s = np.argmax(np.abs(samples) > 0.1) / AAC_HZ
+    audio_s = np.argmax(np.abs(samples) > 0.1) / AAC_HZ
     assert light_s == at_frame / FPS
-    assert sound_s == pytest.approx(light_s, abs=0.002)
+    assert audio_s == pytest.approx(light_s, abs=0.002)
 
 
 def test_annotations_have_the_documented_columns(tmp_path):

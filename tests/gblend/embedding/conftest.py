@@ -17,7 +17,7 @@ RGB = RgbSpec(fps=10.0, short_side_px=40, codec="raw")
 
 @pytest.fixture(scope="session")
 def made(tmp_path_factory):
-    """A dataset of four clips with pictures and one with sound alone."""
+    """A dataset of four clips with images and one with audio alone."""
     folder = tmp_path_factory.mktemp("clips")
     lengths_s = {"a": 0.5, "b": 2.0, "c": 1.2, "d": 0.3}
     for name, seconds in lengths_s.items():
@@ -25,9 +25,9 @@ def made(tmp_path_factory):
         write_media(
             folder / "videos" / f"{name}.mkv",
             pts_s=steady(seconds),
-            picture=lambda i, start=start: moving_square((i + start) % 16, step_px=(2, 1)),
+            image=lambda i, start=start: moving_square((i + start) % 16, step_px=(2, 1)),
         )
-    write_media(folder / "videos" / "e.mkv", sound=tone(440, seconds=0.5))
+    write_media(folder / "videos" / "e.mkv", audio=tone(440, seconds=0.5))
     rows = "".join(f"{name}.mkv,{'train' if name < 'd' else 'val'},x\n" for name in "abcde")
     table, _ = build_manifest(
         parse_table(f"path,split,label\n{rows}", what="x"), files=[f"{name}.mkv" for name in "abcde"]

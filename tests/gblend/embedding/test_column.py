@@ -270,7 +270,7 @@ def test_files_that_are_not_there_or_not_parquet_are_one_line_each(data, tmp_pat
     (tmp_path / "v.parquet").write_text("clip_id,pose\n")
     with pytest.raises(ValueError, match=r"v\.parquet is not a Parquet file"):
         add(data, str(tmp_path / "v.parquet"))
-    with pytest.raises(ValueError, match="is not a finished data set; rerun `gblend preprocess`"):
+    with pytest.raises(ValueError, match="is not a finished dataset; rerun `gblend preprocess`"):
         add(tmp_path, write_values(tmp_path / "v.parquet", tensors()))
 
 

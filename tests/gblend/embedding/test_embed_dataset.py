@@ -20,7 +20,7 @@ from gblend.data.shard_reader import ClipReader
 from gblend.embedding.clip_encoder import embed_clips
 from gblend.embedding.embed_dataset import EmbedConfig, ShardEmbedder, embed_dataset
 from gblend.embedding.finished_dataset import write_column
-from gblend.embedding.picture_encoder import load_encoder
+from gblend.embedding.image_encoder import load_encoder
 from gblend.pipelines.dataset import PreprocessConfig, preprocess
 from gblend.schemas.features import FeatureSpec
 from gblend.storage.dataset_files import read_dataset_info
@@ -75,15 +75,15 @@ def test_features_are_those_of_timm_itself(data, encoder):
     clips = features_of(data, "train")
     assert [len(clip.columns["look"]) for clip in clips.values()] == [3, 10, 6]
     for clip in clips.values():
-        pictures = [np.frombuffer(data, np.uint8).reshape(clip.height, clip.width, 3) for data in clip.rgb][::2]
+        frames = [np.frombuffer(data, np.uint8).reshape(clip.height, clip.width, 3) for data in clip.rgb][::2]
         with torch.inference_mode():
-            batch = torch.stack([transform(Image.fromarray(picture)) for picture in pictures])
+            batch = torch.stack([transform(Image.fromarray(frame)) for frame in frames])
             expected = encoder[1].forward_head(encoder[1].forward_features(batch), pre_logits=True)
-        # Pillow and torchvision round resized pictures differently.
+        # Pillow and torchvision round resized frames differently.
         np.testing.assert_allclose(clip.columns["look"], expected, atol=0.05 * float(expected.abs().max()))
 
 
-def test_a_clip_without_pictures_has_no_features(data, encoder):
+def test_a_clip_without_frames_has_no_features(data, encoder):
     embed(data, encoder)
     assert {len(clip.columns) for clip in features_of(data, "val").values()} == {0, 1}
     assert read_dataset_info(str(data)).present["val"] == {"rgb": 1, "look": 1}
@@ -121,8 +121,8 @@ def test_another_encoder_is_refused_and_replaces_the_first_on_request(data, enco
     summary = embed_dataset(EmbedConfig(data=str(data), name="look", **settings), step=lambda *_: None)
     assert summary.channels == 3
     for clip in features_of(data, "train").values():
-        picture = np.frombuffer(clip.rgb[0], np.uint8).reshape(clip.height, clip.width, 3)
-        np.testing.assert_allclose(clip.columns["look"][0], picture.mean(axis=(0, 1)), rtol=1e-4)
+        frame = np.frombuffer(clip.rgb[0], np.uint8).reshape(clip.height, clip.width, 3)
+        np.testing.assert_allclose(clip.columns["look"][0], frame.mean(axis=(0, 1)), rtol=1e-4)
 
 
 def test_the_folder_of_the_encoder_may_move(data, encoder, tmp_path):
@@ -131,8 +131,8 @@ def test_the_folder_of_the_encoder_may_move(data, encoder, tmp_path):
     assert embed(data, (moved, encoder[1])).kept_shards == len(read_dataset_info(str(data)).shards)
 
 
-def mean_colour(pictures):
-    return pictures.float().mean(dim=(2, 3))
+def mean_colour(frames):
+    return frames.float().mean(dim=(2, 3))
 
 
 @pytest.mark.parametrize(
@@ -141,7 +141,7 @@ def mean_colour(pictures):
         ("resnet18", "must be timm:NAME, torchvision:NAME, transformers:NAME or"),
         ("timm:resnet_of_nobody", "timm has no model 'resnet_of_nobody'"),
         ("torchvision:resnet_of_nobody", "torchvision has no model"),
-        ("torchvision:r3d_18", "does not take single pictures"),
+        ("torchvision:r3d_18", "does not take single frames"),
         ("no_such_module:encoder", "no_such_module cannot be imported"),
     ],
 )
@@ -195,10 +195,10 @@ def test_features_of_two_encoders_never_mix(made, data, encoder, monkeypatch):
 
 def test_an_edited_function_is_another_encoder(data, tmp_path, monkeypatch):
     monkeypatch.syspath_prepend(tmp_path)
-    unused = "\n\ndef other(pictures):\n    return 0\n"
+    unused = "\n\ndef other(frames):\n    return 0\n"
 
     def embed_with(scale, on_change="refuse", more=""):
-        code = f"SCALE = {scale}\n\n\ndef colour(pictures):\n    return SCALE * pictures.float().mean(dim=(2, 3))\n"
+        code = f"SCALE = {scale}\n\n\ndef colour(frames):\n    return SCALE * frames.float().mean(dim=(2, 3))\n"
         (tmp_path / "edited_encoder.py").write_text(code + more)
         monkeypatch.delitem(sys.modules, "edited_encoder", raising=False)
         importlib.invalidate_caches()

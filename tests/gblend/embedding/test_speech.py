@@ -23,7 +23,7 @@ RATE_HZ = 16_000
 
 def test_a_phrase_that_a_window_cuts_is_heard_whole_in_the_next():
     """Words of 0.7 s follow each other; each sample of a word has its number. A window has 2 s."""
-    sound = np.repeat(np.arange(1, 9), 7).astype(np.float32)  # 10 samples a second
+    audio = np.repeat(np.arange(1, 9), 7).astype(np.float32)  # 10 samples a second
 
     def hear(windows):
         return [transcript_of(window) for window in windows]
@@ -36,7 +36,7 @@ def test_a_phrase_that_a_window_cuts_is_heard_whole_in_the_next():
         return WindowTranscript(phrases=whole[:-1], resume_s=starts[-1] / 10)
 
     recogniser = SpeechRecogniser(hear=hear, sample_rate_hz=10, window_s=2.0, checksum="")
-    long, quiet, short = recogniser.transcribe([sound, 0 * sound, sound[:7]])
+    long, quiet, short = recogniser.transcribe([audio, 0 * audio, audio[:7]])
     assert [phrase.text for phrase in long] == [f"{word}" * 7 for word in range(1, 9)]
     np.testing.assert_allclose([phrase.start_s for phrase in long], 0.7 * np.arange(8), atol=1e-6)
     assert (quiet, [phrase.text for phrase in short]) == ([], ["1111111"])
@@ -130,7 +130,7 @@ def test_an_edited_function_is_another_recogniser(tmp_path, monkeypatch):
     monkeypatch.syspath_prepend(tmp_path)
 
     def source(word):
-        code = f"def hear(sound, rate_hz):\n    return [(0.0, 0.1, {word!r})]\n"
+        code = f"def hear(audio, rate_hz):\n    return [(0.0, 0.1, {word!r})]\n"
         (tmp_path / "edited_recogniser.py").write_text(code)
         monkeypatch.delitem(sys.modules, "edited_recogniser", raising=False)
         importlib.invalidate_caches()

@@ -67,8 +67,8 @@ def lengths(texts):
     return [[len(text)] for text in texts]
 
 
-def test_a_model_of_sound_is_refused(tmp_path):
-    from tests.gblend.sound_models import write_wav2vec2
+def test_a_model_of_audio_is_refused(tmp_path):
+    from tests.gblend.audio_models import write_wav2vec2
 
     with pytest.raises(ValueError, match=r"transformers:.*(does not encode text|cannot be loaded)"):
         load(write_wav2vec2(tmp_path / "sound"))

@@ -11,7 +11,7 @@ from gblend.scoring.records import estimate_record
 from gblend.storage.documents import to_json
 from gblend.training.measure import HeadLosses
 from gblend.training.snapshots import LossSnapshot
-from tests.gblend.probe_losses import FLOOR, PAPER, answers, flat, graded, losses, noisy, probe, run
+from tests.gblend.probe_losses import FLOOR, PAPER, flat, graded, losses, noisy, predictions, probe, run
 
 
 def test_weights_are_those_computed_by_hand():
@@ -91,7 +91,7 @@ def test_by_accuracy_weights_follow_from_error_rates_alone():
     np.testing.assert_allclose(record.weights, [0.8, 0.2])
 
 
-def test_by_accuracy_a_head_that_answers_nothing_finite_gets_no_weight():
+def test_by_accuracy_a_head_that_predicts_nothing_finite_gets_no_weight():
     """The argmax of NaN may be the label by accident."""
     broken = HeadLosses(loss_nats=np.full(5, np.nan), correct=np.ones(5, dtype=bool), counted=np.ones(5, dtype=bool))
     one = graded("+----", "----+", "++++-", "+++--")
@@ -114,7 +114,7 @@ def test_the_best_end_of_a_probe_has_the_lowest_loss_on_v_and_is_never_the_start
 
 
 def test_by_accuracy_the_best_end_has_the_lowest_error_rate():
-    valid = [answers(right) for right in ("++++", "+---", "++--", "+---")]
+    valid = [predictions(right) for right in ("++++", "+---", "++--", "+---")]
     assert chosen_end(valid, BlendConfig(probe_end="best-v", measure="accuracy")) == 2
     assert chosen_end(valid, BEST_V) == 1  # by loss, which here says the opposite
 
@@ -210,7 +210,7 @@ BEHAVIOURS = {
     "gets worse": (flat(2, 2, 1.0, 2.5), 0.0, "G < 0, weight 0: rgb"),
     "does not overfit": (flat(2, 2, 1.5, 1.5), 1.0, "O = 0, all weight by G to: rgb"),
     "diverges": (flat(2, 2, np.inf, np.inf), 0.0, "loss not finite, weight 0: rgb"),
-    "answers NaN": (flat(2, 2, np.nan, np.nan), 0.0, "loss not finite, weight 0: rgb"),
+    "predictions NaN": (flat(2, 2, np.nan, np.nan), 0.0, "loss not finite, weight 0: rgb"),
     "began as NaN": (flat(np.nan, np.nan, 1, 1), 0.0, "loss not finite, weight 0: rgb"),
 }
 

@@ -84,7 +84,7 @@ def test_the_same_clips_and_seed_give_the_same_errors_and_another_seed_does_not(
     assert run(probes).weights == run(probes, BlendConfig(holdout_seed=1)).weights
 
 
-def test_by_accuracy_the_errors_are_those_of_paired_answers():
+def test_by_accuracy_the_errors_are_those_of_paired_predictions():
     one = graded("+----", "----+", "++++-", "+++--")
     record = run({"rgb": one, "fused": one}, BlendConfig(measure="accuracy"))
     assert record.generalization_se[0] == pytest.approx(scipy.stats.sem([-1, -1, -1, 0, 1]))

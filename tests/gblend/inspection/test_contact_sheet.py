@@ -13,8 +13,8 @@ from gblend.inspection.contact_sheet import (
     EMPTY_CELL,
     GAP_PX,
     HEADER_PX,
+    IMAGES,
     MAX_CLASSES,
-    PICTURES,
     TEXT_WIDTH_PX,
     fit_to_cell,
     write_contact_sheet,
@@ -24,7 +24,7 @@ from tests.gblend.shards import gradient_clip, write_dataset as write_shards
 from tests.gblend.synthetic_data import write_dataset
 
 LEFT = TEXT_WIDTH_PX + 2 * GAP_PX
-PICTURES_PX = PICTURES * (CELL_PX[1] + GAP_PX)
+IMAGES_PX = IMAGES * (CELL_PX[1] + GAP_PX)
 
 
 def draw_sheet(tmp_path: Path, **given) -> np.ndarray:
@@ -38,7 +38,7 @@ def cell(sheet: np.ndarray, row: int, modality: int, position: int = 0) -> np.nd
     """The pixels of a cell; modalities are 0 rgb, 1 flow, 2 logmel."""
     top, left = (
         HEADER_PX + row * (CELL_PX[0] + GAP_PX),
-        LEFT + modality * PICTURES_PX + position * (CELL_PX[1] + GAP_PX),
+        LEFT + modality * IMAGES_PX + position * (CELL_PX[1] + GAP_PX),
     )
     return sheet[top : top + CELL_PX[0], left : left + CELL_PX[1]]
 
@@ -66,7 +66,7 @@ def test_the_log_mel_is_bright_where_it_is_loud_and_has_low_bands_at_the_bottom(
     logmel = np.zeros((40, 40), np.float16)
     logmel[20:, :20] = 10.0  # the second half in time, the lower half of the bands
     write_shards(tmp_path / "data", {"train": [gradient_clip("a", logmel=logmel)]})
-    pixels = draw_sheet(tmp_path)[HEADER_PX : HEADER_PX + CELL_PX[0], LEFT + 2 * PICTURES_PX :].sum(axis=-1)
+    pixels = draw_sheet(tmp_path)[HEADER_PX : HEADER_PX + CELL_PX[0], LEFT + 2 * IMAGES_PX :].sum(axis=-1)
     height, width = CELL_PX[0], 240
     loud = pixels[height // 2 + 4 : height - 2, width // 2 + 8 : width - 2]
     assert loud.min() > 600
@@ -118,7 +118,7 @@ def test_many_classes_are_sampled_evenly(tmp_path):
     assert set(np.diff(levels).tolist()) <= {10, 15}
 
 
-def test_a_picture_keeps_its_aspect_ratio_in_its_cell():
+def test_an_image_keeps_its_aspect_ratio_in_its_cell():
     tall = fit_to_cell(np.zeros((200, 100, 3), np.uint8))
     wide = fit_to_cell(np.zeros((100, 400, 3), np.uint8))
     assert (tall == 0).all(axis=-1).sum() == 96 * 48

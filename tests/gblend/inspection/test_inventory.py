@@ -82,7 +82,7 @@ def test_brightness_and_loudness_are_means_of_the_stored_values(data):
     assert content.values["motion_px"] == pytest.approx([np.hypot(20 / 255, 20 / 255)] * 6, rel=1e-4)
 
 
-def test_loudness_ignores_the_padding_of_the_sound():
+def test_loudness_ignores_the_padding_of_the_audio():
     clip = StoredClip(logmel=np.arange(10, dtype=np.float16)[:, None], audio_start_s=0.02, audio_end_s=0.05)
     assert recorded_logmel(clip, FeatureSpec()).ravel().tolist() == [2.0, 3.0, 4.0]
     late = replace(clip, audio_start_s=0.2, audio_end_s=0.2)
@@ -143,7 +143,7 @@ def test_missing_clips_are_counted_by_reason_with_an_example(tmp_path):
 def test_notes_on_stored_clips_are_added_up(tmp_path):
     write_with_losses(tmp_path)
     ledger = pq.read_table(tmp_path / "ledger.parquet")
-    notes = ["no sound", "jumps of the time stamps bridged: 1; no sound", "jumps of the time stamps bridged: 2", None]
+    notes = ["no audio", "jumps of the time stamps bridged: 1; no audio", "jumps of the time stamps bridged: 2", None]
     column = pa.array(notes + ledger["message"].to_pylist()[len(notes) :], pa.string())
     pq.write_table(
         ledger.set_column(ledger.schema.get_field_index("message"), "message", column), tmp_path / "ledger.parquet"
@@ -151,9 +151,9 @@ def test_notes_on_stored_clips_are_added_up(tmp_path):
     inventory = take_inventory(str(tmp_path))
     text = to_text(inventory)
     assert "train: 2 clips: jumps of the time stamps bridged (3 in all), such as train-1" in text
-    assert "train: 2 clips: no sound, such as train-0" in text
+    assert "train: 2 clips: no audio, such as train-0" in text
     assert "jumps of the time stamps bridged in 2 clips" in findings(inventory)
-    assert not any("no sound" in finding for finding in findings(inventory))
+    assert not any("no audio" in finding for finding in findings(inventory))
 
 
 def test_contradicting_counts_are_noted(tmp_path):
@@ -208,8 +208,8 @@ def test_the_last_line_lists_the_findings(data):
     assert to_text(take_inventory(str(data))).splitlines()[-1] == (
         "in short: no clip in val: methods cannot be chosen; 1 of 3 classes of action has no clip in train (c); "
         "1 of 3 classes of action has no clip in test (a); 1 clip of train without a label of action; "
-        "1 group has clips both in train and in test; training leaves out 1 of 6 train clips, which lack sound "
-        "(logmel); training leaves out 1 of 2 test clips, which lack pictures (rgb), flow; so no clip is left of b "
+        "1 group has clips both in train and in test; training leaves out 1 of 6 train clips, which lack audio "
+        "(logmel); training leaves out 1 of 2 test clips, which lack frames (rgb), flow; so no clip is left of b "
         "(test). --missing zero keeps clips that lack a modality; --modalities chooses what they need"
     )
 

@@ -12,7 +12,7 @@ from torch.autograd.graph import saved_tensors_hooks
 
 from gblend.networks.backbones.backbone import PatchLayer
 from gblend.networks.backbones.encoder import PretrainedEncoder, freeze, load_backbone
-from tests.gblend.picture_models import encoder_of, pictures, rgb_input
+from tests.gblend.image_models import encoder_of, images, rgb_input
 
 pytestmark = pytest.mark.slow
 
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.slow
 def test_features_are_the_mean_over_time_of_those_of_timm(folders, name):
     network = timm.create_model(f"local-dir:{folders[name]}", pretrained=True, num_classes=0).eval()
     config = timm.data.resolve_model_data_config(network)
-    levels = pictures(2, 3, 160, 160)
+    levels = images(2, 3, 160, 160)
     with torch.no_grad():
         ours = encoder_of(f"timm:{folders[name]}").eval()(rgb_input(levels))
         standard = (levels / 255 - torch.tensor(config["mean"])) / torch.tensor(config["std"])
@@ -29,14 +29,14 @@ def test_features_are_the_mean_over_time_of_those_of_timm(folders, name):
     torch.testing.assert_close(ours, expected, rtol=1e-3, atol=1e-4)
 
 
-def test_pictures_of_another_size_are_resized_as_the_library_does(folders):
+def test_images_of_another_size_are_resized_as_the_library_does(folders):
     encoder = encoder_of(f"timm:{folders['test_resnet']}")
     backbone = load_backbone(f"timm:{folders['test_resnet']}")
-    levels = pictures(1, 2, 220, 220) // 2 + 60  # Levels whose resized values stay in range.
+    levels = images(1, 2, 220, 220) // 2 + 60  # Levels whose resized values stay in range.
     transform = timm.data.create_transform(
         input_size=160, mean=backbone.format.mean, std=backbone.format.sd, crop_pct=1.0
     )
-    theirs = torch.stack([transform(Image.fromarray(picture.numpy())) for picture in levels[0]])
+    theirs = torch.stack([transform(Image.fromarray(image.numpy())) for image in levels[0]])
     ours = encoder._prepare(rgb_input(levels)[0].transpose(0, 1))
     torch.testing.assert_close(ours, theirs, rtol=0, atol=0.03)  # Pillow rounds to whole levels.
 
@@ -46,7 +46,7 @@ def test_videomae_gives_what_its_classifier_reads(folders):
     with torch.no_grad():
         model.fc_norm.weight.uniform_(0.5, 2.0)
         model.save_pretrained(folders["videomae"])
-        levels = pictures(2, 4, 32, 32)
+        levels = images(2, 4, 32, 32)
         features = encoder_of(f"transformers:{folders['videomae']}").eval()(rgb_input(levels))
         standard = (levels / 255 - 0.5) / 0.5
         expected = model(pixel_values=standard.permute(0, 1, 4, 2, 3)).logits
@@ -63,7 +63,7 @@ def test_videomae_needs_no_3d_convolution_and_keeps_the_names_of_its_parameters(
 
 def test_a_network_with_a_fixed_number_of_frames_reads_some_of_the_window(folders):
     encoder = encoder_of(f"transformers:{folders['videomae']}").eval()
-    x = rgb_input(pictures(1, 8, 32, 32))
+    x = rgb_input(images(1, 8, 32, 32))
     with torch.no_grad():
         assert torch.equal(encoder(x), encoder(x[:, :, [1, 3, 5, 7]]))
         assert torch.equal(encoder(x[:, :, :2]), encoder(x[:, :, [0, 0, 1, 1]]))
@@ -74,7 +74,7 @@ def test_a_network_of_videos_reads_the_nearest_possible_number_of_frames(folders
     encoder = encoder_of(f"transformers:{folders['videomae']}").eval()
     encoder._frames, encoder.network = possible, CountFrames()
     encoder.output_dim = 1
-    assert {frames: int(encoder(rgb_input(pictures(1, frames, 32, 32)))) for frames in read} == read
+    assert {frames: int(encoder(rgb_input(images(1, frames, 32, 32)))) for frames in read} == read
 
 
 class CountFrames(torch.nn.Module):
@@ -85,16 +85,16 @@ class CountFrames(torch.nn.Module):
 def test_a_model_without_a_classifier_gives_the_class_token_and_not_the_output_of_a_new_layer(folders):
     model = transformers.ViTModel.from_pretrained(folders["headless"]).eval()
     encoder = encoder_of(f"transformers:{folders['headless']}").eval()
-    x = rgb_input(pictures(1, 1, 32, 32))
+    x = rgb_input(images(1, 1, 32, 32))
     with torch.no_grad():
         expected = model(pixel_values=encoder._prepare(x[:, :, 0])).last_hidden_state[:, 0]
         torch.testing.assert_close(encoder(x), expected)
 
 
-def test_of_a_model_with_a_text_tower_the_pictures_are_encoded(folders):
+def test_of_a_model_with_a_text_tower_the_images_are_encoded(folders):
     model = transformers.CLIPModel.from_pretrained(folders["clip"]).eval()
     encoder = encoder_of(f"transformers:{folders['clip']}").eval()
-    x = rgb_input(pictures(1, 1, 32, 32))
+    x = rgb_input(images(1, 1, 32, 32))
     with torch.no_grad():
         expected = model.vision_model(pixel_values=encoder._prepare(x[:, :, 0])).pooler_output
         torch.testing.assert_close(encoder(x), expected)
@@ -103,7 +103,7 @@ def test_of_a_model_with_a_text_tower_the_pictures_are_encoded(folders):
 def test_of_a_distilled_model_both_tokens_count(folders):
     model = transformers.DeiTForImageClassificationWithTeacher.from_pretrained(folders["deit"]).eval()
     encoder = encoder_of(f"transformers:{folders['deit']}").eval()
-    x = rgb_input(pictures(1, 1, 32, 32))
+    x = rgb_input(images(1, 1, 32, 32))
     with torch.no_grad():
         tokens = model.deit(encoder._prepare(x[:, :, 0])).last_hidden_state[:, :2]
         torch.testing.assert_close(encoder(x), tokens.mean(dim=1))
@@ -112,7 +112,7 @@ def test_of_a_distilled_model_both_tokens_count(folders):
 def test_a_model_that_has_no_classifier_gives_its_own_summary(folders):
     model = transformers.AutoModel.from_pretrained(folders["dinov3"]).eval()
     encoder = encoder_of(f"transformers:{folders['dinov3']}").eval()
-    x = rgb_input(pictures(1, 1, 32, 32))
+    x = rgb_input(images(1, 1, 32, 32))
     with torch.no_grad():
         torch.testing.assert_close(encoder(x), model(encoder._prepare(x[:, :, 0])).pooler_output)
 
@@ -120,7 +120,7 @@ def test_a_model_that_has_no_classifier_gives_its_own_summary(folders):
 def test_a_model_with_its_own_name_for_videos_gives_what_its_classifier_reads(folders):
     model = transformers.VJEPA2ForVideoClassification.from_pretrained(folders["vjepa2-classes"]).eval()
     encoder = encoder_of(f"transformers:{folders['vjepa2-classes']}").eval()
-    levels = pictures(2, 4, 32, 32)
+    levels = images(2, 4, 32, 32)
     theirs = transformers.AutoVideoProcessor.from_pretrained(folders["vjepa2-classes"])
     with torch.no_grad():
         given = theirs([video.permute(0, 3, 1, 2) for video in levels], do_resize=False, return_tensors="pt")
@@ -138,7 +138,7 @@ def test_networks_of_torchvision_read_windows_without_their_classifier(name):
 
 
 @pytest.mark.parametrize("name", ["test_resnet", "test_vit"])
-def test_optical_flow_with_equal_components_gives_the_features_of_a_grey_picture(folders, name):
+def test_optical_flow_with_equal_components_gives_the_features_of_a_grey_image(folders, name):
     flow = encoder_of(f"timm:{folders[name]}", "flow").eval()
     network = timm.create_model(f"local-dir:{folders[name]}", pretrained=True, num_classes=0).eval()
     x = torch.randn(1, 1, 1, 160, 160)
@@ -208,11 +208,11 @@ def test_frozen_layers_before_the_first_trained_one_need_no_memory(folders):
 
 @pytest.mark.parametrize("crop_mode", ["center", "squash"])
 @pytest.mark.parametrize("crop_pct", [0.875, 1.0])
-def test_pictures_are_prepared_as_the_library_does(crop_mode, crop_pct):
+def test_images_are_prepared_as_the_library_does(crop_mode, crop_pct):
     config = {"architecture": "test_resnet", "input_size": (3, 160, 160), "crop_mode": crop_mode, "crop_pct": crop_pct}
     architecture = {"name": "test_resnet", "pretrained_cfg": config, "arguments": {}}
     backbone = load_backbone("timm:test_resnet", architecture=architecture)
-    picture = Image.fromarray(pictures(12, 9).numpy()).resize((300, 200), Image.Resampling.BICUBIC)
-    theirs = timm.data.create_transform(**timm.data.resolve_model_data_config(backbone.network))(picture)
-    ours = backbone.format.apply(torch.from_numpy(np.array(picture)).permute(2, 0, 1)[None])[0]
+    image = Image.fromarray(images(12, 9).numpy()).resize((300, 200), Image.Resampling.BICUBIC)
+    theirs = timm.data.create_transform(**timm.data.resolve_model_data_config(backbone.network))(image)
+    ours = backbone.format.apply(torch.from_numpy(np.array(image)).permute(2, 0, 1)[None])[0]
     assert (ours - theirs).abs().mean() < 0.01  # Pillow rounds to whole levels.

@@ -18,7 +18,7 @@ CLIPS = 16
 
 
 def visual_trunk(block: str, kind: str) -> tuple[Trunk, torch.Tensor]:
-    """Return a trunk without its pooling, and pictures as they come from the loader."""
+    """Return a trunk without its pooling, and images as they come from the loader."""
     config = ModelConfig(visual_block=block, visual_residual=kind, visual_layers=(2, 1), visual_width=8)
     trunk = resnet3d(config, in_channels=3)
     trunk.pool = None
@@ -41,20 +41,20 @@ def require_channels_last(trunk: Trunk, x: torch.Tensor, *, backward: bool) -> N
 
 
 @pytest.mark.parametrize(("block", "kind"), VISUAL)
-def test_maps_of_pictures_stay_channels_last_forward_and_backward(block, kind):
+def test_maps_of_images_stay_channels_last_forward_and_backward(block, kind):
     require_channels_last(*visual_trunk(block, kind), backward=True)
 
 
 @pytest.mark.parametrize("stem", STEMS)
-def test_maps_of_sound_stay_channels_last_forward_and_backward(stem):
+def test_maps_of_audio_stay_channels_last_forward_and_backward(stem):
     require_channels_last(*audio_trunk(stem), backward=True)
 
 
-def test_joined_maps_of_pictures_and_sound_are_channels_last():
+def test_joined_maps_of_video_and_audio_are_channels_last():
     stages = torch.nn.Identity()
     stages.output_dim = 10
-    pictures = torch.randn(2, 3, 4, 5, 6).contiguous(memory_format=torch.channels_last_3d)
-    joined = MidConcat(stages)([pictures, torch.randn(2, 7, 9, 8)])
+    images = torch.randn(2, 3, 4, 5, 6).contiguous(memory_format=torch.channels_last_3d)
+    joined = MidConcat(stages)([images, torch.randn(2, 7, 9, 8)])
     assert joined.shape == (2, 10, 4, 5, 6)
     assert joined.is_contiguous(memory_format=torch.channels_last_3d)
 

@@ -63,7 +63,7 @@ def custom_config(**places) -> ModelConfig:
     return ModelConfig(encoders=EncodersConfig(**places))
 
 
-def test_pictures_get_a_3d_trunk_and_sound_a_2d_trunk():
+def test_frames_get_a_3d_trunk_and_audio_a_2d_trunk():
     config = ModelConfig()
     for name, create in (("rgb", resnet3d), ("flow", resnet3d), ("logmel", resnet2d)):
         expected = create(config, in_channels=IN_CHANNELS[name]).state_dict()

@@ -166,15 +166,15 @@ def mid(inputs: int) -> MidConcat:
     return MidConcat(last_stages(ModelConfig(visual_width=4), inputs=inputs, first=1)).eval()
 
 
-def test_sound_is_aligned_in_time_and_repeated_over_the_picture():
+def test_audio_is_aligned_in_time_and_repeated_over_the_frame():
     fusion = mid(3)
     seen = []
     fusion.stages.register_forward_pre_hook(lambda module, args: seen.append(args[0]))
-    picture, sound = torch.randn(2, 2, 3, 4, 5), torch.randn(2, 1, 6, 7)
+    frame, audio = torch.randn(2, 2, 3, 4, 5), torch.randn(2, 1, 6, 7)
     with torch.no_grad():
-        fusion([picture, sound])
-    steps = sound.mean(dim=3).reshape(2, 1, 3, 2).mean(dim=3)  # two steps of sound for each of the picture
-    assert torch.equal(seen[0][:, :2], picture)
+        fusion([frame, audio])
+    steps = audio.mean(dim=3).reshape(2, 1, 3, 2).mean(dim=3)  # two steps of audio for each of the frame
+    assert torch.equal(seen[0][:, :2], frame)
     for row, column in itertools.product(range(4), range(5)):
         torch.testing.assert_close(seen[0][:, 2:, :, row, column], steps)
 

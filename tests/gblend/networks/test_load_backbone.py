@@ -1,4 +1,4 @@
-"""Which pre-trained networks are loaded, for pictures of which size, and that no code from their files runs."""
+"""Which pre-trained networks are loaded, for images of which size, and that no code from their files runs."""
 
 import json
 from pathlib import Path
@@ -11,7 +11,7 @@ import torchvision
 from gblend.config import EncodersConfig
 from gblend.networks.backbones.backbone import checksum_of
 from gblend.networks.backbones.encoder import load_backbone, make_pretrained_encoder
-from tests.gblend.picture_models import encoder_of
+from tests.gblend.image_models import encoder_of
 
 pytestmark = pytest.mark.slow
 
@@ -88,12 +88,12 @@ def test_a_size_that_a_network_cannot_read_is_refused_with_others(name):
 
 
 def test_a_network_of_torchvision_refuses_another_size_in_one_line():
-    with pytest.raises(ValueError, match=r"s3d cannot read pictures of .* 112 \(.*\); leave it out") as caught:
+    with pytest.raises(ValueError, match=r"s3d cannot read images of .* 112 \(.*\); leave it out") as caught:
         load_backbone("torchvision:s3d", architecture={}, size_px=112)
     assert "\n" not in str(caught.value)
 
 
-def test_a_network_can_take_pictures_of_another_size(folders):
+def test_a_network_can_take_images_of_another_size(folders):
     for name in ("test_resnet", "test_vit"):
         encoder = encoder_of(f"timm:{folders[name]}", size_px=64).eval()
         assert encoder._prepare(torch.randn(1, 3, 80, 80)).shape == (1, 3, 64, 64)
@@ -101,9 +101,9 @@ def test_a_network_can_take_pictures_of_another_size(folders):
             assert encoder(torch.randn(1, 3, 1, 80, 80)).shape == (1, encoder.output_dim)
 
 
-def test_pictures_with_borders_are_refused():
+def test_images_with_borders_are_refused():
     architecture = {"name": "test_resnet", "pretrained_cfg": {"crop_mode": "border"}, "arguments": {}}
-    with pytest.raises(ValueError, match="timm:test_resnet adds borders to its pictures"):
+    with pytest.raises(ValueError, match="timm:test_resnet adds borders to its images"):
         load_backbone("timm:test_resnet", architecture=architecture)
 
 
@@ -114,15 +114,15 @@ def test_pictures_with_borders_are_refused():
         ("transformers:vit", {"size_px": 64}, "size_px is for networks of timm and torchvision"),
         ("transformers:vjepa2", {}, r"has no weights for pooler\..*, which its features need; choose"),
         ("transformers:/no/such/folder", {}, "the weights of .* cannot be loaded .*Hugging Face cache"),
-        ("transformers:mae", {}, r"\(vit_mae\) does not sum a picture up in one vector .*; choose a model for class"),
+        ("transformers:mae", {}, r"\(vit_mae\) does not sum an image up in one vector .*; choose a model for class"),
         (
             "transformers:blue-first",
             {},
-            r"prepares its pictures in a way that gblend does not know \(MobileViTImagePro",
+            r"prepares its images in a way that gblend does not know \(MobileViTImagePro",
         ),
-        ("transformers:bert", {}, r"\(bert\) encodes neither pictures nor videos; for sound"),
+        ("transformers:bert", {}, r"\(bert\) encodes neither images nor videos; for audio"),
         ("timm:/no/such/folder", {}, "there is no folder '/no/such/folder' with a model of timm"),
-        ("torchvision:raft_small", {}, "is no network for the classification of pictures or videos"),
+        ("torchvision:raft_small", {}, "is no network for the classification of images or videos"),
     ],
 )
 def test_unusable_networks_are_refused_in_one_line(folders, name, settings, message):

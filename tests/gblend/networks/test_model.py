@@ -296,7 +296,7 @@ def test_dropout_is_applied_to_the_fused_features(fusion):
 
 
 @pytest.mark.parametrize("fusion", FUSIONS)
-def test_a_picture_and_sound_of_any_size_are_fused(fusion):
+def test_a_video_and_audio_of_any_size_are_fused(fusion):
     network = fused(fusion, ("rgb", "logmel")).eval()
     with torch.no_grad():
         logits = network(
@@ -348,7 +348,7 @@ def test_without_masks_all_clips_have_all_modalities():
 
 
 def test_custom_encoders_and_heads_that_do_not_fit_are_named():
-    with pytest.raises(ValueError, match="the encoder of sound needs an attribute output_dim"):
+    with pytest.raises(ValueError, match="the encoder of audio needs an attribute output_dim"):
         BlendModel(encoders={"sound": torch.nn.Linear(2, 3)}, heads={"sound": torch.nn.Linear(3, 4)})
-    with pytest.raises(ValueError, match="head sound has no encoder"):
+    with pytest.raises(ValueError, match="head audio has no encoder"):
         BlendModel(encoders={}, heads={"sound": torch.nn.Linear(3, 4)})

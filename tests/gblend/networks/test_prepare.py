@@ -20,7 +20,7 @@ def network_of(*modalities: str) -> BlendModel:
     return make_model(modalities, 3, tiny_config().model, seed=0, shapes={"pose": (4, 6)})
 
 
-def test_a_video_network_for_gpus_is_refused_with_a_remedy():
+def test_a_video_network_for_gpus_is_refused_with_a_hint():
     with pytest.raises(ValueError, match=r"slow or wrong with cuDNN 9\.10\.2 \(torch .*\); install torch 2\.11 or new"):
         prepare_for_training(network_of("rgb", "logmel"), tiny_config(), ON_GPUS)
 

@@ -130,22 +130,22 @@ def test_an_image_trunk_with_torchvisions_weights_gives_its_logits(name, tmp_pat
     network = trained(make)
     trunk = image_trunk(3, depth)
     load_pretrained(trunk, saved(network, tmp_path / "weights.pt"))
-    picture = torch.randn(2, 3, 45, 40)
+    image = torch.randn(2, 3, 45, 40)
     with torch.no_grad():
-        torch.testing.assert_close(network.fc(trunk(picture)), network(picture), rtol=1e-4, atol=1e-4)
+        torch.testing.assert_close(network.fc(trunk(image)), network(image), rtol=1e-4, atol=1e-4)
 
 
-def test_a_trunk_of_one_channel_answers_as_torchvision_to_the_same_in_all_channels(tmp_path):
+def test_a_trunk_of_one_channel_predictions_as_torchvision_to_the_same_in_all_channels(tmp_path):
     network = trained(resnet18)
     trunk = image_trunk(1, 18)
     load_pretrained(trunk, saved(network, tmp_path / "weights.pt"))
-    sound = torch.randn(2, 1, 45, 40)
+    audio = torch.randn(2, 1, 45, 40)
     with torch.no_grad():
-        expected = network(sound.expand(-1, 3, -1, -1))
-        torch.testing.assert_close(network.fc(trunk(sound)), expected, rtol=1e-4, atol=1e-4)
+        expected = network(audio.expand(-1, 3, -1, -1))
+        torch.testing.assert_close(network.fc(trunk(audio)), expected, rtol=1e-4, atol=1e-4)
 
 
-def test_a_trunk_for_flow_answers_as_torchvision_where_all_channels_are_equal(tmp_path):
+def test_a_trunk_for_flow_predictions_as_torchvision_where_all_channels_are_equal(tmp_path):
     network = trained(mc3_18)
     trunk = video_trunk(2, visual_block="mc3")
     load_pretrained(trunk, saved(network, tmp_path / "weights.pt"))

@@ -1,4 +1,4 @@
-"""The audio trunks: the sizes of the paper's network, and output shapes for sound of any length."""
+"""The audio trunks: the sizes of the paper's network, and output shapes for audio of any length."""
 
 import pytest
 import torch
@@ -59,7 +59,7 @@ def test_every_stem_exists_at_every_depth(stem, depth):
 
 @pytest.mark.parametrize("stem", STEMS)
 @pytest.mark.parametrize(("frames", "mel"), [(1, 40), (17, 1), (100, 40)])
-def test_sound_of_any_length_gives_one_feature_vector(stem, frames, mel):
+def test_audio_of_any_length_gives_one_feature_vector(stem, frames, mel):
     trunk = resnet2d(ModelConfig(audio_stem=stem), in_channels=1).eval()
     with torch.no_grad():
         assert trunk(torch.zeros(2, 1, frames, mel)).shape == (2, trunk.output_dim)

@@ -14,8 +14,8 @@ import av
 import pytest
 
 from gblend.over_time.event_files import FORMAT_OF, format_events
-from gblend.pipelines.annotations.events.films import Films
 from gblend.pipelines.annotations.events.read_events import read_events
+from gblend.pipelines.annotations.events.videos import SourceVideos
 from gblend.schemas.task import Event
 
 
@@ -75,7 +75,7 @@ def test_a_spreadsheet_finds_no_formula_in_a_table_and_gblend_reads_the_original
     with path.open(newline="") as table:
         cells = [cell for row in csv.reader(table) for cell in row]
     assert not [cell for cell in cells if cell.startswith(("=", "+", "-", "@")) and cell != "-1"]
-    (read,) = read_events(str(path), films=Films(["-0A1.mp4"])).events
+    (read,) = read_events(str(path), videos=SourceVideos(["-0A1.mp4"])).events
     assert (read.file, read.label) == ("-0A1.mp4", " ".join(label.split()))
 
 
@@ -99,6 +99,6 @@ def test_what_is_written_can_be_read_as_annotations(tmp_path, format):
     ending = next(ending for ending, each in FORMAT_OF.items() if each == format)
     path = tmp_path / f"a, b{ending}"
     path.write_text(format_events(EVENTS, format))
-    events = read_events(str(path), films=Films(["a, b.mp4"])).events
+    events = read_events(str(path), videos=SourceVideos(["a, b.mp4"])).events
     expected = [(each.start_s, each.end_s, each.label) for each in EVENTS]
     assert [(each.start_s, each.end_s, each.label) for each in events] == expected

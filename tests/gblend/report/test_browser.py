@@ -33,7 +33,7 @@ pytestmark = [
     ),
 ]
 
-PHONE, DESK, PAPER = 390, 1280, 717
+PHONE, RELAY, PAPER = 390, 1280, 717
 """Widths in CSS pixels. That of paper is A4 without the margins of the browser."""
 
 BOXES = """
@@ -128,7 +128,7 @@ def browser() -> Iterator[Any]:
         driver.quit()
 
 
-def opened(browser: Any, page: Path, *, width: int = DESK, scheme: str = "light") -> Any:
+def opened(browser: Any, page: Path, *, width: int = RELAY, scheme: str = "light") -> Any:
     screen = {"width": width, "height": 900, "deviceScaleFactor": 1, "mobile": width == PHONE}
     browser.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", screen)
     features = [{"name": "prefers-color-scheme", "value": scheme}]
@@ -161,8 +161,8 @@ def test_on_a_phone_only_tables_and_wide_figures_scroll_sideways(pages, browser,
 
 
 @pytest.mark.parametrize("name", ["report", "search"])
-@pytest.mark.parametrize(("width", "media"), [(DESK, "screen"), (PAPER, "print")])
-def test_no_column_of_a_table_is_cut_off_on_a_desk_or_on_paper(pages, browser, name, width, media):
+@pytest.mark.parametrize(("width", "media"), [(RELAY, "screen"), (PAPER, "print")])
+def test_no_column_of_a_table_is_cut_off_on_a_relay_or_on_paper(pages, browser, name, width, media):
     opened(browser, pages[name], width=width)
     browser.execute_cdp_cmd("Emulation.setEmulatedMedia", {"media": media})
     assert browser.execute_script(CUT) == []
@@ -207,15 +207,15 @@ def test_a_dark_scheme_has_a_dark_page_and_light_text_in_figures(pages, browser)
     assert brightness["dark"][0] < 60 < brightness["dark"][1] - 60
 
 
-@pytest.mark.parametrize("width", [PHONE, DESK])
-def test_a_picture_of_the_whole_page_has_its_width_and_is_not_blank(pages, browser, width, tmp_path):
+@pytest.mark.parametrize("width", [PHONE, RELAY])
+def test_an_image_of_the_whole_page_has_its_width_and_is_not_blank(pages, browser, width, tmp_path):
     opened(browser, pages["report"], width=width)
     height = browser.execute_script("return document.documentElement.scrollHeight")
     clip = {"x": 0, "y": 0, "width": width, "height": height, "scale": 0.25}
     shot = browser.execute_cdp_cmd("Page.captureScreenshot", {"captureBeyondViewport": True, "clip": clip})
-    picture = tmp_path / f"report-{width}.png"
-    picture.write_bytes(base64.b64decode(shot["data"]))
-    image = pytest.importorskip("PIL.Image").open(picture)
+    still = tmp_path / f"report-{width}.png"
+    still.write_bytes(base64.b64decode(shot["data"]))
+    image = pytest.importorskip("PIL.Image").open(still)
     assert image.width == pytest.approx(width / 4, abs=1)
     strips = np.array_split(np.asarray(image.convert("L"), dtype=float), 12)
     assert all(strip.std() > 1 for strip in strips)

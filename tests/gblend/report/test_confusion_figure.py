@@ -31,9 +31,9 @@ def confusion_of(runs, table, names=CLASSES, method="equal") -> Confusion | None
 def test_counts_are_those_of_scikit_learn_on_clips_with_a_prediction():
     rng = np.random.default_rng(0)
     log_probs, labels = np.log(rng.dirichlet(np.ones(7), 200)), rng.integers(0, 7, 200)
-    answered = rng.random(200) < 0.8
-    expected = confusion_matrix(labels[answered], log_probs[answered].argmax(axis=1), labels=range(7))
-    assert np.array_equal(count_pairs(log_probs, labels, answered), expected)
+    has_prediction = rng.random(200) < 0.8
+    expected = confusion_matrix(labels[has_prediction], log_probs[has_prediction].argmax(axis=1), labels=range(7))
+    assert np.array_equal(count_pairs(log_probs, labels, has_prediction), expected)
 
 
 def write_comparison(folder, *, several=False):

@@ -250,7 +250,7 @@ def test_captions_carry_the_numbers_of_these_runs(text):
     assert re.search(r"widest for fused \(\d\.\d\d nats after 12 epochs", sections["losses"])
 
 
-def test_the_page_begins_with_what_to_use_a_picture_and_the_commands_for_it(text):
+def test_the_page_begins_with_what_to_use_a_figure_and_the_commands_for_it(text):
     head = " ".join(text[: text.index('id="methods"')].split())
     sentence = (
         "Use equal weights: .600 accuracy on 200 test clips, perhaps above the best single modality (logmel, +.100) "
@@ -289,7 +289,7 @@ def test_the_data_section_counts_and_explains(text):
     ("failed", "text"),
     [
         (0, "Every clip of the manifest is in the shards."),
-        (7, "Clips are missing, and the data set has no ledger that gives the reasons."),
+        (7, "Clips are missing, and the dataset has no ledger that gives the reasons."),
     ],
 )
 def test_without_a_ledgers_reasons_the_data_section_says_whether_clips_are_missing(tmp_path, failed, text):

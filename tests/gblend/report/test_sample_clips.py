@@ -8,7 +8,7 @@ from PIL import Image
 
 from gblend.config import InputConfig
 from gblend.data.dataset_summary import summarize_dataset
-from gblend.report.flow_colour import flow_picture, flow_scale_px, flow_wheel
+from gblend.report.flow_colour import flow_image, flow_scale_px, flow_wheel
 from gblend.report.sample_clips import animation, load_samples, logmel_svg
 from tests.gblend.synthetic_data import FRAMES, MEL_FRAMES, write_dataset
 
@@ -79,11 +79,11 @@ def test_the_animation_plays_every_frame_at_its_rate_without_end():
         assert abs(float(np.asarray(image.convert("RGB")).mean()) - value) < 6
 
 
-def test_every_flow_field_is_a_picture_in_the_colours_of_the_contact_sheet():
+def test_every_flow_field_is_a_frame_in_the_colours_of_the_contact_sheet():
     fields = np.random.default_rng(0).normal(0, 2, (3, 5, 7, 2)).astype(np.float32)
-    frames = flow_picture(fields, scale_px=2.0)
+    frames = flow_image(fields, scale_px=2.0)
     assert frames.shape == (3, 5, 7, 3)
-    assert np.array_equal(frames[1], flow_picture(fields[1], scale_px=2.0))
+    assert np.array_equal(frames[1], flow_image(fields[1], scale_px=2.0))
 
 
 def test_the_flow_scale_keeps_noise_pale():
@@ -91,7 +91,7 @@ def test_the_flow_scale_keeps_noise_pale():
     assert flow_scale_px(np.full((2, 4, 4, 2), 3.0, np.float32)) == pytest.approx(3.0 * 2**0.5)
 
 
-def test_the_wheel_is_a_round_picture():
+def test_the_wheel_is_a_round_frame():
     wheel = np.asarray(image_of(flow_wheel()))
     assert wheel[0, 0, 3] == 0
     assert wheel[28, 28, 3] == 255
@@ -116,7 +116,7 @@ def test_the_summary_counts_and_explains_what_is_missing(tmp_path: Path):
     assert list(summary.features) == ["rgb", "flow", "logmel"]
 
 
-def test_a_directory_that_is_no_data_set_is_one_clear_line(tmp_path: Path):
+def test_a_directory_that_is_no_dataset_is_one_clear_line(tmp_path: Path):
     for read in (load_samples, summarize_dataset):
         with pytest.raises(ValueError, match=r"dataset\.json does not exist") as caught:
             read(str(tmp_path))

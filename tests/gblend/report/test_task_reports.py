@@ -103,12 +103,12 @@ def verbs_and_events(method, seed, verbs, *, heads=("fused",)):
     events = np.zeros((10, 2), dtype=bool)
     events[:3, 0] = True
     truths = {"verb": np.zeros(10, dtype=int), "event": events}
-    answered = {"verb": np.arange(10) < verbs, "event": np.arange(10) < 3}
+    has_prediction = {"verb": np.arange(10) < verbs, "event": np.arange(10) < 3}
     tasks = {
         key: HeadOutputs(
             heads=heads,
             log_probs=np.log(np.full((1, 10, 2), 0.5)),
-            counted=answered[key][None],
+            counted=has_prediction[key][None],
             labels=truths[key],
             positions=np.arange(10),
         )

@@ -191,7 +191,7 @@ def test_clips_of_a_single_class_do_not_call_networks_useless():
     assert (advice.method, advice.explanation) == (None, "Give the test split clips of every class.")
 
 
-def test_the_picture_shows_the_recommended_method_and_those_it_is_compared_with():
+def test_the_figure_shows_the_recommended_method_and_those_it_is_compared_with():
     shown = advise(table(val_noise=0.01), guess(0.2)).scores
     assert [(score.name, round(score.value, 3), score.recommended) for score in shown] == [
         ("MMPareto", 0.66, True),
@@ -253,7 +253,7 @@ def test_noise_as_large_as_all_scores_is_said_in_words():
 
 def test_an_unfinished_comparison_counts_the_folds_that_a_method_has():
     folds = [(method, fold) for fold in range(5) for method in ("uni:rgb", "naive", "equal")][:8]
-    some = [replace(result(method, fold, {"fused": 0.5}), fold=f"place={fold}") for method, fold in folds]
+    some = [replace(result(method, fold, {"fused": 0.5}), fold=f"path={fold}") for method, fold in folds]
     advice = advise(comparison_table(some), guess(0.2))
     assert "on 600 test clips in 3 folds" in advice.sentence
     assert "Not compared, because scored on fewer clips: equal weights." in advice.reasons[0]

@@ -35,7 +35,7 @@ def test_with_folds_a_difference_as_large_as_the_noise_has_five_percent_in_a_pai
     naive, equal = [0.50, 0.80, 0.61, 0.72], [0.52, 0.81, 0.65, 0.73]  # Some folds are easier, for both methods.
     scores = {"naive": naive, "equal": equal}
     runs = [
-        replace(result(method, fold, {"fused": accuracy}), fold=f"place={fold}")
+        replace(result(method, fold, {"fused": accuracy}), fold=f"path={fold}")
         for method, of_method in scores.items()
         for fold, accuracy in enumerate(of_method)
     ]
@@ -43,7 +43,7 @@ def test_with_folds_a_difference_as_large_as_the_noise_has_five_percent_in_a_pai
     assert noise is not None
     gains = np.subtract(equal, naive)
     assert scipy.stats.ttest_1samp(gains - gains.mean() + noise, 0).pvalue == pytest.approx(0.05, abs=1e-4)
-    unscored = [replace(run, seed=4, fold="place=4", scores={"test": {}, "val": {}}) for run in (runs[0], runs[-1])]
+    unscored = [replace(run, seed=4, fold="path=4", scores={"test": {}, "val": {}}) for run in (runs[0], runs[-1])]
     assert comparison_table([*runs, *unscored]).seeds_95 == noise
     # A fold on which one method failed tells nothing about the others, and cannot be paired.
     assert comparison_table(runs[1:]).seeds_95 == comparison_table([replace(run, fold="") for run in runs[1:]]).seeds_95
@@ -89,7 +89,7 @@ def test_one_of_forty_guesses_names_more_clips_than_the_binomial_bound(classes, 
 
 
 @pytest.mark.parametrize("metric", ["balanced_accuracy", "f1"])
-def test_random_answers_exceed_the_bound_in_one_of_forty_cases(metric):
+def test_random_predictions_exceed_the_bound_in_one_of_forty_cases(metric):
     rng = np.random.default_rng(1)
     labels = (np.arange(500) % 10 == 0).astype(int)  # 10 % alarms
     score = {"balanced_accuracy": balanced_accuracy_score, "f1": partial(f1_score, average="macro")}[metric]

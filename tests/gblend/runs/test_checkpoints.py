@@ -120,7 +120,7 @@ def test_checkpoint_with_other_settings_is_not_used(tmp_path):
     assert lines[0] == f"{tmp_path}/state/000001 is not used: it was made with other settings"
 
 
-def test_another_number_of_workers_is_refused_with_the_remedy(tmp_path):
+def test_another_number_of_workers_is_refused_with_the_hook(tmp_path):
     save(tmp_path, 1)
     state = str(tmp_path / "state")
     assert saved_by(state, SETTINGS) == 1

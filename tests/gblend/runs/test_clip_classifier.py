@@ -35,19 +35,19 @@ def run(data, tmp_path_factory) -> str:
     return train_on(data, tmp_path_factory.mktemp("equal"), "equal")
 
 
-def answers_of(run: str, data: str, split: str = "test") -> dict[str, np.ndarray]:
+def predictions_of(run: str, data: str, split: str = "test") -> dict[str, np.ndarray]:
     """Classify a split with the module alone, in batches of three."""
     network = gblend.load_network(run)
     with torch.inference_mode():
         batches = DataLoader(network.open_clips(data, split=split), 3)
-        answers = [network(batch["inputs"], batch["present"]) for batch in batches]
-    return {name: np.concatenate([answer[name] for answer in answers]) for name in answers[0]}
+        predictions = [network(batch["inputs"], batch["present"]) for batch in batches]
+    return {name: np.concatenate([prediction[name] for prediction in predictions]) for name in predictions[0]}
 
 
 def assert_what_evaluate_finds(run: str, data: str) -> None:
-    """Compare every head and every predictor, also where they have no answer."""
+    """Compare every head and every predictor, also where they have no prediction."""
     trained, test = open_evaluation(run, data, "test", Views(windows_in_time=1))
-    answers = answers_of(run, data)
+    predictions = predictions_of(run, data)
     compared = set()
     refitted = {}
     if trained.refitted is not None:
@@ -56,23 +56,23 @@ def assert_what_evaluate_finds(run: str, data: str) -> None:
         found = {head: (outputs.log_probs[i], outputs.counted[i]) for i, head in enumerate(outputs.heads)}
         if key in trained.choices:
             combined = predictors(outputs, trained.choices[key], refitted.get(key))
-            found |= {name: (by.log_probs, by.answered) for name, by in combined}
+            found |= {name: (by.log_probs, by.has_prediction) for name, by in combined}
         labelled = outputs.counted.any(axis=0)
-        for name, (log_probs, answered) in found.items():
-            probabilities = answers[head_name(key, name)]
-            np.testing.assert_allclose(probabilities[answered], np.exp(log_probs[answered]), atol=1e-6)
-            assert np.isnan(probabilities[labelled & ~answered]).all()
+        for name, (log_probs, has_prediction) in found.items():
+            probabilities = predictions[head_name(key, name)]
+            np.testing.assert_allclose(probabilities[has_prediction], np.exp(log_probs[has_prediction]), atol=1e-6)
+            assert np.isnan(probabilities[labelled & ~has_prediction]).all()
             compared.add(head_name(key, name))
-    assert compared == set(answers)
+    assert compared == set(predictions)
 
 
 def test_its_probabilities_are_those_that_the_run_stored(run, data):
-    answers = answers_of(run, data)
+    predictions = predictions_of(run, data)
     stored = gblend.load_outputs(f"{run}/{OUTPUTS_FILE}")["test"]
     for head, log_probs, counted in zip(stored.heads, stored.log_probs, stored.counted, strict=True):
         assert 3 < counted.sum() <= 7
-        np.testing.assert_allclose(answers[head][counted], np.exp(log_probs[counted]), atol=1e-6)
-        assert np.isnan(answers[head][~counted]).all()
+        np.testing.assert_allclose(predictions[head][counted], np.exp(log_probs[counted]), atol=1e-6)
+        assert np.isnan(predictions[head][~counted]).all()
 
 
 def test_a_state_saved_before_classifiers_had_a_refitted_head_loads(run):
@@ -88,7 +88,7 @@ def test_its_accuracy_is_that_of_gblend_evaluate(run, data):
     assert (network.predict_by, network.classes) == ("stack", ("a", "b", "c"))
     clips = network.open_clips(data)
     labels = np.array([clip["label"] for clip in clips])
-    accuracy = (answers_of(run, data)["stack"].argmax(axis=1) == labels).mean()
+    accuracy = (predictions_of(run, data)["stack"].argmax(axis=1) == labels).mean()
     score = evaluate(*open_evaluation(run, data, "test", Views(windows_in_time=1))).ways["stack"]
     assert accuracy == pytest.approx(score.metrics["accuracy"])
 
@@ -97,17 +97,17 @@ def test_clips_without_labels_can_be_classified(run, tmp_path):
     clips = [noisy_clip(f"t{i}", i, labels={"action": None}) for i in range(5)]
     challenge = write_dataset(tmp_path, {"test": clips}, spec=SPEC)
     assert [clip["label"] for clip in gblend.load_network(run).open_clips(challenge)] == [-1] * 5
-    assert np.isfinite(answers_of(run, challenge)["stack"]).all()
+    assert np.isfinite(predictions_of(run, challenge)["stack"]).all()
 
 
 @pytest.mark.parametrize("method", ["equal", "naive", "uni:rgb", "uni:logmel"])
-def test_every_network_answers_as_in_evaluate(method, run, data, tmp_path):
+def test_every_network_predicts_as_in_evaluate(method, run, data, tmp_path):
     trained = run if method == "equal" else train_on(data, tmp_path, method, replace(CONFIG, epochs=1))
     assert_what_evaluate_finds(trained, data)
 
 
-def test_networks_trained_together_answer_as_in_evaluate(data, tmp_path):
-    """Some clips lack the sound, and then its network does not answer."""
+def test_networks_trained_together_prediction_as_in_evaluate(data, tmp_path):
+    """Some clips lack the audio, and then its network does not respond."""
     config = replace(CONFIG, epochs=1, modalities=("rgb", "logmel"))
     methods = {"rgb": "uni:rgb", "logmel": "uni:logmel", "fused": "naive"}
     needed = {head: train_on(data, tmp_path / head, method, config) for head, method in methods.items()}
@@ -151,7 +151,7 @@ def test_tensors_of_another_dataset_get_the_length_that_the_network_knows(tmp_pa
     assert_what_evaluate_finds(run, other)
 
 
-def test_a_run_that_dropped_incomplete_clips_has_no_fused_answer_for_them(data, tmp_path):
+def test_a_run_that_dropped_incomplete_clips_has_no_fused_prediction_for_them(data, tmp_path):
     run = train_on(data, tmp_path, "equal", replace(CONFIG, epochs=1, missing="drop"))
     network = gblend.load_network(run)
     assert len(network.open_clips(data)) == 5
@@ -159,12 +159,12 @@ def test_a_run_that_dropped_incomplete_clips_has_no_fused_answer_for_them(data, 
     inputs = {name: values[None] for name, values in clip["inputs"].items()}
     present = {name: torch.tensor([name != "logmel"]) for name in inputs}
     with torch.inference_mode():
-        answers = network(inputs, present)
-    assert answers["fused"].isnan().all()
-    assert answers["refit"].isnan().all()
-    assert answers["logmel"].isnan().all()
-    assert answers["mean"].sum() == pytest.approx(1.0)
-    torch.testing.assert_close(answers["mean"], (answers["rgb"] + answers["flow"]) / 2)
+        predictions = network(inputs, present)
+    assert predictions["fused"].isnan().all()
+    assert predictions["refit"].isnan().all()
+    assert predictions["logmel"].isnan().all()
+    assert predictions["mean"].sum() == pytest.approx(1.0)
+    torch.testing.assert_close(predictions["mean"], (predictions["rgb"] + predictions["flow"]) / 2)
 
 
 def test_wrong_inputs_are_one_line(run, data, tmp_path):

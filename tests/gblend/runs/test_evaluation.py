@@ -65,7 +65,7 @@ def test_run_with_several_tasks_gives_its_own_scores(tmp_path):
 
 
 @pytest.mark.parametrize(("missing", "share"), [("drop", 0.0), ("drop", 0.5), ("zero", 0.0)])
-def test_what_is_left_without_a_modality_is_what_the_network_answers_without_it(missing, share, data, tmp_path):
+def test_what_is_left_without_a_modality_is_what_the_network_predicts_without_it(missing, share, data, tmp_path):
     run = train_on(data, tmp_path / "run", "equal", replace(CONFIG, missing=missing, modality_dropout=share, epochs=1))
     network = gblend.load_network(run)
     clips = network.open_clips(data)
@@ -74,9 +74,11 @@ def test_what_is_left_without_a_modality_is_what_the_network_answers_without_it(
         inputs = {name: torch.as_tensor(values)[None] for name, values in clip["inputs"].items()}
         present = {name: torch.tensor([bool(has) and name != "logmel"]) for name, has in clip["present"].items()}
         with torch.inference_mode():
-            answers = network(inputs, present)
-        for name in right:  # The answer is NaN where there is none.
-            right[name] += int(bool(answers[name][0].argmax() == clip["label"]) and not answers[name].isnan().any())
+            predictions = network(inputs, present)
+        for name in right:  # The prediction is NaN where there is none.
+            right[name] += int(
+                bool(predictions[name][0].argmax() == clip["label"]) and not predictions[name].isnan().any()
+            )
     left = load_run(run).result.without["logmel"]["test"]
     assert {name: round(left[name].value * left[name].count) if name in left else 0 for name in right} == right
     assert ("fused" in left) == (missing == "zero" or share > 0)
@@ -107,7 +109,7 @@ def test_probabilities_are_averaged_over_the_windows_of_a_clip(equal, data):
         present = {name: torch.tensor([clip.has(name)]) for name in trained.inputs.modalities}
         total = {head: 0.0 for head in trained.model.head_names}
         for start in np.floor(np.linspace(0, last, 4)).astype(int):
-            for left in (0.0, 0.5, 1.0):  # The picture is wider than high.
+            for left in (0.0, 0.5, 1.0):  # The frame is wider than high.
                 window = Window(start_frame=int(start), top=0.5, left=left, mirrored=False)
                 arrays = cut_window(clip, window, CONFIG.input, info.features, trained.inputs.modalities)
                 batch = to_inputs({name: torch.from_numpy(a)[None] for name, a in arrays.items()}, trained.spec)
@@ -196,7 +198,7 @@ def test_order_has_every_window_once_and_gives_workers_whole_clips(world):
 def test_clips_without_a_modality_follow_the_policy_of_the_run(data, tmp_path):
     run = train_on(data, tmp_path, "equal", replace(CONFIG, epochs=1, missing="drop"))
     evaluation = evaluate(*open_evaluation(run, data, "test", Views(windows_in_time=2)))
-    assert (evaluation.clips, evaluation.excluded_clips) == (5, 2)  # One clip has no sound, and one no flow.
+    assert (evaluation.clips, evaluation.excluded_clips) == (5, 2)  # One clip has no audio, and one no flow.
     assert {score.count for score in evaluation.heads.values()} == {5}
 
 
@@ -205,11 +207,11 @@ def copy_run(run: str, to: Path) -> Path:
     return to
 
 
-def test_run_without_inputs_json_takes_them_from_the_data_set(equal, data, tmp_path):
+def test_run_without_inputs_json_takes_them_from_the_dataset(equal, data, tmp_path):
     run = copy_run(equal, tmp_path / "older")
     (run / "inputs.json").unlink()
     assert_its_own_scores(str(run), data)
-    with pytest.raises(ValueError, match=r"by an earlier version without inputs.json; name the data set"):
+    with pytest.raises(ValueError, match=r"by an earlier version without inputs.json; name the dataset"):
         load_trained(str(run))
 
 
@@ -231,7 +233,7 @@ def test_unknown_setting_is_named(equal, tmp_path):
         load_trained(str(run))
 
 
-def test_labels_of_another_data_set_are_matched_by_the_names_of_their_classes(equal, data, tmp_path):
+def test_labels_of_another_dataset_are_matched_by_the_names_of_their_classes(equal, data, tmp_path):
     own = open_evaluation(equal, data, "test", ONE)[1].clips
     other = write_noisy(tmp_path / "other", tasks=(Task(name="action", kind="single", classes=("new", "c", "b")),))
     _, opened = open_evaluation(equal, other, "test", ONE)
@@ -253,13 +255,13 @@ def test_classes_that_the_network_never_saw_are_named_with_its_scores(equal, dat
     assert open_evaluation(str(run), data, "test", ONE)[1].notes == (untrained,)
 
 
-def test_clips_that_all_lack_sound_are_scored_by_the_heads_that_answer(data, tmp_path):
+def test_clips_that_all_lack_audio_are_scored_by_the_heads_that_prediction(data, tmp_path):
     run = train_on(data, tmp_path / "run", "equal", replace(CONFIG, epochs=1, missing="drop"))
-    silent = [noisy_clip(f"s{i}", i, sound=False, labels={"action": i % 3}) for i in range(6)]
+    silent = [noisy_clip(f"s{i}", i, audio=False, labels={"action": i % 3}) for i in range(6)]
     mute = write_dataset(tmp_path / "mute", {"test": silent}, spec=SPEC)
     trained, opened = open_evaluation(run, mute, "test", ONE)
     assert opened.notes == (
-        "Every clip of test lacks sound (logmel); each head is scored on those that it can answer for.",
+        "Every clip of test lacks audio (logmel); each head is scored on those that it can predict.",
     )
     evaluation = evaluate(trained, opened)
     counts = {name: score.count for name, score in (evaluation.heads | evaluation.ways).items() if name != "refit"}

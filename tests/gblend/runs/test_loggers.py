@@ -115,7 +115,7 @@ class FakeMLflow:
         dataset: Any = None,
     ) -> None:
         if self.down:
-            raise ConnectionError("no answer\nfrom the server")
+            raise ConnectionError("no response\nfrom the server")
         assert self.active is not None
         self.runs[self.active].metrics += [(name, step, value) for name, value in metrics.items()]
 
@@ -213,7 +213,7 @@ def test_record_that_a_service_refuses_is_reported_and_sent_later(monkeypatch, t
     log.close()
     assert fake.points() == expected_points()
     assert lines == [
-        f"log mlflow lacks {count} records, which are kept for later: no answer from the server" for count in (1, 2)
+        f"log mlflow lacks {count} records, which are kept for later: no response from the server" for count in (1, 2)
     ]
     assert fake.runs["id0"].status == "FINISHED"
 
@@ -222,24 +222,24 @@ def test_service_that_cannot_be_opened_is_reported_and_gets_all_records_later(se
     name, fake = service
     lines, opens = [], "start_run" if name == "mlflow" else "init"
     with monkeypatch.context() as down:
-        down.setattr(fake, opens, raise_no_answer)
+        down.setattr(fake, opens, raise_no_response)
         log = make_log(tmp_path, name, lines)
         log.write(records()[0])
-    assert lines == [f"log {name} cannot be opened, which is tried again later: no answer"]
+    assert lines == [f"log {name} cannot be opened, which is tried again later: no response"]
     log.write(*records()[1:])
     log.close()
     assert fake.points() == expected_points()
     assert len(lines) == 1
 
 
-def test_service_that_never_answers_raises_no_error(service, tmp_path, monkeypatch):
+def test_service_that_never_responses_raises_no_error(service, tmp_path, monkeypatch):
     name, fake = service
-    monkeypatch.setattr(fake, "start_run" if name == "mlflow" else "init", raise_no_answer)
+    monkeypatch.setattr(fake, "start_run" if name == "mlflow" else "init", raise_no_response)
     lines = []
     log = make_log(tmp_path, name, lines)
     log.write(records()[0])
     log.close()
-    assert lines == [f"log {name} cannot be opened, which is tried again later: no answer"] * 2
+    assert lines == [f"log {name} cannot be opened, which is tried again later: no response"] * 2
 
 
 @pytest.mark.slow
@@ -271,7 +271,7 @@ def test_slow_failures_pause_a_service(tmp_path, monkeypatch):
     def hangs(*_, **__):
         asked.append(now[0])
         now[0] += 60.0
-        raise ConnectionError("no answer")
+        raise ConnectionError("no response")
 
     monkeypatch.setattr(loggers.time, "monotonic", lambda: now[0])
     log = RunLog(open_service={"wandb": hangs}, say=lambda _: None)
@@ -282,8 +282,8 @@ def test_slow_failures_pause_a_service(tmp_path, monkeypatch):
     assert asked == [0.0, 660.0, 1120.0]
 
 
-def raise_no_answer(*_, **__):
-    raise ConnectionError("no answer")
+def raise_no_response(*_, **__):
+    raise ConnectionError("no response")
 
 
 def arguments_of(function) -> set[str]:

@@ -29,7 +29,7 @@ def plan(data: str, config, folder, methods=("naive",), *, workers: int = 1):
     )
 
 
-def test_tensor_without_a_built_in_encoder_is_refused_with_the_remedy(tmp_path):
+def test_tensor_without_a_built_in_encoder_is_refused_with_the_hook(tmp_path):
     data = with_column(tmp_path / "data", shape=(2, 2, 3))
     with pytest.raises(ValueError, match=r"tensors of pose have 3 axes.*; set your own with --model.encoders"):
         plan(data, run_config(), tmp_path)

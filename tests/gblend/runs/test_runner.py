@@ -183,7 +183,7 @@ def test_early_stop_keeps_the_parameters_of_the_best_epoch_on_v(tmp_path):
 
 
 def test_early_stop_chooses_the_epoch_by_the_metric_of_the_run(tmp_path):
-    """After the first epoch, the network answers 2 for all clips of V. Then it learns to answer 0 for every third."""
+    """After the first epoch, the network predicts 2 for all clips of V. Then it learns to respond 0 for every third."""
     config, data = tiny_config(epochs=6), tiny_data()
     data.heldout.labelled_as("", [2] + [0] * 8)
     kept = {}
@@ -293,7 +293,7 @@ def test_result_does_not_depend_on_the_global_random_state(tmp_path, method):
     assert_same_parameters(tmp_path / "a", tmp_path / "b")
 
 
-def test_i2m2_starts_with_the_product_of_the_answers_of_finished_runs(tmp_path):
+def test_i2m2_starts_with_the_product_of_the_predictions_of_finished_runs(tmp_path):
     needed = train_single_modalities(tmp_path)
     train_run(tmp_path / "naive", "naive")
     needed["fused"] = str(tmp_path / "naive")
@@ -314,8 +314,8 @@ def test_i2m2_starts_with_the_product_of_the_answers_of_finished_runs(tmp_path):
         model.load_state_dict(state)
         total = total + measure_outputs(model, data.splits["test"], spec=data.spec)[""].log_probs[0]
     product = torch.from_numpy(total).log_softmax(dim=1).numpy()
-    answers = load_outputs(str(tmp_path / "i2m2" / "predictions.npz"))["test"].log_probs[0]
-    np.testing.assert_allclose(answers, product, atol=1e-5)
+    predictions = load_outputs(str(tmp_path / "i2m2" / "predictions.npz"))["test"].log_probs[0]
+    np.testing.assert_allclose(predictions, product, atol=1e-5)
 
 
 def train_ensemble(root: Path, method: str):

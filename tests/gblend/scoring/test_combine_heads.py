@@ -133,4 +133,4 @@ def test_tensors_give_what_arrays_give(multilabel):
     assert list(arrays) == list(tensors) == ["fused", "best-head", "mean", "stack"]
     for name, expected in arrays.items():
         np.testing.assert_allclose(tensors[name].log_probs, expected.log_probs, rtol=1e-6)
-        np.testing.assert_array_equal(tensors[name].answered, expected.answered)
+        np.testing.assert_array_equal(tensors[name].has_prediction, expected.has_prediction)

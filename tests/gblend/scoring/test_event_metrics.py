@@ -24,7 +24,7 @@ def random_events(rng, count, *, predicted):
 
 
 def test_average_precision_is_that_of_a_sum_by_hand():
-    # Annotated: 0-10, 20-30, 40-50, 60-70. By probability: right (1/1), wrong, right (2/3), a second answer to the
+    # Annotated: 0-10, 20-30, 40-50, 60-70. By probability: right (1/1), wrong, right (2/3), a second prediction to the
     # first event and so wrong, right (3/5). The fourth event is missed. Area: (1 + 2/3 + 3/5) / 4.
     truth = [event(start_s, start_s + 10) for start_s in (0, 20, 40, 60)]
     spans = [(1, 10), (11, 19), (20, 28), (0, 10), (42, 50)]
@@ -38,12 +38,12 @@ def reference(truth, predicted, least):
     """Average precision from its definition: at each of many recalls, the best precision of any longer list."""
     ranked = sorted(predicted, key=lambda each: each.probability, reverse=True)
     taken, right = set(), []
-    for answer in ranked:
+    for prediction in ranked:
         overlaps = {}
         for at, other in enumerate(truth):
-            if other.file == answer.file and at not in taken:
-                points = np.sort([answer.start_s, answer.end_s, other.start_s, other.end_s])
-                meets = max(answer.start_s, other.start_s) < min(answer.end_s, other.end_s)
+            if other.file == prediction.file and at not in taken:
+                points = np.sort([prediction.start_s, prediction.end_s, other.start_s, other.end_s])
+                meets = max(prediction.start_s, other.start_s) < min(prediction.end_s, other.end_s)
                 union = points[3] - points[0]
                 overlaps[at] = (points[2] - points[1]) / union if meets else 0.0
         best = max(overlaps, key=overlaps.get, default=None)

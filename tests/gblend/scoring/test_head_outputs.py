@@ -76,7 +76,7 @@ def test_joined_heads_keep_their_outputs_and_are_named_after_their_network():
 )
 def test_outputs_for_different_clips_are_not_joined(change):
     with pytest.raises(
-        ValueError, match="a and b answered for different clips or classes; join runs of one comparison"
+        ValueError, match="a and b predicted for different clips or classes; join runs of one comparison"
     ):
         join_outputs({"a": outputs(), "b": dataclasses.replace(outputs(), **change)})
 

@@ -285,7 +285,9 @@ def test_the_mean_of_tasks_leaves_out_the_same_tasks_for_all_heads():
     events = np.zeros((20, CLASSES), dtype=bool)
     none = dataclasses.replace(verb, labels=events)
     some = dataclasses.replace(verb, labels=events | (np.arange(20) == 0)[:, None])
-    only_others = dataclasses.replace(some, counted=np.arange(20) > np.zeros((3, 1)))  # no answer for the first clip
+    only_others = dataclasses.replace(
+        some, counted=np.arange(20) > np.zeros((3, 1))
+    )  # no prediction for the first clip
 
     def joint(*tasks: HeadOutputs):
         return joint_score([prediction_of_head(task, "rgb") for task in tasks], dict(zip("abc", tasks, strict=False)))

@@ -42,7 +42,7 @@ class FakeWorker:
             value = 0.99 if objective is None else objective
             epochs.append(TrialEpoch(epoch=epoch, super_epoch=1, value=value, branch_epochs=float(epoch), seconds=0.1))
             write_reached(task.directory, "accuracy", epochs)
-            if epoch < EPOCHS and not ray.get(task.desk.report.remote(task.number, epoch_result(epochs[-1]))):
+            if epoch < EPOCHS and not ray.get(task.relay.report.remote(task.number, epoch_result(epochs[-1]))):
                 return False
         return True
 

@@ -25,14 +25,14 @@ from tests.jobs.tiny_search import CONFIG, make_search
     ],
 )
 def test_a_trial_that_a_store_or_disk_interrupts_has_not_ended(tmp_path, monkeypatch, reason, state):
-    monkeypatch.setattr(module.ray, "get", lambda answer: answer)
+    monkeypatch.setattr(module.ray, "get", lambda prediction: prediction)
     calls: list[tuple] = []
-    desk: Any = SimpleNamespace(end=SimpleNamespace(remote=lambda *values: calls.append(values)))
-    callback = TrialCallback(search=make_search(tmp_path), desk=desk, say=[].append, samples=1)
+    relay: Any = SimpleNamespace(end=SimpleNamespace(remote=lambda *values: calls.append(values)))
+    callback = TrialCallback(search=make_search(tmp_path), relay=relay, say=[].append, samples=1)
     directory, point = trial_directory(str(tmp_path), 0), {"method": "equal"}
     begin_trial(directory, number=0, point=point, trial_config=TrialConfig(method="equal"), seed=0)
     run: dict[str, Any] = {"run": RunSpec(method="equal", seed=0), "needed": {}, "pause_epoch": None}
-    callback.queue.add(TrialTask(number=0, data="", config=CONFIG, directory=directory, desk=desk, **run))
+    callback.queue.add(TrialTask(number=0, data="", config=CONFIG, directory=directory, relay=relay, **run))
     callback.fail(0, reason)
     assert calls == [(0, None, reason)]  # Tune ends the trial in any case.
     trial: Any = SimpleNamespace(config={"trial": {"number": 0}}, get_pickled_error=lambda: RuntimeError(reason))

@@ -74,7 +74,7 @@ def test_a_search_on_corrected_data_can_go_on_with_the_annotations_that_it_began
     write_search(str(tmp_path), begun)
     require_same_search(str(tmp_path), begun)
     corrected = {**begun, "data_fingerprint": "b", "annotations_file": "annotations-2.parquet"}
-    with pytest.raises(ValueError, match=r"of the data set have changed\).*: --annotations-file annotations-1.parquet"):
+    with pytest.raises(ValueError, match=r"of the dataset have changed\).*: --annotations-file annotations-1.parquet"):
         require_same_search(str(tmp_path), corrected)
 
 

@@ -25,7 +25,7 @@ def search(tmp_path) -> Search:
 def add(queue: RunQueue, search: Search, trial: TrialConfig, *, number: int) -> list[str]:
     """Add a trial, and return the titles of the new tasks."""
     before = len(queue.tasks)
-    add_trial(queue, search, trial, number=number, pause_epoch=None, desk=None)
+    add_trial(queue, search, trial, number=number, pause_epoch=None, relay=None)
     return [task.title for task in queue.tasks[before:]]
 
 

@@ -4,7 +4,7 @@ import pytest
 from ray.tune.schedulers import ASHAScheduler, MedianStoppingRule, TrialScheduler
 
 from gblend.search.run_search import make_scheduler
-from gblend.search.trial_desk import OBJECTIVE
+from gblend.search.trial_relay import OBJECTIVE
 from gblend.search.trial_results import TrialEpoch
 from gblend.search.trial_task import epoch_result
 

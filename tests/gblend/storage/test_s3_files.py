@@ -1,4 +1,4 @@
-"""Files on S3: others see them at once or not at all, and a store that refuses or does not answer is one line."""
+"""Files on S3: others see them at once or not at all, and a store that refuses or does not respond is one line."""
 
 import json
 import multiprocessing

@@ -75,7 +75,7 @@ def test_a_store_that_fails_now_and_then_gives_what_a_disk_gives(flaky, tmp_path
         lambda path: exists(f"{path}/a"),
     ],
 )
-def test_a_store_that_never_answers_is_one_line_after_four_attempts_and_says_no_more_than_it_must(flaky, use):
+def test_a_store_that_never_responses_is_one_line_after_four_attempts_and_says_no_more_than_it_must(flaky, use):
     flaky.period = 1
     with pytest.raises(
         StoreError, match=r"^memory://flaky\S* cannot be used, 4 attempts failed: ClientError; "
@@ -124,7 +124,7 @@ def test_a_write_to_a_missing_bucket_of_gcs_or_azure_names_the_cause_at_once(fla
     assert flaky.waits_s == []
 
 
-def test_that_a_file_is_not_there_is_an_answer(flaky):
+def test_that_a_file_is_not_there_is_a_response(flaky):
     with pytest.raises(FileNotFoundError):
         read_bytes("memory://flaky/a")
     assert not exists("memory://flaky/a")

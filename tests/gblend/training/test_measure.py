@@ -36,8 +36,8 @@ def one_by_one(network: BlendModel, clips: MemoryClips, positions) -> dict[str, 
         sample = clips[position, None]
         inputs = to_inputs({name: torch.from_numpy(a)[None] for name, a in sample["arrays"].items()}, SPEC)
         with torch.no_grad():
-            answers = network(inputs, {name: torch.tensor([p]) for name, p in sample["present"].items()})
-        for name, logits in answers.items():
+            predictions = network(inputs, {name: torch.tensor([p]) for name, p in sample["present"].items()})
+        for name, logits in predictions.items():
             loss = F.cross_entropy(logits.double(), torch.tensor([sample["labels"][""]]))
             losses[name].append((float(loss), int(logits.argmax()) == sample["labels"][""]))
     return losses
@@ -165,9 +165,9 @@ def test_outputs_are_log_probabilities_in_the_order_asked_for(monkeypatch):
         sample = clips[position, None]
         inputs = to_inputs({name: torch.from_numpy(a)[None] for name, a in sample["arrays"].items()}, SPEC)
         with torch.no_grad():
-            answers = network(inputs, {name: torch.tensor([p]) for name, p in sample["present"].items()})
+            predictions = network(inputs, {name: torch.tensor([p]) for name, p in sample["present"].items()})
         for head, name in enumerate(HEADS):
-            expected = F.log_softmax(answers[name].double(), dim=1)[0]
+            expected = F.log_softmax(predictions[name].double(), dim=1)[0]
             np.testing.assert_allclose(outputs.log_probs[head, at], expected, rtol=2e-5, atol=1e-6)
 
 

@@ -101,7 +101,7 @@ class Small(nn.Module):
         return torch.tanh(self.layer(x.mean(dim=(2, 3))))
 
 
-def sound_alone(**compute) -> tuple[list[float], list[str]]:
+def audio_alone(**compute) -> tuple[list[float], list[str]]:
     """Train the log-mel branch for one epoch, with batches of 9 and 8 clips. Return its losses and the compiled
     parts.
     """
@@ -116,10 +116,10 @@ def sound_alone(**compute) -> tuple[list[float], list[str]]:
 @pytest.mark.slow
 def test_a_compiled_network_learns_the_same():
     torch._dynamo.utils.counters.clear()
-    losses, parts = sound_alone(compile="inductor")
+    losses, parts = audio_alone(compile="inductor")
     assert parts == ["encoders.logmel"]
     assert torch._dynamo.utils.counters["stats"]["unique_graphs"] == 1  # of both sizes; measuring needs none
-    assert losses == pytest.approx(sound_alone()[0], rel=1e-3)
+    assert losses == pytest.approx(audio_alone()[0], rel=1e-3)
 
 
 def test_the_memory_format_does_not_change_results():

@@ -1,23 +1,23 @@
 import pytest
 
 from gblend.jobs.manifest import events_csv
-from gblend.pipelines.annotations import CutConfig, Films, cut_clips, read_events
-from gblend.pipelines.annotations.events.films import EventList
-from gblend.pipelines.decoding.clip_types import FilmLength
+from gblend.pipelines.annotations import CutConfig, SourceVideos, cut_clips, read_events
+from gblend.pipelines.annotations.events.videos import EventList
+from gblend.pipelines.decoding.clip_types import VideoLength
 from gblend.schemas.task import Event
 
 
-def cut(events, *, films=("a.mp4",), length_s=20.0, **config):
-    """Clips as (film, start, end, labels)."""
-    found = EventList(films=dict.fromkeys(films, ""))
-    for film, start_s, end_s, label in events:
-        found.films.setdefault(film, "")
-        found.events.append(Event(file=film, start_s=start_s, end_s=end_s, label=label))
-    return cut_list(found, films=films, length_s=length_s, **config)
+def cut(events, *, videos=("a.mp4",), length_s=20.0, **config):
+    """Clips as (video, start, end, labels)."""
+    found = EventList(videos=dict.fromkeys(videos, ""))
+    for video, start_s, end_s, label in events:
+        found.videos.setdefault(video, "")
+        found.events.append(Event(file=video, start_s=start_s, end_s=end_s, label=label))
+    return cut_list(found, videos=videos, length_s=length_s, **config)
 
 
-def cut_list(found, *, films=("a.mp4",), length_s=20.0, **config):
-    known = Films(films, measure=lambda _: FilmLength(length_s=length_s))
+def cut_list(found, *, videos=("a.mp4",), length_s=20.0, **config):
+    known = SourceVideos(videos, measure=lambda _: VideoLength(length_s=length_s))
     result = cut_clips(found, known, config=CutConfig(**config), window_s=1.0, task="event", copies={})
     table, (task,) = result.clips.table, result.clips.tasks
     labels = [
@@ -61,30 +61,32 @@ def test_an_overlap_that_is_shorter_than_a_window_is_no_second_label():
     assert [labels for *_, labels in clips] == [{"dog"}, {"dog"}, {"rain"}]
 
 
-def test_all_clips_of_a_film_are_in_one_split_and_each_split_has_every_class():
-    films = [f"{name}.mp4" for name in ("sea", "wood", "lake", "town", "farm", "hill")]
-    events = [(film, start_s, start_s + 2, label) for film in films for start_s, label in ((1, "dog"), (5, "cat"))]
-    _, result = cut(events, films=films)
+def test_all_clips_of_a_video_are_in_one_split_and_each_split_has_every_class():
+    videos = [f"{name}.mp4" for name in ("sea", "wood", "lake", "town", "farm", "hill")]
+    events = [(video, start_s, start_s + 2, label) for video in videos for start_s, label in ((1, "dog"), (5, "cat"))]
+    _, result = cut(events, videos=videos)
     table = result.clips.table.select(["name", "split", "label.event"]).to_pylist()
     for split in ("train", "val", "test"):
         assert {row["label.event"] for row in table if row["split"] == split} == {0, 1, 2}
-    for film in films:
-        assert {row["split"] for row in table if row["name"] == film} == {result.splits[film]}
+    for video in videos:
+        assert {row["split"] for row in table if row["name"] == video} == {result.splits[video]}
 
 
-def test_events_of_missing_films_and_after_the_end_are_counted():
+def test_events_of_missing_videos_and_after_the_end_are_counted():
     events = [("a.mp4", 1.0, 3.0, "dog"), ("b.mp4", 1.0, 3.0, "dog"), ("a.mp4", 1000.0, 2000.0, "cat")]
     clips, result = cut(events, none=0)
     assert clips == [("a.mp4", 1.0, 3.0, {"dog"}), ("b.mp4", 1.0, 3.0, None)]
     _, late, missing = result.clips.notes
-    assert late.startswith("1 events begin after the end of their film, such as 'cat' at 1000 s of a.mp4;")
-    assert missing == "1 events belong to 1 films that do not exist, such as b.mp4"
+    assert late.startswith("1 events begin after the end of their video, such as 'cat' at 1000 s of a.mp4;")
+    assert missing == "1 events belong to 1 videos that do not exist, such as b.mp4"
 
 
-def test_the_end_of_a_film_that_does_not_say_its_length_gives_no_clip():
+def test_the_end_of_a_video_that_does_not_say_its_length_gives_no_clip():
     clips, result = cut([("a.mp4", 4.0, 6.0, "dog")], length_s=None)
     assert {end_s for _, _, end_s, _ in clips} <= {2.0, 4.0, 6.0}
-    assert result.clips.notes[-1] == "1 films do not say how long they are; what follows their last event gives no clip"
+    assert (
+        result.clips.notes[-1] == "1 videos do not say how long they are; what follows their last event gives no clip"
+    )
 
 
 def test_bad_rows_are_listed():
@@ -98,21 +100,21 @@ def test_bad_rows_are_listed():
 
 def test_no_clip_between_events_lies_where_something_was_left_out():
     found = EventList()
-    for film in ("a.mp4", "b.mp4", "c.mp4", "d.mp4"):
-        found.add(film, 1.0, 3.0, "dog", what="x", line=1)
+    for video in ("a.mp4", "b.mp4", "c.mp4", "d.mp4"):
+        found.add(video, 1.0, 3.0, "dog", what="x", line=1)
     found.add("a.mp4", 5.0, 15.0, "", what="x")
     found.add("a.mp4", 17.5, 17.5, "cat", what="x")
     found.add("b.mp4", 9.0, 8.0, "cat", what="x")  # Somewhere.
     found.add("c.mp4", 100.0, 110.0, "cat", what="x")  # After the end.
     found.add("d.mp4", 100.0, 110.0, "", what="x")
-    clips, result = cut_list(found, films=("a.mp4", "b.mp4", "c.mp4", "d.mp4"), none=100)
-    between = [(film, start_s, end_s) for film, start_s, end_s, labels in clips if labels == {"none"}]
+    clips, result = cut_list(found, videos=("a.mp4", "b.mp4", "c.mp4", "d.mp4"), none=100)
+    between = [(video, start_s, end_s) for video, start_s, end_s, labels in clips if labels == {"none"}]
     assert len(between) == 4
-    for film, start_s, end_s in between:
-        assert film == "a.mp4"
+    for video, start_s, end_s in between:
+        assert video == "a.mp4"
         assert end_s <= 5.0 or start_s >= 15.0
         assert not start_s <= 17.5 < end_s
-    assert result.clips.notes[-1].startswith("3 films give no clips without an event")
+    assert result.clips.notes[-1].startswith("3 videos give no clips without an event")
 
 
 def test_the_table_of_events_has_the_time_of_those_that_were_left_out(tmp_path):
@@ -120,9 +122,9 @@ def test_the_table_of_events_has_the_time_of_those_that_were_left_out(tmp_path):
     found.add("a.mp4", 1.0, 3.0, "dog", what="x")
     found.add("a.mp4", 5.0, 15.0, "", what="x")
     found.add("b.mp4", 9.0, 8.0, "cat", what="x")  # Somewhere.
-    _, result = cut_list(found, films=("a.mp4", "b.mp4"))
+    _, result = cut_list(found, videos=("a.mp4", "b.mp4"))
     (tmp_path / "events.csv").write_text(events_csv(result))
-    again = read_events(str(tmp_path / "events.csv"), films=Films(["a.mp4", "b.mp4"]))
+    again = read_events(str(tmp_path / "events.csv"), videos=SourceVideos(["a.mp4", "b.mp4"]))
     assert (again.events, again.unclear, again.bad) == (found.events, found.unclear, [])
 
 

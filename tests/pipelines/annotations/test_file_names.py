@@ -1,4 +1,4 @@
-"""Copies of data sets of YouTube videos name their files in several ways."""
+"""Copies of datasets of YouTube videos name their files in several ways."""
 
 import pyarrow as pa
 import pytest

@@ -52,7 +52,7 @@ def test_local_and_remote_roots_are_listed_alike(tmp_path):
     assert list_files("memory://listed").to_pylist() == sorted(names)
 
 
-def test_files_whose_names_are_not_utf8_are_left_out_with_a_remedy(tmp_path):
+def test_files_whose_names_are_not_utf8_are_left_out_with_a_hint(tmp_path):
     (tmp_path / "cafe.mp4").touch()
     try:
         with open(os.path.join(os.fsencode(tmp_path), "caf\u00e9.mp4".encode("latin1")), "wb"):
@@ -71,7 +71,7 @@ def test_a_missing_root_is_an_error(tmp_path):
         list_files(str(tmp_path / "none"))
 
 
-def test_the_lists_of_a_data_set_are_found_in_subfolders_and_none_may_be_missing(tmp_path):
+def test_the_lists_of_a_dataset_are_found_in_subfolders_and_none_may_be_missing(tmp_path):
     # As in the public archive of MELD, which has one of its lists in another folder.
     lists = ["train/train_sent_emo.csv", "dev_sent_emo.csv", "test_sent_emo.csv"]
     for name in (*lists, "__MACOSX/train/train_sent_emo.csv", "train/train_splits/dia0_utt0.mp4"):
@@ -132,8 +132,8 @@ def test_media_files_of_any_case_are_found_in_a_tree():
 @pytest.mark.parametrize(
     ("files", "message"),
     [
-        (["run/v0/img_00001.jpg"], r"pictures \(.jpg: 1\) .* ffmpeg -framerate 25 -i img_%05d.jpg video.mp4"),
-        (["run/a.heic"], r"pictures of other formats \(.heic: 1\); save them as .jpg or .png"),
+        (["run/v0/img_00001.jpg"], r"images \(.jpg: 1\) .* ffmpeg -framerate 25 -i img_%05d.jpg video.mp4"),
+        (["run/a.heic"], r"images of other formats \(.heic: 1\); save them as .jpg or .png"),
         (["run/a.pt"], r"files of PyTorch.* \(.pt: 1\); save the features of each clip as .npy or .npz"),
         (["run.zip"], r"archives \(.zip: 1\); unpack them"),
     ],
@@ -141,12 +141,12 @@ def test_media_files_of_any_case_are_found_in_a_tree():
 def test_files_that_people_take_for_clips_are_named_with_what_to_do(files, message):
     with pytest.raises(ValueError, match=message):
         from_folder(files)
-    for path in ("run/v0", *(files if "img" not in files[0] else ())):  # A row can name a frame as a picture.
+    for path in ("run/v0", *(files if "img" not in files[0] else ())):  # A row can name a frame as an image.
         with pytest.raises(ValueError, match=message):
             build_manifest(parse_table(f"path,split,label\n{path},train,x\n", what="x.csv"), files=files)
 
 
-def test_a_table_may_name_pictures():
+def test_a_table_may_name_images():
     table, report = build_manifest(
         parse_table("path,split,label,title\na.jpg,train,x,hi\nb.PNG,val,y,\n", what="x.csv"),
         files=["a.jpg", "b.PNG", "c.webp", "a.txt"],
@@ -182,7 +182,7 @@ def test_the_report_file_is_complete(tmp_path):
     assert "missing: ... and 10 more" in report.lines()
 
 
-def test_sound_beside_a_video_of_the_same_name_is_not_ambiguous():
+def test_audio_beside_a_video_of_the_same_name_is_not_ambiguous():
     from gblend.pipelines.annotations import vggsound
 
     annotations = vggsound.parse({"v.csv": "aaaaaaaaaaa,1,x,test\n"})

@@ -113,7 +113,7 @@ def test_folders_of_splits_are_recognised(paths, splits):
         (["dog/train/1.mp4", "dog/val/2.mp4", "cat/3.mp4"], "folders of splits .* below their class and others do not"),
     ],
 )
-def test_a_tree_whose_folders_are_no_classes_is_an_error_with_a_remedy(paths, message):
+def test_a_tree_whose_folders_are_no_classes_is_an_error_with_a_hint(paths, message):
     with pytest.raises(ValueError, match=message):
         from_folder(paths)
 
@@ -125,7 +125,7 @@ def test_folds_above_the_classes_are_noted():
     assert "every class (fold1, fold2) holds the same folders (cat, dog)" in annotations.notes[0]
 
 
-def test_sound_in_a_folder_of_its_own_belongs_to_the_video():
+def test_audio_in_a_folder_of_its_own_belongs_to_the_video():
     paths = ["dog/video/1.mp4", "dog/audio/1.wav", "cat/video/2.mp4", "cat/3.wav"]
     assert from_folder(paths).table["name"].to_pylist() == ["cat/3.wav", "cat/video/2.mp4", "dog/video/1.mp4"]
 
@@ -208,28 +208,28 @@ def clips(paths, **settings):
     return from_folder(paths, **settings).table["name"].to_pylist()
 
 
-def test_pictures_are_clips_where_there_are_no_films():
-    pictures = ["cat/IMG_0001.jpg", "cat/IMG_0002.PNG", "dog/0001.webp", "dog/0002.webp", "dog/b.gif"]
-    assert clips([*pictures, "dog/b.txt"]) == pictures
-    assert clips([*pictures, "dog/b.mp4"]) == ["dog/b.gif", "dog/b.mp4"]
+def test_images_are_clips_where_there_are_no_videos():
+    images = ["cat/IMG_0001.jpg", "cat/IMG_0002.PNG", "dog/0001.webp", "dog/0002.webp", "dog/b.gif"]
+    assert clips([*images, "dog/b.txt"]) == images
+    assert clips([*images, "dog/b.mp4"]) == ["dog/b.gif", "dog/b.mp4"]
     assert clips(["cat/a.npy", "dog/a.npy", "dog/a.jpg"]) == ["cat/a.npy", "dog/a.npy"]
 
 
 @pytest.mark.parametrize(
     "name",
     [
-        "{label}/v{film}/img_{at:05}.jpg",
-        "{label}/v{film}/{at}.png",
-        "{label}/v{film}_frame{at}.jpg",
+        "{label}/v{video}/img_{at:05}.jpg",
+        "{label}/v{video}/{at}.png",
+        "{label}/v{video}_frame{at}.jpg",
         "{label}/frame_{at}.jpg",
     ],
 )
-def test_frames_of_films_are_refused_unless_the_user_says_what_belongs_together(name):
+def test_frames_of_videos_are_refused_unless_the_user_says_what_belongs_together(name):
     paths = sorted(
-        {name.format(label=c, film=f, at=a) for c in ("run", "sit") for f in range(3) for a in range(0, 60, 5)}
+        {name.format(label=c, video=f, at=a) for c in ("run", "sit") for f in range(3) for a in range(0, 60, 5)}
     )
     with pytest.raises(
-        ValueError, match=r"the frames of films; join those of each, such as: ffmpeg .* --groups folders"
+        ValueError, match=r"the frames of videos; join those of each, such as: ffmpeg .* --groups folders"
     ):
         from_folder(paths)
     assert clips(paths, groups="folders") == paths

@@ -7,12 +7,12 @@ import pyarrow.parquet as pq
 import pytest
 
 from gblend.over_time.event_files import FORMAT_OF, format_events
-from gblend.pipelines.annotations import Films, read_events
-from gblend.pipelines.decoding.clip_types import FilmLength
+from gblend.pipelines.annotations import SourceVideos, read_events
+from gblend.pipelines.decoding.clip_types import VideoLength
 from gblend.schemas.task import Event
 
 EVENTS = [(1.0, 3.0, "dog"), (4.5, 6.0, "cat, meowing")]
-"""What each sample says about the film a.mp4, which has 20 frames a second."""
+"""What each sample says about the video a.mp4, which has 20 frames a second."""
 
 REGIONS = [{"start": start_s, "end": end_s, "channel": 0, "labels": [label]} for start_s, end_s, label in EVENTS]
 
@@ -159,41 +159,41 @@ item []:
 
 
 @pytest.fixture
-def films():
-    return Films(["v/a.mp4", "v/b.mp4"], measure=lambda _: FilmLength(length_s=10.0, frames_per_s=20.0))
+def videos():
+    return SourceVideos(["v/a.mp4", "v/b.mp4"], measure=lambda _: VideoLength(length_s=10.0, frames_per_s=20.0))
 
 
-def read(tmp_path, name, text, films, **options):
+def read(tmp_path, name, text, videos, **options):
     path = tmp_path / name
     path.parent.mkdir(exist_ok=True)
     path.write_text(text, newline="")
-    return read_events(str(path), films=films, **options)
+    return read_events(str(path), videos=videos, **options)
 
 
 @pytest.mark.parametrize("name", SAMPLES)
-def test_every_tool_says_the_same_events(name, tmp_path, films):
-    found = read(tmp_path, name, SAMPLES[name], films)
+def test_every_tool_says_the_same_events(name, tmp_path, videos):
+    found = read(tmp_path, name, SAMPLES[name], videos)
     events = [(event.start_s, event.end_s, event.label) for event in found.events if event.label != "other"]
     assert events == [pytest.approx(event) for event in EVENTS]
-    assert {films.find(event.file) for event in found.events} == {"v/a.mp4"}
+    assert {videos.find(event.file) for event in found.events} == {"v/a.mp4"}
 
 
 @pytest.mark.parametrize("ending", [".csv", ".jsonl", ".srt", ".vtt", ".txt"])
-def test_predicted_events_can_be_read_again(ending, tmp_path, films):
+def test_predicted_events_can_be_read_again(ending, tmp_path, videos):
     labels = ["dog", "cat <b> & --> co"]
     events = [Event(file="a.mp4", start_s=at, end_s=at + 1.5, label=label) for at, label in enumerate(labels)]
-    found = read(tmp_path, f"a{ending}", format_events(events, FORMAT_OF[ending]), films)
+    found = read(tmp_path, f"a{ending}", format_events(events, FORMAT_OF[ending]), videos)
     assert [(each.start_s, each.end_s, each.label) for each in found.events] == [
         (each.start_s, each.end_s, each.label) for each in events
     ]
 
 
-def test_a_folder_has_a_file_for_each_film(tmp_path, films):
+def test_a_folder_has_a_file_for_each_video(tmp_path, videos):
     (tmp_path / "b.txt").write_text("")
     (tmp_path / "notes.pdf").write_text("no annotations")
     (tmp_path / "a.txt").write_text(SAMPLES["a.txt"])
-    found = read_events(str(tmp_path), films=films)
-    assert {film: films.find(film) for film in found.films} == {"a": "v/a.mp4", "b": "v/b.mp4"}
+    found = read_events(str(tmp_path), videos=videos)
+    assert {video: videos.find(video) for video in found.videos} == {"a": "v/a.mp4", "b": "v/b.mp4"}
     assert len(found.events) == 2
 
 
@@ -202,32 +202,32 @@ def test_the_files_of_audioset_name_splits_and_classes(tmp_path):
     (tmp_path / "audioset_train_strong.tsv").write_text(f"{header}-aaaaaaaaaa_30000\t1\t3\t/m/0bt9lr\n")
     (tmp_path / "audioset_eval_strong.tsv").write_text(f"{header}baaaaaaaaaa_0\t1\t3\t/m/01yrx\n")
     (tmp_path / "mid_to_display_name.tsv").write_text("/m/0bt9lr\tDog\n/m/01yrx\tCat\n")
-    films = Films(["Y-aaaaaaaaaa_30000_40000.wav", "baaaaaaaaaa.mp4"])
-    found = read_events(str(tmp_path), films=films)
-    assert {films.find(film): split for film, split in found.films.items()} == {
+    videos = SourceVideos(["Y-aaaaaaaaaa_30000_40000.wav", "baaaaaaaaaa.mp4"])
+    found = read_events(str(tmp_path), videos=videos)
+    assert {videos.find(video): split for video, split in found.videos.items()} == {
         "Y-aaaaaaaaaa_30000_40000.wav": "train",
         "baaaaaaaaaa.mp4": "test",
     }
     assert sorted(event.label for event in found.events) == ["Cat", "Dog"]
 
 
-def test_chosen_tiers_are_read(tmp_path, films):
+def test_chosen_tiers_are_read(tmp_path, videos):
     for name in ("a.eaf", "a.TextGrid"):
-        assert [each.label for each in read(tmp_path, name, SAMPLES[name], films, tiers=["animal"]).events] == ["dog"]
+        assert [each.label for each in read(tmp_path, name, SAMPLES[name], videos, tiers=["animal"]).events] == ["dog"]
         with pytest.raises(ValueError, match=r"--tiers bird: .* its tiers are: animal, "):
-            read(tmp_path, name, SAMPLES[name], films, tiers=["bird"])
+            read(tmp_path, name, SAMPLES[name], videos, tiers=["bird"])
 
 
-def test_splits_and_unknown_films_of_activitynet_are_kept_apart(tmp_path, films):
-    found = read(tmp_path, "x.json", SAMPLES["activitynet.json"], films)
-    assert found.films == {"a": "val"}
-    assert found.notes == [f"1 films of {tmp_path}/x.json have no annotations and are left out"]
+def test_splits_and_unknown_videos_of_activitynet_are_kept_apart(tmp_path, videos):
+    found = read(tmp_path, "x.json", SAMPLES["activitynet.json"], videos)
+    assert found.videos == {"a": "val"}
+    assert found.notes == [f"1 videos of {tmp_path}/x.json have no annotations and are left out"]
 
 
-def test_tasks_that_nobody_has_annotated_are_no_films_without_events(tmp_path, films):
+def test_tasks_that_nobody_has_annotated_are_no_videos_without_events(tmp_path, videos):
     tasks = [*json.loads(label_studio(REGIONS)), {"id": 2, "data": {"video": "b.mp4"}, "annotations": []}]
-    found = read(tmp_path, "x.json", json.dumps(tasks), films)
-    assert list(found.films) == ["/data/upload/1/0a1b2c3d-a.mp4"]
+    found = read(tmp_path, "x.json", json.dumps(tasks), videos)
+    assert list(found.videos) == ["/data/upload/1/0a1b2c3d-a.mp4"]
     assert "1 tasks of" in found.notes[0]
 
 
@@ -239,7 +239,7 @@ def cvat_box(frame, outside):
     return f'<box frame="{frame}" keyframe="1" outside="{outside}" xtl="1" ytl="1" xbr="2" ybr="2"/>'
 
 
-def test_a_project_of_cvat_numbers_the_frames_of_a_subset_through_its_films(tmp_path):
+def test_a_project_of_cvat_numbers_the_frames_of_a_subset_through_its_videos(tmp_path):
     tasks = [("a", "test", 0, ""), ("b", "test", 10, "step=2"), ("c", "test", 0, ""), ("d", "train", 0, "")]
     meta = "".join(
         f"<task><id>{name}</id><size>100</size><subset>{subset}</subset><start_frame>{start}</start_frame>"
@@ -249,37 +249,41 @@ def test_a_project_of_cvat_numbers_the_frames_of_a_subset_through_its_films(tmp_
     offsets = {"a": 0, "b": 100, "c": 310, "d": 0}
     tracks = "".join(cvat_track(name, cvat_box(20 + at, 0), cvat_box(60 + at, 1)) for name, at in offsets.items())
     text = f"<annotations><meta><project><tasks>{meta}</tasks></project></meta>{tracks}</annotations>"
-    films = Films([f"{name}.mp4" for name in offsets], measure=lambda _: FilmLength(length_s=10.0, frames_per_s=20.0))
-    found = read(tmp_path, "project.xml", text, films)
+    videos = SourceVideos(
+        [f"{name}.mp4" for name in offsets], measure=lambda _: VideoLength(length_s=10.0, frames_per_s=20.0)
+    )
+    found = read(tmp_path, "project.xml", text, videos)
     assert [(each.file, each.start_s, each.end_s) for each in found.events] == [
         (f"{name}.mp4", 1.0, 3.0) for name in offsets
     ]
 
 
-def test_a_skeleton_of_cvat_is_seen_while_one_of_its_points_is(tmp_path, films):
+def test_a_skeleton_of_cvat_is_seen_while_one_of_its_points_is(tmp_path, videos):
     def skeleton(frame, *outside):
         points = "".join(f'<points label="{at}" outside="{each}" points="1,1"/>' for at, each in enumerate(outside))
         return f'<skeleton frame="{frame}" keyframe="1">{points}<attribute name="x">1</attribute></skeleton>'
 
     track = cvat_track("a", skeleton(20, 0, 0), skeleton(40, 1, 0), skeleton(60, 1, 1), skeleton(100, 1, 1))
     text = f"<annotations><meta><task><id>a</id><source>a.mp4</source></task></meta>{track}</annotations>"
-    found = read(tmp_path, "skeleton.xml", text, films)
+    found = read(tmp_path, "skeleton.xml", text, videos)
     assert [(each.start_s, each.end_s) for each in found.events] == [(1.0, 3.0)]
 
 
-def test_a_job_of_cvat_is_about_the_film_with_its_name(tmp_path, films):
+def test_a_job_of_cvat_is_about_the_video_with_its_name(tmp_path, videos):
     meta = "<meta><job><id>7</id><size>100</size><frame_filter>step=2</frame_filter></job></meta>"
     text = f'<annotations>{meta}<track id="0" label="dog">{cvat_box(20, 0)}{cvat_box(58, 0)}</track></annotations>'
-    (event,) = read(tmp_path, "a.xml", text, films).events
-    assert (films.find(event.file), event.start_s, event.end_s) == ("v/a.mp4", 1.0, 3.0)
-    with pytest.raises(ValueError, match=r"none is called 'annotations'; name this file after its film, or export the"):
-        read(tmp_path, "annotations.xml", text, films)
+    (event,) = read(tmp_path, "a.xml", text, videos).events
+    assert (videos.find(event.file), event.start_s, event.end_s) == ("v/a.mp4", 1.0, 3.0)
+    with pytest.raises(
+        ValueError, match=r"none is called 'annotations'; name this file after its video, or export the"
+    ):
+        read(tmp_path, "annotations.xml", text, videos)
 
 
-def test_subtitles_need_no_empty_line_between_them(tmp_path, films):
+def test_subtitles_need_no_empty_line_between_them(tmp_path, videos):
     for start, numbers in (("", ["1\n", "2\n", "3\n"]), ("WEBVTT\n\n", ["", "", ""])):
         cues = [f"{number}0:0{at}.000 --> 0:0{at}.500\n{at}0\n" for at, number in enumerate(numbers, start=1)]
-        found = read(tmp_path, "a.srt", start + "".join(cues), films)
+        found = read(tmp_path, "a.srt", start + "".join(cues), videos)
         assert [(each.start_s, each.end_s, each.label) for each in found.events] == [
             (1.0, 1.5, "10"),
             (2.0, 2.5, "20"),
@@ -300,16 +304,16 @@ UNLABELLED = {
 
 
 @pytest.mark.parametrize("name", UNLABELLED)
-def test_an_event_without_a_label_is_a_bad_row_whose_time_is_kept(name, tmp_path, films):
+def test_an_event_without_a_label_is_a_bad_row_whose_time_is_kept(name, tmp_path, videos):
     with pytest.raises(ValueError, match=r"the event at 4\.5 s has no label; write one, or remove it; bad rows: 1;"):
-        read(tmp_path, name, UNLABELLED[name], films)
-    found = read(tmp_path, name, UNLABELLED[name], films, bad_rows="report")
+        read(tmp_path, name, UNLABELLED[name], videos)
+    found = read(tmp_path, name, UNLABELLED[name], videos, bad_rows="report")
     assert [(each.start_s, each.end_s, each.label) for each in found.events] == [EVENTS[0]]
-    assert [(films.find(each.file), each.start_s, each.end_s) for each in found.unclear] == [("v/a.mp4", 4.5, 6.0)]
+    assert [(videos.find(each.file), each.start_s, each.end_s) for each in found.unclear] == [("v/a.mp4", 4.5, 6.0)]
 
 
 @pytest.mark.parametrize("ending", ["csv", "json", "parquet"])
-def test_a_bad_row_of_a_table_may_be_anywhere_in_its_film(ending, tmp_path, films):
+def test_a_bad_row_of_a_table_may_be_anywhere_in_its_video(ending, tmp_path, videos):
     rows = [("a.mp4", 1.0, 3.0, "dog"), ("b.mp4", 1.0, 3.0, "dog"), ("b.mp4", 9.0, 8.0, "dog")]
     table = pa.Table.from_pylist([dict(zip(("file", "start", "end", "label"), row, strict=True)) for row in rows])
     path = tmp_path / f"x.{ending}"
@@ -319,7 +323,7 @@ def test_a_bad_row_of_a_table_may_be_anywhere_in_its_film(ending, tmp_path, film
         path.write_text(json.dumps(table.to_pylist()))
     else:
         path.write_text("file,start,end,label\n" + "".join(",".join(map(str, row)) + "\n" for row in rows))
-    found = read_events(str(path), films=films, bad_rows="report")
+    found = read_events(str(path), videos=videos, bad_rows="report")
     assert len(found.events) == 2
     assert [(each.file, each.start_s, each.end_s) for each in found.unclear] == [("b.mp4", 0.0, float("inf"))]
 
@@ -345,10 +349,10 @@ BAD = {
 
 
 @pytest.mark.parametrize("name", BAD)
-def test_bad_input_gets_one_clear_line(name, tmp_path, films):
+def test_bad_input_gets_one_clear_line(name, tmp_path, videos):
     text, reason = BAD[name]
     with pytest.raises(ValueError, match=reason) as error:
-        read(tmp_path, name, text, films)
+        read(tmp_path, name, text, videos)
     assert "\n" not in str(error.value)
 
 
@@ -356,8 +360,8 @@ def test_segments_of_audioset_are_found_in_whole_videos(tmp_path):
     header = "segment_id\tstart_time_seconds\tend_time_seconds\tlabel\n"
     rows = "aaaaaaaaaaa_30000\t2.0\t6.0\tdog\nbbbbbbbbbbb_30000\t2.0\t6.0\tdog\n"
     lengths_s = {"aaaaaaaaaaa.mp4": 45.0, "bbbbbbbbbbb.mp4": 10.1}  # A whole video, and a file of the segment alone.
-    films = Films(lengths_s, measure=lambda path: FilmLength(length_s=lengths_s[path]))
-    found = read(tmp_path, "audioset_strong.tsv", header + rows, films)
+    videos = SourceVideos(lengths_s, measure=lambda path: VideoLength(length_s=lengths_s[path]))
+    found = read(tmp_path, "audioset_strong.tsv", header + rows, videos)
     assert [(each.start_s, each.end_s) for each in found.events] == [(32.0, 36.0), (2.0, 6.0)]
     unknown = [(each.file, each.start_s, each.end_s) for each in found.unclear]
     assert unknown == [("aaaaaaaaaaa_30000", 0.0, 30.0), ("aaaaaaaaaaa_30000", 40.0, 45.0)]

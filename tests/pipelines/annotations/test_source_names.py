@@ -1,9 +1,9 @@
-"""Copies of a film are found whatever their names, and stay in one split."""
+"""Copies of a video are found whatever their names, and stay in one split."""
 
 from gblend.pipelines.annotations import find_copies, from_folder, parse_table
 from gblend.pipelines.build_manifest import build_manifest
 
-FILMS = {
+VIDEOS = {
     "dog/a.mp4": b"x" * 9000,
     "dog/b.mp4": b"y" * 9000,
     "cat/c.mp4": b"x" * 9000,
@@ -13,21 +13,21 @@ FILMS = {
 
 
 def test_only_whole_copies_are_found(tmp_path):
-    films = {**FILMS, "dog/nearly.mp4": b"y" * 8999 + b"z"}
-    for name, data in films.items():
+    videos = {**VIDEOS, "dog/nearly.mp4": b"y" * 8999 + b"z"}
+    for name, data in videos.items():
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_bytes(data)
-    assert find_copies(str(tmp_path), [*films, "dog/gone.mp4"]) == {"dog/a.mp4": "cat/c.mp4"}
+    assert find_copies(str(tmp_path), [*videos, "dog/gone.mp4"]) == {"dog/a.mp4": "cat/c.mp4"}
 
 
 def test_copies_stay_in_one_split_and_other_labels_are_named():
-    films = [f"{label}/{i}.mp4" for label in ("cat", "dog") for i in range(20)]
+    videos = [f"{label}/{i}.mp4" for label in ("cat", "dog") for i in range(20)]
     copies = {f"dog/{i}.mp4": f"cat/{i}.mp4" for i in range(0, 20, 2)}
-    clips = from_folder(films, copies=copies)
+    clips = from_folder(videos, copies=copies)
     split = dict(zip(clips.table["name"].to_pylist(), clips.table["split"].to_pylist(), strict=True))
     assert all(split[copy] == split[original] for copy, original in copies.items())
     assert set(split.values()) == {"train", "val", "test"}
-    _, report = build_manifest(clips, files=films, copies=copies)
+    _, report = build_manifest(clips, files=videos, copies=copies)
     note = "10 files are copies of others, 10 of them with another label, such as dog/0.mp4 and cat/0.mp4"
     assert note in report.notes
 

@@ -42,7 +42,7 @@ def test_semicolons_in_quoted_labels_do_not_separate_cells():
 
 
 @pytest.mark.parametrize("encoding", ["cp1252", "cp1251", "mac_roman", "shift_jis"])
-def test_a_legacy_code_page_is_refused_with_its_line_and_a_remedy(tmp_path, encoding):
+def test_a_legacy_code_page_is_refused_with_its_line_and_a_hint(tmp_path, encoding):
     word = {"cp1251": "кошка", "shift_jis": "猫の声"}.get(encoding, "café")
     rows = "".join(f"{i}.mp4,train,dog\n" for i in range(2000))
     with pytest.raises(ValueError, match=r"clips.csv, line 2002 is not UTF-8 text .*save the file as 'CSV UTF-8'"):

@@ -8,7 +8,7 @@ from gblend.pipelines.decoding.errors import UnreadableError
 from gblend.pipelines.decoding.file_contents import describe_file
 from gblend.pipelines.decoding.local_media import resolve
 from gblend.pipelines.decoding.media_file import MediaFile
-from tests.media import write_film
+from tests.media import write_video
 
 POINTER = b"version https://git-lfs.github.com/spec/v1\noid sha256:" + b"ab" * 32 + b"\nsize 812345\n"
 PAGES = {
@@ -19,7 +19,7 @@ PAGES = {
 }
 
 
-@pytest.mark.parametrize("name", ["film.mp4", "film.avi", "film.ts", "film.mp3", "film.mpg", "film.mxf", "film"])
+@pytest.mark.parametrize("name", ["video.mp4", "video.avi", "video.ts", "video.mp3", "video.mpg", "video.mxf", "video"])
 @pytest.mark.parametrize(
     ("contents", "meaning"),
     [
@@ -33,7 +33,7 @@ PAGES = {
             "error message of the server.*AccessDenied",
         ),
         (b'{"message": "Not Found"}', "text.*Not Found"),
-        (gzip.compress(b"film" * 1000, mtime=0), "compressed by gzip"),
+        (gzip.compress(b"video" * 1000, mtime=0), "compressed by gzip"),
     ],
 )
 def test_what_downloads_leave_is_named(tmp_path, name, contents, meaning):
@@ -44,18 +44,18 @@ def test_what_downloads_leave_is_named(tmp_path, name, contents, meaning):
 
 
 def test_an_interrupted_recording_is_named(tmp_path):
-    film = write_film(tmp_path / "film.mp4", range(10))
-    film.write_bytes(film.read_bytes()[:-900])
+    video = write_video(tmp_path / "video.mp4", range(10))
+    video.write_bytes(video.read_bytes()[:-900])
     with pytest.raises(UnreadableError, match="MP4 file whose index is missing"):
-        MediaFile(str(film), media=("video", "audio"))
+        MediaFile(str(video), media=("video", "audio"))
 
 
 def test_damaged_binary_data_has_no_name(tmp_path):
-    (tmp_path / "film.mkv").write_bytes(bytes(range(128, 256)) * 20)
-    assert describe_file(str(tmp_path / "film.mkv")) is None
+    (tmp_path / "video.mkv").write_bytes(bytes(range(128, 256)) * 20)
+    assert describe_file(str(tmp_path / "video.mkv")) is None
 
 
 def test_a_link_of_git_annex_without_its_content_is_named(tmp_path):
-    (tmp_path / "film.mp4").symlink_to(".git/annex/objects/XX/YY/SHA256E-s1--ab.mp4/SHA256E-s1--ab.mp4")
+    (tmp_path / "video.mp4").symlink_to(".git/annex/objects/XX/YY/SHA256E-s1--ab.mp4/SHA256E-s1--ab.mp4")
     with pytest.raises(Exception, match="git annex get"):
-        resolve(str(tmp_path), "film.mp4")
+        resolve(str(tmp_path), "video.mp4")

@@ -1,6 +1,6 @@
-"""Ordinary files that were misread, beside the checkout: each test film shows its numbers, and beeps every second.
+"""Ordinary files that were misread, beside the checkout: each test video shows its numbers, and beeps every second.
 
-The README there says how the pictures carry their numbers and what is right for every file.
+The README there says how the frames carry their numbers and what is right for every file.
 """
 
 import numpy as np
@@ -10,14 +10,14 @@ from gblend.pipelines.decoding.clip_types import ClipRequest
 from gblend.pipelines.decoding.decode_frames import decode_clips
 from gblend.pipelines.decoding.errors import UnreadableError
 from gblend.schemas.features import RgbSpec
-from tests.media import copy_film
+from tests.media import copy_video
 from tests.paths import SHARED
 
 INTAKE = SHARED / "fixtures" / "intake" / "media"
 PLAIN = [i * 25 // 15 for i in range(30)]
-"""Pictures of a film of 2 s and 25 frames/s, stored at 15 frames/s."""
+"""Frames of a video of 2 s and 25 frames/s, stored at 15 frames/s."""
 
-pytestmark = pytest.mark.skipif(not INTAKE.is_dir(), reason=f"no test films at {INTAKE}")
+pytestmark = pytest.mark.skipif(not INTAKE.is_dir(), reason=f"no test videos at {INTAKE}")
 
 
 def decode(name):
@@ -27,7 +27,7 @@ def decode(name):
 
 
 def number(frame):
-    """Read the twelve bars in the upper half of a picture; white is 1, and the highest bit is on the left."""
+    """Read the twelve bars in the upper half of a frame; white is 1, and the highest bit is on the left."""
     height, width = frame.shape[:2]
     bars = frame[height // 8 : height * 3 // 8].mean(axis=(0, 2))
     return int("".join("01"[int(bars[int((bar + 0.5) * width / 12)] > 118)] for bar in range(12)), 2)
@@ -40,27 +40,27 @@ def beeps(clip):
     starts = np.flatnonzero(loud & ~np.roll(loud, 1) & ~np.roll(loud, 2))
     pitches = []
     for start in starts:
-        sound = samples[start * 160 + 320 : start * 160 + 1120]
-        pitches.append(round(np.abs(np.fft.rfft(sound)).argmax() * 16 / len(sound)))
+        audio = samples[start * 160 + 320 : start * 160 + 1120]
+        pitches.append(round(np.abs(np.fft.rfft(audio)).argmax() * 16 / len(audio)))
     return [(round(float(start) / 100, 1), pitch) for start, pitch in zip(starts, pitches, strict=True)]
 
 
 @pytest.mark.parametrize("name", ["right_left.mov", "spatial_then_stereo.mov", "mirrored.mp4"])
-def test_a_plain_film_comes_out_plain(name):
+def test_a_plain_video_comes_out_plain(name):
     clip = decode(name)
     assert [number(frame) for frame in clip.video.frames] == PLAIN
     assert beeps(clip) == [(0.0, 1), (1.0, 1)]
 
 
-def test_a_film_behind_its_cover_is_found():
+def test_a_video_behind_its_cover_is_found():
     clip = decode("cover_as_track.mkv")
-    # Its sound begins 0.06 s before its first picture.
+    # Its audio begins 0.06 s before its first frame.
     assert [number(frame) for frame in clip.video.frames] == [0, *PLAIN]
     assert beeps(clip) == [(0.1, 1), (1.1, 1)]
 
 
 @pytest.mark.parametrize("name", ["joined.ts", "joined_after_83_minutes.ts"])
-def test_joined_recordings_keep_picture_and_sound_together(name):
+def test_joined_recordings_keep_video_and_audio_together(name):
     clip = decode(name)
     assert [number(frame) for frame in clip.video.frames] == [0, *(i * 25 // 15 for i in range(60))]
     assert beeps(clip) == [(0.1, 1), (1.1, 1), (2.1, 3), (3.1, 3)]
@@ -69,8 +69,8 @@ def test_joined_recordings_keep_picture_and_sound_together(name):
 
 @pytest.mark.parametrize("kind", ["avi", "mp4", "mkv"])
 def test_packed_b_frames_are_in_order_also_after_copying(tmp_path, kind):
-    film = INTAKE / "packed_bframes.avi"
-    clip = decode(film if kind == "avi" else copy_film(film, tmp_path / f"copy.{kind}"))
+    video = INTAKE / "packed_bframes.avi"
+    clip = decode(video if kind == "avi" else copy_video(video, tmp_path / f"copy.{kind}"))
     assert [number(frame) for frame in clip.video.frames] == [i * 25 // 15 for i in range(35)]
 
 

@@ -36,8 +36,8 @@ def videos(tmp_path_factory):
     write_media(
         root / "long.mp4",
         pts_s=steady(120.0),
-        picture=lambda i: gray_level(i % 200),
-        sound=tone(440, seconds=120.0),
+        frame=lambda i: gray_level(i % 200),
+        audio=tone(440, seconds=120.0),
         video_codec="libx264",
         gop=50,
     )
@@ -139,7 +139,7 @@ def test_after_kills_at_several_places_all_clips_are_requested_together_again(de
     monkeypatch.setattr(DecoderClient, "_request", request_with_kills)
     clips = outcomes(decoder, nine_clips, job(videos))
     assert all(isinstance(clip, EncodedClip) for clip in clips.values())
-    assert requests == [nine_clips] * 4  # The last bits of a clip's sound depend on the clips decoded with it.
+    assert requests == [nine_clips] * 4  # The last bits of a clip's audio depend on the clips decoded with it.
 
 
 def test_a_child_process_that_hangs_is_killed_and_its_clip_is_too_slow(decoder, videos, monkeypatch):

@@ -1,4 +1,4 @@
-"""Films whose time stamps are missing, start again or jump: every picture comes once, in order, with its sound."""
+"""Videos whose time stamps are missing, start again or jump: every frame comes once, in order, with its audio."""
 
 import json
 import struct
@@ -13,7 +13,7 @@ from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest
 from gblend.pipelines.decoding.decode_frames import decode_clips
 from gblend.pipelines.decoding.errors import DecodeError
 from gblend.schemas.features import RgbSpec
-from tests.media import copy_film, steady, tone, write_film, write_media
+from tests.media import copy_video, steady, tone, write_media, write_video
 from tests.paths import SHARED
 
 EVERY_FRAME = RgbSpec(fps=25.0, fixed_size_px=(48, 64))
@@ -28,44 +28,44 @@ def decode(path, *, start_s=None, end_s=None, **options):
 
 
 def numbers(clip):
-    """The numbers of the pictures that `write_film` has written."""
+    """The numbers of the frames that `write_video` has written."""
     return [round(float(frame.mean()) / 8) for frame in clip.video.frames]
 
 
 def pitch(clip, start_s, end_s):
-    """The strongest frequency in a part of the sound."""
+    """The strongest frequency in a part of the audio."""
     samples = clip.audio.samples[round(start_s * 16_000) : round(end_s * 16_000)]
     return np.abs(np.fft.rfft(samples)).argmax() / (end_s - start_s)
 
 
 @pytest.mark.parametrize("codec", ["mpeg4", "libx264", "mpeg2video"])
-def test_avi_with_b_frames_has_every_picture_once_and_in_order(tmp_path, codec):
-    clip = decode(write_film(tmp_path / "film.avi", range(30), codec=codec, hz=LOW_HZ, audio_codec="mp3"))
+def test_avi_with_b_frames_has_every_frame_once_and_in_order(tmp_path, codec):
+    clip = decode(write_video(tmp_path / "video.avi", range(30), codec=codec, hz=LOW_HZ, audio_codec="mp3"))
     assert numbers(clip) == list(range(30))
     assert clip.notes == ()
 
 
-def test_a_span_of_avi_with_b_frames_has_the_pictures_of_the_whole_film(tmp_path):
-    path = write_film(tmp_path / "film.avi", [i % 30 for i in range(100)])
+def test_a_span_of_avi_with_b_frames_has_the_frames_of_the_whole_video(tmp_path):
+    path = write_video(tmp_path / "video.avi", [i % 30 for i in range(100)])
     assert numbers(decode(path, start_s=2.8, end_s=3.2)) == [10, 11, 12, 13, 14, 15, 16, 17, 18, 19]
 
 
 @pytest.mark.parametrize("codec", ["mpeg4", "libx264"])
 def test_a_dataset_of_format_3_keeps_its_time_stamps_of_avi(tmp_path, codec):
-    path = write_film(tmp_path / "film.avi", range(30), codec=codec)
+    path = write_video(tmp_path / "video.avi", range(30), codec=codec)
     old, new = decode(path, format_version=3), decode(path)
     assert numbers(old) != numbers(new) == list(range(30))
 
 
 @pytest.mark.parametrize("kind", ["ts", "mkv", "mpg"])
-def test_joined_recordings_follow_one_another_with_their_own_sound(tmp_path, kind):
+def test_joined_recordings_follow_one_another_with_their_own_audio(tmp_path, kind):
     codecs = {"codec": "mpeg2video", "audio_codec": "mp2"} if kind == "mpg" else {}
-    one = write_film(tmp_path / f"one.{kind}", range(25), hz=LOW_HZ, **codecs)
-    two = write_film(tmp_path / f"two.{kind}", range(5, 30), hz=HIGH_HZ, **codecs)
+    one = write_video(tmp_path / f"one.{kind}", range(25), hz=LOW_HZ, **codecs)
+    two = write_video(tmp_path / f"two.{kind}", range(5, 30), hz=HIGH_HZ, **codecs)
     joined = tmp_path / f"joined.{kind}"
     joined.write_bytes(one.read_bytes() + two.read_bytes())
     clip = decode(joined)
-    # Sound begins or ends up to two frames away from the pictures, so the first and the last can be repeated.
+    # Audio begins or ends up to two frames away from the frames, so the first and the last can be repeated.
     assert [number for number, _ in groupby(numbers(clip))] == [*range(25), *range(5, 30)]
     assert clip.duration_s == pytest.approx(2.0, abs=0.1)
     assert pitch(clip, 0.2, 0.9) == pytest.approx(LOW_HZ, abs=2)
@@ -74,8 +74,8 @@ def test_joined_recordings_follow_one_another_with_their_own_sound(tmp_path, kin
 
 
 def test_a_broadcast_whose_clock_jumps_by_hours_has_no_gap(tmp_path):
-    one = write_film(tmp_path / "one.ts", range(25), hz=LOW_HZ)
-    later = write_film(tmp_path / "later.ts", range(5, 30), hz=HIGH_HZ, start_s=5000.0)
+    one = write_video(tmp_path / "one.ts", range(25), hz=LOW_HZ)
+    later = write_video(tmp_path / "later.ts", range(5, 30), hz=HIGH_HZ, start_s=5000.0)
     joined = tmp_path / "joined.ts"
     joined.write_bytes(one.read_bytes() + later.read_bytes())
     clip = decode(joined)
@@ -83,9 +83,9 @@ def test_a_broadcast_whose_clock_jumps_by_hours_has_no_gap(tmp_path):
     assert pitch(clip, 1.2, 1.9) == pytest.approx(HIGH_HZ, abs=2)
 
 
-def test_sound_that_begins_in_the_second_recording_is_beside_its_picture(tmp_path):
-    silent = write_film(tmp_path / "silent.ts", [*range(30)] * 2)
-    loud = write_film(tmp_path / "loud.ts", range(30), hz=LOW_HZ)
+def test_audio_that_begins_in_the_second_recording_is_beside_its_frame(tmp_path):
+    silent = write_video(tmp_path / "silent.ts", [*range(30)] * 2)
+    loud = write_video(tmp_path / "loud.ts", range(30), hz=LOW_HZ)
     joined = tmp_path / "joined.ts"
     joined.write_bytes(silent.read_bytes() + loud.read_bytes())
     clip = decode(joined)
@@ -95,8 +95,8 @@ def test_sound_that_begins_in_the_second_recording_is_beside_its_picture(tmp_pat
     assert not any("gaps" in note for note in clip.notes)
 
 
-def test_sound_that_is_added_later_to_a_joined_recording_has_the_same_times(tmp_path):
-    parts = [write_film(tmp_path / f"{hz}.ts", range(25), hz=hz).read_bytes() for hz in (LOW_HZ, HIGH_HZ)]
+def test_audio_that_is_added_later_to_a_joined_recording_has_the_same_times(tmp_path):
+    parts = [write_video(tmp_path / f"{hz}.ts", range(25), hz=hz).read_bytes() for hz in (LOW_HZ, HIGH_HZ)]
     joined = tmp_path / "joined.ts"
     joined.write_bytes(b"".join(parts))
     whole = decode(joined)
@@ -109,34 +109,34 @@ def test_a_long_gap_in_other_formats_stays_and_is_noted(tmp_path):
     pts_s = [*steady(0.4), *(12.0 + time_s for time_s in steady(0.4))]
     clip = decode(write_media(tmp_path / "screen.mkv", pts_s=pts_s))
     assert clip.duration_s == pytest.approx(12.4)
-    # The last picture before the gap is shown from 0.36 s to 12 s: 291 frames, of which 290 repeat it.
-    assert clip.notes == ("frames repeated because no new picture came for 1 s: 290",)
+    # The last frame before the gap is shown from 0.36 s to 12 s: 291 frames, of which 290 repeat it.
+    assert clip.notes == ("frames repeated because no new frame came for 1 s: 290",)
 
 
 def test_frames_that_come_too_late_are_counted(tmp_path):
-    one, two = (write_film(tmp_path / name, range(25), b_frames=0) for name in ("one.mkv", "two.mkv"))
+    one, two = (write_video(tmp_path / name, range(25), b_frames=0) for name in ("one.mkv", "two.mkv"))
     joined = tmp_path / "joined.mkv"
     joined.write_bytes(one.read_bytes() + two.read_bytes())
     assert decode(joined, format_version=3).notes == ("frames dropped because time stamps run backwards: 25",)
 
 
-def test_sound_after_the_last_picture_is_noted(tmp_path):
-    path = write_media(tmp_path / "talk.mkv", pts_s=steady(1.0), sound=tone(440, seconds=4.0))
+def test_audio_after_the_last_frame_is_noted(tmp_path):
+    path = write_media(tmp_path / "talk.mkv", pts_s=steady(1.0), audio=tone(440, seconds=4.0))
     clip = decode(path)
     assert clip.duration_s == pytest.approx(1.0)
-    assert clip.notes == ("sound left out after the last picture: 3.0 s",)
+    assert clip.notes == ("audio left out after the last frame: 3.0 s",)
 
 
 def test_parts_that_an_edit_has_cut_away_leave_no_gap(tmp_path):
-    film = bytearray(write_film(tmp_path / "film.mp4", range(32)).read_bytes())
-    # The film shows two parts: from 0.2 s and from 0.8 s on, 0.4 s each.
+    video = bytearray(write_video(tmp_path / "video.mp4", range(32)).read_bytes())
+    # The video shows two parts: from 0.2 s and from 0.8 s on, 0.4 s each.
     edits = [struct.pack(">IiI", 400, round(start_s * 12_800) + 1024, 1 << 16) for start_s in (0.2, 0.8)]
     for kind in (b"moov", b"trak", b"edts", b"elst"):
-        at = film.index(kind) - 4
-        film[at : at + 4] = struct.pack(">I", struct.unpack_from(">I", film, at)[0] + 12)
-    start = film.index(b"elst") + 8
-    film[start : start + 16] = struct.pack(">I", 2) + b"".join(edits)
-    (tmp_path / "edited.mp4").write_bytes(film)
+        at = video.index(kind) - 4
+        video[at : at + 4] = struct.pack(">I", struct.unpack_from(">I", video, at)[0] + 12)
+    start = video.index(b"elst") + 8
+    video[start : start + 16] = struct.pack(">I", 2) + b"".join(edits)
+    (tmp_path / "edited.mp4").write_bytes(video)
     clip = decode(tmp_path / "edited.mp4")
     assert numbers(clip) == [*range(5, 15), *range(20, 30)]
     assert clip.notes == ()
@@ -144,27 +144,27 @@ def test_parts_that_an_edit_has_cut_away_leave_no_gap(tmp_path):
 
 @pytest.mark.parametrize("codec", ["mpeg4", "libx264"])
 @pytest.mark.parametrize("kind", ["avi", "mkv", "mp4"])
-def test_a_film_that_was_cut_without_decoding_keeps_its_sound_beside_its_pictures(tmp_path, codec, kind):
-    film = write_film(tmp_path / "film.avi", [i // 4 for i in range(100)], codec=codec, hz=LOW_HZ, audio_codec="mp3")
-    clip = decode(copy_film(film, tmp_path / f"clip.{kind}", start_s=1.0))
-    # Keyframes are 12 pictures apart, so the first picture is number 36, and stays on screen from 1 s of the film on.
+def test_a_video_that_was_cut_without_decoding_keeps_its_audio_beside_its_frames(tmp_path, codec, kind):
+    video = write_video(tmp_path / "video.avi", [i // 4 for i in range(100)], codec=codec, hz=LOW_HZ, audio_codec="mp3")
+    clip = decode(copy_video(video, tmp_path / f"clip.{kind}", start_s=1.0))
+    # Keyframes are 12 frames apart, so the first frame is number 36, and stays on screen from 1 s of the video on.
     assert numbers(clip)[12:70] == pytest.approx([i // 4 for i in range(37, 95)], abs=1)
     assert clip.duration_s == pytest.approx(3.0, abs=0.15)
 
 
 @pytest.mark.parametrize("codec", ["mpeg4", "libx264"])
 @pytest.mark.parametrize("kind", ["mkv", "mp4"])
-def test_a_film_that_was_copied_from_avi_keeps_every_picture(tmp_path, codec, kind):
-    film = write_film(tmp_path / "film.avi", range(30), codec=codec)
-    clip = decode(copy_film(film, tmp_path / f"copy.{kind}"))
+def test_a_video_that_was_copied_from_avi_keeps_every_frame(tmp_path, codec, kind):
+    video = write_video(tmp_path / "video.avi", range(30), codec=codec)
+    clip = decode(copy_video(video, tmp_path / f"copy.{kind}"))
     assert list(dict.fromkeys(numbers(clip))) == list(range(30))
     assert clip.notes == ()
 
 
-def test_a_dataset_of_format_4_keeps_its_time_stamps_of_copied_films(tmp_path):
-    copy = copy_film(write_film(tmp_path / "a.avi", range(30), codec="libx264"), tmp_path / "copy.mp4")
+def test_a_dataset_of_format_4_keeps_its_time_stamps_of_copied_videos(tmp_path):
+    copy = copy_video(write_video(tmp_path / "a.avi", range(30), codec="libx264"), tmp_path / "copy.mp4")
     assert decode(copy, format_version=4).notes == ("frames dropped because time stamps run backwards: 10",)
-    cut = copy_film(write_film(tmp_path / "b.avi", range(30), codec="mpeg4"), tmp_path / "cut.avi", start_s=0.5)
+    cut = copy_video(write_video(tmp_path / "b.avi", range(30), codec="mpeg4"), tmp_path / "cut.avi", start_s=0.5)
     assert numbers(decode(cut, format_version=4)) == list(range(15, 30))
     assert numbers(decode(cut)) == [15, 15, 15, *range(15, 30)]
 
@@ -200,7 +200,7 @@ def assert_nothing_changes(path, monkeypatch, *, fps):
 
 @pytest.fixture
 def count_decoded(monkeypatch):
-    """Return a function that decodes clips and returns the number of pictures that the decoder gave."""
+    """Return a function that decodes clips and returns the number of frames that the decoder gave."""
     push = decode_frames.DecodePass._push
     seen = set()
 
@@ -217,22 +217,24 @@ def count_decoded(monkeypatch):
     return count
 
 
-@pytest.mark.parametrize(("codec", "name"), [("libx264", "film.mp4"), ("mpeg4", "film.mkv"), ("libx265", "film.mp4")])
-def test_pictures_without_use_are_not_decoded(codec, name, tmp_path, monkeypatch, count_decoded):
-    path = write_film(tmp_path / name, [i % 32 for i in range(50)], codec=codec, b_frames=2)
+@pytest.mark.parametrize(
+    ("codec", "name"), [("libx264", "video.mp4"), ("mpeg4", "video.mkv"), ("libx265", "video.mp4")]
+)
+def test_frames_without_use_are_not_decoded(codec, name, tmp_path, monkeypatch, count_decoded):
+    path = write_video(tmp_path / name, [i % 32 for i in range(50)], codec=codec, b_frames=2)
     assert count_decoded(path, 25.0) == 50
     assert count_decoded(path, 5.0) < (45 if codec == "libx265" else 40)
     for fps in (1.0, 5.0, 12.5, 15.0):
         assert_nothing_changes(path, monkeypatch, fps=fps)
 
 
-def test_the_last_picture_ends_the_clip_even_if_it_is_not_stored(tmp_path):
-    path = write_film(tmp_path / "film.mp4", list(range(10)))
+def test_the_last_frame_ends_the_clip_even_if_it_is_not_stored(tmp_path):
+    path = write_video(tmp_path / "video.mp4", list(range(10)))
     ((times_s, _, duration_s),) = frames_of(path, fps=5.0, spans=[(None, None)]).values()
     assert (times_s.tolist(), duration_s) == (pytest.approx([0.0, 0.2]), pytest.approx(0.4))
 
 
-# A damaged film shows other pictures if some are left out, because decoders hide errors with the picture before.
+# A damaged video shows other frames if some are left out, because decoders hide errors with the frame before.
 FILES = (
     [name for name in json.loads(EXPECTED.read_text())["files"] if "broken" not in name] if EXPECTED.exists() else []
 )

@@ -11,7 +11,7 @@ from av.stream import Disposition
 from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest
 from gblend.pipelines.decoding.decode_frames import decode_clips
 from gblend.schemas.features import RgbSpec
-from tests.media import gray_level, steady, tone, write_film, write_media
+from tests.media import gray_level, steady, tone, write_media, write_video
 
 RGB = RgbSpec(fps=25.0, fixed_size_px=(48, 64))
 
@@ -23,25 +23,25 @@ def decode(path, *, start_s=None, end_s=None, **options):
     return result.outcome
 
 
-def write_tracks(path, pictures=(), sounds=(), default=None):
-    """Write a file with several tracks: pictures as lists of gray levels, sounds as frequencies.
+def write_tracks(path, frames=(), waveforms=(), default=None):
+    """Write a file with several tracks: frames as lists of gray levels, sounds as frequencies.
 
     ``default`` is the index of the track that is marked as default.
     """
     with av.open(str(path), "w") as container:
-        videos = [container.add_stream("ffv1", rate=25) for _ in pictures]
-        audios = [container.add_stream("pcm_s16le", rate=16_000, layout="mono") for _ in sounds]
+        videos = [container.add_stream("ffv1", rate=25) for _ in frames]
+        audios = [container.add_stream("pcm_s16le", rate=16_000, layout="mono") for _ in waveforms]
         for index, stream in enumerate((*videos, *audios)):
             stream.disposition = Disposition.default if index == default else Disposition(0)
         for stream in videos:
             stream.width, stream.height, stream.pix_fmt = 64, 48, "bgr0"
-        for stream, levels in zip(videos, pictures, strict=True):
+        for stream, levels in zip(videos, frames, strict=True):
             for i, level in enumerate(levels):
                 frame = av.VideoFrame.from_ndarray(gray_level(level), format="rgb24")
                 frame.pts, frame.time_base = i, Fraction(1, 25)
                 container.mux(stream.encode(frame))
             container.mux(stream.encode(None))
-        for stream, hz in zip(audios, sounds, strict=True):
+        for stream, hz in zip(audios, waveforms, strict=True):
             samples = (tone(hz, seconds=1.0) * 32767).astype(np.int16)[None]
             frame = av.AudioFrame.from_ndarray(samples, format="s16", layout="mono")
             frame.sample_rate, frame.pts = 16_000, 0
@@ -63,56 +63,56 @@ def rename(path, names):
     return path
 
 
-def test_a_cover_picture_stored_as_an_ordinary_track_is_not_the_film(tmp_path):
-    path = write_tracks(tmp_path / "film.mkv", pictures=[[200], [50] * 25], sounds=[440])
+def test_a_cover_image_stored_as_an_ordinary_track_is_not_the_video(tmp_path):
+    path = write_tracks(tmp_path / "video.mkv", frames=[[200], [50] * 25], waveforms=[440])
     clip = decode(path)
     assert clip.duration_s == pytest.approx(1.0)
     assert clip.video.frames[0].mean() == 50
-    assert clip.notes == ("other picture tracks left out: 1",)
+    assert clip.notes == ("other video tracks left out: 1",)
     assert decode(path, format_version=3).video.frames[0].mean() == 200
 
 
-def test_a_song_with_its_cover_as_the_only_picture_is_sound(tmp_path):
-    path = write_media(tmp_path / "song.mkv", pts_s=[0.0], sound=tone(440, seconds=2.0))
+def test_a_song_with_its_cover_as_the_only_frame_is_audio(tmp_path):
+    path = write_media(tmp_path / "song.mkv", pts_s=[0.0], audio=tone(440, seconds=2.0))
     clip = decode(path)
     assert clip.video is None
     assert clip.duration_s == pytest.approx(2.0)
-    assert clip.notes == ("picture left out because it is the cover of longer sound",)
+    assert clip.notes == ("video left out because it is the cover of longer audio",)
     stored = ClipRequest(clip_id="clip", start_s=None, end_s=None, duration_s=clip.duration_s)
     (later,) = decode_clips(str(path), [stored], rgb=RGB, sample_rate_hz=16_000, media=("video",))
     assert later.outcome.video is None
 
 
 def test_the_track_marked_as_default_wins(tmp_path):
-    path = write_tracks(tmp_path / "film.mkv", pictures=[[50] * 25], sounds=[500, 1500], default=2)
+    path = write_tracks(tmp_path / "video.mkv", frames=[[50] * 25], waveforms=[500, 1500], default=2)
     assert strongest_hz(decode(path)) == pytest.approx(1500, abs=2)
     assert strongest_hz(decode(path, format_version=3)) == pytest.approx(500, abs=2)
 
 
 def test_a_whole_track_wins_over_a_shorter_one_that_is_marked_as_default(tmp_path):
-    path = write_tracks(tmp_path / "film.mkv", pictures=[[200] * 5, [50] * 25], default=0)
+    path = write_tracks(tmp_path / "video.mkv", frames=[[200] * 5, [50] * 25], default=0)
     assert decode(path).video.frames[0].mean() == 50
 
 
 def test_of_equal_tracks_the_first_wins(tmp_path):
-    path = write_tracks(tmp_path / "film.mkv", pictures=[[50] * 25], sounds=[500, 1500])
+    path = write_tracks(tmp_path / "video.mkv", frames=[[50] * 25], waveforms=[500, 1500])
     assert strongest_hz(decode(path)) == pytest.approx(500, abs=2)
 
 
-def test_sound_without_a_decoder_leaves_the_picture(tmp_path):
-    path = rename(write_film(tmp_path / "film.mp4", range(10), hz=440), {b"mp4a": b"ac-4", b"esds": b"free"})
+def test_audio_without_a_decoder_leaves_the_frame(tmp_path):
+    path = rename(write_video(tmp_path / "video.mp4", range(10), hz=440), {b"mp4a": b"ac-4", b"esds": b"free"})
     clip = decode(path)
     assert len(clip.video.frames) == 10
     assert (clip.audio, clip.no_audio) == (None, "no-audio-stream")
-    assert clip.notes == ("sound tracks left out because FFmpeg has no decoder: 1",)
+    assert clip.notes == ("audio tracks left out because FFmpeg has no decoder: 1",)
 
 
-def test_a_picture_without_a_decoder_leaves_the_sound(tmp_path):
-    path = rename(write_film(tmp_path / "film.mp4", range(10), hz=440), {b"avc1": b"zzzz"})
+def test_a_frame_without_a_decoder_leaves_the_audio(tmp_path):
+    path = rename(write_video(tmp_path / "video.mp4", range(10), hz=440), {b"avc1": b"zzzz"})
     clip = decode(path)
     assert clip.video is None
     assert strongest_hz(clip) == pytest.approx(440, abs=3)
-    assert clip.notes == ("picture tracks left out because FFmpeg has no decoder: 1",)
+    assert clip.notes == ("video tracks left out because FFmpeg has no decoder: 1",)
 
 
 @pytest.mark.parametrize(
@@ -122,10 +122,10 @@ def test_a_picture_without_a_decoder_leaves_the_sound(tmp_path):
         *itertools.product(["mkv"], ["flac"], ["stereo", "5.1", "7.1"]),  # FLAC has another layout of seven channels.
     ],
 )
-def test_surround_sound_of_any_order_is_mixed_alike(tmp_path, container, codec, layout):
+def test_surround_audio_of_any_order_is_mixed_alike(tmp_path, container, codec, layout):
     # FFmpeg stores 6.1 and 7.1 in QuickTime in an order that crashes PyAV.
     channels = len(av.AudioLayout(layout).channels)
-    path = tmp_path / f"sound.{container}"
+    path = tmp_path / f"audio.{container}"
     with av.open(str(path), "w") as file:
         stream = file.add_stream(codec, rate=16_000, layout=layout)
         for start in range(0, 16_000, 1000):
@@ -135,7 +135,7 @@ def test_surround_sound_of_any_order_is_mixed_alike(tmp_path, container, codec, 
             file.mux(stream.encode(frame))
         file.mux(stream.encode(None))
     samples = decode(path).audio.samples
-    # All channels are the same, so their mix is that sound at its own level.
+    # All channels are the same, so their mix is that audio at its own level.
     np.testing.assert_allclose(samples[:16_000], tone(440, seconds=1.0)[: len(samples)], atol=2e-3)
 
 
@@ -150,18 +150,18 @@ def test_more_channels_than_ffmpeg_can_mix_are_mixed(tmp_path):
     np.testing.assert_allclose(decode(path).audio.samples, tone(440, seconds=1.0), atol=1e-3)
 
 
-def test_pictures_that_cannot_be_converted_leave_the_sound(tmp_path, monkeypatch):
+def test_frames_that_cannot_be_converted_leave_the_audio(tmp_path, monkeypatch):
     def fail(*_, **__):
         raise av.error.ArgumentError(22, "Invalid argument")
 
     monkeypatch.setattr("gblend.pipelines.decoding.frame_sampler.Scaler.scaled", fail)
-    clip = decode(write_media(tmp_path / "film.mkv", pts_s=steady(0.4), sound=tone(440, seconds=0.4)))
+    clip = decode(write_media(tmp_path / "video.mkv", pts_s=steady(0.4), audio=tone(440, seconds=0.4)))
     assert clip.video is None
     assert strongest_hz(clip) == pytest.approx(440, abs=3)
     assert clip.notes == ("video left out because FFmpeg cannot convert it (Invalid argument)",)
 
 
-SECOND_FILM = "another film that follows in the same file is left out"
+SECOND_VIDEO = "another video that follows in the same file is left out"
 ENDS_EARLY = "the file cannot be read to its end"
 FRAGMENTED = {"movflags": "frag_keyframe+empty_moov+default_base_moof"}
 
@@ -171,17 +171,17 @@ def notes(path, **span):
 
 
 @pytest.mark.parametrize("options", [{}, {"movflags": "faststart"}, {"movflags": "frag_keyframe"}])
-def test_a_second_film_in_an_mp4_file_is_noted(tmp_path, options):
-    film = write_film(tmp_path / "film.mp4", range(10), hz=500, options=options)
+def test_a_second_video_in_an_mp4_file_is_noted(tmp_path, options):
+    video = write_video(tmp_path / "video.mp4", range(10), hz=500, options=options)
     joined = tmp_path / "joined.mp4"
-    joined.write_bytes(film.read_bytes() * 2)
-    assert notes(joined) == (SECOND_FILM,)
-    assert notes(joined, end_s=0.2) == notes(film) == ()
+    joined.write_bytes(video.read_bytes() * 2)
+    assert notes(joined) == (SECOND_VIDEO,)
+    assert notes(joined, end_s=0.2) == notes(video) == ()
 
 
-def test_films_with_fragments_follow_one_another(tmp_path):
-    one = write_film(tmp_path / "one.mp4", range(15), hz=500, options=FRAGMENTED).read_bytes()
-    two = write_film(tmp_path / "two.mp4", range(15, 30), hz=500, options=FRAGMENTED).read_bytes()
+def test_videos_with_fragments_follow_one_another(tmp_path):
+    one = write_video(tmp_path / "one.mp4", range(15), hz=500, options=FRAGMENTED).read_bytes()
+    two = write_video(tmp_path / "two.mp4", range(15, 30), hz=500, options=FRAGMENTED).read_bytes()
     joined, again = tmp_path / "joined.mp4", tmp_path / "again.mp4"
     joined.write_bytes(one + two)
     again.write_bytes(one[: one.index(b"mfra") - 4] + two[two.index(b"moof") - 4 :])  # Of the second, fragments alone.
@@ -198,35 +198,35 @@ def test_films_with_fragments_follow_one_another(tmp_path):
 
 
 def test_fragments_with_other_codec_settings_are_left_out(tmp_path):
-    one = write_film(tmp_path / "one.mp4", range(25), options=FRAGMENTED).read_bytes()
-    two = write_film(tmp_path / "two.mp4", range(25), b_frames=0, codec="mpeg4", options=FRAGMENTED).read_bytes()
+    one = write_video(tmp_path / "one.mp4", range(25), options=FRAGMENTED).read_bytes()
+    two = write_video(tmp_path / "two.mp4", range(25), b_frames=0, codec="mpeg4", options=FRAGMENTED).read_bytes()
     (tmp_path / "joined.mp4").write_bytes(one + two)
     clip = decode(tmp_path / "joined.mp4")
     assert clip.duration_s == pytest.approx(1.0, abs=0.1)
-    assert clip.notes == (SECOND_FILM,)
+    assert clip.notes == (SECOND_VIDEO,)
 
 
 @pytest.mark.parametrize("kind", ["avi", "flv", "mkv", "mp4"])
 def test_a_download_that_stopped_in_the_middle_is_noted(tmp_path, kind):
-    film = write_film(
-        tmp_path / f"film.{kind}", [*range(32)] * 4, options={"movflags": "faststart"} if kind == "mp4" else {}
+    video = write_video(
+        tmp_path / f"video.{kind}", [*range(32)] * 4, options={"movflags": "faststart"} if kind == "mp4" else {}
     )
-    contents = film.read_bytes()
+    contents = video.read_bytes()
     (tmp_path / f"half.{kind}").write_bytes(contents[: len(contents) // 2])
     assert ENDS_EARLY in notes(tmp_path / f"half.{kind}")
-    assert notes(film) == ()
+    assert notes(video) == ()
 
 
-def test_sound_that_stopped_in_the_middle_is_noted(tmp_path):
-    film = write_media(tmp_path / "film.wav", sound=tone(500, seconds=2.0))
-    contents = film.read_bytes()
+def test_audio_that_stopped_in_the_middle_is_noted(tmp_path):
+    video = write_media(tmp_path / "video.wav", audio=tone(500, seconds=2.0))
+    contents = video.read_bytes()
     (tmp_path / "half.wav").write_bytes(contents[: len(contents) // 2])
     assert notes(tmp_path / "half.wav") == (ENDS_EARLY,)
-    assert notes(film) == ()
+    assert notes(video) == ()
 
 
 @pytest.mark.parametrize("start_s", [0.0, 100.0])
-def test_a_film_that_starts_late_or_has_longer_sound_is_whole(tmp_path, start_s):
+def test_a_video_that_starts_late_or_has_longer_audio_is_whole(tmp_path, start_s):
     pts_s = [start_s + time_s for time_s in steady(1.0)]
-    film = write_media(tmp_path / "film.mkv", pts_s=pts_s, sound=tone(500, seconds=1.4), sound_start_s=start_s)
-    assert notes(film) == ()
+    video = write_media(tmp_path / "video.mkv", pts_s=pts_s, audio=tone(500, seconds=1.4), audio_start_s=start_s)
+    assert notes(video) == ()

@@ -8,7 +8,7 @@ import torchaudio
 
 import gblend.pipelines.features.logmel
 from gblend.pipelines.features.logmel import logmel
-from gblend.schemas.logmel import LogmelNumbers, LogmelSpec
+from gblend.schemas.logmel import LogmelParams, LogmelSpec
 from tests.media import tone
 
 SPEC = LogmelSpec()
@@ -98,7 +98,7 @@ def test_a_long_clip_is_the_same_in_pieces(recipe, monkeypatch):
 
 
 def test_custom_numbers_that_equal_a_recipe_give_the_same_values():
-    numbers = LogmelNumbers(
+    numbers = LogmelParams(
         formula="vggish", window_s=0.025, fft_samples=512, mels=64, min_hz=125.0, max_hz=7_500.0, log_offset=0.01
     )
     samples = tone_in_noise(0.3)
@@ -112,7 +112,7 @@ def test_custom_numbers_that_equal_a_recipe_give_the_same_values():
 def test_custom_numbers_take_effect():
     """44.1 kHz, 1024 and 512 samples, 64 bands of 50 to 14,000 Hz, against librosa."""
     rate = 44_100
-    numbers = LogmelNumbers(
+    numbers = LogmelParams(
         sample_rate_hz=rate, window_s=1024 / rate, hop_s=512 / rate, fft_samples=2048, mels=64, min_hz=50.0, max_hz=14e3
     )
     samples = tone(1_000, seconds=0.5, rate=rate)
@@ -172,6 +172,6 @@ def test_the_last_windows_reach_into_silence_beyond_the_clip(recipe):
 @pytest.mark.parametrize("formula", ["gblend", "vggish"])
 @pytest.mark.filterwarnings("ignore:.*all zero")
 def test_too_many_bands_for_the_window_is_an_error(formula):
-    numbers = LogmelNumbers(formula=formula, mels=128)
+    numbers = LogmelParams(formula=formula, mels=128)
     with pytest.raises(ValueError, match="of 128 mel bands hold no frequency bin"):
         logmel(np.zeros(1600, np.float32), duration_s=0.1, spec=LogmelSpec(recipe="custom", custom=numbers))

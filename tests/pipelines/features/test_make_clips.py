@@ -54,18 +54,18 @@ def test_an_ordinary_clip_has_every_modality_on_one_timeline(tmp_path):
     assert clip.note is None
 
 
-def test_without_sound_the_mel_is_null_and_flagged(tmp_path):
+def test_without_audio_the_mel_is_null_and_flagged(tmp_path):
     write_media(tmp_path / "v.mkv", pts_s=steady(0.4))
     clip = make_clip(tmp_path, "v.mkv")
     assert row(clip, "logmel")["clip_id"] == "v.mkv"
     assert is_null(clip, "logmel")
     assert not clip.presence["has_audio"]
     assert not clip.presence["silent"]
-    assert clip.note == "no sound"
+    assert clip.note == "no audio"
 
 
-def test_without_picture_frames_and_flow_are_null(tmp_path):
-    write_media(tmp_path / "a.mkv", sound=tone(440, seconds=0.5))
+def test_without_frame_frames_and_flow_are_null(tmp_path):
+    write_media(tmp_path / "a.mkv", audio=tone(440, seconds=0.5))
     clip = make_clip(tmp_path, "a.mkv")
     assert is_null(clip, "rgb")
     assert is_null(clip, "flow")
@@ -74,32 +74,32 @@ def test_without_picture_frames_and_flow_are_null(tmp_path):
 
 
 @pytest.mark.parametrize("modality", ["rgb", "flow", "logmel"])
-def test_a_clip_counts_whatever_is_asked_for_when_it_has_picture_or_sound(tmp_path, modality):
+def test_a_clip_counts_whatever_is_asked_for_when_it_has_video_or_audio(tmp_path, modality):
     write_media(tmp_path / "picture.mkv", pts_s=[0.0])
-    write_media(tmp_path / "sound.mkv", sound=tone(440, seconds=0.5))
+    write_media(tmp_path / "sound.mkv", audio=tone(440, seconds=0.5))
     for name in ("picture.mkv", "sound.mkv"):
         clip = make_clip(tmp_path, name, modality)
         assert isinstance(clip, EncodedClip)
         assert is_null(clip, modality) != ((name, modality) in [("picture.mkv", "rgb"), ("sound.mkv", "logmel")])
 
 
-def test_sound_after_the_end_of_the_picture_is_a_clip(tmp_path):
-    write_media(tmp_path / "x.mkv", pts_s=steady(2.0), sound=tone(440, seconds=8.0))
+def test_audio_after_the_end_of_the_frame_is_a_clip(tmp_path):
+    write_media(tmp_path / "x.mkv", pts_s=steady(2.0), audio=tone(440, seconds=8.0))
     clip = make_clip(tmp_path, "x.mkv", start_s=5.0, end_s=6.0)
     assert isinstance(clip, EncodedClip)
     assert not clip.presence["has_rgb"]
     assert row(clip, "logmel")["n_frames"] == 100
-    assert "after the picture's end" in clip.note
+    assert "after the frame's end" in clip.note
 
 
 def test_a_span_after_the_end_of_both_is_a_failed_row(tmp_path):
-    write_media(tmp_path / "x.mkv", pts_s=steady(2.0), sound=tone(440, seconds=2.0))
+    write_media(tmp_path / "x.mkv", pts_s=steady(2.0), audio=tone(440, seconds=2.0))
     failure = make_clip(tmp_path, "x.mkv", start_s=5.0, end_s=6.0)
     assert (failure.reason, failure.stage) == ("bad-span", "plan")
 
 
-def break_pictures(monkeypatch):
-    """No packet of a picture can be decoded."""
+def break_frames(monkeypatch):
+    """No packet of a frame can be decoded."""
     original = MediaFile.packets
 
     def fail():
@@ -115,18 +115,18 @@ def break_pictures(monkeypatch):
     monkeypatch.setattr(MediaFile, "packets", packets)
 
 
-def test_a_picture_that_cannot_be_decoded_leaves_the_sound(tmp_path, monkeypatch):
-    write_media(tmp_path / "x.mkv", pts_s=steady(0.4), sound=tone(440, seconds=0.4))
-    break_pictures(monkeypatch)
+def test_a_frame_that_cannot_be_decoded_leaves_the_audio(tmp_path, monkeypatch):
+    write_media(tmp_path / "x.mkv", pts_s=steady(0.4), audio=tone(440, seconds=0.4))
+    break_frames(monkeypatch)
     clip = make_clip(tmp_path, "x.mkv")
     assert isinstance(clip, EncodedClip)
     assert clip.presence["has_audio"]
     assert "damaged video packets skipped" in clip.note
 
 
-def test_a_picture_that_cannot_be_decoded_and_no_sound_is_a_failed_row(tmp_path, monkeypatch):
+def test_a_frame_that_cannot_be_decoded_and_no_audio_is_a_failed_row(tmp_path, monkeypatch):
     write_media(tmp_path / "x.mkv", pts_s=steady(0.4))
-    break_pictures(monkeypatch)
+    break_frames(monkeypatch)
     failure = make_clip(tmp_path, "x.mkv")
     assert isinstance(failure, ClipFailure)
     assert failure.reason == "no-frames"
@@ -148,7 +148,7 @@ def test_clips_of_a_file_are_made_together_and_each_fails_alone(tmp_path):
 
 def test_silence_and_stillness_are_flagged(tmp_path):
     silence = np.zeros(8000, np.float32)
-    write_media(tmp_path / "x.mkv", pts_s=steady(0.5), picture=lambda i: gray_level(90), sound=silence)
+    write_media(tmp_path / "x.mkv", pts_s=steady(0.5), frame=lambda i: gray_level(90), audio=silence)
     presence = make_clip(tmp_path, "x.mkv").presence
     assert presence["silent"]
     assert presence["still"]

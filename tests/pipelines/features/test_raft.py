@@ -99,7 +99,7 @@ def test_the_fingerprint_depends_on_the_weights_and_not_on_their_path(weights, t
     checksum = hashlib.sha256(weights.read_bytes()).hexdigest()
     assert [f.flow.raft_weights_sha256 for f in pinned] == [checksum] * 2
     assert pinned[0].fingerprint("flow") == pinned[1].fingerprint("flow")
-    assert str(tmp_path) not in str(pinned[1].describe("flow")) + str(pinned[1].without_places().to_json())
+    assert str(tmp_path) not in str(pinned[1].describe("flow")) + str(pinned[1].without_paths().to_json())
 
 
 def test_the_path_of_the_weights_survives_json(weights):
@@ -190,7 +190,7 @@ def test_code_in_a_weights_file_is_not_run(tmp_path, monkeypatch):
     assert not (tmp_path / "done").exists()
 
 
-def test_a_failed_download_names_the_remedy(tmp_path, monkeypatch):
+def test_a_failed_download_names_the_hint(tmp_path, monkeypatch):
     def no_network(*args, **kwargs):
         raise URLError("Name or service not known")
 

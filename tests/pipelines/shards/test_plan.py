@@ -65,7 +65,7 @@ def test_what_is_wrong_with_a_manifest_is_said_in_one_message(changes, message):
         check_manifest(rows(**changes), what="clips.parquet")
 
 
-def test_a_missing_column_is_named_with_the_remedy():
+def test_a_missing_column_is_named_with_the_hint():
     with pytest.raises(ValueError, match=r"column 'split' \(string\) is missing.*gblend manifest"):
         check_manifest(rows().drop_columns(["split"]), what="clips.parquet")
 
@@ -143,7 +143,7 @@ def test_a_job_starts_with_the_shards_that_have_most_to_decode():
 
 
 @pytest.mark.parametrize("end_s", [float("inf"), float("nan"), 1e300])
-def test_an_end_beyond_every_film_counts_as_the_end_of_the_file(end_s):
+def test_an_end_beyond_every_video_counts_as_the_end_of_the_file(end_s):
     table = check_manifest(rows(3, start_s=0.0, end_s=end_s), what="m").table
     assert clip_lengths_ms(table).tolist() == [10_000] * 3
     assert sum(len(plan.positions) for plan in plan_shards(check_manifest(table, what="m"))) == 3
@@ -179,7 +179,7 @@ def test_cores_are_busy_nine_tenths_of_the_time_with_fifty_clips_each(clips, per
         assert busy_share(shards, cost_s, max(cores, 1)) >= 0.9, cores
 
 
-def test_a_few_long_films_among_short_clips_are_not_what_a_job_ends_with():
+def test_a_few_long_videos_among_short_clips_are_not_what_a_job_ends_with():
     lengths_ms = np.random.default_rng(1).permutation([5000] * 3000 + [300_000] * 60)
     assert busy_share(plan(3060, lengths_ms=lengths_ms), lengths_ms / 30_000, 60) >= 0.9
 

@@ -192,7 +192,7 @@ def test_a_stored_clip_that_is_gone_is_an_error_or_a_new_shard(videos, rows, tmp
 def test_a_clip_without_what_is_asked_for_is_a_null(videos, rows, tmp_path):
     only = replace(FEATURES, modalities=("logmel",))
     ledger = write_shard("train/00000", rows, config(videos, tmp_path, only)).ledger.to_pylist()
-    assert [(r["status"], r["message"]) for r in ledger if r["uri"] == "mute.mkv"] == [("ok", "no sound")]
+    assert [(r["status"], r["message"]) for r in ledger if r["uri"] == "mute.mkv"] == [("ok", "no audio")]
     done = find_done(Store(str(tmp_path)), "train/00000")
     assert (done.clips, done.present) == (4, {"logmel": 3})
 

@@ -7,7 +7,7 @@ import threading
 from typing import Any
 
 
-class GroupDesk:
+class GroupRelay:
     """Hands references to the tasks of the driver to all workers of a group. Each call runs in its own thread."""
 
     def __init__(self) -> None:

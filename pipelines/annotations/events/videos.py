@@ -1,6 +1,6 @@
-"""The films that annotations name, how long they are, and what happens in them.
+"""The videos that annotations name, how long they are, and what happens in them.
 
-Annotation tools name a film as their server or the annotator's machine has it: ``/data/upload/1/0a1b2c3d-match.mp4``,
+Annotation tools name a video as their server or the annotator's machine has it: ``/data/upload/1/0a1b2c3d-match.mp4``,
 ``file:///C:/Users/me/match.mp4``, ``/data/local-files/?d=videos/match.mp4``, or the name without its extension. So the
 file with the same name is meant, and of several the one whose folders agree best.
 """
@@ -15,7 +15,7 @@ from urllib.parse import parse_qs, unquote
 
 from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS, is_media
 from gblend.pipelines.annotations.text_files import BadRow, counted
-from gblend.pipelines.decoding.clip_types import FilmLength
+from gblend.pipelines.decoding.clip_types import VideoLength
 from gblend.schemas.task import Event
 
 UPLOADED = r"^[0-9a-f]{8}-(?=.)"
@@ -28,13 +28,13 @@ SEGMENT = r"([\w-]{11})_(\d+)"
 """Matches what AudioSet calls a segment of a video: its YouTube id, and the start in milliseconds."""
 
 SEGMENT_S = 10.0
-"""Length of such a segment. A film that is more than a second longer is no file of it."""
+"""Length of such a segment. A video that is more than a second longer is no file of it."""
 
 MOMENT_S = 0.001
 """Length of an event that ends where it begins."""
 
 
-class Films:
+class SourceVideos:
     """The media files below a video root.
 
     ``measure`` returns the length of a file. ``frames_per_s`` is the rate at which annotations count frames, if the
@@ -45,14 +45,14 @@ class Films:
         self,
         paths: Iterable[str],
         *,
-        measure: Callable[[str], FilmLength] = lambda _: FilmLength(),
+        measure: Callable[[str], VideoLength] = lambda _: VideoLength(),
         frames_per_s: float | None = None,
     ) -> None:
         self.ambiguous: dict[str, tuple[str, str]] = {}  # Names that two files fit equally well.
         self.frames_per_s = frames_per_s
         self._measure = measure
         self._found: dict[str, str | None] = {}
-        self._lengths: dict[str, FilmLength] = {}
+        self._lengths: dict[str, VideoLength] = {}
         self._by_name: dict[str, list[str]] = defaultdict(list)
         self._paths = set(filter(is_media, paths))
         for path in sorted(self._paths):
@@ -61,14 +61,14 @@ class Films:
                 self._by_name[key].append(path)
 
     def find(self, name: str) -> str | None:
-        """Return the path of the film that annotations call ``name``; None if there is none.
+        """Return the path of the video that annotations call ``name``; None if there is none.
 
-        >>> films = Films(["a/match 1.mp4", "b/match 1.mp4", "a/match 1.wav"])
-        >>> films.find("file:///C:/x/b/match%201.MP4"), films.find("/data/local-files/?d=v/a/match 1.mp4")
+        >>> videos = Videos(["a/match 1.mp4", "b/match 1.mp4", "a/match 1.wav"])
+        >>> videos.find("file:///C:/x/b/match%201.MP4"), videos.find("/data/local-files/?d=v/a/match 1.mp4")
         ('b/match 1.mp4', 'a/match 1.mp4')
-        >>> films.find("a/match 1.wav")
+        >>> videos.find("a/match 1.wav")
         'a/match 1.wav'
-        >>> films.find("match 1"), films.ambiguous
+        >>> videos.find("match 1"), videos.ambiguous
         (None, {'match 1': ('a/match 1.mp4', 'b/match 1.mp4')})
         """
         if name not in self._found:
@@ -96,23 +96,23 @@ class Films:
         return None
 
     def length_s(self, path: str) -> float | None:
-        """Return the length of a film, given its path; None if it does not say."""
+        """Return the length of a video, given its path; None if it does not say."""
         return self._length(path).length_s
 
     def frame_rate(self, name: str, *, default: float | None = None) -> float:
-        """Return how many frames per second annotations count in a film: by default those that it has."""
+        """Return how many frames per second annotations count in a video: by default those that it has."""
         path = self.find(name)
         if rate := self.frames_per_s or default:
             return rate
         if path is None:
-            return 25.0  # Events of a film that is missing are counted, whenever they are.
+            return 25.0  # Events of a video that is missing are counted, whenever they are.
         if rate := self._length(path).frames_per_s:
             return rate
         raise ValueError(
             f"{path} does not say how many frames per second it has; add --frame-rate to gblend manifest events"
         )
 
-    def _length(self, path: str) -> FilmLength:
+    def _length(self, path: str) -> VideoLength:
         if path not in self._lengths:
             self._lengths[path] = self._measure(path)
         return self._lengths[path]
@@ -143,7 +143,7 @@ def _folded(name: str) -> str:
 
 
 def _rank(path: str, folders: list[str]) -> tuple[int, bool]:
-    """Return how many folders above a file agree with the annotated ones. A film is preferred to its sound."""
+    """Return how many folders above a file agree with the annotated ones. A video is preferred to its audio."""
     above = _folded(path).split("/")[:-1]
     common = next(
         (at for at, (one, other) in enumerate(zip(reversed(above), reversed(folders), strict=False)) if one != other),
@@ -154,69 +154,69 @@ def _rank(path: str, folders: list[str]) -> tuple[int, bool]:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class EventList:
-    """Events, and all films that somebody has looked through: what lies between the events is known, too."""
+    """Events, and all videos that somebody has looked through: what lies between the events is known, too."""
 
     events: list[Event] = field(default_factory=list)
-    films: dict[str, str] = field(default_factory=dict)
-    """Every film, as the annotations name it -> its split. Empty if they name none."""
+    videos: dict[str, str] = field(default_factory=dict)
+    """Every video, as the annotations name it -> its split. Empty if they name none."""
     bad: list[BadRow] = field(default_factory=list)
     unclear: list[Event] = field(default_factory=list)
     """The time of these events, without labels. Something happens then, so it is no time between events."""
     notes: list[str] = field(default_factory=list)
 
-    def add(self, film: str, start_s: float, end_s: float, label: str, *, what: str, line: int = 0) -> None:
+    def add(self, video: str, start_s: float, end_s: float, label: str, *, what: str, line: int = 0) -> None:
         """Add an event, or a bad row if it is none. ``what`` and ``line`` say where it stands."""
-        self.films.setdefault(film, "")
+        self.videos.setdefault(video, "")
         label = " ".join(label.split())
         if not label:
             reason = f"the event at {start_s:g} s has no label; write one, or remove it"
         elif not 0 <= start_s < math.inf:
-            reason = f"start must be a time in the film, got {start_s:g} s"
+            reason = f"start must be a time in the video, got {start_s:g} s"
         elif not end_s > start_s:
             reason = f"end must be after start, got {start_s:g} and {end_s:g} s for {label!r}; mark a span of time"
         else:
-            self.events.append(Event(file=film, start_s=start_s, end_s=end_s, label=label))
+            self.events.append(Event(file=video, start_s=start_s, end_s=end_s, label=label))
             return
         if not (0 <= start_s < math.inf and end_s >= start_s):
             start_s, end_s = 0.0, math.inf  # It may be anywhere.
-        self.leave_out(film, reason, start_s=start_s, end_s=end_s, what=what, line=line)
+        self.leave_out(video, reason, start_s=start_s, end_s=end_s, what=what, line=line)
 
     def leave_out(
-        self, film: str, reason: str, *, what: str, line: int = 0, start_s: float = 0.0, end_s: float = math.inf
+        self, video: str, reason: str, *, what: str, line: int = 0, start_s: float = 0.0, end_s: float = math.inf
     ) -> None:
-        """Add a bad row about a film. By default, its event may be anywhere in it."""
+        """Add a bad row about a video. By default, its event may be anywhere in it."""
         self.bad.append(BadRow(source=what, line=line, reason=reason))
-        self.unclear.append(Event(file=film, start_s=start_s, end_s=max(end_s, start_s + MOMENT_S), label=""))
+        self.unclear.append(Event(file=video, start_s=start_s, end_s=max(end_s, start_s + MOMENT_S), label=""))
 
     def join(self, other: "EventList") -> None:
         """Add what another file says."""
         self.events.extend(other.events)
-        for film, split in other.films.items():
-            self.films[film] = split or self.films.get(film, "")
+        for video, split in other.videos.items():
+            self.videos[video] = split or self.videos.get(video, "")
         self.bad.extend(other.bad)
         self.unclear.extend(other.unclear)
         self.notes.extend(note for note in other.notes if note not in self.notes)
 
 
-def place_segments(found: EventList, films: Films) -> None:
-    """Count the times of events from the start of their film, where this is a whole video and not AudioSet's segment.
+def place_segments(found: EventList, videos: SourceVideos) -> None:
+    """Count the times of events from the start of their video, where this is a whole video and not AudioSet's segment.
 
     The strong labels of AudioSet count from the start of the segment. Nobody knows what happens in the rest of a video.
     """
     starts_s: dict[str, float] = {}
     segments: dict[str, list[tuple[float, str]]] = defaultdict(list)
     unmeasured = 0
-    for name in found.films:
+    for name in found.videos:
         segment = re.fullmatch(SEGMENT, name)
-        path = films.find(name) if segment else None
+        path = videos.find(name) if segment else None
         if segment is None or path is None:
             continue
         video, start_s = segment[1].casefold(), int(segment[2]) / 1000
         if _folded(path.rpartition("/")[2]).rpartition(".")[0] not in (video, f"y{video}"):
             continue
-        film_s = films.length_s(path)
-        unmeasured += film_s is None and start_s > 0
-        if film_s is not None and film_s > max(SEGMENT_S + 1, start_s):
+        video_s = videos.length_s(path)
+        unmeasured += video_s is None and start_s > 0
+        if video_s is not None and video_s > max(SEGMENT_S + 1, start_s):
             starts_s[name] = start_s
             segments[path].append((start_s, name))
 
@@ -228,12 +228,12 @@ def place_segments(found: EventList, films: Films) -> None:
 
     found.events[:] = map(placed, found.events)
     found.unclear[:] = map(placed, found.unclear)
-    for path, of_film in segments.items():
+    for path, of_video in segments.items():
         known_s = 0.0
-        for start_s, name in (*sorted(of_film), (films.length_s(path) or 0.0, of_film[0][1])):
+        for start_s, name in (*sorted(of_video), (videos.length_s(path) or 0.0, of_video[0][1])):
             if start_s > known_s:
                 found.unclear.append(Event(file=name, start_s=known_s, end_s=start_s, label=""))
             known_s = max(known_s, start_s + SEGMENT_S)
-    whole = "films may be whole videos of AudioSet, but do not say how long they are; times count from their start"
+    whole = "videos may be whole videos of AudioSet, but do not say how long they are; times count from their start"
     segments_text = "segments of AudioSet are looked for in whole videos; the rest is not used"
     found.notes.extend([*counted(len(starts_s), segments_text), *counted(unmeasured, whole)])

@@ -1,4 +1,4 @@
-"""Runs whose sound branch is a small wav2vec 2.0 with random weights, from a folder that is deleted afterwards."""
+"""Runs whose audio branch is a small wav2vec 2.0 with random weights, from a folder that is deleted afterwards."""
 
 import json
 import shutil
@@ -20,9 +20,9 @@ from gblend.runs.evaluation import evaluate, open_evaluation
 from gblend.runs.run_files import OUTPUTS_FILE
 from gblend.runs.runner import Runner
 from gblend.schemas import FeatureSpec, RgbSpec
+from tests.gblend.audio_models import write_wav2vec2
 from tests.gblend.interrupted_runs import assert_same_run, stop_repeatedly
 from tests.gblend.noisy_dataset import ACTION, CONFIG, train_on
-from tests.gblend.sound_models import write_wav2vec2
 from tests.gblend.tone_dataset import write_tones
 from tests.gblend.trained_runs import parameters
 
@@ -34,7 +34,7 @@ FEATURES = FeatureSpec(modalities=("rgb", "waveform"), rgb=RgbSpec(fps=10.0, sho
 
 @pytest.fixture(scope="module")
 def made(tmp_path_factory) -> tuple[str, Path]:
-    """Return a dataset whose classes differ in their tone, and its videos. In every split, clip 1 has no sound."""
+    """Return a dataset whose classes differ in their tone, and its videos. In every split, clip 1 has no audio."""
     silent = [f"{split}-1" for split in ("train", "val", "test")]
     return write_tones(tmp_path_factory.mktemp("tones"), FEATURES, train=16, silent=silent)
 
@@ -83,9 +83,9 @@ def test_every_method_trains_the_last_block_alone(data, folder, tmp_path, method
     assert all(name.startswith("encoder.layers.0.") for name in changed)
 
 
-def test_sound_of_another_rate_is_refused(data, tmp_path):
+def test_audio_of_another_rate_is_refused(data, tmp_path):
     folder = write_wav2vec2(tmp_path / "model", sampling_rate=8000)
-    with pytest.raises(ValueError, match=r"model\.encoders\.waveform reads sound of 8000 Hz, the dataset has 16000 Hz"):
+    with pytest.raises(ValueError, match=r"model\.encoders\.waveform reads audio of 8000 Hz, the dataset has 16000 Hz"):
         train_on(data, tmp_path / "run", "equal", config_with(folder))
 
 
@@ -98,11 +98,11 @@ def test_a_finished_run_opens_without_the_files_of_its_encoder(data, folder, tmp
     clips = network.open_clips(data)
     batch = next(iter(torch.utils.data.DataLoader(clips, len(clips))))
     with torch.inference_mode():
-        answers = network(batch["inputs"], batch["present"])
+        predictions = network(batch["inputs"], batch["present"])
     stored = gblend.load_outputs(f"{run}/{OUTPUTS_FILE}")["test"]
     for head, log_probs, counted in zip(stored.heads, stored.log_probs, stored.counted, strict=True):
         assert counted.tolist() == [head != "waveform" or i != 1 for i in range(4)]
-        np.testing.assert_allclose(answers[head][counted], np.exp(log_probs[counted]), atol=1e-5)
+        np.testing.assert_allclose(predictions[head][counted], np.exp(log_probs[counted]), atol=1e-5)
 
 
 def test_a_file_is_predicted_like_its_clip_in_the_dataset(made, folder, tmp_path, capsys):
@@ -111,7 +111,7 @@ def test_a_file_is_predicted_like_its_clip_in_the_dataset(made, folder, tmp_path
     shutil.rmtree(folder)
     assert main(["predict", "--run", run, "--clips", "1", *(str(videos / f"test-{i}.mkv") for i in range(4))]) == 0
     lines = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
-    assert lines[1]["missing"]["waveform"] == "no sound"
+    assert lines[1]["missing"]["waveform"] == "no audio"
     stored = gblend.load_outputs(f"{run}/{OUTPUTS_FILE}")["test"]
     for clip, line in enumerate(lines):
         for head, log_probs, counted in zip(stored.heads, stored.log_probs, stored.counted, strict=True):

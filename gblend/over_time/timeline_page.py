@@ -1,7 +1,7 @@
-"""A page that shows films with their events: pictures and sound along a time line, a curve for each class.
+"""A page that shows videos with their events: frames and audio along a time line, a curve for each class.
 
-It is one file without scripts from elsewhere. It links the film, and does not contain it. A click plays the film there,
-if the browser can play such files.
+It is one file without scripts from elsewhere. It links the video, and does not contain it. A click plays the video
+there, if the browser can play such files.
 """
 
 import math
@@ -19,71 +19,71 @@ from gblend.data.image_reader import ImageReader
 from gblend.data.stored_clip import StoredClip, decode_clip_rows
 from gblend.over_time.curves import Curves
 from gblend.over_time.event_files import clock
-from gblend.over_time.film_parts import FilmPart
 from gblend.over_time.find_events import smoothed
+from gblend.over_time.video_parts import VideoPart
 from gblend.pipelines.decoding.clip_types import ClipFailure
 from gblend.results.text_format import decimal
 from gblend.schemas import FeatureSpec
 from gblend.schemas.task import Event
 from gblend.storage.files import is_local
 
-MAX_PICTURES = 24
-"""Pictures of a film. While it is decoded, there are up to twice as many."""
+MAX_IMAGES = 24
+"""Images of a video. While it is decoded, there are up to twice as many."""
 
 MAX_POINTS = 1200
-"""Points of a curve. More would not be seen, and those of long films would take megabytes."""
+"""Points of a curve. More would not be seen, and those of long videos would take megabytes."""
 
 MAX_CURVES = 12
 """Curves of a task: those of its most likely classes, and of all that happen."""
 
 LOUD_RANGE = 8.0
-"""Sound that is weaker than the loudest by more than this looks like silence. The log-mel is a natural logarithm."""
+"""Audio that is weaker than the loudest by more than this looks like silence. The log-mel is a natural logarithm."""
 
 
 @dataclass(kw_only=True, slots=True)
-class FilmLook:
-    """What a film looks and sounds like. It takes the same memory for a long film as for a short one."""
+class Timeline:
+    """What a video looks and sounds like. It takes the same memory for a long video as for a short one."""
 
     features: FeatureSpec
     """How its parts are encoded."""
     every_s: float = 1.0
-    """Distance of the pictures."""
-    pictures: dict[int, UInt8[np.ndarray, "height width 3"]] = field(default_factory=dict)
-    """Pictures by number: the time divided by ``every_s``."""
+    """Distance of the images."""
+    images: dict[int, UInt8[np.ndarray, "height width 3"]] = field(default_factory=dict)
+    """Images by number: the time divided by ``every_s``."""
     loudness: dict[int, float] = field(default_factory=dict)
     """Logarithm of the mean of the mel spectrogram, by second."""
 
-    def add(self, part: FilmPart) -> None:
-        """Look at a part of the film."""
+    def add(self, part: VideoPart) -> None:
+        """Look at a part of the video."""
         assert not isinstance(part.outcome, ClipFailure)
         clip = decode_clip_rows({str(name): row for name, row in part.outcome.batches.items()}, {})
-        self._add_pictures(clip, part.start_s)
+        self._add_images(clip, part.start_s)
         if clip.logmel is not None:
             hop_s = self.features.logmel.hop_s
             for second in range(math.ceil(clip.audio_end_s)):
-                sound = clip.logmel[round(second / hop_s) : round((second + 1) / hop_s)]
-                if len(sound):
-                    self.loudness[int(part.start_s) + second] = float(np.log(np.exp(sound.astype(np.float64)).mean()))
+                audio = clip.logmel[round(second / hop_s) : round((second + 1) / hop_s)]
+                if len(audio):
+                    self.loudness[int(part.start_s) + second] = float(np.log(np.exp(audio.astype(np.float64)).mean()))
 
-    def _add_pictures(self, clip: StoredClip, start_s: float) -> None:
+    def _add_images(self, clip: StoredClip, start_s: float) -> None:
         images, fps = ImageReader(clip, "rgb", self.features), self.features.rgb.fps
         number = math.ceil(start_s / self.every_s)
         while (at := round((number * self.every_s - start_s) * fps)) < len(images):
-            if number not in self.pictures:
-                self.pictures[number] = images[at].copy()
+            if number not in self.images:
+                self.images[number] = images[at].copy()
             number += 1
-            if len(self.pictures) > 2 * MAX_PICTURES:
+            if len(self.images) > 2 * MAX_IMAGES:
                 self.every_s *= 2
-                self.pictures = {each // 2: picture for each, picture in self.pictures.items() if each % 2 == 0}
+                self.images = {each // 2: image for each, image in self.images.items() if each % 2 == 0}
                 number = -(-number // 2)
 
 
-def film_values(curves: Curves, events: Sequence[Event], look: FilmLook, *, smooth: int, link: str) -> dict[str, Any]:
-    """Return what the template shows of a film. ``link`` leads to the film; empty if no browser could open it."""
+def video_values(curves: Curves, events: Sequence[Event], look: Timeline, *, smooth: int, link: str) -> dict[str, Any]:
+    """Return what the template shows of a video. ``link`` leads to the video; empty if no browser could open it."""
     from gblend.report.sample_clips import animation  # Only here, because it loads matplotlib.
 
-    times = sorted(look.pictures)
-    chosen = times[:: max(1, -(-len(times) // MAX_PICTURES))]
+    times = sorted(look.images)
+    chosen = times[:: max(1, -(-len(times) // MAX_IMAGES))]
     rows, left_out = [], []
     for key, task in curves.tasks.items():
         values = np.nan_to_num(smoothed(curves.probabilities[key], smooth))
@@ -101,15 +101,15 @@ def film_values(curves: Curves, events: Sequence[Event], look: FilmLook, *, smoo
         "link": link,
         "length_s": round(curves.length_s, 3),
         "length": _short(curves.length_s),
-        "pictures": [
+        "images": [
             {
                 "start": at * look.every_s,
                 "time": _short(at * look.every_s),
-                "url": animation(look.pictures[at][None], fps=1.0),
+                "url": animation(look.images[at][None], fps=1.0),
             }
             for at in chosen
         ],
-        "sound": _sound(look, curves.length_s),
+        "sound": _audio(look, curves.length_s),
         "rows": rows,
         "left_out": left_out,
         "notes": curves.notes,
@@ -126,25 +126,25 @@ def film_values(curves: Curves, events: Sequence[Event], look: FilmLook, *, smoo
     }
 
 
-def write_film_page(out: str, films: Sequence[Mapping[str, Any]], *, run: str, failed: Sequence[str]) -> str:
-    """Write the page of some films (`film_values`), and return its path."""
+def write_timeline_page(out: str, videos: Sequence[Mapping[str, Any]], *, run: str, failed: Sequence[str]) -> str:
+    """Write the page of some videos (`video_values`), and return its path."""
     from gblend.report.page import write_page  # Only here, because it loads matplotlib.
 
-    title = films[0]["name"].rpartition("/")[2] if len(films) == 1 else f"Events in {len(films)} films"
-    return write_page(out, "films.html.jinja", names=("rgb",), title=title, films=films, run=run, failed=failed)
+    title = videos[0]["name"].rpartition("/")[2] if len(videos) == 1 else f"Events in {len(videos)} videos"
+    return write_page(out, "videos.html.jinja", names=("rgb",), title=title, videos=videos, run=run, failed=failed)
 
 
-def link_to(film: str, page: str) -> str:
-    """Return a link from a page to a film; empty if there is none that a browser could open.
+def link_to(video: str, page: str) -> str:
+    """Return a link from a page to a video; empty if there is none that a browser could open.
 
-    >>> link_to("/films/a b#1.mp4", "/pages/x.html"), link_to("s3://bucket/a.mp4", "x.html")
-    ('../films/a%20b%231.mp4', '')
+    >>> link_to("/videos/a b#1.mp4", "/pages/x.html"), link_to("s3://bucket/a.mp4", "x.html")
+    ('../videos/a%20b%231.mp4', '')
     """
-    if film.startswith(("http://", "https://")):
-        return film
-    if not (is_local(film) and is_local(page)):
+    if video.startswith(("http://", "https://")):
+        return video
+    if not (is_local(video) and is_local(page)):
         return ""
-    return quote(os.path.relpath(os.path.abspath(film), os.path.dirname(os.path.abspath(page))))
+    return quote(os.path.relpath(os.path.abspath(video), os.path.dirname(os.path.abspath(page))))
 
 
 def _row(label: str, values: Float[np.ndarray, " step"], events: Sequence[Event], curves: Curves) -> dict[str, Any]:
@@ -165,8 +165,8 @@ def _row(label: str, values: Float[np.ndarray, " step"], events: Sequence[Event]
     }
 
 
-def _sound(look: FilmLook, length_s: float) -> str:
-    """Return the level of the sound as an SVG path, from silence to the loudest second; empty without sound."""
+def _audio(look: Timeline, length_s: float) -> str:
+    """Return the level of the audio as an SVG path, from silence to the loudest second; empty without audio."""
     if not look.loudness:
         return ""
     levels = np.full(max(1, math.ceil(length_s)), -np.inf)

@@ -1,11 +1,11 @@
-"""Make one mono array of the decoded sound of a clip.
+"""Make one mono array of the decoded audio of a clip.
 
-Every piece of sound is placed where its time stamp says. A gap in the sound therefore stays a gap, and nothing after it
+Every piece of audio is placed where its time stamp says. A gap in the audio therefore stays a gap, and nothing after it
 shifts.
 
-FFmpeg's resampler mixes all usual layouts to mono, but not nine unnamed channels or ambisonic sound. Channels in an
+FFmpeg's resampler mixes all usual layouts to mono, but not nine unnamed channels or ambisonic audio. Channels in an
 unusual order crash PyAV, which frees their list twice. Editing programs and FFmpeg itself write such orders for
-uncompressed sound in QuickTime files. `unmixable_channels` therefore removes the order from the decoder before the
+uncompressed audio in QuickTime files. `unmixable_channels` therefore removes the order from the decoder before the
 first frame, and `MonoMixer` applies the weights of the resampler.
 """
 
@@ -30,19 +30,19 @@ SAMPLES_AT_ONCE = 32_768
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class DecodedAudio:
-    """The sound of a clip, mixed to mono."""
+    """The audio of a clip, mixed to mono."""
 
     samples: Float32[np.ndarray, " sample"]
-    """Values in [-1, 1], from the start of the clip to its end. Samples without sound are 0."""
+    """Values in [-1, 1], from the start of the clip to its end. Samples without audio are 0."""
     start_s: float
-    """Start of the sound, in seconds from the start of the clip. Samples before it are padding."""
+    """Start of the audio, in seconds from the start of the clip. Samples before it are padding."""
     end_s: float
-    """End of the sound. Samples after it are padding."""
+    """End of the audio. Samples after it are padding."""
 
 
 @dataclass(slots=True)
 class _Segment:
-    """Sound without a gap."""
+    """Audio without a gap."""
 
     start_s: float
     pieces: list[np.ndarray] = field(default_factory=list)
@@ -50,11 +50,11 @@ class _Segment:
 
 
 class AudioJoiner:
-    """Mixes the sound of one clip to mono, resamples it and joins the pieces."""
+    """Mixes the audio of one clip to mono, resamples it and joins the pieces."""
 
     def __init__(self, *, start_s: float, span_s: float, rate_hz: int, other: "AudioJoiner | None" = None) -> None:
-        """Start a clip. ``other`` gets the same sound, to resample it to another rate."""
-        self.done = False  # The clip needs no more sound.
+        """Start a clip. ``other`` gets the same audio, to resample it to another rate."""
+        self.done = False  # The clip needs no more audio.
         self._start_s, self._span_s, self._rate_hz = start_s, span_s, rate_hz
         self.other = other
         self._resampler: AudioResampler | None = None
@@ -65,7 +65,7 @@ class AudioJoiner:
 
     @property
     def end_s(self) -> float:
-        """End of the sound so far, from the start of the clip."""
+        """End of the audio so far, from the start of the clip."""
         return max((s.start_s + s.samples / self._rate_hz for s in self._segments), default=0.0)
 
     @property
@@ -76,7 +76,7 @@ class AudioJoiner:
         return sum((max(0.0, start_s - end_s) for end_s, start_s in zip(ends_s, starts_s, strict=False)), start=0.0)
 
     def push(self, frame: Any, time_s: float) -> None:
-        """Add the next piece of sound. ``time_s`` is its start, from the start of the file."""
+        """Add the next piece of audio. ``time_s`` is its start, from the start of the file."""
         if self.other is not None:
             self.other.push(frame, time_s)
         time_s -= self._start_s
@@ -103,7 +103,7 @@ class AudioJoiner:
             self._resample(self._queue.read())
 
     def flush(self) -> None:
-        """Add the sound that the resampler still holds."""
+        """Add the audio that the resampler still holds."""
         if self.other is not None:
             self.other.flush()
         if self._resampler is not None:
@@ -114,7 +114,7 @@ class AudioJoiner:
             self._resampler, self._queue = None, AudioFifo()
 
     def join(self, duration_s: float) -> DecodedAudio | None:
-        """Return the sound of [0, duration_s), or None if it has no sample."""
+        """Return the audio of [0, duration_s), or None if it has no sample."""
         count = round(duration_s * self._rate_hz)
         samples = np.zeros(count, np.float32)
         first, last = count, 0
@@ -122,14 +122,14 @@ class AudioJoiner:
             if not segment.pieces:
                 continue
             offset = round(segment.start_s * self._rate_hz)
-            sound = np.concatenate(segment.pieces)
-            start, end = max(offset, 0), min(offset + len(sound), count)
+            audio = np.concatenate(segment.pieces)
+            start, end = max(offset, 0), min(offset + len(audio), count)
             if start < end:
-                samples[start:end] = sound[start - offset : end - offset]
+                samples[start:end] = audio[start - offset : end - offset]
                 first, last = min(first, start), max(last, end)
         if first >= last:
             return None
-        # A damaged AAC packet can decode to NaN or to thousands; intact sound exceeds 1 by a little.
+        # A damaged AAC packet can decode to NaN or to thousands; intact audio exceeds 1 by a little.
         np.nan_to_num(samples, copy=False, nan=0.0, posinf=0.0, neginf=0.0)
         np.clip(samples, -1.0, 1.0, out=samples)
         return DecodedAudio(samples=samples, start_s=first / self._rate_hz, end_s=last / self._rate_hz)
@@ -151,11 +151,11 @@ CHANNELS = (
 """FFmpeg's names of channels in their usual order."""
 
 WEIGHTS = {"FC": 1.0, "FL": 0.5**0.5, "FR": 0.5**0.5, "LFE": 0.0, "LFE2": 0.0, "AMBI0": 1.0}
-"""Share of some channels in mono sound. The first ambisonic channel is what a single microphone would record."""
+"""Share of some channels in mono audio. The first ambisonic channel is what a single microphone would record."""
 
 
 def channel_weights(names: Sequence[str]) -> Float32[np.ndarray, " channel"]:
-    """Return the share of each channel in mono sound. Their sum is 1.
+    """Return the share of each channel in mono audio. Their sum is 1.
 
     >>> channel_weights(["FR", "FL"]).tolist(), channel_weights(["LFE", "FC"]).tolist()
     ([0.5, 0.5], [0.0, 1.0])
@@ -173,7 +173,7 @@ def unmixable_channels(codec_context: Any) -> list[str]:
     if "(" in layout.name and not _is_usual_order(names):
         # PyAV frees the old list together with `layout`, so the decoder must lose it before.
         codec_context.layout = f"{len(names)} channels"
-        # Decoders of compressed sound put the channels into the usual order themselves.
+        # Decoders of compressed audio put the channels into the usual order themselves.
         return names if codec_context.name.startswith("pcm_") else []
     return [] if not names or _can_resample(layout.name) else names
 
@@ -209,12 +209,12 @@ class MonoMixer:
         self._to_packed: AudioResampler | None = None
 
     def mix(self, frame: Any) -> Any:
-        """Return a frame as mono sound."""
+        """Return a frame as mono audio."""
         if self._to_packed is None:
             # PyAV cannot read frames that have eight channels or more, each in an array of its own.
             self._to_packed = AudioResampler(format="flt", layout=frame.layout.name, rate=frame.sample_rate)
         (packed,) = self._to_packed.resample(frame)
-        sound = packed.to_ndarray().reshape(-1, len(self._weights)) @ self._weights
-        mono = av.AudioFrame.from_ndarray(sound[None], format="flt", layout="mono")
+        audio = packed.to_ndarray().reshape(-1, len(self._weights)) @ self._weights
+        mono = av.AudioFrame.from_ndarray(audio[None], format="flt", layout="mono")
         mono.sample_rate, mono.pts, mono.time_base = frame.sample_rate, frame.pts, frame.time_base
         return mono

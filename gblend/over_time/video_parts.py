@@ -1,8 +1,8 @@
-"""Decode a film in consecutive parts, so that a long film takes no more memory than a short one, and cut windows from
+"""Decode a video in consecutive parts, so that a long video takes no more memory than a short one, and cut windows from
 them, each as a clip that the network could have been trained on.
 
 The window of a step is centred on it. A part has all frames that the windows of its steps need, so parts overlap. The
-decoder reads the film once and gives every frame to all parts that need it.
+decoder reads the video once and gives every frame to all parts that need it.
 
     steps     |  0  |  1  |  2  |  3  |  4  |  5  |
     windows  |--0--|     |--2--|
@@ -37,7 +37,7 @@ from gblend.pipelines.decoding.subprocess_client import DecoderClient, shared_de
 from gblend.pipelines.read_ahead import read_ahead
 from gblend.runs.finished_runs import TrainedNetwork
 from gblend.schemas import FeatureSpec
-from gblend.storage.flac import to_flac, to_sound
+from gblend.storage.flac import to_flac, to_waveform
 from gblend.windows import start_count
 
 PART_S = 10.0
@@ -48,21 +48,21 @@ WINDOWS_PER_PART = 4
 """A part has at least the length of so many windows."""
 
 MAX_PARTS = 3000
-"""Parts that are requested together. The length that a film states may be wrong."""
+"""Parts that are requested together. The length that a video states may be wrong."""
 
 DECODER_THREADS = 4
-"""Threads that decode the pictures of a film, because one process decodes it all. The number is the same on all
-machines, because what decoders make of a damaged film may depend on it."""
+"""Threads that decode the frames of a video, because one process decodes it all. The number is the same on all
+machines, because what decoders make of a damaged video may depend on it."""
 
 COSTLY = frozenset({DecoderCrashError.reason, OutOfMemoryError.reason, TooSlowError.reason})
-"""Failures after which the decoder starts again. The rest of a film is not tried after `MAX_COSTLY` of them."""
+"""Failures after which the decoder starts again. The rest of a video is not tried after `MAX_COSTLY` of them."""
 
 MAX_COSTLY = 3
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class SlidingWindow:
-    """The window that slides over a film, centred on every step."""
+    """The window that slides over a video, centred on every step."""
 
     every_s: float
     """Length of a step."""
@@ -73,7 +73,7 @@ class SlidingWindow:
     def starts_s(self, steps: Iterable[int], *, part_s: float, end_s: float = math.inf) -> list[float]:
         """Return where the windows of some steps begin, from the start of a part at ``part_s``.
 
-        They stay within the film, which may end in this part, at ``end_s`` from its start.
+        They stay within the video, which may end in this part, at ``end_s`` from its start.
 
         >>> SlidingWindow(every_s=1.0, length_s=2.0).starts_s(range(4), part_s=0.0, end_s=4.0)
         [0.0, 0.5, 1.5, 2.0]
@@ -89,23 +89,23 @@ def first_frame(start_s: float, fps: float) -> int:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class FilmPart:
-    """A part of a film."""
+class VideoPart:
+    """A part of a video."""
 
     steps: range
-    """Steps whose windows lie in the part. The film may end before the last ones."""
+    """Steps whose windows lie in the part. The video may end before the last ones."""
     start_s: float
-    """Where the part starts in the film."""
+    """Where the part starts in the video."""
     outcome: EncodedClip | ClipFailure
-    """Its data, or why there is none. A part after the end of the film is a failure."""
-    film_s: float | None
-    """Length that the film states, if it does. It may be wrong."""
+    """Its data, or why there is none. A part after the end of the video is a failure."""
+    video_s: float | None
+    """Length that the video states, if it does. It may be wrong."""
 
 
-def decode_film(uri: str, job: DecodeJob, window: SlidingWindow) -> Iterator[FilmPart]:
-    """Yield the parts of a film, each while the next one is decoded. A remote film is downloaded once.
+def decode_video(uri: str, job: DecodeJob, window: SlidingWindow) -> Iterator[VideoPart]:
+    """Yield the parts of a video, each while the next one is decoded. A remote video is downloaded once.
 
-    Frames that no window reads are empty, except one for every second, which the page of a film shows.
+    Frames that no window reads are empty, except one for every second, which the page of a video shows.
 
     Raises:
         DecodeError: There is no such file, or it cannot be fetched.
@@ -116,45 +116,45 @@ def decode_film(uri: str, job: DecodeJob, window: SlidingWindow) -> Iterator[Fil
         yield from read_ahead(parts)
 
 
-def _decode_local(decoder: DecoderClient, uri: str, job: DecodeJob, window: SlidingWindow) -> Iterator[FilmPart]:
-    film_s, seen_s, longest_s = decoder.measure(uri, job.videos).length_s, 0.0, job.limits.max_duration_s
-    if window.every_s > longest_s and (film_s is None or film_s < window.every_s / 2):
-        # The film may end before the first window, and no part is long enough to tell. Shorter steps show about where.
+def _decode_local(decoder: DecoderClient, uri: str, job: DecodeJob, window: SlidingWindow) -> Iterator[VideoPart]:
+    video_s, seen_s, longest_s = decoder.measure(uri, job.videos).length_s, 0.0, job.limits.max_duration_s
+    if window.every_s > longest_s and (video_s is None or video_s < window.every_s / 2):
+        # The video may end before the first window, and no part is long enough to tell. Shorter steps show about where.
         for part in _decode_local(decoder, uri, job, replace(window, every_s=longest_s / 2)):
             if isinstance(part.outcome, EncodedClip):
-                film_s = seen_s = part.start_s + part.outcome.presence["duration_s"]
+                video_s = seen_s = part.start_s + part.outcome.presence["duration_s"]
     steps = max(1, round(max(PART_S, WINDOWS_PER_PART * window.length_s) / window.every_s))
-    count = min(MAX_PARTS, max(1, math.ceil((film_s or 0.0) / (steps * window.every_s))))
+    count = min(MAX_PARTS, max(1, math.ceil((video_s or 0.0) / (steps * window.every_s))))
     first, more, costly, goes_on = 0, 1, 0, True
     while goes_on:
         parts = [range(at * steps, (at + 1) * steps) for at in range(first, first + count)]
-        clips = tuple(_request(part, job, window, film_s=film_s, seen_s=seen_s) for part in parts)
+        clips = tuple(_request(part, job, window, video_s=video_s, seen_s=seen_s) for part in parts)
         request = SourceRequest(uri=uri, clips=clips, modalities=job.features.modalities, threads=DECODER_THREADS)
         goes_on = False
         for result in decoder.clips(request, job):
             clip, outcome = clips[result.index], result.outcome
-            yield FilmPart(steps=parts[result.index], start_s=clip.start_s or 0.0, outcome=outcome, film_s=film_s)
+            yield VideoPart(steps=parts[result.index], start_s=clip.start_s or 0.0, outcome=outcome, video_s=video_s)
             costly += isinstance(outcome, ClipFailure) and outcome.reason in COSTLY
             if costly == MAX_COSTLY:
                 return
-            if result.index == count - 1:  # The film may be longer than it states, by a little or a lot.
+            if result.index == count - 1:  # The video may be longer than it states, by a little or a lot.
                 goes_on = _is_whole(result, clip, fps=job.features.rgb.fps)
         first, count, more = first + count, more, min(2 * more, MAX_PARTS)
 
 
 def _request(
-    steps: range, job: DecodeJob, window: SlidingWindow, *, film_s: float | None, seen_s: float
+    steps: range, job: DecodeJob, window: SlidingWindow, *, video_s: float | None, seen_s: float
 ) -> ClipRequest:
-    """Return the span of a part. It begins earlier than its first window, which moves if the film ends in it.
+    """Return the span of a part. It begins earlier than its first window, which moves if the video ends in it.
 
-    It begins at a whole second, so that the stored frames of all parts show the same moments. The film does not end
+    It begins at a whole second, so that the stored frames of all parts show the same moments. The video does not end
     before ``seen_s``.
     """
     fps = job.features.rgb.fps
     first_s, last_s = (steps[0] + 0.5) * window.every_s, (steps[-1] + 0.5) * window.every_s
     start_s = max(0.0, float(math.floor(first_s - window.length_s)))
-    if steps[0] == 0 and (film_s is None or film_s < first_s):
-        # The film may be much shorter than a step, and still has one.
+    if steps[0] == 0 and (video_s is None or video_s < first_s):
+        # The video may be much shorter than a step, and still has one.
         start_s = max(0.0, float(math.floor(seen_s - window.length_s)))
     end_s = last_s + window.length_s / 2 + (1 + job.features.flow.stride) / fps  # The last frames have no flow.
     if seen_s:
@@ -173,7 +173,7 @@ def _request(
 
 
 def _is_whole(result: ClipResult[EncodedClip], clip: ClipRequest, *, fps: float) -> bool:
-    """Tell whether a part does not end before its span, so that the film goes on."""
+    """Tell whether a part does not end before its span, so that the video goes on."""
     if isinstance(result.outcome, ClipFailure) or clip.end_s is None:
         return False
     return result.outcome.presence["duration_s"] > clip.end_s - (clip.start_s or 0.0) - 1 / fps
@@ -211,9 +211,9 @@ def cut_windows(
     trained: TrainedNetwork,
     encoders: Mapping[str, ClipEncoder],
 ) -> list[StoredClip]:
-    """Return a clip for every window, with raw pictures and the features that the network reads.
+    """Return a clip for every window, with raw frames and the features that the network reads.
 
-    Features of pictures are computed once for all windows. Those of sound depend on what lies before and after, so
+    Features of frames are computed once for all windows. Those of audio depend on what lies before and after, so
     every window is encoded alone, as a clip of the dataset was.
     """
     features = trained.inputs.features
@@ -238,7 +238,7 @@ def cut_window(clip: StoredClip, start_s: float, length_s: float, features: Feat
     """Return a part of a clip that `decode_once` has decoded."""
     fps = features.rgb.fps
     first, count = first_frame(start_s, fps), count_frames(length_s, fps)
-    start_s = first / fps  # Sound begins with the first picture.
+    start_s = first / fps  # Audio begins with the first frame.
     parts: dict = {"columns": {}}
     for name in ("rgb", "flow"):
         images = getattr(clip, name)
@@ -246,9 +246,9 @@ def cut_window(clip: StoredClip, start_s: float, length_s: float, features: Feat
         parts[name] = Slice(images, span) if images is not None and span else None
     if parts["rgb"] is None and parts["flow"] is None:
         parts |= {"height": 0, "width": 0}
-    has_sound = clip.audio_start_s < start_s + length_s and clip.audio_end_s > start_s
+    has_audio = clip.audio_start_s < start_s + length_s and clip.audio_end_s > start_s
     parts |= {"logmel": None, "waveform": None, "levels": None, "audio_start_s": 0.0, "audio_end_s": 0.0}
-    if has_sound:
+    if has_audio:
         parts |= {
             "audio_start_s": clip.audio_start_s - start_s,
             "audio_end_s": min(clip.audio_end_s - start_s, length_s),
@@ -259,5 +259,5 @@ def cut_window(clip: StoredClip, start_s: float, length_s: float, features: Feat
         if clip.levels is not None:
             rate_hz = features.waveform.sample_rate_hz
             samples = clip.levels[round(start_s * rate_hz) : round((start_s + length_s) * rate_hz)]
-            parts["waveform"] = to_flac(to_sound(np.asarray(samples)), rate_hz)
+            parts["waveform"] = to_flac(to_waveform(np.asarray(samples)), rate_hz)
     return replace(clip, **parts)

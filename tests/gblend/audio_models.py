@@ -1,4 +1,4 @@
-"""Small sound encoders of transformers with random weights, in folders as the Hugging Face hub has them."""
+"""Small audio encoders of transformers with random weights, in folders as the Hugging Face hub has them."""
 
 from pathlib import Path
 
@@ -57,7 +57,7 @@ def write_ast(folder: Path, *, steps: int = 100) -> Path:
 
 
 def write_clap(folder: Path) -> Path:
-    """Write a CLAP, which has a tower for sound and one for text."""
+    """Write a CLAP, which has a tower for audio and one for text."""
     torch.manual_seed(0)
     audio = {"patch_embeds_hidden_size": 8, "depths": [1] * 4, "num_attention_heads": [1, 2, 4, 8], "hidden_size": 64}
     text = {**SMALL, "vocab_size": 9}

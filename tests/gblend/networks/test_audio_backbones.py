@@ -1,4 +1,4 @@
-"""Pre-trained sound encoders inside networks, compared with their library."""
+"""Pre-trained audio encoders inside networks, compared with their library."""
 
 import json
 import shutil
@@ -12,10 +12,10 @@ from gblend.config import EncodersConfig, ModelConfig
 from gblend.networks.backbones.encoder import make_pretrained_encoder
 from gblend.networks.encoders import make_encoder
 from gblend.networks.model import make_model
-from gblend.networks.prepare import require_sound_rate
+from gblend.networks.prepare import require_audio_rate
 from gblend.schemas import FeatureSpec
 from gblend.schemas.features import WaveformSpec
-from tests.gblend.sound_models import SMALL, write_ast, write_wav2vec2, write_whisper
+from tests.gblend.audio_models import SMALL, write_ast, write_wav2vec2, write_whisper
 from tests.media import tone
 
 pytestmark = pytest.mark.slow
@@ -36,7 +36,7 @@ def encoder_of(folder, *, architecture=None, **settings):
     return make_pretrained_encoder("waveform", config, in_channels=1, architecture=architecture)
 
 
-def sounds(seconds: float = 0.5) -> np.ndarray:
+def waveforms(seconds: float = 0.5) -> np.ndarray:
     """Return three sounds: a tone with an offset, a louder one, and one that ends early."""
     ends = tone(880, seconds=seconds)
     ends[len(ends) // 3 :] = 0
@@ -49,11 +49,11 @@ def test_features_are_those_of_the_library(folders, name):
     model = transformers.AutoModel.from_pretrained(folders[name]).eval()
     model = model.get_encoder() if name == "whisper" else model
     encoder = encoder_of(folders[name]).eval()
-    inputs = extractor([*sounds()], sampling_rate=16_000, return_tensors="pt")
+    inputs = extractor([*waveforms()], sampling_rate=16_000, return_tensors="pt")
     with torch.inference_mode():
-        prepared = encoder.network._prepare(torch.from_numpy(sounds()), extractor)
+        prepared = encoder.network._prepare(torch.from_numpy(waveforms()), extractor)
         outputs = model(inputs[extractor.model_input_names[0]])
-        features = encoder(torch.from_numpy(sounds())[:, None])
+        features = encoder(torch.from_numpy(waveforms())[:, None])
     torch.testing.assert_close(prepared, inputs[extractor.model_input_names[0]], atol=1e-4, rtol=0)
     steps = outputs.last_hidden_state[:, :25] if name == "whisper" else outputs.last_hidden_state
     expected = outputs.pooler_output if name == "ast" else steps.mean(dim=1)
@@ -68,7 +68,7 @@ def test_the_state_is_enough_to_make_the_network_again(folders, tmp_path, name):
     state = first.state_dict()
     again = encoder_of(moved, architecture=state["_extra_state"]).eval()
     again.load_state_dict(state)
-    x = torch.from_numpy(sounds())[:, None]
+    x = torch.from_numpy(waveforms())[:, None]
     assert torch.equal(first(x), again(x))
 
 
@@ -90,10 +90,10 @@ def test_the_chosen_parts_are_trained(folders, trained, part):
     assert encoder.network.model.encoder.layers[0].training == (trained == "last-blocks")
 
 
-def test_training_hides_no_sound_at_random(folders):
+def test_training_hides_no_audio_at_random(folders):
     encoder = encoder_of(folders["wav2vec2"], trained="all")
     before = np.random.get_state()[1].copy()  # noqa: NPY002  # transformers draws its masks from this generator.
-    encoder(torch.from_numpy(sounds())[:, None]).sum().backward()
+    encoder(torch.from_numpy(waveforms())[:, None]).sum().backward()
     np.testing.assert_array_equal(np.random.get_state()[1], before)  # noqa: NPY002
     assert all(parameter.grad is not None for parameter in encoder.parameters())
 
@@ -117,14 +117,14 @@ def test_an_encoder_whose_input_is_unknown_is_refused(tmp_path):
 def test_the_dataset_must_have_the_rate_of_the_encoder(folders):
     encoders = EncodersConfig(waveform=f"transformers:{folders['wav2vec2']}")
     network = make_model(("rgb", "waveform"), 3, ModelConfig(encoders=encoders), seed=0)
-    require_sound_rate(network, FeatureSpec())
-    with pytest.raises(ValueError, match=r"reads sound of 16000 Hz, the dataset has 8000 Hz; .*-rate-hz 16000 --on-ch"):
-        require_sound_rate(network, FeatureSpec(waveform=WaveformSpec(sample_rate_hz=8000)))
+    require_audio_rate(network, FeatureSpec())
+    with pytest.raises(ValueError, match=r"reads audio of 16000 Hz, the dataset has 8000 Hz; .*-rate-hz 16000 --on-ch"):
+        require_audio_rate(network, FeatureSpec(waveform=WaveformSpec(sample_rate_hz=8000)))
 
 
-def test_the_size_of_pictures_needs_an_encoder_of_pictures(folders):
+def test_the_size_of_images_needs_an_encoder_of_images(folders):
     encoders = EncodersConfig(waveform=f"transformers:{folders['wav2vec2']}", size_px=32)
-    with pytest.raises(ValueError, match="size_px is for pre-trained encoders of pictures, and the run has none"):
+    with pytest.raises(ValueError, match="size_px is for pre-trained encoders of images, and the run has none"):
         make_model(("rgb", "waveform"), 3, ModelConfig(encoders=encoders), seed=0)
 
 

@@ -32,7 +32,7 @@ class _Trial:
     """Why the trial has failed; empty if it has not."""
 
 
-class TrialDesk:
+class TrialRelay:
     """The actor. Each call runs in its own thread."""
 
     def __init__(self) -> None:

@@ -1,4 +1,4 @@
-"""Films with known events, which are seen and heard: for each class, the picture has a level and the sound a pitch."""
+"""Videos with known events, which are seen and heard: for each class, the frame has a level and the audio a pitch."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -8,7 +8,7 @@ import numpy as np
 from tests.media import steady, tone, write_media
 
 CLASSES = {"bell": (170, 880.0), "car": (230, 220.0)}
-"""Class -> gray level of the picture, and frequency of the tone."""
+"""Class -> gray level of the frame, and frequency of the tone."""
 
 FPS, RATE = 10.0, 16_000
 
@@ -22,21 +22,21 @@ def random_events(rng: np.random.Generator, *, seconds: float) -> list[tuple[flo
     return events
 
 
-def write_event_film(path: Path, events: Sequence[tuple[float, float, str]], *, seconds: float, seed: int = 0) -> Path:
-    """Write a noisy film in which events happen."""
+def write_event_video(path: Path, events: Sequence[tuple[float, float, str]], *, seconds: float, seed: int = 0) -> Path:
+    """Write a noisy video in which events happen."""
     rng = np.random.default_rng(seed)
     levels = np.full(round(seconds * FPS), 80.0)
-    sound = rng.normal(0, 0.02, round(seconds * RATE)).astype(np.float32)
+    audio = rng.normal(0, 0.02, round(seconds * RATE)).astype(np.float32)
     for start_s, end_s, label in events:
         level, hz = CLASSES[label]
         levels[round(start_s * FPS) : round(end_s * FPS)] = level
         first, last = round(start_s * RATE), round(end_s * RATE)
-        sound[first:last] += tone(hz, seconds=seconds)[first:last]
+        audio[first:last] += tone(hz, seconds=seconds)[first:last]
 
-    def picture(i: int) -> np.ndarray:
+    def frame(i: int) -> np.ndarray:
         noise = rng.normal(0, 12, (40, 48, 1)).repeat(3, axis=2)
         return np.clip(levels[i] + noise, 0, 255).astype(np.uint8)
 
     return write_media(
-        path, pts_s=steady(seconds, FPS), picture=picture, sound=sound, video_codec="libx264", audio_codec="aac"
+        path, pts_s=steady(seconds, FPS), frame=frame, audio=audio, video_codec="libx264", audio_codec="aac"
     )

@@ -1,4 +1,4 @@
-"""Remedies change a step as their papers say. Learned weights are tested in ``test_loss.py``."""
+"""Hooks change a step as their papers say. Learned weights are tested in ``test_loss.py``."""
 
 import copy
 import math
@@ -15,10 +15,10 @@ from gblend.data.batches import Batch, training_loader
 from gblend.data.inputs import to_inputs
 from gblend.networks.model import make_model
 from gblend.training.loop import EpochRange, make_optimizer, train_networks
-from gblend.training.remedies import (
+from gblend.training.step_hooks import (
     MMPareto,
     OgmGe,
-    Remedy,
+    StepHook,
     Teachers,
     feature_distance,
     label_scores,
@@ -46,14 +46,14 @@ def without_batch_norm(model):
     return model
 
 
-def one_step(model, *remedies: Remedy, config=CONFIG, compiled=False) -> dict[str, torch.Tensor]:
+def one_step(model, *hooks: StepHook, config=CONFIG, compiled=False) -> dict[str, torch.Tensor]:
     """Return the gradient of every parameter in the only step of an epoch."""
     model = copy.deepcopy(model)
     if compiled:
         model.compile_parts()
     before = {name: values.detach().clone() for name, values in model.named_parameters()}
     weights = dict.fromkeys(model.head_names, 1.0)
-    learner = Learner(model=model, weights=weights, optimizer=make_optimizer(model, config), remedies=remedies)
+    learner = Learner(model=model, weights=weights, optimizer=make_optimizer(model, config), hooks=hooks)
     position = EpochRange(start_epoch=0, epochs=1)
     train_networks(TrainState(learners=[learner]), tiny_data(), config, epoch_range=position, seed=0)
     return {name: (before[name] - values.detach()) / 0.1 for name, values in model.named_parameters()}
@@ -103,9 +103,9 @@ def test_detached_encoders_get_the_gradient_of_their_own_heads_alone(settings):
 
 def test_combined_gradients_have_the_memory_format_of_their_parameters():
     """Fused optimisers go through both in the order of memory, and would mix up the gradients of a convolution."""
-    model, remedy, data = network(), MMPareto(gain=1.5), batch()
-    remedy.before_forward(model, data)
-    remedy.after_backward(model, data, torch.Generator())
+    model, hook, data = network(), MMPareto(gain=1.5), batch()
+    hook.before_forward(model, data)
+    hook.after_backward(model, data, torch.Generator())
     assert all(parameter.grad.stride() == parameter.stride() for parameter in model.encoders.parameters())
 
 

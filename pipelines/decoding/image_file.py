@@ -1,9 +1,9 @@
-"""Read a picture as a film with one frame, so that whatever reads clips needs no special case.
+"""Read an image as a video with one frame, so that whatever reads clips needs no special case.
 
 Pillow decodes it, because it knows what FFmpeg does not look at: the orientation that a camera notes, transparency, and
 the colours of print. Transparent parts are white, as on a page.
 
-Names tell pictures from films. Only for GIF, which can be either, the number of frames does.
+Names tell images from videos. Only for GIF, which can be either, the number of frames does.
 """
 
 import warnings
@@ -17,9 +17,9 @@ from jaxtyping import UInt8
 from PIL import Image, UnidentifiedImageError
 
 from gblend.pipelines.decoding.clip_builder import DecodedClip
-from gblend.pipelines.decoding.clip_types import PICTURE_EXTENSIONS, ClipFailure, ClipRequest, ClipResult, DecodeLimits
+from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS, ClipFailure, ClipRequest, ClipResult, DecodeLimits
 from gblend.pipelines.decoding.errors import BadSpanError, TooLargeError, UnreadableError
-from gblend.pipelines.decoding.file_contents import A_DAMAGED_FILM, A_PICTURE, describe_file
+from gblend.pipelines.decoding.file_contents import A_DAMAGED_VIDEO, AN_IMAGE, describe_file
 from gblend.pipelines.decoding.frame_sampler import DecodedVideo, Scaler, check_size, check_stored_size
 from gblend.pipelines.decoding.stored_shape import scaled_size
 from gblend.schemas.features import FORMAT_VERSION, RgbSpec
@@ -28,7 +28,7 @@ FORMATS = ("JPEG", "PNG", "WEBP", "GIF", "BMP", "TIFF", "AVIF", "JPEG2000", "PPM
 """Formats that are read, by Pillow's names. Others start programs, or are too rare to be worth the risk."""
 
 ORIENTATION = 0x0112
-"""Exif's number of the field that says how a picture is turned."""
+"""Exif's number of the field that says how an image is turned."""
 
 TURNS = {
     2: Image.Transpose.FLIP_LEFT_RIGHT,
@@ -39,47 +39,47 @@ TURNS = {
     7: Image.Transpose.TRANSVERSE,
     8: Image.Transpose.ROTATE_90,
 }
-"""Orientation -> what makes the picture upright."""
+"""Orientation -> what makes the image upright."""
 
 FEW_BITS = 12
-"""A picture whose levels have so few of 16 bits is nearly black. Cameras and scanners for medicine make such files."""
+"""An image whose levels have so few of 16 bits is nearly black. Cameras and scanners for medicine make such files."""
 
 SPARE = 4
 """A JPEG is decoded at a smaller size if its sides are still so many times as long as stored. On a photo of 10
 megapixels, that changes the stored values by 1 of 256 on average and takes a fifteenth of the time."""
 
 UNREADABLE = {
-    A_PICTURE: "a picture that is damaged at its start; download it again",
-    A_DAMAGED_FILM: "a film, not a picture; end its name as that of one, such as .mp4",
-    None: "no picture, or one that is damaged at its start",
+    AN_IMAGE: "an image that is damaged at its start; download it again",
+    A_DAMAGED_VIDEO: "a video, not an image; end its name as that of one, such as .mp4",
+    None: "no image, or one that is damaged at its start",
 }
-"""What `describe_file` says of a file that has the name of a picture -> what it is then."""
+"""What `describe_file` says of a file that has the name of an image -> what it is then."""
 
 Pixels = UInt8[np.ndarray, "height width 3"]
 """Channels are red, green, blue."""
 
 
-def is_picture(path: str, uri: str, *, format_version: int = FORMAT_VERSION) -> bool:
-    """Tell whether a file is a picture. ``uri`` is its name in the manifest, which a link in ``path`` may lack.
+def is_image(path: str, uri: str, *, format_version: int = FORMAT_VERSION) -> bool:
+    """Tell whether a file is an image. ``uri`` is its name in the manifest, which a link in ``path`` may lack.
 
-    In datasets of formats 3 and 4, every GIF is a film.
+    In datasets of formats 3 and 4, every GIF is a video.
     """
     if uri.lower().endswith(".gif") and format_version > 4:
         with suppress(OSError, SyntaxError, ValueError), Image.open(path, formats=("GIF",)) as image:
             return not getattr(image, "is_animated", False)
     if "." not in uri.rpartition("/")[2]:  # A link that the user named may lead to such a file.
-        return describe_file(path) == A_PICTURE
-    return uri.lower().endswith(PICTURE_EXTENSIONS)
+        return describe_file(path) == AN_IMAGE
+    return uri.lower().endswith(IMAGE_EXTENSIONS)
 
 
-def decode_picture(
+def decode_image(
     path: str, clips: Sequence[ClipRequest], *, rgb: RgbSpec, limits: DecodeLimits
 ) -> Iterator[ClipResult[DecodedClip]]:
-    """Yield the clips of a picture, as `gblend.pipelines.decoding.decode_frames.decode_clips` does those of a film.
+    """Yield the clips of an image, as `gblend.pipelines.decoding.decode_frames.decode_clips` does those of a video.
 
     A clip lasts as long as one stored frame.
     """
-    pixels, notes = read_picture(path, limits, side_px=SPARE * max(rgb.fixed_size_px or (rgb.short_side_px,)))
+    pixels, notes = read_image(path, limits, side_px=SPARE * max(rgb.fixed_size_px or (rgb.short_side_px,)))
     height, width = scaled_size(
         height=pixels.shape[0],
         width=pixels.shape[1],
@@ -96,13 +96,13 @@ def decode_picture(
         no_audio="no-audio-stream",
         notes=notes,
     )
-    late = ClipFailure.from_error(BadSpanError("a picture has no times; leave start and end empty"))
+    late = ClipFailure.from_error(BadSpanError("an image has no times; leave start and end empty"))
     for index, request in enumerate(clips):
         yield ClipResult(index=index, outcome=late if request.start_s else clip)
 
 
-def read_picture(path: str, limits: DecodeLimits, *, side_px: int) -> tuple[Pixels, tuple[str, ...]]:
-    """Return a picture upright and without transparency, and notes for the ledger. The size is checked first.
+def read_image(path: str, limits: DecodeLimits, *, side_px: int) -> tuple[Pixels, tuple[str, ...]]:
+    """Return an image upright and without transparency, and notes for the ledger. The size is checked first.
 
     A JPEG may be decoded at a half, a quarter or an eighth of its size, which is much faster. Its sides are then still
     at least ``side_px`` long.
@@ -111,24 +111,24 @@ def read_picture(path: str, limits: DecodeLimits, *, side_px: int) -> tuple[Pixe
         with warnings.catch_warnings(action="ignore"), Image.open(path, formats=FORMATS) as image:
             check_size(*image.size, limits)
             image.draft(None, (side_px, side_px))
-            # Phones store a second picture, such as one of the depth, in what is a JPEG to everyone else.
+            # Phones store a second image, such as one of the depth, in what is a JPEG to everyone else.
             is_series = image.format != "MPO" and getattr(image, "is_animated", False)
             pixels, notes = _to_rgb(image)
             turn = TURNS.get(_orientation(image))
     except Image.DecompressionBombError as error:
-        raise TooLargeError(f"Pillow reads no picture with so many pixels ({error})") from error
+        raise TooLargeError(f"Pillow reads no image with so many pixels ({error})") from error
     except UnidentifiedImageError as error:
         kind = describe_file(path)
         raise UnreadableError(f"this is {UNREADABLE.get(kind, kind)}") from error
     except (OSError, SyntaxError, ValueError, EOFError) as error:
-        raise UnreadableError(f"the picture is damaged, or of a rare kind: {error}") from error
+        raise UnreadableError(f"the image is damaged, or of a rare kind: {error}") from error
     if turn is not None:
         pixels = np.asarray(Image.fromarray(pixels).transpose(turn))
-    return pixels, (*notes, *(["only the first picture of several in a file stored"] if is_series else []))
+    return pixels, (*notes, *(["only the first image of several in a file stored"] if is_series else []))
 
 
 def _orientation(image: Any) -> int:
-    with suppress(Exception):  # Programs write all kinds of Exif. A picture whose field is damaged stays as it is.
+    with suppress(Exception):  # Programs write all kinds of Exif. An image whose field is damaged stays as it is.
         return int(image.getexif().get(ORIENTATION, 1))
     return 1
 

@@ -1,4 +1,4 @@
-"""The sound of windows: its samples lie at the time of the pictures and of the log-mel."""
+"""The audio of windows: its samples lie at the time of the frames and of the log-mel."""
 
 from dataclasses import replace
 
@@ -21,14 +21,14 @@ WINDOW = InputConfig(frames=4, crop_px=16, mel_frames=40)
 
 @pytest.fixture(scope="module")
 def data(tmp_path_factory) -> str:
-    """Return a dataset of clips of 1.5 s. Picture, log-mel and sound change at the same moment."""
+    """Return a dataset of clips of 1.5 s. Frame, log-mel and audio change at the same moment."""
     frames = np.zeros((15, 20, 24, 3), np.uint8)
     frames[int(CLICK_S * 10) :] = 200
     logmel = np.zeros((150, 40), np.float16)
     logmel[int(CLICK_S * 100) :] = 1
-    sound = np.zeros(24_000, np.int16)
-    sound[int(CLICK_S * RATE_HZ)] = 32767
-    given = {"frames": frames, "logmel": logmel, "waveform": sound}
+    audio = np.zeros(24_000, np.int16)
+    audio[int(CLICK_S * RATE_HZ)] = 32767
+    given = {"frames": frames, "logmel": logmel, "waveform": audio}
     splits = {
         split: [gradient_clip(f"{split}{i}", label=i % 3, **given) for i in range(count)]
         for split, count in (("train", 12), ("val", 3))
@@ -43,39 +43,39 @@ def clips(data: str, window: InputConfig = WINDOW):
 
 
 @pytest.mark.parametrize("alignment", ["stretch", "exact"])
-def test_random_windows_of_sound_pictures_and_log_mel_belong_together(data, alignment):
+def test_random_windows_of_audio_frames_and_log_mel_belong_together(data, alignment):
     loaded = clips(data, replace(WINDOW, mel_alignment=alignment))
     positions = set()
     for seed in range(30):
         arrays = loaded.train[0, (seed,)]["arrays"]
-        sound = arrays["waveform"]
-        assert sound.shape == (1, 6400)
-        assert sound.dtype == np.float32
-        (click,) = np.flatnonzero(sound[0]) if sound.any() else (None,)
+        audio = arrays["waveform"]
+        assert audio.shape == (1, 6400)
+        assert audio.dtype == np.float32
+        (click,) = np.flatnonzero(audio[0]) if audio.any() else (None,)
         after = np.flatnonzero(arrays["logmel"][:, 0])
         if click is None:
             assert len(after) in (0, 40)
             continue
         positions.add(int(click))
-        assert sound[0, click] == 1.0
+        assert audio[0, click] == 1.0
         assert after[0] * RATE_HZ // 100 == click
         bright = np.flatnonzero(arrays["rgb"][:, 0, 0, 0])[0]
-        assert bright * RATE_HZ // 10 == click - 800  # The picture changes 50 ms before the click.
+        assert bright * RATE_HZ // 10 == click - 800  # The frame changes 50 ms before the click.
     assert len(positions) == 4
 
 
 def test_the_window_of_measurements_is_central(data):
-    sound = clips(data).heldout[0, None]["arrays"]["waveform"][0]
-    assert np.flatnonzero(sound).tolist() == [int((CLICK_S - 0.5) * RATE_HZ)]  # Frames 5 to 8 of 15.
+    audio = clips(data).heldout[0, None]["arrays"]["waveform"][0]
+    assert np.flatnonzero(audio).tolist() == [int((CLICK_S - 0.5) * RATE_HZ)]  # Frames 5 to 8 of 15.
 
 
-def test_exact_alignment_gives_as_much_sound_as_log_mel(data):
-    sound = clips(data, replace(WINDOW, mel_alignment="exact", mel_frames=120)).heldout[0, None]["arrays"]["waveform"]
-    assert sound.shape == (1, 19_200)
-    assert np.flatnonzero(sound[0]).tolist() == [4000]
+def test_exact_alignment_gives_as_much_audio_as_log_mel(data):
+    audio = clips(data, replace(WINDOW, mel_alignment="exact", mel_frames=120)).heldout[0, None]["arrays"]["waveform"]
+    assert audio.shape == (1, 19_200)
+    assert np.flatnonzero(audio[0]).tolist() == [4000]
 
 
-def test_a_clip_without_sound_is_marked(data):
+def test_a_clip_without_audio_is_marked(data):
     sample = clips(data).splits["val"][3, None]
     assert sample["present"] == {"rgb": True, "logmel": False, "waveform": False}
     assert not sample["arrays"]["waveform"].any()

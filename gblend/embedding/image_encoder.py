@@ -1,9 +1,9 @@
-"""Pre-trained picture encoders by name, each with the preprocessing that it was trained with.
+"""Pre-trained image encoders by name, each with the preprocessing that it was trained with.
 
     timm:NAME              a model of timm, with weights from the Hugging Face hub or its cache
     timm:FOLDER            the same from a folder with config.json and model.safetensors
-    torchvision:NAME       a picture model of torchvision with its default weights
-    module:callable        your own function or network: uint8 pictures (n, 3, height, width) to features (n, channels)
+    torchvision:NAME       an image model of torchvision with its default weights
+    module:callable        your own function or network: uint8 images (n, 3, height, width) to features (n, channels)
 
 Weights are never unpickled: timm reads safetensors or tensors only, torchvision tensors only.
 """
@@ -16,31 +16,31 @@ from jaxtyping import Float32
 from torch import Tensor, nn
 
 from gblend.config.settings import import_callable
-from gblend.networks.backbones.backbone import PictureFormat, Pictures, checksum_of
+from gblend.networks.backbones.backbone import ImageFormat, Images, checksum_of
 from gblend.networks.backbones.encoder import load_backbone
 
-Features = Float32[Tensor, "picture channel"]
+Features = Float32[Tensor, "image channel"]
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class PictureEncoder:
-    """A frozen encoder of pictures."""
+class ImageEncoder:
+    """A frozen encoder of images."""
 
     name: str
     """As the user gave it."""
     network: Callable[[Tensor], Tensor]
-    """Maps the pictures to features."""
-    format: PictureFormat | None
-    """None if the network takes pictures as they are stored."""
+    """Maps the images to features."""
+    format: ImageFormat | None
+    """None if the network takes images as they are stored."""
     checksum: str
     """SHA-256 of the weights, or of the code of a function without weights."""
 
-    def prepare(self, pictures: Pictures) -> Tensor:
+    def prepare(self, images: Images) -> Tensor:
         """Return the input of the network. This is the part for CPU cores."""
-        return pictures if self.format is None else self.format.apply(pictures)
+        return images if self.format is None else self.format.apply(images)
 
     def encode(self, prepared: Tensor) -> Features:
-        """Return the features of prepared pictures."""
+        """Return the features of prepared images."""
         with torch.inference_mode():
             features = self.network(prepared)
         if not isinstance(features, Tensor) or features.ndim != 2 or len(features) != len(prepared):
@@ -49,7 +49,7 @@ class PictureEncoder:
         return features.float()
 
 
-def load_encoder(name: str, *, device: torch.device | None = None) -> PictureEncoder:
+def load_encoder(name: str, *, device: torch.device | None = None) -> ImageEncoder:
     """Load an encoder by its name."""
     library, _, model = name.partition(":")
     if not model:
@@ -59,18 +59,18 @@ def load_encoder(name: str, *, device: torch.device | None = None) -> PictureEnc
             from torchvision.models import list_models, video  # It takes as long to load as PyTorch itself.
 
             if model in list_models(module=video):
-                raise ValueError(f"{name} does not take single pictures; choose a model for image classification")
+                raise ValueError(f"{name} does not take single images; choose a model for image classification")
         backbone = load_backbone(name)
-        network, picture_format = backbone.network, backbone.format
+        network, image_format = backbone.network, backbone.format
     else:
-        network, picture_format = _own(name), None
+        network, image_format = _own(name), None
     if isinstance(network, nn.Module):
         network = network.eval().requires_grad_(False).to(device or torch.device("cpu"))
-    return PictureEncoder(name=name, network=network, format=picture_format, checksum=checksum_of(network, name))
+    return ImageEncoder(name=name, network=network, format=image_format, checksum=checksum_of(network, name))
 
 
 def _own(name: str) -> Callable[[Tensor], Tensor]:
-    made = import_callable("encoder", name, purpose="no argument, or with pictures")
+    made = import_callable("encoder", name, purpose="no argument, or with images")
     if isinstance(made, type) and issubclass(made, nn.Module):
         return made()
     return made

@@ -1,4 +1,4 @@
-"""Features of sound from small models with random weights, which the tests write or put in place of downloads."""
+"""Features of audio from small models with random weights, which the tests write or put in place of downloads."""
 
 import numpy as np
 import pytest
@@ -7,8 +7,8 @@ import torchaudio
 from torchaudio.pipelines._wav2vec2 import utils as bundle_files
 from transformers import AutoFeatureExtractor, AutoModel, EncodecConfig, EncodecFeatureExtractor, EncodecModel
 
-from gblend.embedding.sound_encoder import load_sound_encoder
-from tests.gblend.sound_models import drop_weights, write_ast, write_clap, write_wav2vec2, write_whisper
+from gblend.embedding.audio_encoder import load_audio_encoder
+from tests.gblend.audio_models import drop_weights, write_ast, write_clap, write_wav2vec2, write_whisper
 from tests.media import tone
 
 pytestmark = pytest.mark.slow
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture(scope="module")
 def folders(tmp_path_factory):
-    """Folders with small models by type, which read sound of the usual length."""
+    """Folders with small models by type, which read audio of the usual length."""
     return {
         "wav2vec2": write_wav2vec2(tmp_path_factory.mktemp("wav2vec2")),
         "whisper": write_whisper(tmp_path_factory.mktemp("whisper"), seconds=30),
@@ -30,7 +30,7 @@ def model_in(folder):
 
 
 def load(folder):
-    return load_sound_encoder(f"transformers:{folder}", device=torch.device("cpu"))
+    return load_audio_encoder(f"transformers:{folder}", device=torch.device("cpu"))
 
 
 @pytest.mark.parametrize(("name", "steps"), [("wav2vec2", 5), ("whisper", 5), ("ast", 5)])
@@ -42,28 +42,28 @@ def test_there_are_fps_vectors_a_second(folders, name, steps):
 
 def test_features_are_the_means_of_those_of_the_model(folders):
     model, extractor = model_in(folders["wav2vec2"])
-    sound = tone(440, seconds=2.0)
+    audio = tone(440, seconds=2.0)
     with torch.inference_mode():
-        inputs = extractor(sound, sampling_rate=16_000, return_tensors="pt")
+        inputs = extractor(audio, sampling_rate=16_000, return_tensors="pt")
         expected = model(**inputs).last_hidden_state[0].numpy()
     halves = [expected[: len(expected) // 2].mean(axis=0), expected[len(expected) // 2 :].mean(axis=0)]
-    np.testing.assert_allclose(load(folders["wav2vec2"]).encode(sound, fps=1.0), halves, atol=1e-5)
+    np.testing.assert_allclose(load(folders["wav2vec2"]).encode(audio, fps=1.0), halves, atol=1e-5)
 
 
 def test_whisper_does_not_see_the_silence_that_it_adds(folders):
     model, extractor = model_in(folders["whisper"])
-    sound = tone(440, seconds=3.0)
+    audio = tone(440, seconds=3.0)
     with torch.inference_mode():
-        features = extractor(sound, sampling_rate=16_000, return_tensors="pt").input_features
+        features = extractor(audio, sampling_rate=16_000, return_tensors="pt").input_features
         expected = model.get_encoder()(features).last_hidden_state[0, :150].mean(dim=0)
-    np.testing.assert_allclose(load(folders["whisper"]).encode(sound, fps=1 / 3), expected[None], atol=1e-5)
+    np.testing.assert_allclose(load(folders["whisper"]).encode(audio, fps=1 / 3), expected[None], atol=1e-5)
 
 
-def test_long_sound_is_encoded_in_pieces(folders):
+def test_long_audio_is_encoded_in_pieces(folders):
     encoder = load(folders["wav2vec2"])
-    sound = tone(440, seconds=25.0)
-    pieces = [encoder.encode(sound[: 20 * 16_000], fps=1.0), encoder.encode(sound[20 * 16_000 :], fps=1.0)]
-    np.testing.assert_array_equal(encoder.encode(sound, fps=1.0), np.concatenate(pieces))
+    audio = tone(440, seconds=25.0)
+    pieces = [encoder.encode(audio[: 20 * 16_000], fps=1.0), encoder.encode(audio[20 * 16_000 :], fps=1.0)]
+    np.testing.assert_array_equal(encoder.encode(audio, fps=1.0), np.concatenate(pieces))
 
 
 def test_a_tiny_clip_has_features(folders):
@@ -96,28 +96,28 @@ def test_a_model_without_weights_that_its_features_need_is_refused(tmp_path):
 def test_the_documented_encoder_of_speech_has_one_checksum(need_hub):
     need_hub("facebook/wav2vec2-base-960h")
     name = "transformers:facebook/wav2vec2-base-960h"
-    first = load_sound_encoder(name, device=torch.device("cpu"))
-    assert first.checksum == load_sound_encoder(name, device=torch.device("cpu")).checksum
+    first = load_audio_encoder(name, device=torch.device("cpu"))
+    assert first.checksum == load_audio_encoder(name, device=torch.device("cpu")).checksum
     assert first.encode(tone(440, seconds=1.0), fps=2.0).shape == (2, 768)
 
 
-def test_of_a_model_with_a_text_tower_the_sound_is_encoded(tmp_path):
+def test_of_a_model_with_a_text_tower_the_audio_is_encoded(tmp_path):
     encoder = load(write_clap(tmp_path))
     model, extractor = model_in(tmp_path)
-    sound = tone(440, seconds=10.0, rate=48_000)
-    inputs = extractor(sound, sampling_rate=48_000, return_tensors="pt")
+    audio = tone(440, seconds=10.0, rate=48_000)
+    inputs = extractor(audio, sampling_rate=48_000, return_tensors="pt")
     with torch.inference_mode():
         expected = model.audio_model(**inputs).pooler_output.numpy()
     assert encoder.sample_rate_hz == 48_000
-    np.testing.assert_allclose(encoder.encode(sound, fps=0.1), expected, atol=1e-5)
-    long = np.concatenate([sound, sound[: 4 * 48_000]])
+    np.testing.assert_allclose(encoder.encode(audio, fps=0.1), expected, atol=1e-5)
+    long = np.concatenate([audio, audio[: 4 * 48_000]])
     np.testing.assert_array_equal(encoder.encode(long, fps=0.1), encoder.encode(long, fps=0.1))
 
 
 def test_a_codec_is_refused_in_one_line(tmp_path):
     EncodecModel(EncodecConfig(num_filters=2, hidden_size=8, codebook_size=8)).save_pretrained(tmp_path)
     EncodecFeatureExtractor().save_pretrained(tmp_path)
-    with pytest.raises(ValueError, match=r"EncodecModel gives no features for sound \(.*\); choose another"):
+    with pytest.raises(ValueError, match=r"EncodecModel gives no features for audio \(.*\); choose another"):
         load(tmp_path).encode(tone(440, seconds=1.0), fps=1.0)
 
 
@@ -159,17 +159,17 @@ def torchaudio_model(request, monkeypatch):
 
 def test_the_features_of_torchaudio_are_the_output_of_the_model(torchaudio_model):
     model, is_large = torchaudio_model
-    sound = tone(440, seconds=2.0) + np.float32(0.1)
-    encoder = load_sound_encoder("torchaudio:WAV2VEC2_BASE", device=torch.device("cpu"))
-    given = torch.from_numpy(sound)[None]
+    audio = tone(440, seconds=2.0) + np.float32(0.1)
+    encoder = load_audio_encoder("torchaudio:WAV2VEC2_BASE", device=torch.device("cpu"))
+    given = torch.from_numpy(audio)[None]
     with torch.inference_mode():
         given = torch.nn.functional.layer_norm(given, given.shape) if is_large else given
         expected = model(given)[0][0].mean(dim=0)
     assert encoder.sample_rate_hz == 16_000
-    np.testing.assert_allclose(encoder.encode(sound, fps=0.5), expected[None], atol=1e-5)
+    np.testing.assert_allclose(encoder.encode(audio, fps=0.5), expected[None], atol=1e-5)
 
 
 @pytest.mark.parametrize("name", ["WAV2VEC9", "Wav2Vec2Bundle", ""])
 def test_an_unknown_bundle_is_refused(name):
-    with pytest.raises(ValueError, match=rf"torchaudio has no sound encoder '{name}'; it has .*WAVLM_BASE"):
-        load_sound_encoder(f"torchaudio:{name}", device=torch.device("cpu"))
+    with pytest.raises(ValueError, match=rf"torchaudio has no audio encoder '{name}'; it has .*WAVLM_BASE"):
+        load_audio_encoder(f"torchaudio:{name}", device=torch.device("cpu"))

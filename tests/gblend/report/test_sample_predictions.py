@@ -3,7 +3,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from gblend.report.sample_clips import answering_run, load_answers, load_samples
+from gblend.report.sample_clips import load_predictions, load_samples, predicting_run
 from gblend.results.comparison import compare_runs
 from gblend.runs.finished_runs import load_run
 from gblend.runs.run_files import HOLDOUT_FILE, OUTPUTS_FILE
@@ -46,10 +46,10 @@ def run(tmp_path):
 
 
 def test_every_head_has_its_predicted_class_and_probability(run, tmp_path):
-    answers = load_answers(run, str(tmp_path / "data"), load_samples(str(tmp_path / "data"), per_split=3))
+    predictions = load_predictions(run, str(tmp_path / "data"), load_samples(str(tmp_path / "data"), per_split=3))
     by_clip = {
         clip: [(a.head, a.predicted_class, round(a.probability, 2), a.right) for a in of]
-        for clip, of in answers.clips.items()
+        for clip, of in predictions.clips.items()
     }
     assert by_clip["test-0"] == [("rgb", "noop", 0.7, True), ("logmel", "noop", 0.5, True)]
     assert by_clip["test-1"] == [("rgb", "left", 0.7, False), ("logmel", "noop", 0.5, False)]
@@ -57,21 +57,21 @@ def test_every_head_has_its_predicted_class_and_probability(run, tmp_path):
 
 
 def test_in_the_training_split_only_held_out_clips_have_predictions(run, tmp_path):
-    answers = load_answers(run, str(tmp_path / "data"), load_samples(str(tmp_path / "data"), per_split=3))
-    assert [clip for clip in answers.clips if clip.startswith("train")] == ["train-1"]
-    assert answers.clips["train-1"][0].predicted_class == "fire"
+    predictions = load_predictions(run, str(tmp_path / "data"), load_samples(str(tmp_path / "data"), per_split=3))
+    assert [clip for clip in predictions.clips if clip.startswith("train")] == ["train-1"]
+    assert predictions.clips["train-1"][0].predicted_class == "fire"
 
 
 def test_data_with_changed_labels_has_no_predictions(run, tmp_path):
     kept = {HELDOUT: outputs([1], [1]), "test": outputs([0, 2, 2], [0, 1, 1])}
     save_outputs(f"{run.directory}/{OUTPUTS_FILE}", {"": kept})
-    answers = load_answers(run, str(tmp_path / "data"), load_samples(str(tmp_path / "data"), per_split=3))
-    assert list(answers.clips) == ["train-1"]
+    predictions = load_predictions(run, str(tmp_path / "data"), load_samples(str(tmp_path / "data"), per_split=3))
+    assert list(predictions.clips) == ["train-1"]
 
 
 @pytest.fixture
 def alarms(tmp_path):
-    """A run on clips with several labels or none. Only its first answer is sure. No test clip has a label."""
+    """A run on clips with several labels or none. Only its first prediction is sure. No test clip has a label."""
     labels = {"train": [[], [], [1]], "test": [None]}
     clips = {split: [gradient_clip(f"{split}-{i}", label=x) for i, x in enumerate(of)] for split, of in labels.items()}
     task = Task(name="alarm", kind="multi", classes=("bell", "horn"))
@@ -91,8 +91,8 @@ def alarms(tmp_path):
 
 
 def test_a_clip_without_classes_is_answered_rightly_if_none_is_likely_and_a_split_may_lack_labels(alarms, tmp_path):
-    answers = load_answers(alarms, str(tmp_path / "data"), load_samples(str(tmp_path / "data"), per_split=3))
-    right = {clip: answer.right for clip, (answer,) in answers.clips.items()}
+    predictions = load_predictions(alarms, str(tmp_path / "data"), load_samples(str(tmp_path / "data"), per_split=3))
+    right = {clip: prediction.right for clip, (prediction,) in predictions.clips.items()}
     assert right == {"train-0": False, "train-1": True, "train-2": True}
 
 
@@ -107,6 +107,6 @@ def test_the_run_is_the_first_seed_of_the_recommended_network(tmp_path, best_sin
             directory = tmp_path / f"{method.replace(':', '-')}-s{seed}"
             write_run(directory, result(method, seed, {head: 0.5}, val={head: val}))
             runs.append(load_run(str(directory)))
-    chosen = answering_run(compare_runs(runs))
+    chosen = predicting_run(compare_runs(runs))
     assert chosen is not None
     assert (chosen.result.method, chosen.result.seed) == (answering, 0)

@@ -1,4 +1,4 @@
-"""Pictures with a text beside each, from the folder to predictions. The colour tells one half, the text the other."""
+"""Images with a text beside each, from the folder to predictions. The colour tells one half, the text the other."""
 
 import json
 from pathlib import Path
@@ -15,9 +15,9 @@ pytestmark = pytest.mark.slow
 RED, BLUE = (200, 0, 0), (0, 0, 200)
 
 
-def colour(pictures):
-    """An encoder of pictures: the mean of each channel."""
-    return pictures.float().mean(dim=(2, 3)) / 255
+def colour(images):
+    """An encoder of images: the mean of each channel."""
+    return images.float().mean(dim=(2, 3)) / 255
 
 
 def letters(texts):
@@ -25,7 +25,7 @@ def letters(texts):
     return [[text.count("a"), text.count("b")] for text in texts]
 
 
-def write_picture(path: Path, rgb, text: str | None) -> str:
+def write_image(path: Path, rgb, text: str | None) -> str:
     path.parent.mkdir(parents=True, exist_ok=True)
     Image.fromarray(np.full((20, 30, 3), rgb, np.uint8)).save(path)
     if text is not None:
@@ -35,10 +35,10 @@ def write_picture(path: Path, rgb, text: str | None) -> str:
 
 @pytest.fixture(scope="module")
 def data(tmp_path_factory) -> Path:
-    root = tmp_path_factory.mktemp("pictures")
+    root = tmp_path_factory.mktemp("images")
     for label, rgb, text in (("red a", RED, "an aal a"), ("red b", RED, "b bb"), ("blue a", BLUE, "aa\x1b[31m a")):
         for at in range(10):
-            write_picture(root / "videos" / label / f"{at}.png", rgb, text if at else None)
+            write_image(root / "videos" / label / f"{at}.png", rgb, text if at else None)
     manifest, made = str(root / "clips.parquet"), root / "data"
     assert main(["manifest", "folder", "--videos", str(root / "videos"), "--out", manifest]) == 0
     places = ["--videos", str(root / "videos"), "--out", str(made)]
@@ -49,7 +49,7 @@ def data(tmp_path_factory) -> Path:
     return made
 
 
-def test_texts_beside_pictures_are_counted_and_shown_without_control_characters(data, capsys):
+def test_texts_beside_images_are_counted_and_shown_without_control_characters(data, capsys):
     capsys.readouterr()
     assert run_job(inspect, [str(data), "--json"]) == 0
     (text,) = json.loads(capsys.readouterr().out)["texts"]
@@ -59,17 +59,17 @@ def test_texts_beside_pictures_are_counted_and_shown_without_control_characters(
     assert "text: 27 of 30 clips have words" in capsys.readouterr().out
 
 
-def test_a_picture_is_predicted_with_the_text_beside_it_and_a_missing_one_is_named(data, tmp_path, capsys):
+def test_an_image_is_predicted_with_the_text_beside_it_and_a_missing_one_is_named(data, tmp_path, capsys):
     run = str(tmp_path / "run")
     flags = ["--method", "equal", "--epochs", "2", "--missing", "zero"]
     assert main(["train", "features", "--data", str(data), "--out", run, *flags]) == 0
     assert "gblend predict" in capsys.readouterr().out
-    files = [write_picture(tmp_path / name, BLUE, text) for name, text in (("a.jpg", "a a a"), ("b.jpg", None))]
+    files = [write_image(tmp_path / name, BLUE, text) for name, text in (("a.jpg", "a a a"), ("b.jpg", None))]
     assert main(["predict", "--run", run, *files]) == 0
-    said = capsys.readouterr()
-    whole, silent = map(json.loads, said.out.splitlines())
+    logged = capsys.readouterr()
+    whole, silent = map(json.loads, logged.out.splitlines())
     assert whole["missing"] == {}
     assert "words" in whole["predictions"]
     assert "words" in silent["missing"]
     assert silent["class"]
-    assert "1 of 2 files have no answer by words: no text in a file beside it, such as photo.txt" in said.err
+    assert "1 of 2 files have no prediction by words: no text in a file beside it, such as photo.txt" in logged.err

@@ -1,4 +1,4 @@
-"""Remedies: what baselines change in the training step. `gblend.training.step` asks each object at its moment.
+"""Hooks: what baselines change in the training step. `gblend.training.step` asks each object at its moment.
 
     method        object            changes
     uncertainty   LearnedWeights    the loss weights (Kendall, Gal, Cipolla, CVPR 2018)
@@ -23,8 +23,8 @@ from gblend.networks import distributed
 from gblend.networks.model import BlendModel, eager
 
 
-class Remedy:
-    """A change of the training step. Remedies override the methods for the moments that concern them."""
+class StepHook:
+    """A change of the training step. Hooks override the methods for the moments that concern them."""
 
     def before_forward(self, model: BlendModel, batch: Batch) -> None:
         """Prepare for a step, before its first forward pass. ``batch`` is this worker's part of the batch."""
@@ -41,7 +41,7 @@ class Remedy:
         """Change the gradients, after the last backward pass. ``noise`` is in the same state on every worker."""
 
 
-class LearnedWeights(Remedy, nn.Module):
+class LearnedWeights(StepHook, nn.Module):
     """Loss weights learned with the network (Kendall, Gal, Cipolla, CVPR 2018).
 
     The weight of head i is exp(-s_i), where s_i is its log-variance, and the loss is the sum of exp(-s_i) L_i + s_i /
@@ -80,7 +80,7 @@ class LearnedWeights(Remedy, nn.Module):
         distributed.average_gradients(self)
 
 
-class Teachers(Remedy):
+class Teachers(StepHook):
     """UMT: encoders learn the features of finished single-modality networks (Du et al., ICML 2023).
 
     The fused head is trained alone. Its loss gets one more term for each modality: ``strength`` times the mean squared
@@ -135,7 +135,7 @@ def feature_distance(features: Tensor, wanted: Tensor) -> Tensor:
     return (features.float() - wanted.float()).square().flatten(1).mean(dim=1).sum()
 
 
-class MMPareto(Remedy):
+class MMPareto(StepHook):
     """MMPareto: one direction for each encoder that serves two losses (Wei and Hu, ICML 2024).
 
     All heads are trained. Each encoder gets a gradient g from the loss of the fused head and a gradient u from the loss
@@ -213,7 +213,7 @@ def _flat(tensors: Sequence[Tensor]) -> Tensor:
     return torch.cat([tensor.reshape(-1) for tensor in tensors])
 
 
-class OgmGe(Remedy):
+class OgmGe(StepHook):
     """OGM-GE: on-the-fly gradient modulation with generalisation enhancement (Peng et al., CVPR 2022).
 
     The method trains the fused head alone and slows the encoder of a modality that is ahead of the others: its gradient

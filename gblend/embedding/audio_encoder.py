@@ -1,9 +1,9 @@
-"""Pre-trained sound encoders by name.
+"""Pre-trained audio encoders by name.
 
     transformers:NAME      a model of the Hugging Face hub or a folder, such as ``facebook/wav2vec2-base-960h``
     torchaudio:BUNDLE      a pipeline of torchaudio, such as ``WAVLM_BASE``
 
-A sound is cut into pieces of the length that the encoder was trained with. Each clip is encoded alone, because padding
+An audio is cut into pieces of the length that the encoder was trained with. Each clip is encoded alone, because padding
 changes the features of most encoders. Weights are read from safetensors or as tensors only, and code of a model's own
 is never run.
 """
@@ -18,8 +18,8 @@ import numpy as np
 import torch
 from jaxtyping import Float32
 
+from gblend.networks.backbones.audio_from_transformers import encode_audio, load_audio_model
 from gblend.networks.backbones.backbone import checksum_of, no_weights
-from gblend.networks.backbones.sound_from_transformers import encode_sound, load_sound_model
 
 CHUNK_S = {"WhisperFeatureExtractor": 30.0, "ASTFeatureExtractor": 10.24, "ClapFeatureExtractor": 10.0}
 """Length of the pieces by class of the feature extractor. It would cut longer ones."""
@@ -30,27 +30,27 @@ LONGEST_CHUNK_S = 20.0
 SHORTEST_S = 0.1
 """Shorter pieces are padded, because the convolutions of some encoders need as much."""
 
-Sound = Float32[np.ndarray, " sample"]
+Audio = Float32[np.ndarray, " sample"]
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class SoundEncoder:
-    """A frozen encoder of sound."""
+class AudioEncoder:
+    """A frozen encoder of audio."""
 
-    network: Callable[[Sound], Float32[np.ndarray, "step channel"]]
-    """Maps a piece of sound to feature vectors at equal distances; one vector if the encoder sums the piece up."""
+    network: Callable[[Audio], Float32[np.ndarray, "step channel"]]
+    """Maps a piece of audio to feature vectors at equal distances; one vector if the encoder sums the piece up."""
     sample_rate_hz: int
     chunk_s: float
     """Length of the pieces."""
     checksum: str
     """SHA-256 of the weights."""
 
-    def encode(self, sound: Sound, *, fps: float) -> Float32[np.ndarray, "step channel"]:
+    def encode(self, audio: Audio, *, fps: float) -> Float32[np.ndarray, "step channel"]:
         """Return ``fps`` feature vectors a second, each the mean over its time."""
         samples = round(self.chunk_s * self.sample_rate_hz)
         parts = []
-        for start in range(0, len(sound), samples):
-            part = sound[start : start + samples]
+        for start in range(0, len(audio), samples):
+            part = audio[start : start + samples]
             part = np.pad(part, (0, max(0, round(SHORTEST_S * self.sample_rate_hz) - len(part))))
             steps = max(1, math.ceil(len(part) / self.sample_rate_hz * fps - 1e-6))
             parts.append(mean_in_bins(self.network(part), steps))
@@ -69,34 +69,34 @@ def mean_in_bins(values: Float32[np.ndarray, "step channel"], bins: int) -> Floa
     return np.stack([values[start : max(end, start + 1)].mean(axis=0) for start, end in pairwise(edges)])
 
 
-def load_sound_encoder(name: str, *, device: torch.device) -> SoundEncoder:
+def load_audio_encoder(name: str, *, device: torch.device) -> AudioEncoder:
     """Load an encoder by its name."""
     library, _, model = name.partition(":")
     if library == "torchaudio":
         return _load_torchaudio(name, model, device)
-    network, extractor = load_sound_model(name)
+    network, extractor = load_audio_model(name)
     kind, rate_hz = type(extractor).__name__, extractor.sampling_rate
     chunk_s = CHUNK_S.get(kind, LONGEST_CHUNK_S)
     network = network.eval().requires_grad_(False).to(device)
 
-    def encode(sound: Sound) -> np.ndarray:
+    def encode(audio: Audio) -> np.ndarray:
         with torch.inference_mode():
-            features = encode_sound(network, extractor, sound).cpu().numpy()
+            features = encode_audio(network, extractor, audio).cpu().numpy()
         if kind != "WhisperFeatureExtractor":
             return features
-        # Whisper reads 30 s, whatever the length of the sound.
-        return features[: math.ceil(len(sound) / (chunk_s * rate_hz) * len(features))]
+        # Whisper reads 30 s, whatever the length of the audio.
+        return features[: math.ceil(len(audio) / (chunk_s * rate_hz) * len(features))]
 
-    return SoundEncoder(network=encode, sample_rate_hz=rate_hz, chunk_s=chunk_s, checksum=checksum_of(network))
+    return AudioEncoder(network=encode, sample_rate_hz=rate_hz, chunk_s=chunk_s, checksum=checksum_of(network))
 
 
-def _load_torchaudio(name: str, model: str, device: torch.device) -> SoundEncoder:
+def _load_torchaudio(name: str, model: str, device: torch.device) -> AudioEncoder:
     """Load a pipeline of torchaudio. The features are those of its last layer, without its classifier."""
     from torchaudio import pipelines  # Other encoders do not need it.
 
     bundles = [key for key, value in vars(pipelines).items() if isinstance(value, pipelines.Wav2Vec2Bundle)]
     if model not in bundles:
-        raise ValueError(f"torchaudio has no sound encoder {model!r}; it has {', '.join(sorted(bundles))}")
+        raise ValueError(f"torchaudio has no audio encoder {model!r}; it has {', '.join(sorted(bundles))}")
     bundle = getattr(pipelines, model)
     try:
         network: Any = bundle.get_model(dl_kwargs={"weights_only": True, "progress": False})
@@ -106,13 +106,13 @@ def _load_torchaudio(name: str, model: str, device: torch.device) -> SoundEncode
     # Models that standardise their input are wrapped. Their last norm is not part of any layer.
     transformer = getattr(network, "model", network).encoder.transformer
 
-    def encode(sound: Sound) -> np.ndarray:
+    def encode(audio: Audio) -> np.ndarray:
         with torch.inference_mode():
-            features = network.extract_features(torch.from_numpy(sound).to(device)[None])[0][-1]
+            features = network.extract_features(torch.from_numpy(audio).to(device)[None])[0][-1]
             features = features if transformer.layer_norm_first else transformer.layer_norm(features)
         return features[0].cpu().numpy()
 
-    return SoundEncoder(
+    return AudioEncoder(
         network=encode,
         sample_rate_hz=int(bundle.sample_rate),
         chunk_s=LONGEST_CHUNK_S,

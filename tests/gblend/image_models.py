@@ -1,4 +1,4 @@
-"""Small networks for pictures and videos with random weights, in folders as the Hugging Face hub has them."""
+"""Small networks for images and videos with random weights, in folders as the Hugging Face hub has them."""
 
 from pathlib import Path
 
@@ -25,7 +25,7 @@ EDGES = {"height": 32, "width": 32}
 CROP = {"size": {"shortest_edge": 32}, "crop_size": EDGES}
 
 
-def write_picture_models(root: Path) -> dict[str, Path]:
+def write_image_models(root: Path) -> dict[str, Path]:
     """Return the folders of the models by their name."""
     torch.manual_seed(0)
     for name in ("test_resnet", "test_vit"):
@@ -89,7 +89,7 @@ def encoder_of(path: str, modality: str = "rgb", **settings) -> PretrainedEncode
     return make_pretrained_encoder(modality, config, in_channels=3 if modality == "rgb" else 2)
 
 
-def pictures(*shape: int) -> torch.Tensor:
+def images(*shape: int) -> torch.Tensor:
     return torch.from_numpy(np.random.default_rng(0).integers(0, 256, (*shape, 3)).astype(np.uint8))
 
 

@@ -1,4 +1,4 @@
-"""Pictures as clips. Every file of these tests shows the same: red on the left, blue on the right."""
+"""Images as clips. Every file of these tests shows the same: red on the left, blue on the right."""
 
 import io
 import struct
@@ -15,7 +15,7 @@ from gblend.schemas.features import FeatureSpec, RgbSpec
 
 RED, BLUE, WHITE = (220, 0, 0), (0, 0, 220), (255, 255, 255)
 PIXELS = np.where(np.arange(80)[None, :, None] < 40, RED, BLUE).repeat(60, axis=0).astype(np.uint8)
-PICTURE = Image.fromarray(PIXELS)
+IMAGE = Image.fromarray(PIXELS)
 
 
 def decode(tmp_path, name, *, version=5, **span) -> Any:
@@ -38,20 +38,20 @@ def exif(orientation):
 
 
 @pytest.mark.parametrize(
-    ("name", "picture", "options"),
+    ("name", "image", "options"),
     [
-        ("a.jpg", PICTURE, {"quality": 95}),
-        ("turned.jpg", PICTURE.transpose(Image.Transpose.ROTATE_90), {"exif": exif(6), "quality": 95}),
-        ("mirrored.png", PICTURE.transpose(Image.Transpose.FLIP_LEFT_RIGHT), {"exif": exif(2)}),
-        ("palette.png", PICTURE.quantize(4), {}),
-        ("print.jpg", PICTURE.convert("CMYK"), {"quality": 95}),
-        ("a.webp", PICTURE, {"lossless": True}),
-        ("a.tif", PICTURE, {}),
-        ("still.gif", PICTURE.quantize(4), {}),
+        ("a.jpg", IMAGE, {"quality": 95}),
+        ("turned.jpg", IMAGE.transpose(Image.Transpose.ROTATE_90), {"exif": exif(6), "quality": 95}),
+        ("mirrored.png", IMAGE.transpose(Image.Transpose.FLIP_LEFT_RIGHT), {"exif": exif(2)}),
+        ("palette.png", IMAGE.quantize(4), {}),
+        ("print.jpg", IMAGE.convert("CMYK"), {"quality": 95}),
+        ("a.webp", IMAGE, {"lossless": True}),
+        ("a.tif", IMAGE, {}),
+        ("still.gif", IMAGE.quantize(4), {}),
     ],
 )
-def test_a_picture_is_one_frame_as_people_see_it(tmp_path, name, picture, options):
-    picture.save(tmp_path / name, **options)
+def test_an_image_is_one_frame_as_people_see_it(tmp_path, name, image, options):
+    image.save(tmp_path / name, **options)
     clip = decode(tmp_path, name)
     (frame,) = frames(clip)
     assert frame.shape == (16, 22, 3)
@@ -59,7 +59,7 @@ def test_a_picture_is_one_frame_as_people_see_it(tmp_path, name, picture, option
     np.testing.assert_allclose(frame[:, -3], [BLUE] * 16, atol=4)
     assert (clip.presence["has_rgb"], clip.presence["frames"], clip.presence["has_audio"]) == (True, 1, False)
     assert clip.batches["flow"]["fields"].to_pylist() == clip.batches["logmel"]["values"].to_pylist() == [None]
-    assert clip.note == "no sound"
+    assert clip.note == "no audio"
 
 
 def test_what_is_transparent_is_white(tmp_path):
@@ -70,7 +70,7 @@ def test_what_is_transparent_is_white(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("bits", "note"), [(16, "no sound"), (12, "nearly black, because it uses 12 of 16 bits or fewer; no sound")]
+    ("bits", "note"), [(16, "no audio"), (12, "nearly black, because it uses 12 of 16 bits or fewer; no audio")]
 )
 def test_gray_of_16_bits_keeps_its_brightness(tmp_path, bits, note):
     levels = np.linspace(0, 2**bits - 1, 80)[None].repeat(60, axis=0).astype(np.uint16)
@@ -80,16 +80,16 @@ def test_gray_of_16_bits_keeps_its_brightness(tmp_path, bits, note):
     assert clip.note == note
 
 
-def test_of_several_pictures_the_first_is_stored_but_an_animated_gif_is_a_film(tmp_path):
-    others = {"save_all": True, "append_images": [PICTURE.rotate(180)], "duration": 200}
+def test_of_several_images_the_first_is_stored_but_an_animated_gif_is_a_video(tmp_path):
+    others = {"save_all": True, "append_images": [IMAGE.rotate(180)], "duration": 200}
     for name in ("a.webp", "a.gif"):
-        PICTURE.save(tmp_path / name, **others)
-    assert decode(tmp_path, "a.webp").note == "only the first picture of several in a file stored; no sound"
+        IMAGE.save(tmp_path / name, **others)
+    assert decode(tmp_path, "a.webp").note == "only the first image of several in a file stored; no audio"
     assert decode(tmp_path, "a.gif").presence["frames"] == 6
 
 
-def test_older_datasets_have_every_gif_as_a_film(tmp_path):
-    PICTURE.quantize(4).save(tmp_path / "a.gif")
+def test_older_datasets_have_every_gif_as_a_video(tmp_path):
+    IMAGE.quantize(4).save(tmp_path / "a.gif")
     assert decode(tmp_path, "a.gif", version=4).presence["frames"] == 2
 
 
@@ -107,7 +107,7 @@ def png(width, height):
 
 def jpeg():
     data = io.BytesIO()
-    PICTURE.save(data, "JPEG")
+    IMAGE.save(data, "JPEG")
     return data.getvalue()
 
 
@@ -121,11 +121,11 @@ def jpeg():
         ("empty.jpg", b"", "unreadable", "empty"),
         ("page.jpg", b"<html>404</html>", "unreadable", "a web page"),
         ("phone.jpg", b"\0\0\0\x18ftypheic" + bytes(99), "unreadable", "HEIC; convert it to .jpg"),
-        ("film.jpg", b"\0\0\0\x18ftypisom" + bytes(99), "unreadable", "a film, not a picture"),
-        ("film.mp4", png(8, 8), "unreadable", "a picture, not a video"),
+        ("video.jpg", b"\0\0\0\x18ftypisom" + bytes(99), "unreadable", "a video, not an image"),
+        ("video.mp4", png(8, 8), "unreadable", "an image, not a video"),
     ],
 )
-def test_a_bad_picture_is_a_failure_in_one_line(tmp_path, name, data, reason, message):
+def test_a_bad_image_is_a_failure_in_one_line(tmp_path, name, data, reason, message):
     (tmp_path / name).write_bytes(data)
     failure = decode(tmp_path, name)
     assert isinstance(failure, ClipFailure)
@@ -133,6 +133,6 @@ def test_a_bad_picture_is_a_failure_in_one_line(tmp_path, name, data, reason, me
     assert message in failure.message
 
 
-def test_a_picture_has_no_times(tmp_path):
-    PICTURE.save(tmp_path / "a.png")
+def test_an_image_has_no_times(tmp_path):
+    IMAGE.save(tmp_path / "a.png")
     assert "leave start and end empty" in decode(tmp_path, "a.png", start_s=3.0).message

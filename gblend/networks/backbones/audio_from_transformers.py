@@ -1,4 +1,4 @@
-"""Sound encoders of transformers. Weights come from safetensors only, and a model's own code never runs."""
+"""Audio encoders of transformers. Weights come from safetensors only, and a model's own code never runs."""
 
 import json
 import math
@@ -19,7 +19,7 @@ from gblend.networks.backbones.from_transformers import (
     load_model,
 )
 
-Sounds = Float32[Tensor, "clip sample"]
+Waveforms = Float32[Tensor, "clip sample"]
 """Samples from -1 to 1."""
 
 WITHOUT_MASKS = {"mask_time_prob": 0.0, "mask_feature_prob": 0.0, "layerdrop": 0.0, "encoder_layerdrop": 0.0}
@@ -27,8 +27,8 @@ WITHOUT_MASKS = {"mask_time_prob": 0.0, "mask_feature_prob": 0.0, "layerdrop": 0
 a restart would change them, and workers that skip different layers could not average their gradients."""
 
 
-class SoundFeatures(nn.Module):
-    """A sound encoder that returns one feature vector per clip: its own summary, or the mean over time."""
+class AudioFeatures(nn.Module):
+    """An audio encoder that returns one feature vector per clip: its own summary, or the mean over time."""
 
     def __init__(self, model: nn.Module, extractor: Any) -> None:
         super().__init__()
@@ -41,7 +41,7 @@ class SoundFeatures(nn.Module):
         with torch.autocast(x.device.type, enabled=False):
             prepared = self._prepare(x[:, 0].float(), self._extractor)
         features = features_of(self.model(prepared))
-        # Whisper reads 30 s, whatever the length of the sound.
+        # Whisper reads 30 s, whatever the length of the audio.
         samples = x.shape[2]
         steps = math.ceil(features.shape[1] * samples / getattr(self._extractor, "n_samples", samples))
         return features[:, :steps].mean(dim=1)
@@ -53,22 +53,22 @@ def features_of(outputs: Any) -> Float32[Tensor, "clip step channel"]:
     return outputs.last_hidden_state if pooled is None else pooled[:, None]
 
 
-def encode_sound(network: Any, extractor: Any, sound: Any) -> Float32[Tensor, "step channel"]:
-    """Return the features of a sound, prepared by the library itself.
+def encode_audio(network: Any, extractor: Any, audio: Any) -> Float32[Tensor, "step channel"]:
+    """Return the features of an audio, prepared by the library itself.
 
     Codecs and translators give none, because they have other outputs, or need other inputs.
     """
-    inputs = extractor(sound, sampling_rate=extractor.sampling_rate, return_tensors="pt").to(network.device)
+    inputs = extractor(audio, sampling_rate=extractor.sampling_rate, return_tensors="pt").to(network.device)
     try:
         return features_of(network(**inputs))[0]
     except (AttributeError, RuntimeError, TypeError) as error:
         raise ValueError(
-            f"{type(network).__name__} gives no features for sound ({one_line(error)}); choose another encoder"
+            f"{type(network).__name__} gives no features for audio ({one_line(error)}); choose another encoder"
         ) from error
 
 
-def load_sound_backbone(name: str, *, architecture: Mapping[str, Any] | None = None) -> Backbone:
-    """Load a sound encoder, ``transformers:NAME`` or ``transformers:FOLDER``.
+def load_audio_backbone(name: str, *, architecture: Mapping[str, Any] | None = None) -> Backbone:
+    """Load an audio encoder, ``transformers:NAME`` or ``transformers:FOLDER``.
 
     With ``architecture``, which is `Backbone.architecture` of the same network, it has random weights, and nothing is
     read or downloaded.
@@ -76,22 +76,22 @@ def load_sound_backbone(name: str, *, architecture: Mapping[str, Any] | None = N
     if architecture is not None:
         transformers = import_transformers()
         config = config_from_json(architecture["config"])
-        network = _sound_tower(transformers.AutoModel.from_config(config))
+        network = _audio_tower(transformers.AutoModel.from_config(config))
         kind = architecture["extractor"]["feature_extractor_type"]
         if kind not in PREPARATIONS:
             raise ValueError(f"the checkpoint names an unknown feature extractor, {kind!r}; train the run again")
         extractor = getattr(transformers, kind).from_dict(dict(architecture["extractor"]))
     else:
-        network, extractor = load_sound_model(name, **WITHOUT_MASKS)
+        network, extractor = load_audio_model(name, **WITHOUT_MASKS)
         config = network.config
         if type(extractor).__name__ not in PREPARATIONS:
-            encode_sound(network, extractor, np.zeros(extractor.sampling_rate, np.float32))  # What `embed` would do.
+            encode_audio(network, extractor, np.zeros(extractor.sampling_rate, np.float32))  # What `embed` would do.
             raise ValueError(
                 f"model.encoders.waveform cannot be {name!r}, whose input only {type(extractor).__name__} can compute; "
                 "store its features with `gblend embed`, or choose wav2vec 2.0, HuBERT, WavLM, Whisper or AST"
             )
     return Backbone(
-        network=SoundFeatures(network, extractor),
+        network=AudioFeatures(network, extractor),
         output_dim=config.hidden_size,
         format=None,
         sample_rate_hz=extractor.sampling_rate,
@@ -99,8 +99,8 @@ def load_sound_backbone(name: str, *, architecture: Mapping[str, Any] | None = N
     )
 
 
-def load_sound_model(name: str, **settings: Any) -> tuple[Any, Any]:
-    """Load the part of a model that reads sound, with its weights, and its feature extractor.
+def load_audio_model(name: str, **settings: Any) -> tuple[Any, Any]:
+    """Load the part of a model that reads audio, with its weights, and its feature extractor.
 
     ``settings`` replace those of the model, which ignores what it does not have.
     """
@@ -110,26 +110,26 @@ def load_sound_model(name: str, **settings: Any) -> tuple[Any, Any]:
         network, missing = load_model(model, lambda config: transformers.AutoModel, **settings)
     except Exception as error:
         raise ValueError(no_weights(name, error)) from error
-    no_sound = f"{name} does not encode sound; for pictures, name an encoder of timm"
+    no_audio = f"{name} does not encode audio; for images, name an encoder of timm"
     try:
         extractor = transformers.AutoFeatureExtractor.from_pretrained(model, trust_remote_code=False)
     except (ValueError, OSError) as error:
-        raise ValueError(no_sound) from error
+        raise ValueError(no_audio) from error
     if not hasattr(extractor, "sampling_rate"):
-        raise ValueError(no_sound)
-    tower = _sound_tower(network)
+        raise ValueError(no_audio)
+    tower = _audio_tower(network)
     if missing:
-        features = encode_sound(tower, extractor, np.zeros(extractor.sampling_rate, np.float32))
+        features = encode_audio(tower, extractor, np.zeros(extractor.sampling_rate, np.float32))
         clear_unused(network, missing, used_by(features, network), name=name)
     return tower, extractor
 
 
-def _sound_tower(network: Any) -> Any:
-    """Return the part of a model that reads sound, without a decoder or a tower for text."""
+def _audio_tower(network: Any) -> Any:
+    """Return the part of a model that reads audio, without a decoder or a tower for text."""
     return network.get_encoder() if network.config.is_encoder_decoder else getattr(network, "audio_model", network)
 
 
-def standardise(sounds: Sounds, extractor: Any) -> Sounds:
+def standardise(waveforms: Waveforms, extractor: Any) -> Waveforms:
     """Return what wav2vec 2.0, HuBERT and WavLM read: samples, for some models with mean 0 and variance 1 per clip.
 
     >>> from types import SimpleNamespace
@@ -137,35 +137,35 @@ def standardise(sounds: Sounds, extractor: Any) -> Sounds:
     [[-1.0, 1.0]]
     """
     if not extractor.do_normalize:
-        return sounds
-    variance, mean = torch.var_mean(sounds, dim=1, correction=0, keepdim=True)
-    return (sounds - mean) / torch.sqrt(variance + 1e-7)
+        return waveforms
+    variance, mean = torch.var_mean(waveforms, dim=1, correction=0, keepdim=True)
+    return (waveforms - mean) / torch.sqrt(variance + 1e-7)
 
 
-def whisper_log_mel(sounds: Sounds, extractor: Any) -> Float32[Tensor, "clip mel time"]:
-    """Return the log-mel that Whisper reads. Silence fills the sound up to 30 seconds."""
-    _require_at_most(extractor.n_samples, sounds, extractor)
-    padded = F.pad(sounds, (0, extractor.n_samples - sounds.shape[1]))
-    window = torch.hann_window(extractor.n_fft, device=sounds.device)
+def whisper_log_mel(waveforms: Waveforms, extractor: Any) -> Float32[Tensor, "clip mel time"]:
+    """Return the log-mel that Whisper reads. Silence fills the audio up to 30 seconds."""
+    _require_at_most(extractor.n_samples, waveforms, extractor)
+    padded = F.pad(waveforms, (0, extractor.n_samples - waveforms.shape[1]))
+    window = torch.hann_window(extractor.n_fft, device=waveforms.device)
     spectra = torch.stft(padded, extractor.n_fft, extractor.hop_length, window=window, return_complex=True)
-    filters = torch.from_numpy(extractor.mel_filters).float().to(sounds.device, non_blocking=True)
+    filters = torch.from_numpy(extractor.mel_filters).float().to(waveforms.device, non_blocking=True)
     log_mel = (filters.T @ spectra[..., :-1].abs().square()).clamp(min=1e-10).log10()
     floor = log_mel.amax(dim=(1, 2), keepdim=True) - 8.0
     return (torch.maximum(log_mel, floor) + 4.0) / 4.0
 
 
-def ast_log_mel(sounds: Sounds, extractor: Any) -> Float32[Tensor, "clip time mel"]:
+def ast_log_mel(waveforms: Waveforms, extractor: Any) -> Float32[Tensor, "clip time mel"]:
     """Return the log-mel that the Audio Spectrogram Transformer reads. Zeros fill it up to its fixed length."""
     from torchaudio.compliance import kaldi  # Other encoders do not need it.
 
-    _require_at_most(extractor.max_length * extractor.sampling_rate // 100, sounds, extractor)  # Every 10 ms.
+    _require_at_most(extractor.max_length * extractor.sampling_rate // 100, waveforms, extractor)  # Every 10 ms.
     settings = {"sample_frequency": extractor.sampling_rate, "num_mel_bins": extractor.num_mel_bins}
-    log_mel = torch.stack([kaldi.fbank(sound[None], window_type="hanning", **settings) for sound in sounds])
+    log_mel = torch.stack([kaldi.fbank(audio[None], window_type="hanning", **settings) for audio in waveforms])
     log_mel = F.pad(log_mel, (0, 0, 0, extractor.max_length - log_mel.shape[1]))
     return (log_mel - extractor.mean) / (2 * extractor.std) if extractor.do_normalize else log_mel
 
 
-PREPARATIONS: Mapping[str, Callable[[Sounds, Any], Tensor]] = {
+PREPARATIONS: Mapping[str, Callable[[Waveforms, Any], Tensor]] = {
     "Wav2Vec2FeatureExtractor": standardise,
     "WhisperFeatureExtractor": whisper_log_mel,
     "ASTFeatureExtractor": ast_log_mel,
@@ -174,10 +174,10 @@ PREPARATIONS: Mapping[str, Callable[[Sounds, Any], Tensor]] = {
 but for whole batches on the device of the network. ``extractor`` is the feature extractor with its settings."""
 
 
-def _require_at_most(samples: int, sounds: Sounds, extractor: Any) -> None:
+def _require_at_most(samples: int, waveforms: Waveforms, extractor: Any) -> None:
     """Raise ``ValueError`` if the sounds are longer than what the network reads."""
-    if sounds.shape[1] > samples:
-        longest_s, window_s = (count / extractor.sampling_rate for count in (samples, sounds.shape[1]))
+    if waveforms.shape[1] > samples:
+        longest_s, window_s = (count / extractor.sampling_rate for count in (samples, waveforms.shape[1]))
         raise ValueError(
             f"the encoder of waveform reads at most {longest_s:g} s, and the windows have {window_s:g} s; lower "
             "--input.frames or --input.frame-step, or --input.mel-frames with --input.mel-alignment exact"
