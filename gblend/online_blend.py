@@ -68,7 +68,7 @@ class OnlineBlend:
     ...         self.audio, self.image = nn.Linear(4, 2), nn.Linear(4, 2)
     ...
     ...     def forward(self, x):
-    ...         return {"sound": self.audio(x), "image": self.image(x)}
+    ...         return {"audio": self.audio(x), "image": self.image(x)}
     >>> def batches(count):
     ...     return [(torch.randn(20, 4), torch.randint(2, (20,))) for _ in range(count)]
     >>> training, heldout = batches(3), batches(2)
@@ -84,7 +84,7 @@ class OnlineBlend:
     >>> for epoch in range(6):
     ...     weights = blend.weights_at(epoch, network)  # then train an epoch with these weights
     >>> list(weights), round(sum(weights.values()), 6)
-    (['sound', 'image'], 1.0)
+    (['audio', 'image'], 1.0)
     >>> [(estimate.epoch, estimate.probe_epochs) for estimate in blend.estimates]
     [(0, 3), (3, 2), (5, 1)]
     """

@@ -206,7 +206,7 @@ def example_file(data: str) -> str:
     info = find_dataset_info(data)
     shard = next((shard.name for shard in info.shards if shard.clips), "") if info is not None else ""
     uris = read_shard_table(Store(data), shard, CLIPS_FILE)["uri"].to_pylist() if shard else []
-    for name, extensions in ((EXAMPLE_IMAGE, IMAGE_EXTENSIONS), ("sound.wav", AUDIO_EXTENSIONS)):
+    for name, extensions in ((EXAMPLE_IMAGE, IMAGE_EXTENSIONS), ("audio.wav", AUDIO_EXTENSIONS)):
         if uris and all(uri.lower().endswith(extensions) for uri in uris):
             return name
     return "video.mp4"

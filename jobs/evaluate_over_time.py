@@ -105,7 +105,7 @@ def evaluate_over_time(
     sources = [Source(name=path, root=absolute(videos), uri=path) for path in truth]
     curves: dict[str, Curves] = {}
     failed: dict[str, str] = {}
-    with progress("evaluate", "films", total=len(sources)) as shown:
+    with progress("evaluate", "videos", total=len(sources)) as shown:
         for source, prediction in predict_videos(sources, predictor, total=len(sources), step=shown.step):
             if isinstance(prediction.curves, ClipFailure):
                 failed[source.name] = prediction.curves.message

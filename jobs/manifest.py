@@ -104,7 +104,7 @@ def _events(
     videos = measured_videos(flags.videos, files.to_pylist(), frame_rate=frame_rate)
     found = read_events(annotations, videos=videos, tiers=tiers, bad_rows=flags.bad_rows)
     copies = look_for_copies(flags.videos, files)
-    with progress(f"measure {len(found.videos)} videos", "films") as shown:
+    with progress(f"measure {len(found.videos)} videos", "videos") as shown:
         for at, name in enumerate(found.videos, start=1):
             if path := videos.find(name):
                 videos.length_s(path)

@@ -270,7 +270,7 @@ def predict_source(
     prediction = predict_clip(trained, clip, views)
     if not prediction.probabilities:
         why = "; ".join(f"{name}: {reason}" for name, reason in prediction.missing.items())
-        return {"file": source.name, "error": f"no head can prediction ({why})", "reason": "missing-modality"}
+        return {"file": source.name, "error": f"no head can predict ({why})", "reason": "missing-modality"}
     predictions = {name: likeliest(name, prediction, trained, top) for name in prediction.probabilities}
     return {
         **main_prediction(predictions, trained),

@@ -1,6 +1,6 @@
 """File formats of a dataset, for preprocessing and training: Arrow schemas, JSON documents and feature settings."""
 
-from gblend.aliases import old_names, replace_package
+from gblend import aliases
 from gblend.schemas.checks import require_schema
 from gblend.schemas.features import MODALITIES, FeatureSpec, FlowSpec, LogmelSpec, Modality, RgbSpec
 from gblend.schemas.layout import DatasetInfo, ShardDone, ShardEntry, feature_file, shard_name
@@ -35,7 +35,7 @@ __all__ = [
     "tensor_schema",
 ]
 
-__getattr__ = old_names("gblend.schemas")
+__getattr__ = aliases.old_names("gblend.schemas")
 
 if __name__ == "schemas":  # Imported by the name it had in release 0.1.0.
-    replace_package(__name__)
+    aliases.replace_package(__name__)

@@ -38,5 +38,5 @@ def write_event_video(path: Path, events: Sequence[tuple[float, float, str]], *,
         return np.clip(levels[i] + noise, 0, 255).astype(np.uint8)
 
     return write_media(
-        path, pts_s=steady(seconds, FPS), frame=frame, audio=audio, video_codec="libx264", audio_codec="aac"
+        path, pts_s=steady(seconds, FPS), image=frame, waveform=audio, video_codec="libx264", audio_codec="aac"
     )

@@ -88,7 +88,7 @@ def ordinary_clip(path: Path, *, seconds: float = 0.8, hz: float = 440.0) -> Pat
         path,
         pts_s=steady(seconds),
         image=_small_moving_square,
-        audio=tone(hz, seconds=seconds),
+        waveform=tone(hz, seconds=seconds),
         video_codec="libx264",
         audio_codec="aac",
     )

@@ -3,7 +3,7 @@
     transformers:NAME      a model of the Hugging Face hub or a folder, such as ``facebook/wav2vec2-base-960h``
     torchaudio:BUNDLE      a pipeline of torchaudio, such as ``WAVLM_BASE``
 
-An audio is cut into pieces of the length that the encoder was trained with. Each clip is encoded alone, because padding
+The audio is cut into pieces of the length that the encoder was trained with. Each clip is encoded alone, because padding
 changes the features of most encoders. Weights are read from safetensors or as tensors only, and code of a model's own
 is never run.
 """

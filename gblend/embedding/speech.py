@@ -21,7 +21,7 @@ from gblend.schemas.features import FeatureSpec
 from gblend.storage.flac import from_flac
 
 SILENCE = 1e-3
-"""Largest level of an audio that needs no recogniser: -60 dB."""
+"""Largest level of audio that needs no recogniser: -60 dB."""
 
 WHISPER_DECODING = 2
 """Revision of the rules in `gblend.embedding.whisper`. It is part of a Whisper's checksum, so raise it whenever the

@@ -37,7 +37,7 @@ def forward_batch(network: nn.Module, batch: Any) -> LogitsAndLabels:
 
     >>> class Net(nn.Module):
     ...     def forward(self, audio, image):
-    ...         return {"sound": audio, "image": image}
+    ...         return {"audio": audio, "image": image}
     >>> logits, labels = forward_batch(Net(), (torch.zeros(4, 2), torch.ones(4, 2), torch.tensor([0, 1, 0, 1])))
     >>> logits["image"].shape, labels.tolist()
     (torch.Size([4, 2]), [0, 1, 0, 1])

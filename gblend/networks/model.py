@@ -197,8 +197,8 @@ class BlendModel(nn.Module):
             mask = present[name]
             ((_, features),) = expert.read(inputs, None if mask is None else {name: mask})
             logits = expert.heads[name](features)
-            predictions = fused[name]
-            total = total + (logits if predictions is None else _keep(predictions, logits))
+            counted = fused[name]
+            total = total + (logits if counted is None else _keep(counted, logits))
         return total
 
     def compile_parts(self) -> None:

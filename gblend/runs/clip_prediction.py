@@ -135,12 +135,12 @@ def _embed(
 def predict(trained: TrainedNetwork, clip: StoredClip, views: Views) -> Prediction:
     """Predict one clip from some of its windows."""
     predictions = predict_clips(trained, [clip], views=views, spec=trained.inputs.features)
-    has_prediction = {name: np.exp(by.log_probs[0]) for name, by in predictions.items() if by.has_prediction[0]}
-    probabilities = {name: values for name, values in has_prediction.items() if np.isfinite(values).all()}
+    predicted = {name: np.exp(by.log_probs[0]) for name, by in predictions.items() if by.has_prediction[0]}
+    probabilities = {name: values for name, values in predicted.items() if np.isfinite(values).all()}
     return Prediction(
         probabilities=probabilities,
         missing={
-            name: DIVERGED if name in has_prediction else why_missing(branch_of(name), clip, trained)
+            name: DIVERGED if name in predicted else why_missing(branch_of(name), clip, trained)
             for name in predictions
             if name not in probabilities
         },

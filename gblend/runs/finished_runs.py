@@ -80,7 +80,7 @@ def load_run(directory: str, predict_by: str | None = None, measure_by: str | No
     if not exists(directory):
         raise ValueError(f"{directory} does not exist; give a run directory or a comparison directory")
     if not exists(f"{base}/{RESULT_FILE}"):
-        raise ValueError(f"{directory} holds no result.json; {_hook(base)}")
+        raise ValueError(f"{directory} holds no result.json; {_hint(base)}")
     result = read_result(f"{base}/{RESULT_FILE}")
     config = read_object(f"{base}/{CONFIG_FILE}") if exists(f"{base}/{CONFIG_FILE}") else {}
     chosen = {PREDICT_BY: predict_by, **({} if measure_by is None else {MEASURE_BY: measure_by})}
@@ -143,7 +143,7 @@ def unfinished_runs(directory: str) -> tuple[str, ...]:
     return tuple(name for name in run_names(directory) if not exists(f"{base}/runs/{name}/{RESULT_FILE}"))
 
 
-def _hook(base: str) -> str:
+def _hint(base: str) -> str:
     """Describe what to give in place of a directory that is not a finished run.
 
     For a comparison, suggest one of its finished runs, if possible one with a network.

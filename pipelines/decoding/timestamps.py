@@ -287,7 +287,7 @@ def look_ahead(
     frame or lacks them.
 
     >>> stamps = {"I0": (0, -1), "P3": (3, 0), "B1": (1, 1), "B2": (2, 2)}
-    >>> for packet, on_screen in look_ahead(["I0", "P3", "sound", "B1", "B2"], lambda p: stamps.get(p) and
+    >>> for packet, on_screen in look_ahead(["I0", "P3", "audio", "B1", "B2"], lambda p: stamps.get(p) and
     ...                                     FrameTimes(*stamps[p])):
     ...     print(packet, on_screen and tuple(on_screen))
     I0 (0, 1)

@@ -14,12 +14,12 @@ class Net(nn.Module):
         super().__init__()
         self.audio, self.image = nn.Sequential(nn.Linear(5, 8), nn.ReLU()), nn.Sequential(nn.Linear(3, 8), nn.ReLU())
         self.norm, self.dropout = nn.BatchNorm1d(16), nn.Dropout(0.3)
-        self.heads = nn.ModuleDict({"sound": nn.Linear(8, 3), "image": nn.Linear(8, 3), "fused": nn.Linear(16, 3)})
+        self.heads = nn.ModuleDict({"audio": nn.Linear(8, 3), "image": nn.Linear(8, 3), "fused": nn.Linear(16, 3)})
 
     def forward(self, audio, image):
         audio_features, image_features = self.audio(audio), self.image(image)
         fused_features = self.dropout(self.norm(torch.cat([audio_features, image_features], dim=1)))
-        features = {"sound": audio_features, "image": image_features, "fused": fused_features}
+        features = {"audio": audio_features, "image": image_features, "fused": fused_features}
         return {name: head(features[name]) for name, head in self.heads.items()}
 
 

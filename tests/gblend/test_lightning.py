@@ -132,7 +132,7 @@ def test_the_examples_of_the_library_page_run_as_they_are_printed():
     names: dict = {}
     for example in re.findall(r"```python\n(.*?)```", page, flags=re.DOTALL):
         exec(compile(example, "library.md", "exec"), names)
-    assert set(names["module"].loss_weights) == {"sound", "image", "fused"}
+    assert set(names["module"].loss_weights) == {"audio", "image", "fused"}
 
 
 def test_without_lightning_the_hint_is_named(monkeypatch):

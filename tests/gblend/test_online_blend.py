@@ -16,7 +16,7 @@ from gblend.estimation.custom_network import forward_batch, measure_samples
 from gblend.training.step import preserve_random_state
 from tests.gblend.custom_loop import HELDOUT, TRAINING, fit, net
 
-HEADS = ("sound", "image", "fused")
+HEADS = ("audio", "image", "fused")
 EPOCHS = 4
 
 
@@ -126,16 +126,16 @@ def test_probes_of_one_estimate_share_random_numbers_and_other_estimates_differ(
 
 def test_probes_are_copies_in_training_mode_and_the_network_stays_unchanged():
     network = net().eval()
-    network.heads["sound"].weight.grad = torch.ones(3, 8)
+    network.heads["audio"].weight.grad = torch.ones(3, 8)
     seen = []
 
     def train(branch, probe):
-        seen.append((branch.training, branch.heads["sound"].weight.grad))
+        seen.append((branch.training, branch.heads["audio"].weight.grad))
 
     online(train).weights_at(0, network)
     assert seen == [(True, None)] * 3
     assert not network.training
-    assert torch.equal(network.heads["sound"].weight.grad, torch.ones(3, 8))
+    assert torch.equal(network.heads["audio"].weight.grad, torch.ones(3, 8))
 
 
 def test_a_probe_does_not_train_parameters_that_its_head_does_not_use():
@@ -146,21 +146,21 @@ def test_a_probe_does_not_train_parameters_that_its_head_does_not_use():
         probed[probe.head] = branch
 
     online(train).weights_at(0, network)
-    assert torch.equal(probed["sound"].image[0].weight, network.image[0].weight)
-    assert not torch.equal(probed["sound"].audio[0].weight, network.audio[0].weight)
+    assert torch.equal(probed["audio"].image[0].weight, network.image[0].weight)
+    assert not torch.equal(probed["audio"].audio[0].weight, network.audio[0].weight)
 
 
 def test_of_a_blend_model_only_the_branch_is_copied():
     branches = {}
-    batches = [({"sound": audio, "image": image}, labels) for audio, image, labels in DataLoader(TRAINING, 16)]
+    batches = [({"audio": audio, "image": image}, labels) for audio, image, labels in DataLoader(TRAINING, 16)]
     blend = online(
         lambda branch, probe: branches.update({probe.head: branch}), train_batches=batches, valid_batches=batches
     )
     blend.weights_at(0, blend_model())
     assert {head: branch.modalities for head, branch in branches.items()} == {
-        "sound": ("sound",),
+        "audio": ("audio",),
         "image": ("image",),
-        "fused": ("sound", "image"),
+        "fused": ("audio", "image"),
     }
 
 
@@ -189,7 +189,7 @@ def test_a_sample_can_be_excluded_for_a_single_head():
     def forward(network, batch):
         audio, image, labels = batch
         silent = audio[:, 0] < 0
-        by_head = {"sound": labels.masked_fill(silent, -1), "image": labels, "fused": labels}
+        by_head = {"audio": labels.masked_fill(silent, -1), "image": labels, "fused": labels}
         return network(audio, image), by_head
 
     blend = online(forward=forward)
@@ -204,7 +204,7 @@ def test_a_zero_one_loss_gives_o_and_g_of_error_rates():
     network = net()
     blend.weights_at(0, network)
     with torch.no_grad():
-        wrong = network.eval()(*HELDOUT.tensors[:2])["sound"].argmax(dim=1) != HELDOUT.tensors[2]
+        wrong = network.eval()(*HELDOUT.tensors[:2])["audio"].argmax(dim=1) != HELDOUT.tensors[2]
     assert blend.estimates[0].start_valid[0] == pytest.approx(wrong.float().mean().item())
 
 
@@ -240,15 +240,13 @@ def test_a_loss_that_is_a_mean_is_refused():
 
 def test_a_network_that_predicts_with_a_tensor_is_refused():
     batches = [(torch.zeros(4, 5), torch.zeros(4, dtype=torch.int64))]
-    refused(
-        "the network must predict with a dict", network=nn.Linear(5, 3), train_batches=batches, valid_batches=batches
-    )
+    refused("the network must return a dict", network=nn.Linear(5, 3), train_batches=batches, valid_batches=batches)
 
 
 @pytest.mark.parametrize("nested", [False, True])
 def test_batches_can_be_dicts_with_the_inputs_by_name(nested):
     def as_dicts(data):
-        names = ("sound", "image", "labels")
+        names = ("audio", "image", "labels")
         batches = [dict(zip(names, batch, strict=True)) for batch in DataLoader(data, 16)]
         if nested:  # as those of ClipDataset
             return [{"label": batch.pop("labels"), "inputs": batch, "clip_id": ["a"]} for batch in batches]
@@ -262,7 +260,7 @@ def test_batches_can_be_dicts_with_the_inputs_by_name(nested):
 
 
 def test_a_dict_without_labels_is_refused():
-    batches = [{"sound": torch.zeros(4, 5), "target": torch.zeros(4)}]
+    batches = [{"audio": torch.zeros(4, 5), "target": torch.zeros(4)}]
     refused("a batch is a dict without labels; it has audio, target; give a function forward=", train_batches=batches)
 
 
@@ -283,7 +281,7 @@ def test_an_epoch_beyond_the_run_is_refused():
 
 def blend_model() -> BlendModel:
     torch.manual_seed(0)
-    encoders = {"sound": nn.Linear(5, 8), "image": nn.Linear(3, 8)}
+    encoders = {"audio": nn.Linear(5, 8), "image": nn.Linear(3, 8)}
     for encoder in encoders.values():
         encoder.output_dim = 8
     return BlendModel(
@@ -295,15 +293,15 @@ def blend_model() -> BlendModel:
 @pytest.mark.parametrize("own_loss", [False, True])
 def test_a_head_has_no_loss_for_samples_that_lack_its_modality(several, own_loss):
     audio, image, label = HELDOUT[:6]
-    present = {"sound": torch.tensor([1, 1, 1, 1, 0, 0]).bool(), "image": torch.tensor([1, 1, 0, 0, 1, 0]).bool()}
+    present = {"audio": torch.tensor([1, 1, 1, 1, 0, 0]).bool(), "image": torch.tensor([1, 1, 0, 0, 1, 0]).bool()}
     label = F.one_hot(label, 3).float() if several else label
-    batch = {"inputs": {"sound": audio, "image": image}, "present": present, "label": label}
+    batch = {"inputs": {"audio": audio, "image": image}, "present": present, "label": label}
 
     def loss(logits, labels):
         return (logits.argmax(dim=1) != (labels.argmax(dim=1) if several else labels)).float()
 
     measured = measure_samples(blend_model(), [batch], **({"loss": loss} if own_loss else {}))
-    assert {head: int(of.losses.count()) for head, of in measured.items()} == {"sound": 4, "image": 3, "fused": 5}
+    assert {head: int(of.losses.count()) for head, of in measured.items()} == {"audio": 4, "image": 3, "fused": 5}
     blend = online(lambda branch, probe: None, train_batches=[batch], valid_batches=[batch])
     blend.weights_at(0, blend_model())
     assert blend.estimates[0].valid_clips == (4, 3, 5)
@@ -322,18 +320,18 @@ def test_an_own_loss_gets_labelled_samples_only():
 def test_a_network_can_take_all_inputs_by_name():
     class Named(type(net())):
         def forward(self, **inputs):
-            return super().forward(inputs["sound"], inputs["image"])
+            return super().forward(inputs["audio"], inputs["image"])
 
     audio, image, labels = HELDOUT[:6]
     network = Named()
-    logits, _ = forward_batch(network.eval(), {"sound": audio, "image": image, "labels": labels})
+    logits, _ = forward_batch(network.eval(), {"audio": audio, "image": image, "labels": labels})
     assert torch.equal(logits["fused"], network(audio=audio, image=image)["fused"])
 
 
 def test_a_floor_for_the_fused_head_needs_its_name():
     def forward(network, batch):
         logits = network(*batch[:-1])
-        return {"joint": logits["fused"], "sound": logits["sound"]}, batch[-1]
+        return {"joint": logits["fused"], "audio": logits["audio"]}, batch[-1]
 
     floor = BlendConfig(first_epochs=3, next_epochs=2, fused_floor=0.3)
     refused("fused_floor is for a head called 'fused', and the network has joint, audio;", forward=forward, blend=floor)

@@ -17,7 +17,7 @@ from gblend.networks import distributed
 from gblend.networks.model import make_model
 from gblend.scoring.head_metrics import multi_label_metrics
 from gblend.scoring.metrics import ClassRanking, rank_clips, summarise
-from gblend.training.hints import label_scores
+from gblend.training.step_hooks import label_scores
 from gblend.training.loop import EpochRange, make_optimizer, train_networks
 from gblend.training.loss import blended_loss, class_weights_by_task, class_weights_of, clip_losses
 from gblend.training.measure import _rank_together, measure, measure_outputs

@@ -36,8 +36,8 @@ def write_tones(
             write_media(
                 videos / name,
                 pts_s=None if clip in blind else steady(seconds),
-                frame=lambda at, i=i: gray_level(40 + 60 * (i % 3) + 3 * at, height=24, width=32),
-                audio=None if clip in silent else tone(300.0 * (1 + i % 3), seconds=seconds),
+                image=lambda at, i=i: gray_level(40 + 60 * (i % 3) + 3 * at, height=24, width=32),
+                waveform=None if clip in silent else tone(300.0 * (1 + i % 3), seconds=seconds),
             )
             rows.append({"clip_id": name, "uri": name, "split": split, "group": name, "label.action": i % 3})
         write_shard(shard_name(split, 0), pa.Table.from_pylist(rows, manifest_schema((ACTION,))), job)

@@ -150,7 +150,7 @@ def test_a_network_is_used_as_its_features_and_classes_allow(tmp_path, encoders,
     ("names", "use"),
     [
         (("a.PNG", "b.jpg"), "photo.jpg"),
-        (("a.wav", "b.flac"), "sound.wav"),
+        (("a.wav", "b.flac"), "audio.wav"),
         (("a.wav", "b.mp4"), "video.mp4 --every 0.5"),
     ],
 )

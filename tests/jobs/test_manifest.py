@@ -118,7 +118,7 @@ def test_events_become_clips_and_a_table_of_events(tmp_path, capsys):
 
 
 def test_added_and_moved_videos_change_no_split_of_the_others(tmp_path):
-    videos, clips = tmp_path / "films", str(tmp_path / "clips.parquet")
+    videos, clips = tmp_path / "sources", str(tmp_path / "clips.parquet")
     for label in "abc":
         (videos / label).mkdir(parents=True)
         for i in range(12):

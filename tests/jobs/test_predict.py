@@ -61,8 +61,8 @@ def made(tmp_path_factory) -> tuple[str, Path]:
             write_media(
                 videos / name,
                 pts_s=steady(seconds),
-                frame=lambda at, i=i: frame(at, 40 + 60 * (i % 3)),
-                audio=None if split == "test" and i == 2 else tone(300.0 * (1 + i % 3), seconds=seconds),
+                image=lambda at, i=i: frame(at, 40 + 60 * (i % 3)),
+                waveform=None if split == "test" and i == 2 else tone(300.0 * (1 + i % 3), seconds=seconds),
             )
             labels = {"label.action": i % 3, "label.event": [at for at in (0, 1) if (i + at) % 2]}
             rows.append({"clip_id": name, "uri": name, "split": split, "group": name, **labels})

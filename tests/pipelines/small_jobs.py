@@ -18,7 +18,7 @@ def write_videos(root: Path) -> None:
     for i, name in enumerate(GOOD):
         ordinary_clip(root / name, hz=300 + 50 * i, seconds=0.4)
     write_media(root / "mute.mkv", pts_s=steady(0.4))
-    write_media(root / "sound.mkv", audio=tone(440, seconds=0.4))
+    write_media(root / "sound.mkv", waveform=tone(440, seconds=0.4))
     (root / "corrupt.mp4").write_bytes(b"\0" * 5000)
 
 

@@ -39,7 +39,7 @@ def folder(tmp_path_factory):
     """Videos of an odd size, and their compact dataset."""
     root = tmp_path_factory.mktemp("compact")
     for name in NAMES:
-        write_media(root / "videos" / name, pts_s=steady(FRAMES / 25), frame=pan, audio=tone(440, seconds=1.6))
+        write_media(root / "videos" / name, pts_s=steady(FRAMES / 25), image=pan, waveform=tone(440, seconds=1.6))
     run(config(root / "videos", root, NAMES, features=COMPACT, clips_per_shard=1))
     return root
 

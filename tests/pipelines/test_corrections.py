@@ -87,7 +87,7 @@ def test_a_modality_is_added_to_corrected_clips(one_process, videos, tmp_path):
 
 
 def test_a_modality_is_added_without_the_videos_of_clips_that_were_left_out(one_process, videos, tmp_path):
-    source_videos, rgb = shutil.copytree(videos, tmp_path / "films"), replace(FEATURES, modalities=("rgb",))
+    source_videos, rgb = shutil.copytree(videos, tmp_path / "sources"), replace(FEATURES, modalities=("rgb",))
     run(replace(config(source_videos, tmp_path, BEFORE), features=rgb))
     (source_videos / "a.mp4").unlink()
     shutil.copy(
@@ -180,7 +180,7 @@ def test_former_annotations_of_silent_videos_have_the_same_modalities(one_proces
     }
     for i, name in enumerate(rows):
         path = tmp_path / "videos" / f"{name}.mkv"
-        write_media(path, pts_s=steady(0.4), frame=lambda at, i=i: gray_level(40 + 20 * i + at, height=48, width=64))
+        write_media(path, pts_s=steady(0.4), image=lambda at, i=i: gray_level(40 + 20 * i + at, height=48, width=64))
         path.rename(path.with_suffix(".mp4"))
     settings = config(tmp_path / "videos", tmp_path, rows)
     run(settings)

@@ -18,7 +18,7 @@ def local(tmp_path_factory):
     root = tmp_path_factory.mktemp("indexed")
     for i, has in enumerate(PRESENT):
         frames, audio = steady(0.4) if has["rgb"] else None, tone(300.0 + i, seconds=0.4) if has["logmel"] else None
-        write_media(root / f"{i}.mkv", pts_s=frames, frame=moving_square, audio=audio)
+        write_media(root / f"{i}.mkv", pts_s=frames, image=moving_square, waveform=audio)
     (root / "clips.csv").write_text("path,split,label\n" + "".join(f"{i}.mkv,train,{i % 2}\n" for i in range(6)))
     videos = ["--videos", str(root)]
     assert main(["manifest", "csv", "--annotations", f"{root}/clips.csv", *videos, "--out", f"{root}/m.parquet"]) == 0

@@ -33,7 +33,7 @@ def test_corrections_before_a_killed_job_goes_on_keep_its_shards(one_process, vi
 
 
 def test_a_video_that_is_found_after_a_killed_job_is_decoded_with_a_corrected_manifest(one_process, videos, tmp_path):
-    source_videos = shutil.copytree(videos, tmp_path / "films")
+    source_videos = shutil.copytree(videos, tmp_path / "sources")
     (source_videos / "a.mp4").unlink()
     run(config(source_videos, tmp_path, BEFORE, max_error_rate=0.2))
     (tmp_path / "data/dataset.json").unlink()
@@ -108,9 +108,9 @@ def test_too_many_failures_before_older_shards_are_reached_are_told_in_one_line(
 
 
 def test_repaired_videos_are_decoded_again_once_whatever_happened_in_between(one_process, videos, tmp_path):
-    source_videos = shutil.copytree(videos, tmp_path / "films")
+    source_videos = shutil.copytree(videos, tmp_path / "sources")
     steady_video = write_media(
-        tmp_path / "long.mkv", pts_s=steady(3.0), frame=lambda i: gray_level(i, height=48, width=64)
+        tmp_path / "long.mkv", pts_s=steady(3.0), image=lambda i: gray_level(i, height=48, width=64)
     )
     whole = steady_video.read_bytes()
     (source_videos / "a.mp4").write_bytes(whole[: len(whole) // 2])

@@ -63,7 +63,7 @@ class SourceVideos:
     def find(self, name: str) -> str | None:
         """Return the path of the video that annotations call ``name``; None if there is none.
 
-        >>> videos = Videos(["a/match 1.mp4", "b/match 1.mp4", "a/match 1.wav"])
+        >>> videos = SourceVideos(["a/match 1.mp4", "b/match 1.mp4", "a/match 1.wav"])
         >>> videos.find("file:///C:/x/b/match%201.MP4"), videos.find("/data/local-files/?d=v/a/match 1.mp4")
         ('b/match 1.mp4', 'a/match 1.mp4')
         >>> videos.find("a/match 1.wav")

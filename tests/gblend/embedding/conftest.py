@@ -27,7 +27,7 @@ def made(tmp_path_factory):
             pts_s=steady(seconds),
             image=lambda i, start=start: moving_square((i + start) % 16, step_px=(2, 1)),
         )
-    write_media(folder / "videos" / "e.mkv", audio=tone(440, seconds=0.5))
+    write_media(folder / "videos" / "e.mkv", waveform=tone(440, seconds=0.5))
     rows = "".join(f"{name}.mkv,{'train' if name < 'd' else 'val'},x\n" for name in "abcde")
     table, _ = build_manifest(
         parse_table(f"path,split,label\n{rows}", what="x"), files=[f"{name}.mkv" for name in "abcde"]

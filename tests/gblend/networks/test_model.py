@@ -349,6 +349,6 @@ def test_without_masks_all_clips_have_all_modalities():
 
 def test_custom_encoders_and_heads_that_do_not_fit_are_named():
     with pytest.raises(ValueError, match="the encoder of audio needs an attribute output_dim"):
-        BlendModel(encoders={"sound": torch.nn.Linear(2, 3)}, heads={"sound": torch.nn.Linear(3, 4)})
+        BlendModel(encoders={"audio": torch.nn.Linear(2, 3)}, heads={"audio": torch.nn.Linear(3, 4)})
     with pytest.raises(ValueError, match="head audio has no encoder"):
-        BlendModel(encoders={}, heads={"sound": torch.nn.Linear(3, 4)})
+        BlendModel(encoders={}, heads={"audio": torch.nn.Linear(3, 4)})

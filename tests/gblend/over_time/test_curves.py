@@ -40,8 +40,8 @@ def write_scenes(path: Path, *, audio: bool = True) -> Path:
     return write_media(
         path,
         pts_s=steady(len(CLASSES) * SPAN_S),
-        frame=lambda i: gray_level(40 + 60 * CLASSES[i // frames] + i % frames % 20, height=24, width=32),
-        audio=np.concatenate(tones) if audio else None,
+        image=lambda i: gray_level(40 + 60 * CLASSES[i // frames] + i % frames % 20, height=24, width=32),
+        waveform=np.concatenate(tones) if audio else None,
     )
 
 
@@ -99,8 +99,8 @@ def test_threads_of_the_decoder_change_no_bit(trained, tmp_path, monkeypatch):
     video = write_media(
         tmp_path / "video.mp4",
         pts_s=steady(6.0),
-        frame=lambda i: gray_level(40 + i, height=64, width=96),
-        audio=audio,
+        image=lambda i: gray_level(40 + i, height=64, width=96),
+        waveform=audio,
         video_codec="libx264",  # With frames that refer to later ones, and some that no other refers to.
     )
     together = curves_of(trained, video, every_s=0.5)
@@ -143,7 +143,7 @@ def test_known_events_come_out(trained, video):
 
 @pytest.mark.parametrize("every_s", [20.0, 2000.0])
 def test_a_video_that_ends_long_before_the_middle_of_a_step_has_one_prediction(trained, tmp_path, every_s):
-    short = write_media(tmp_path / "short.mkv", pts_s=steady(3.0), audio=tone(300.0, seconds=3.0))
+    short = write_media(tmp_path / "short.mkv", pts_s=steady(3.0), waveform=tone(300.0, seconds=3.0))
     curves = curves_of(trained, short, every_s=every_s)
     assert isinstance(curves, Curves)
     assert curves.edges_s.tolist() == pytest.approx([0.0, 3.0], abs=0.05)
@@ -151,7 +151,7 @@ def test_a_video_that_ends_long_before_the_middle_of_a_step_has_one_prediction(t
 
 
 def test_a_video_shorter_than_a_step_and_one_that_cannot_be_read(trained, video, tmp_path):
-    short = write_media(tmp_path / "short.mkv", pts_s=steady(0.2), audio=tone(300.0, seconds=0.2))
+    short = write_media(tmp_path / "short.mkv", pts_s=steady(0.2), waveform=tone(300.0, seconds=0.2))
     curves = curves_of(trained, short, every_s=1.0)
     assert isinstance(curves, Curves)
     assert curves.edges_s.tolist() == pytest.approx([0.0, 0.2])

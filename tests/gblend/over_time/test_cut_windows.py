@@ -15,7 +15,7 @@ from tests.media import tone, write_media
 
 def test_a_window_has_its_part_of_the_waveform_and_none_after_its_end(tmp_path):
     audio = tone(440.0, seconds=3.0) * np.linspace(0, 1, 48_000, dtype=np.float32)
-    write_media(tmp_path / "a.wav", audio=audio)
+    write_media(tmp_path / "a.wav", waveform=audio)
     features = FeatureSpec(modalities=("waveform",))
     clip = ClipRequest(clip_id="a", start_s=0.0, end_s=3.0)
     request = SourceRequest(uri="a.wav", clips=(clip,), modalities=features.modalities)

@@ -22,7 +22,7 @@ def images_of(clip: EncodedClip | ClipFailure) -> tuple[list[bytes], list[bytes]
 
 
 def test_only_frames_that_windows_read_are_encoded_and_keep_their_bytes(tmp_path):
-    write_media(tmp_path / "a.mp4", pts_s=steady(SECONDS, FPS), frame=lambda i: moving_square(i % 12, width=114))
+    write_media(tmp_path / "a.mp4", pts_s=steady(SECONDS, FPS), image=lambda i: moving_square(i % 12, width=114))
     job = DecodeJob(videos=str(tmp_path), features=FEATURES)
     whole, *_, last_whole = (p.outcome for p in decode_video("a.mp4", job, SlidingWindow(every_s=2.0, length_s=0.8)))
     first, *_, last = (part.outcome for part in decode_video("a.mp4", job, WINDOW))
@@ -36,7 +36,7 @@ def test_only_frames_that_windows_read_are_encoded_and_keep_their_bytes(tmp_path
 
 
 def test_a_page_finds_a_frame_for_every_second_at_any_rate(tmp_path):
-    write_media(tmp_path / "a.mp4", pts_s=steady(SECONDS, FPS), frame=lambda i: moving_square(i % 12))
+    write_media(tmp_path / "a.mp4", pts_s=steady(SECONDS, FPS), image=lambda i: moving_square(i % 12))
     features, window_s = FeatureSpec(modalities=("rgb",), rgb=RgbSpec(fps=7.5)), 18 / 7.5
     window = SlidingWindow(every_s=1.0, length_s=window_s, reads=frames_read(window_s, InputConfig(frames=18), 7.5))
     look = Timeline(features=features)
@@ -45,7 +45,7 @@ def test_a_page_finds_a_frame_for_every_second_at_any_rate(tmp_path):
 
 
 def test_after_the_end_of_a_video_no_more_than_one_part_is_looked_for(tmp_path):
-    write_media(tmp_path / "a.mp4", pts_s=steady(40, FPS), frame=lambda i: moving_square(i % 12))
+    write_media(tmp_path / "a.mp4", pts_s=steady(40, FPS), image=lambda i: moving_square(i % 12))
     job = DecodeJob(videos=str(tmp_path), features=FeatureSpec(modalities=("rgb",), rgb=RgbSpec(fps=FPS)))
     parts = list(decode_video("a.mp4", job, SlidingWindow(every_s=5.0, length_s=0.8)))
     assert [isinstance(part.outcome, EncodedClip) for part in parts] == [True] * (len(parts) - 1) + [False]
@@ -53,7 +53,7 @@ def test_after_the_end_of_a_video_no_more_than_one_part_is_looked_for(tmp_path):
 
 @pytest.mark.parametrize("stated_s", [None, 40.0])
 def test_steps_may_be_longer_than_any_clip_and_than_the_video(tmp_path, monkeypatch, stated_s):
-    write_media(tmp_path / "a.mp4", pts_s=steady(40, FPS), frame=lambda i: moving_square(i % 12))
+    write_media(tmp_path / "a.mp4", pts_s=steady(40, FPS), image=lambda i: moving_square(i % 12))
     monkeypatch.setattr(video_parts.DecoderClient, "measure", lambda *_: VideoLength(length_s=stated_s))
     job = DecodeJob(videos=str(tmp_path), features=FEATURES, limits=DecodeLimits(max_duration_s=12.0))
     first, *others = decode_video("a.mp4", job, SlidingWindow(every_s=100.0, length_s=0.8))

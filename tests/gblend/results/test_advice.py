@@ -253,7 +253,7 @@ def test_noise_as_large_as_all_scores_is_said_in_words():
 
 def test_an_unfinished_comparison_counts_the_folds_that_a_method_has():
     folds = [(method, fold) for fold in range(5) for method in ("uni:rgb", "naive", "equal")][:8]
-    some = [replace(result(method, fold, {"fused": 0.5}), fold=f"path={fold}") for method, fold in folds]
+    some = [replace(result(method, fold, {"fused": 0.5}), fold=f"place={fold}") for method, fold in folds]
     advice = advise(comparison_table(some), guess(0.2))
     assert "on 600 test clips in 3 folds" in advice.sentence
     assert "Not compared, because scored on fewer clips: equal weights." in advice.reasons[0]

@@ -35,7 +35,7 @@ def test_with_folds_a_difference_as_large_as_the_noise_has_five_percent_in_a_pai
     naive, equal = [0.50, 0.80, 0.61, 0.72], [0.52, 0.81, 0.65, 0.73]  # Some folds are easier, for both methods.
     scores = {"naive": naive, "equal": equal}
     runs = [
-        replace(result(method, fold, {"fused": accuracy}), fold=f"path={fold}")
+        replace(result(method, fold, {"fused": accuracy}), fold=f"place={fold}")
         for method, of_method in scores.items()
         for fold, accuracy in enumerate(of_method)
     ]
@@ -43,7 +43,7 @@ def test_with_folds_a_difference_as_large_as_the_noise_has_five_percent_in_a_pai
     assert noise is not None
     gains = np.subtract(equal, naive)
     assert scipy.stats.ttest_1samp(gains - gains.mean() + noise, 0).pvalue == pytest.approx(0.05, abs=1e-4)
-    unscored = [replace(run, seed=4, fold="path=4", scores={"test": {}, "val": {}}) for run in (runs[0], runs[-1])]
+    unscored = [replace(run, seed=4, fold="place=4", scores={"test": {}, "val": {}}) for run in (runs[0], runs[-1])]
     assert comparison_table([*runs, *unscored]).seeds_95 == noise
     # A fold on which one method failed tells nothing about the others, and cannot be paired.
     assert comparison_table(runs[1:]).seeds_95 == comparison_table([replace(run, fold="") for run in runs[1:]]).seeds_95

@@ -78,10 +78,10 @@ def test_what_is_left_without_a_modality_is_the_mean_over_seeds_by_the_main_pred
         for seed in (0, 1)
     ]
     table = comparison_table(runs)
-    logged = "Without figures (rgb), equal weights reach .450 accuracy and without pose .300."
+    logged = "Without frames (rgb), equal weights reach .450 accuracy and without pose .300."
     assert left_without(runs, table, "equal").startswith(f"{logged} If clips may lack one, try --modality-dropout 0.3")
     near = [replace(run, without={"rgb": {"test": {"stack": score(0.55)}}}) for run in runs]
-    assert left_without(near, table, "equal") == "Without figures (rgb), equal weights reach .550 accuracy."
+    assert left_without(near, table, "equal") == "Without frames (rgb), equal weights reach .550 accuracy."
     fused = [replace(run, predict_by="fused") for run in runs]
     assert "only for clips that have all modalities" in left_without(fused, comparison_table(fused), "equal")
     assert left_without(RESULTS, table, "equal") == ""

@@ -63,7 +63,7 @@ def test_a_head_that_was_never_trained_predicts_nothing():
     assert untrained.result.primary_score("test").value == 0.5
     (note,) = notes_on([untrained])
     assert note.endswith(
-        "the loss weight of fused was always 0, so no predictor asks this head; stack predictions in place of fused"
+        "the loss weight of fused was always 0, so no predictor asks this head; stack predicts in place of fused"
     )
 
 
@@ -79,7 +79,7 @@ def test_a_head_that_was_never_trained_is_named_with_its_task():
 @pytest.mark.parametrize("seeds", [(0, 0), (0, 1)])
 def test_two_learning_rates_are_two_rows(seeds):
     runs = [
-        run(seed=seed, accuracy=rate * 10, path=f"/runs/{rate}", optim=OptimConfig(learning_rate=rate))
+        run(seed=seed, accuracy=rate * 10, place=f"/runs/{rate}", optim=OptimConfig(learning_rate=rate))
         for seed, rate in zip(seeds, (0.01, 0.05), strict=True)
     ]
     rows = {row.method: row.test["fused"].mean for row in compare_runs(name_by_settings(runs)).table.rows}
@@ -88,7 +88,7 @@ def test_two_learning_rates_are_two_rows(seeds):
 
 def test_runs_on_two_datasets_are_two_rows_unless_one_was_moved():
     def on(data: str, fingerprint: str, seed: int) -> Run:
-        trained = run(seed=seed, path=f"{data}/run-{seed}")
+        trained = run(seed=seed, place=f"{data}/run-{seed}")
         return replace(trained, config=trained.config | {"data": data, "data_fingerprint": fingerprint})
 
     def names(*runs: Run) -> set[str]:
@@ -117,7 +117,7 @@ def test_only_settings_that_a_method_reads_set_its_runs_apart():
 
 
 def test_repeated_runs_are_named_by_their_directories():
-    runs = [run(path="/runs/monday"), run(path="/runs/friday")]
+    runs = [run(place="/runs/monday"), run(place="/runs/friday")]
     assert {each.result.method for each in name_by_settings(runs)} == {"equal (monday)", "equal (friday)"}
     with pytest.raises(ValueError, match="two runs of 'equal' have seed 0"):
         compare_runs(name_by_settings([run(), run()]))

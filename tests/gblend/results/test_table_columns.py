@@ -9,7 +9,7 @@ from tests.gblend.synthetic import result
 
 
 def test_a_comparison_on_folds_speaks_of_folds():
-    table = comparison_table([replace(run, fold=f"path={run.seed}") for run in RESULTS])
+    table = comparison_table([replace(run, fold=f"place={run.seed}") for run in RESULTS])
     assert not re.search(r"\bseeds?\b", " ".join([table_to_text(table), *advise(table, None).sentences]))
     assert table.clips_text.endswith(" test clips in 2 folds")
     assert "With 2 folds, differences under" in advise(table, None).reasons[-1]

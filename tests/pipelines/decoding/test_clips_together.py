@@ -69,8 +69,8 @@ def long_clip(tmp_path):
     return write_media(
         tmp_path / "v.mp4",
         pts_s=steady(20.0),
-        frame=lambda i: gray_level(i % 250),
-        audio=tone(440, seconds=20.0),
+        image=lambda i: gray_level(i % 250),
+        waveform=tone(440, seconds=20.0),
         video_codec="libx264",
         gop=40,
     )
@@ -147,7 +147,7 @@ def test_real_files_give_the_same_clips_together_and_alone(media_fixtures, name)
 
 
 def test_a_finished_clip_leaves_the_memory_while_later_ones_are_decoded(tmp_path):
-    path = write_media(tmp_path / "a.mkv", pts_s=steady(3.0), audio=tone(440, seconds=3.0))
+    path = write_media(tmp_path / "a.mkv", pts_s=steady(3.0), waveform=tone(440, seconds=3.0))
     spans = tuple(ClipRequest(clip_id=str(i), start_s=float(i), end_s=i + 1.0) for i in range(3))
     kept = []
     for result in decode_clips(str(path), spans, rgb=RgbSpec(), sample_rate_hz=16_000):

@@ -56,7 +56,7 @@ def test_variable_frame_rate_shows_what_was_on_screen(tmp_path):
 )
 def test_recordings_in_formats_of_audio_alone_are_read(tmp_path, kind, codec):
     audio = tone(440, seconds=1.0, rate=48_000)
-    clip = decode(write_media(tmp_path / f"a.{kind}", audio=audio, audio_codec=codec, rate=48_000))
+    clip = decode(write_media(tmp_path / f"a.{kind}", waveform=audio, audio_codec=codec, rate=48_000))
     assert clip.duration_s == pytest.approx(1.0, abs=0.03)
     assert np.abs(clip.audio.samples).max() == pytest.approx(0.25, abs=0.01)
 
@@ -70,7 +70,7 @@ def test_speech_in_sphere_files_is_read_also_if_they_are_called_wav(tmp_path):
 
 
 def test_a_span_after_a_seek_shows_the_same_frames_as_the_whole_file(tmp_path):
-    path = write_media(tmp_path / "v.mkv", pts_s=steady(2.0), audio=tone(440, seconds=2.0))
+    path = write_media(tmp_path / "v.mkv", pts_s=steady(2.0), waveform=tone(440, seconds=2.0))
     whole, span = decode(path), decode(path, start_s=1.4, end_s=1.9)
     assert levels(span) == levels(whole)[14:19]
     assert span.duration_s == pytest.approx(0.5)
@@ -79,26 +79,26 @@ def test_a_span_after_a_seek_shows_the_same_frames_as_the_whole_file(tmp_path):
 
 def test_a_seek_between_distant_keyframes_decodes_up_to_the_span(tmp_path):
     path = write_media(
-        tmp_path / "v.mp4", pts_s=steady(4.0), frame=lambda i: gray_level(2 * i), video_codec="libx264", gop=250
+        tmp_path / "v.mp4", pts_s=steady(4.0), image=lambda i: gray_level(2 * i), video_codec="libx264", gop=250
     )
     span = decode(path, start_s=3.0, end_s=3.5)
     assert [round(float(f.mean()) / 2) for f in span.video.frames] == pytest.approx([75, 77, 80, 82, 85], abs=1)
 
 
 def test_a_late_first_frame_fills_the_instants_before_it(tmp_path):
-    path = write_media(tmp_path / "v.mkv", pts_s=[0.3, 0.4, 0.5], audio=tone(440, seconds=0.6))
+    path = write_media(tmp_path / "v.mkv", pts_s=[0.3, 0.4, 0.5], waveform=tone(440, seconds=0.6))
     assert levels(decode(path)) == [0, 0, 0, 0, 1, 2]
 
 
 def test_colours_arrive_as_blue_green_red(tmp_path):
     red = np.zeros((48, 64, 3), np.uint8)
     red[..., 0] = 200
-    clip = decode(write_media(tmp_path / "v.mkv", pts_s=steady(0.4), frame=lambda i: red))
+    clip = decode(write_media(tmp_path / "v.mkv", pts_s=steady(0.4), image=lambda i: red))
     assert clip.video.frames[0][0, 0].tolist() == pytest.approx([0, 0, 200], abs=2)
 
 
 def test_a_tone_keeps_its_pitch_and_level(tmp_path):
-    path = write_media(tmp_path / "a.mkv", audio=tone(440, seconds=1.0, rate=44_100), rate=44_100)
+    path = write_media(tmp_path / "a.mkv", waveform=tone(440, seconds=1.0, rate=44_100), rate=44_100)
     clip = decode(path)
     assert clip.video is None
     assert clip.no_video == "no-video-stream"
@@ -109,7 +109,7 @@ def test_a_tone_keeps_its_pitch_and_level(tmp_path):
 
 
 def test_late_and_short_audio_is_padded_and_says_where_it_is_real(tmp_path):
-    path = write_media(tmp_path / "v.mkv", pts_s=steady(2.0), audio=tone(440, seconds=0.5), audio_start_s=0.6)
+    path = write_media(tmp_path / "v.mkv", pts_s=steady(2.0), waveform=tone(440, seconds=0.5), audio_start_s=0.6)
     audio = decode(path).audio
     assert len(audio.samples) == 32_000
     assert audio.start_s == pytest.approx(0.6, abs=1e-3)
@@ -165,7 +165,7 @@ def test_limits_stop_large_and_long_clips(tmp_path):
 
 def test_a_long_thin_frame_is_refused_before_it_is_scaled(tmp_path):
     strip = gray_level(90, height=16, width=8000)
-    path = write_media(tmp_path / "v.mkv", pts_s=[0.0, 0.1], frame=lambda i: strip)
+    path = write_media(tmp_path / "v.mkv", pts_s=[0.0, 0.1], image=lambda i: strip)
     too_large = failure(path, rgb=RgbSpec(fps=10.0))
     assert too_large.reason == "too-large"
     assert "64000 x 128 exceed 32000 pixels a side" in too_large.message
@@ -221,7 +221,7 @@ def packets_decoded(monkeypatch):
 
 def test_a_stream_that_is_done_is_not_decoded_further(tmp_path, monkeypatch):
     # The audio ends at once, so it never says that the span is over.
-    path = write_media(tmp_path / "v.mkv", pts_s=steady(40.0), audio=tone(440, seconds=0.2))
+    path = write_media(tmp_path / "v.mkv", pts_s=steady(40.0), waveform=tone(440, seconds=0.2))
     count = packets_decoded(monkeypatch)
     clip = decode(path, start_s=0.0, end_s=1.0)
     assert len(clip.video.frames) == 10
@@ -260,7 +260,7 @@ def test_an_endless_stream_of_damaged_packets_runs_out_of_time(tmp_path, monkeyp
 
 @pytest.mark.parametrize("kind", ["aiff", "caf"])
 def test_audio_of_other_systems_is_read(tmp_path, kind):
-    path = write_media(tmp_path / f"a.{kind}", audio=tone(440, seconds=1.0), audio_codec="pcm_s16be")
+    path = write_media(tmp_path / f"a.{kind}", waveform=tone(440, seconds=1.0), audio_codec="pcm_s16be")
     assert decode(path).duration_s == pytest.approx(1.0)
 
 

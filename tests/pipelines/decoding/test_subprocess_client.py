@@ -36,8 +36,8 @@ def videos(tmp_path_factory):
     write_media(
         root / "long.mp4",
         pts_s=steady(120.0),
-        frame=lambda i: gray_level(i % 200),
-        audio=tone(440, seconds=120.0),
+        image=lambda i: gray_level(i % 200),
+        waveform=tone(440, seconds=120.0),
         video_codec="libx264",
         gop=50,
     )

@@ -121,7 +121,7 @@ def test_frames_that_come_too_late_are_counted(tmp_path):
 
 
 def test_audio_after_the_last_frame_is_noted(tmp_path):
-    path = write_media(tmp_path / "talk.mkv", pts_s=steady(1.0), audio=tone(440, seconds=4.0))
+    path = write_media(tmp_path / "talk.mkv", pts_s=steady(1.0), waveform=tone(440, seconds=4.0))
     clip = decode(path)
     assert clip.duration_s == pytest.approx(1.0)
     assert clip.notes == ("audio left out after the last frame: 3.0 s",)

@@ -73,7 +73,7 @@ def test_a_cover_image_stored_as_an_ordinary_track_is_not_the_video(tmp_path):
 
 
 def test_a_song_with_its_cover_as_the_only_frame_is_audio(tmp_path):
-    path = write_media(tmp_path / "song.mkv", pts_s=[0.0], audio=tone(440, seconds=2.0))
+    path = write_media(tmp_path / "song.mkv", pts_s=[0.0], waveform=tone(440, seconds=2.0))
     clip = decode(path)
     assert clip.video is None
     assert clip.duration_s == pytest.approx(2.0)
@@ -155,7 +155,7 @@ def test_frames_that_cannot_be_converted_leave_the_audio(tmp_path, monkeypatch):
         raise av.error.ArgumentError(22, "Invalid argument")
 
     monkeypatch.setattr("gblend.pipelines.decoding.frame_sampler.Scaler.scaled", fail)
-    clip = decode(write_media(tmp_path / "video.mkv", pts_s=steady(0.4), audio=tone(440, seconds=0.4)))
+    clip = decode(write_media(tmp_path / "video.mkv", pts_s=steady(0.4), waveform=tone(440, seconds=0.4)))
     assert clip.video is None
     assert strongest_hz(clip) == pytest.approx(440, abs=3)
     assert clip.notes == ("video left out because FFmpeg cannot convert it (Invalid argument)",)
@@ -218,7 +218,7 @@ def test_a_download_that_stopped_in_the_middle_is_noted(tmp_path, kind):
 
 
 def test_audio_that_stopped_in_the_middle_is_noted(tmp_path):
-    video = write_media(tmp_path / "video.wav", audio=tone(500, seconds=2.0))
+    video = write_media(tmp_path / "video.wav", waveform=tone(500, seconds=2.0))
     contents = video.read_bytes()
     (tmp_path / "half.wav").write_bytes(contents[: len(contents) // 2])
     assert notes(tmp_path / "half.wav") == (ENDS_EARLY,)
@@ -228,5 +228,5 @@ def test_audio_that_stopped_in_the_middle_is_noted(tmp_path):
 @pytest.mark.parametrize("start_s", [0.0, 100.0])
 def test_a_video_that_starts_late_or_has_longer_audio_is_whole(tmp_path, start_s):
     pts_s = [start_s + time_s for time_s in steady(1.0)]
-    video = write_media(tmp_path / "video.mkv", pts_s=pts_s, audio=tone(500, seconds=1.4), audio_start_s=start_s)
+    video = write_media(tmp_path / "video.mkv", pts_s=pts_s, waveform=tone(500, seconds=1.4), audio_start_s=start_s)
     assert notes(video) == ()

@@ -65,7 +65,7 @@ def test_without_audio_the_mel_is_null_and_flagged(tmp_path):
 
 
 def test_without_frame_frames_and_flow_are_null(tmp_path):
-    write_media(tmp_path / "a.mkv", audio=tone(440, seconds=0.5))
+    write_media(tmp_path / "a.mkv", waveform=tone(440, seconds=0.5))
     clip = make_clip(tmp_path, "a.mkv")
     assert is_null(clip, "rgb")
     assert is_null(clip, "flow")
@@ -76,7 +76,7 @@ def test_without_frame_frames_and_flow_are_null(tmp_path):
 @pytest.mark.parametrize("modality", ["rgb", "flow", "logmel"])
 def test_a_clip_counts_whatever_is_asked_for_when_it_has_video_or_audio(tmp_path, modality):
     write_media(tmp_path / "picture.mkv", pts_s=[0.0])
-    write_media(tmp_path / "sound.mkv", audio=tone(440, seconds=0.5))
+    write_media(tmp_path / "sound.mkv", waveform=tone(440, seconds=0.5))
     for name in ("picture.mkv", "sound.mkv"):
         clip = make_clip(tmp_path, name, modality)
         assert isinstance(clip, EncodedClip)
@@ -84,7 +84,7 @@ def test_a_clip_counts_whatever_is_asked_for_when_it_has_video_or_audio(tmp_path
 
 
 def test_audio_after_the_end_of_the_frame_is_a_clip(tmp_path):
-    write_media(tmp_path / "x.mkv", pts_s=steady(2.0), audio=tone(440, seconds=8.0))
+    write_media(tmp_path / "x.mkv", pts_s=steady(2.0), waveform=tone(440, seconds=8.0))
     clip = make_clip(tmp_path, "x.mkv", start_s=5.0, end_s=6.0)
     assert isinstance(clip, EncodedClip)
     assert not clip.presence["has_rgb"]
@@ -93,7 +93,7 @@ def test_audio_after_the_end_of_the_frame_is_a_clip(tmp_path):
 
 
 def test_a_span_after_the_end_of_both_is_a_failed_row(tmp_path):
-    write_media(tmp_path / "x.mkv", pts_s=steady(2.0), audio=tone(440, seconds=2.0))
+    write_media(tmp_path / "x.mkv", pts_s=steady(2.0), waveform=tone(440, seconds=2.0))
     failure = make_clip(tmp_path, "x.mkv", start_s=5.0, end_s=6.0)
     assert (failure.reason, failure.stage) == ("bad-span", "plan")
 
@@ -116,7 +116,7 @@ def break_frames(monkeypatch):
 
 
 def test_a_frame_that_cannot_be_decoded_leaves_the_audio(tmp_path, monkeypatch):
-    write_media(tmp_path / "x.mkv", pts_s=steady(0.4), audio=tone(440, seconds=0.4))
+    write_media(tmp_path / "x.mkv", pts_s=steady(0.4), waveform=tone(440, seconds=0.4))
     break_frames(monkeypatch)
     clip = make_clip(tmp_path, "x.mkv")
     assert isinstance(clip, EncodedClip)
@@ -148,7 +148,7 @@ def test_clips_of_a_file_are_made_together_and_each_fails_alone(tmp_path):
 
 def test_silence_and_stillness_are_flagged(tmp_path):
     silence = np.zeros(8000, np.float32)
-    write_media(tmp_path / "x.mkv", pts_s=steady(0.5), frame=lambda i: gray_level(90), audio=silence)
+    write_media(tmp_path / "x.mkv", pts_s=steady(0.5), image=lambda i: gray_level(90), waveform=silence)
     presence = make_clip(tmp_path, "x.mkv").presence
     assert presence["silent"]
     assert presence["still"]
