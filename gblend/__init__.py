@@ -1,4 +1,4 @@
-"""Gradient-Blending for audio-visual classification: the method, its networks and their training.
+"""Audio-visual classification on Ray: preprocessing, Gradient-Blending and its rivals, and hyperparameter search.
 
 ``__init__.pyi`` lists the public names. Each name is imported when it is first used, because `import gblend` alone
 should not load PyTorch, which takes seconds. Processes that only decode video, for example, do not need it.
@@ -7,6 +7,8 @@ should not load PyTorch, which takes seconds. Processes that only decode video, 
 import lazy_loader
 
 from gblend import aliases
+
+__version__ = "0.1.0"
 
 _load, __dir__, __all__ = lazy_loader.attach_stub(__name__, __file__)
 

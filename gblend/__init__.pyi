@@ -1,3 +1,11 @@
+from . import recipes
+from .api.comparison import Comparison, load_comparison
+from .api.dataset import Dataset
+from .api.manifest import Manifest
+from .api.preprocessing import preprocess
+from .api.run import Run, load_run
+from .api.training import compare, fit
+from .api.tuning import SearchResult, tune
 from .config import (
     BlendConfig,
     ComputeConfig,
@@ -8,50 +16,84 @@ from .config import (
     OptimConfig,
     TrainConfig,
 )
-from .config.methods import RunSpec
+from .data.decoded_clip import Clip
 from .data.run_data import RunData, load_run_data
 from .data.torch_dataset import ClipDataset
+from .embedding.extractor import Extractor
+from .errors import ClusterError, GblendError, InputError, JobError, StoreError
+from .inference.clip_classifier import ClipClassifier, load_network
+from .inference.file_prediction import Prediction
+from .methods import Method, RunSpec, SuperEpoch
 from .networks.model import BlendModel, make_model
 from .ogr import BlendWeights, LossPair, blend_weights
 from .online_blend import OnlineBlend, Probe
-from .runs.clip_classifier import ClipClassifier, load_network
 from .runs.runner import Runner
 from .sample_losses import SampleLosses, gb_estimate
 from .scoring.head_outputs import HeadOutputs, join_outputs, load_outputs
 from .scoring.predictors import score_predictions
+from .search.sampling import Draw
+from .search.trial_config import TrialConfig
 from .training.loop import EpochRange, train
 from .training.loss import blended_loss
+from .training.step_hooks import StepHook
+
+__version__: str
 
 __all__ = [
     "BlendConfig",
     "BlendModel",
     "BlendWeights",
+    "Clip",
     "ClipClassifier",
     "ClipDataset",
+    "ClusterError",
+    "Comparison",
     "ComputeConfig",
+    "Dataset",
+    "Draw",
     "EncodersConfig",
     "EpochRange",
+    "Extractor",
+    "GblendError",
     "HeadOutputs",
     "InputConfig",
+    "InputError",
+    "JobError",
     "LossConfig",
     "LossPair",
+    "Manifest",
+    "Method",
     "ModelConfig",
     "OnlineBlend",
     "OptimConfig",
+    "Prediction",
     "Probe",
+    "Run",
     "RunData",
     "RunSpec",
     "Runner",
     "SampleLosses",
+    "SearchResult",
+    "StepHook",
+    "StoreError",
+    "SuperEpoch",
     "TrainConfig",
+    "TrialConfig",
     "blend_weights",
     "blended_loss",
+    "compare",
+    "fit",
     "gb_estimate",
     "join_outputs",
+    "load_comparison",
     "load_network",
     "load_outputs",
+    "load_run",
     "load_run_data",
     "make_model",
+    "preprocess",
+    "recipes",
     "score_predictions",
     "train",
+    "tune",
 ]

@@ -1,6 +1,6 @@
 """Formats durations and sizes for messages and tables, measures how fast work is, and how much of it is left.
 
-On a terminal, `gblend.jobs.progress` shows the same words beside a bar.
+On a terminal, `gblend.progress` shows the same words beside a bar.
 """
 
 import time
@@ -135,7 +135,7 @@ Report = Callable[[float, str], object]
 def periodic_log(
     title: str, unit: str, *, say: Callable[[str], object], clock: Callable[[], float] = time.monotonic
 ) -> Step:
-    """Return a function that prints the progress at most every `LINE_EVERY_S`."""
+    """Return a function that logs the progress at most every `LINE_EVERY_S`."""
     rate, timer = Rate(clock=clock), Timer(every_s=LINE_EVERY_S, clock=clock)
 
     def step(done: float, total: float | None, note: str) -> None:

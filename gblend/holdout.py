@@ -16,6 +16,8 @@ from typing import cast
 import numpy as np
 from jaxtyping import Bool, Int
 
+from gblend.errors import InputError
+
 Label = int | tuple[str, int]
 """A class, or a task name and one of its classes."""
 
@@ -39,7 +41,7 @@ def hold_out(
     or else their sum, closer to the targets. Otherwise, the choice brings all classes close to their shares and keeps a
     training clip of each class where possible; see `_hold_out_multilabel`.
 
-    It is a ``ValueError`` if no clip or every clip would be held out.
+    It is an `InputError` if no clip or every clip would be held out.
 
     >>> held = hold_out([0, 0, 0, 0, 1, 1, 1, 1], list("abcdefgh"), 0.25, seed=0)
     >>> int(held[:4].sum()), int(held[4:].sum())
@@ -50,7 +52,7 @@ def hold_out(
     (1, 1)
     """
     if len(labels) == 0:
-        raise ValueError("there is no training clip to hold out from")
+        raise InputError("there is no training clip to hold out from")
     members: dict[Hashable, list[int]] = {}
     for clip, group in enumerate(groups):
         members.setdefault(group, []).append(clip)
@@ -67,7 +69,7 @@ def hold_out(
         classes = np.unique(np.asarray(labels), return_inverse=True)[1]
         held = _hold_out_single_label(classes, list(members.values()), share, rng)
     if not held.any() or held.all():
-        raise ValueError(
+        raise InputError(
             f"cannot hold out {share:.0%} of {held.size} clips in {len(members)} groups: it would be "
             f"{'none' if not held.any() else 'all'} of them; use more clips or another blend.holdout_share"
         )

@@ -8,6 +8,7 @@ from typing import Any
 
 from torch import nn
 
+from gblend.errors import InputError
 from gblend.online_blend import OnlineBlend
 
 try:
@@ -28,13 +29,13 @@ class OnlineBlendCallback(Callback):
             be copied while it belongs to a trainer.
 
     Raises:
-        ValueError: At the start of training, if the trainer has another number of epochs than ``blend`` or runs several
+        InputError: At the start of training, if the trainer has another number of epochs than ``blend`` or runs several
             processes.
     """
 
     def __init__(self, blend: OnlineBlend, *, network: nn.Module) -> None:
         if isinstance(network, LightningModule):
-            raise ValueError(
+            raise InputError(
                 f"network must be the torch.nn.Module inside {type(network).__name__}, not the LightningModule itself"
             )
         self.blend = blend
@@ -43,9 +44,9 @@ class OnlineBlendCallback(Callback):
     def on_train_start(self, trainer: Trainer, pl_module: LightningModule) -> None:
         """Check that the settings of the trainer fit the blend."""
         if trainer.world_size > 1:
-            raise ValueError(f"probes train in one process, and the trainer has {trainer.world_size}; use devices=1")
+            raise InputError(f"probes train in one process, and the trainer has {trainer.world_size}; use devices=1")
         if trainer.max_epochs != self.blend.epochs:
-            raise ValueError(
+            raise InputError(
                 f"max_epochs of the trainer ({trainer.max_epochs}) and epochs of the blend ({self.blend.epochs}) must "
                 "be the same"
             )

@@ -23,6 +23,8 @@ from dataclasses import dataclass
 import numpy as np
 from jaxtyping import Bool, Float
 
+from gblend.errors import InputError
+
 Vector = Float[np.ndarray, " heads"]
 Batch = Float[np.ndarray, "*batch heads"]
 
@@ -83,7 +85,7 @@ def blend_weights(
             O^2, so that overfitting too small to measure does not count as none. The paper has no such floor.
 
     Raises:
-        ValueError: The four lists of losses differ in length or are empty.
+        InputError: The four lists of losses differ in length or are empty.
 
     >>> start = LossPair(train=[1.8, 1.8, 1.8], valid=[1.8, 1.8, 1.8])
     >>> end = LossPair(train=[0.9, 0.5, 0.4], valid=[1.1, 1.6, 1.0])  # the second modality overfits
@@ -93,7 +95,7 @@ def blend_weights(
     losses = [np.asarray(values, dtype=np.float64) for values in (start.train, start.valid, end.train, end.valid)]
     lengths = {values.shape for values in losses}
     if len(lengths) != 1 or losses[0].ndim != 1 or losses[0].size == 0:
-        raise ValueError(
+        raise InputError(
             f"start and end need one train and one valid loss per head, got shapes {[v.shape for v in losses]}"
         )
     names = list(heads) if heads is not None else [str(i) for i in range(losses[0].size)]

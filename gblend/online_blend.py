@@ -5,7 +5,7 @@ before and after give O, G and the weights (Algorithm 1, Eq. 3, Proposition 1). 
 head. Estimating does not change the run: the parameters, the optimiser and all random generators are restored, so the
 run ends with the same bits as one that gets the same weights by hand.
 
-`gblend train` does not use this module: there, `gblend.estimation.loss_weight_scheduler.LossWeightScheduler` decides
+`gblend train` does not use this module: there, `gblend.estimation.weight_estimator.WeightEstimator` decides
 the weights.
 """
 
@@ -19,7 +19,7 @@ import torch
 from torch import nn
 
 from gblend.config import BlendConfig
-from gblend.config.heads import FUSED
+from gblend.errors import InputError
 from gblend.estimation.custom_network import (
     Forward,
     MeasuredHead,
@@ -32,7 +32,8 @@ from gblend.estimation.custom_network import (
 from gblend.sample_losses import PAPER_RULES, Part, SampleLosses, gb_estimate, require_supported
 from gblend.schedule import super_epoch_at, super_epochs
 from gblend.schemas.checks import require
-from gblend.scoring.records import EstimateRecord, estimate_record
+from gblend.schemas.heads import FUSED
+from gblend.schemas.run import EstimateRecord, estimate_record
 from gblend.storage.documents import to_json
 from gblend.training.loss import clip_losses
 from gblend.training.step import preserve_random_state, seed_generators, seed_of
@@ -135,16 +136,16 @@ class OnlineBlend:
             network: The network after these epochs. It is copied, and neither changed nor kept.
 
         Raises:
-            ValueError: The estimate of this super-epoch is missing, ``train`` changed the network of the run, or
+            InputError: The estimate of this super-epoch is missing, ``train`` changed the network of the run, or
                 batches had other samples after a probe than before.
         """
         if not 0 <= epoch < self.epochs:
-            raise ValueError(f"epoch must be in 0 to {self.epochs - 1}, one of {self.epochs} epochs, got {epoch}")
+            raise InputError(f"epoch must be in 0 to {self.epochs - 1}, one of {self.epochs} epochs, got {epoch}")
         lengths = super_epochs(self.epochs, self.blend.first_epochs, self.blend.next_epochs)
         start, length = super_epoch_at(lengths, epoch)
         estimate = next((record for record in self.estimates if record.epoch == start), None)
         if estimate is None and epoch != start:
-            raise ValueError(
+            raise InputError(
                 f"there is no estimate for the super-epoch that began at epoch {start}; call weights_at for every "
                 "epoch from 0, and load_state_dict after a restart"
             )
@@ -167,7 +168,7 @@ class OnlineBlend:
         with preserve_random_state(self.generators):
             start = self._measure(copy.deepcopy(network))
             if self.blend.fused_floor > 0 and FUSED not in start["valid"]:
-                raise ValueError(
+                raise InputError(
                     f"blend.fused_floor is for a head called {FUSED!r}, and the network has {', '.join(start['valid'])}"
                     "; rename its fused head, or leave blend.fused_floor at 0"
                 )
@@ -176,7 +177,7 @@ class OnlineBlend:
                 for head in start["valid"]
             }
         if tensor_versions(network) != versions:
-            raise ValueError(
+            raise InputError(
                 "train changed the network of the run; it must train only the copy that it gets, with an optimiser for "
                 "the parameters of this copy"
             )
@@ -205,9 +206,9 @@ class OnlineBlend:
             end = self._measure(branch)
         for part, heads in end.items():
             if probe.head not in heads:
-                raise ValueError(f"the branch for {probe.head} returns no logits for it, only for {', '.join(heads)}")
+                raise InputError(f"the branch for {probe.head} returns no logits for it, only for {', '.join(heads)}")
             if not np.array_equal(heads[probe.head].labels, start[part][probe.head].labels, equal_nan=True):
-                raise ValueError(
+                raise InputError(
                     f"{part}_batches returned other samples after the probe of {probe.head} than before; return the "
                     "same samples in the same order each time (no shuffling)"
                 )

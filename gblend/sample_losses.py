@@ -12,9 +12,10 @@ from typing import Literal
 import numpy as np
 
 from gblend.config import BlendConfig
-from gblend.config.heads import FUSED
+from gblend.errors import InputError
 from gblend.estimation.estimate_weights import BY_FLAG, ProbeLosses, estimate
-from gblend.scoring.records import EstimateRecord
+from gblend.schemas.heads import FUSED
+from gblend.schemas.run import EstimateRecord
 from gblend.training.measure import HeadLosses
 
 Part = Literal["train", "valid"]
@@ -77,7 +78,7 @@ def gb_estimate(
         there are too few held-out samples.
 
     Raises:
-        ValueError: Heads, samples or masks differ between ``start`` and ``end``, or ``blend`` has a setting that only
+        InputError: Heads, samples or masks differ between ``start`` and ``end``, or ``blend`` has a setting that only
             gblend's own training supports.
 
     >>> rng = np.random.default_rng(0)
@@ -98,7 +99,7 @@ def gb_estimate(
     for time, losses in (("start", start), ("end", end)):
         for part in ("train", "valid"):
             if set(getattr(losses, part)) != set(heads) or not heads:
-                raise ValueError(
+                raise InputError(
                     f"{time}.{part} has the heads {', '.join(getattr(losses, part)) or 'none'}, and start.valid has "
                     f"{', '.join(heads) or 'none'}; give the losses of every head before and after, on both parts"
                 )
@@ -121,10 +122,10 @@ def gb_estimate(
 
 
 def require_supported(blend: BlendConfig) -> None:
-    """Raise ``ValueError`` if a setting that has no effect outside gblend's own training was changed."""
+    """Raise `InputError` if a setting that has no effect outside gblend's own training was changed."""
     for item in fields(blend):
         if item.name not in SUPPORTED_SETTINGS and getattr(blend, item.name) != item.default:
-            raise ValueError(
+            raise InputError(
                 f"blend.{item.name} is for gblend's own training, and here it would do nothing; leave it at "
                 f"{item.default!r}"
             )
@@ -142,7 +143,7 @@ def _pair_losses(start: SampleLosses, end: SampleLosses, part: Part) -> dict[str
             or {losses.shape for losses in both} != {samples}
             or not np.array_equal(masks[0], masks[1])
         ):
-            raise ValueError(
+            raise InputError(
                 f"{part} losses need one number per sample, for the same samples in all heads, before and after the "
                 f"probes; {head} has shapes {both[0].shape} and {both[1].shape} with {masks[0].sum()} and "
                 f"{masks[1].sum()} masked, the first head has shape {samples}"

@@ -12,27 +12,40 @@ import inspect
 import io
 import os
 import re
+import shlex
 import sys
 import traceback
 import typing
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import redirect_stderr
 from dataclasses import fields
-from importlib import metadata
-from typing import Annotated, Any, TypeVar
+from pathlib import Path
+from typing import Annotated, Any, ParamSpec, TypeVar
 
 import tyro
 from tyro.conf import Positional
 
+from gblend import __version__
 from gblend.aliases import old_names
+from gblend.errors import GblendError, InputError, JobError
+from gblend.invocation import invoked_as
 from gblend.jobs.hints import did_you_mean, refuse_misspelt_methods, refuse_unknown_subcommand, shorten_complaint
-from gblend.jobs.terminal import OutputOptions, Result, accept_any_text, has_lost_reader, show, using_output_options
+from gblend.jobs.terminal import (
+    OutputOptions,
+    Result,
+    accept_any_text,
+    has_lost_reader,
+    print_log,
+    show,
+    using_output_options,
+)
 
 __getattr__ = old_names(__name__)
 
 __all__ = ["JOBS", "Flat", "JobError", "Positional", "SheetFlag", "Unchanged", "main", "run", "split_output_flags"]
 
 Config = TypeVar("Config")
+Arguments = ParamSpec("Arguments")
 
 Flat = Annotated[Config, tyro.conf.arg(name="")]
 """A configuration whose fields are flags: ``--optim.learning-rate``, not ``--config.optim.learning-rate``."""
@@ -46,6 +59,11 @@ OutputFlags = Annotated[OutputOptions, tyro.conf.arg(name=""), tyro.conf.FlagCre
 
 SheetFlag = Annotated[str, tyro.conf.arg(aliases=("--out",))]
 """The file that `inspect` writes. ``--out`` works too, as in other jobs."""
+
+StrideFlag = Annotated[Config, tyro.conf.arg(name="stride-s", aliases=("--every",))]
+MinDurationFlag = Annotated[float | None, tyro.conf.arg(name="min-duration-s", aliases=("--shortest",))]
+EventsFlag = Annotated[bool, tyro.conf.arg(name="events", aliases=("--over-time",))]
+"""Flags of temporal event detection. Their former names work too, and stay the names of the arguments."""
 
 JOBS = {
     "manifest": "list the clips of a dataset",
@@ -74,10 +92,6 @@ ANSI = re.compile(r"\x1b\[[0-9;]*[A-Za-z]")
 """Escape sequences for colours, which Ray puts into messages."""
 
 
-class JobError(Exception):
-    """The work failed. The message tells the user why, so no traceback is shown."""
-
-
 Job = Callable[..., object] | Mapping[str, Callable[..., object]]
 Recipes = Mapping[str, Callable[[], Any]]
 
@@ -89,8 +103,8 @@ def run(job: Job, argv: Sequence[str] | None = None, *, prog: str | None = None,
     become subcommands. The `Result` or path that it returns is printed at the end of standard output.
 
     With ``recipes``, the first argument names a recipe. Its configuration, with the settings of ``--schedule`` if the
-    job has that flag, is the default of the function's argument ``config``. An argument ``recipe`` gets the
-    configuration without these settings.
+    job has that flag, is the default of the function's argument ``config``. An argument ``recipe`` gets this default,
+    so that the job can tell what flags have changed.
     """
     output_options, arguments = split_output_flags(sys.argv[1:] if argv is None else argv)
     try:
@@ -140,20 +154,24 @@ def _main(argv: Sequence[str] | None) -> int:
         print(_overview())
         return 0 if arguments else 2
     if arguments[0] == "--version":
-        print(f"gblend {metadata.version('gblend')}")
+        print(f"gblend {__version__}")
         return 0
     name = arguments[0]
     rest = [argument for at, argument in enumerate(given) if at != given.index(name)]
     if name not in JOBS:
         print(f"error: there is no job {name!r}; {did_you_mean(name, JOBS)}", file=sys.stderr)
         return 2
-    if name not in WITHOUT_PYTORCH and "torch" not in sys.modules and not output_options.quiet:
+    if (
+        name not in WITHOUT_PYTORCH
+        and "torch" not in sys.modules
+        and not (output_options.quiet or {"-h", "--help"} & {*rest})
+    ):
         print(f"{name}: loading PyTorch", file=sys.stderr, flush=True)
     # So that settings can name your own modules in the current folder, as with `python -m gblend`.
     sys.path.append(os.getcwd())
     job = getattr(importlib.import_module(f"gblend.jobs.{name}"), name)
     if callable(job) and "config" in inspect.signature(job).parameters:
-        from gblend.jobs.recipes import RECIPES  # Not at the top, so that `gblend --help` responds at once.
+        from gblend.recipes import RECIPES  # Not at the top, so that `gblend --help` responds at once.
 
         return run(job, rest, prog=f"gblend {name}", recipes=RECIPES)
     return run(job, rest, prog=f"gblend {name}")
@@ -165,6 +183,28 @@ def split_output_flags(argv: Sequence[str]) -> tuple[OutputOptions, list[str]]:
     end = list(argv).index("--") if "--" in argv else len(argv)
     given = {names[word]: True for word in argv[:end] if word in names}
     return OutputOptions(**given), [*(word for word in argv[:end] if word not in names), *argv[end:]]
+
+
+def command_line() -> str:
+    """Return the running command without its output flags, as a user would type it."""
+    script = Path(sys.argv[0]).stem  # Of `python -m jobs.train` it is the job's.
+    return shlex.join(["gblend", *([script] if script in JOBS else []), *split_output_flags(sys.argv[1:])[1]])
+
+
+def prints_log(job: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
+    """Let a job print the log of the library, also if a program calls it. Paths among its arguments become text."""
+
+    def as_text(value: Any) -> Any:
+        if isinstance(value, tuple | list):
+            return tuple(map(as_text, value))
+        return os.fspath(value) if isinstance(value, os.PathLike) else value
+
+    @functools.wraps(job)
+    def call(*given: Arguments.args, **named: Arguments.kwargs) -> Result:
+        with print_log(), invoked_as(command=command_line()):
+            return job(*as_text(given), **{name: as_text(value) for name, value in named.items()})
+
+    return call
 
 
 def _call(job: Job, arguments: list[str], prog: str | None) -> object:
@@ -205,10 +245,10 @@ def _with_output_flags(job: Callable[..., object], begin: Callable[[], object]) 
         begin()
         return job(*given, **named)
 
-    plain: Any = job.func if isinstance(job, functools.partial) else inspect.unwrap(job)
+    plain: Any = inspect.unwrap(job.func if isinstance(job, functools.partial) else job)
     call.__doc__, call.__module__, call.__qualname__ = plain.__doc__, plain.__module__, plain.__qualname__
     call.__annotations__ = {
-        **typing.get_type_hints(inspect.unwrap(plain), include_extras=True),
+        **typing.get_type_hints(plain, include_extras=True),
         "output_options": OutputFlags,
     }
     call.__signature__ = signature.replace(parameters=[*signature.parameters.values(), added])  # pyright: ignore[reportFunctionMemberAccess]
@@ -224,26 +264,25 @@ def _with_recipe(
     if name in ("-h", "--help"):
         print(f"usage: {prog} RECIPE [options]; recipes: {names}\nThe options below show the defaults of the first.\n")
         return functools.partial(job, config=next(iter(recipes.values()))()), arguments, f"{prog} RECIPE"
-    if name not in recipes:
+    if name not in recipes and ":" not in name:
         close = difflib.get_close_matches(name, recipes, n=1)
-        hint = f"did you mean {close[0]!r}? recipes: {names}" if close else f"recipes: {names}"
+        hint = f"did you mean {close[0]!r}? " if close else ""
         named = bool(name) and not name.startswith("-")
         what = f"there is no recipe {name!r}" if named else "the first argument names a recipe"
-        print(f"error: {what}; {hint}", file=sys.stderr)
+        print(f"error: {what}; {hint}recipes: {names}, or your own as module:function", file=sys.stderr)
         raise SystemExit(2)
-    from gblend.jobs.paths import absolute  # Not at the top, so that `gblend --help` responds at once.
-    from gblend.jobs.recipes import with_larger_batches
-    from gblend.search.trial_config import read_schedule
+    from gblend.recipes import load_recipe  # Not at the top, so that `gblend --help` responds at once.
 
-    rest, taken, config = arguments[1:], inspect.signature(job).parameters, recipes[name]()
-    data, out, schedule = (_value_of(flag, rest) for flag in ("--data", "--out", "--schedule"))
-    if data and out:  # The size of the dataset decides first, then the schedule, then flags.
-        config = with_larger_batches(config, absolute(data), absolute(out))
+    rest, taken = arguments[1:], inspect.signature(job).parameters
+    config = recipes[name]() if name in recipes else load_recipe(name)
     refuse_misspelt_methods(rest)
-    given = {"config": read_schedule(schedule).config(config) if schedule and "schedule" in taken else config}
-    if "recipe" in taken:
-        given["recipe"] = config
-    return functools.partial(job, **given), rest, f"{prog} {name}"
+    if "schedule" in taken and (schedule := _value_of("--schedule", rest)):
+        from gblend.search.trial_config import read_schedule
+
+        # The job applies the schedule. This lets `--help` show its values, and checks flags together with them.
+        config = read_schedule(schedule).config(config)
+    defaults = {argument: config for argument in ("config", "recipe") if argument in taken}
+    return functools.partial(job, **defaults), rest, f"{prog} {name}"
 
 
 def _value_of(flag: str, arguments: Sequence[str]) -> str | None:
@@ -256,17 +295,18 @@ def _value_of(flag: str, arguments: Sequence[str]) -> str | None:
 
 
 def refuse_unused(job: Callable[..., object], when: str, **flags: object) -> None:
-    """Raise ``ValueError`` if the user has set a flag that changes nothing.
+    """Raise `InputError` if the user has set a flag that changes nothing.
 
     >>> refuse_unused(lambda top=5: None, "with --every", top=3)
     Traceback (most recent call last):
         ...
-    ValueError: --top changes nothing with --every; leave it out
+    gblend.errors.InputError: --top changes nothing with --every; leave it out
     """
     defaults = inspect.signature(job).parameters
     for name, value in flags.items():
         if value != defaults[name].default:
-            raise ValueError(f"--{name.replace('_', '-')} changes nothing {when}; leave it out")
+            flag = {"every": "stride_s", "shortest": "min_duration_s"}.get(name, name)
+            raise InputError(f"--{flag.replace('_', '-')} changes nothing {when}; leave it out")
 
 
 def _overview() -> str:
@@ -290,7 +330,7 @@ def _failure(error: Exception) -> Exception | None:
             break
         error = cause
     of_ray = ray is not None and isinstance(error, ray.RayError) and not isinstance(error, ray.RayTaskError)
-    return error if of_ray or isinstance(error, (JobError, OSError, ValueError)) else None
+    return error if of_ray or isinstance(error, (GblendError, OSError, ValueError)) else None
 
 
 def _one_line(error: BaseException) -> str:
@@ -300,5 +340,4 @@ def _one_line(error: BaseException) -> str:
 
 
 if __name__ == "__main__":
-    # As ``__main__`` this module has another `JobError` than the jobs raise, so the imported module runs.
-    sys.exit(importlib.import_module("gblend.jobs.cli").main())
+    sys.exit(main())

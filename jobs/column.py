@@ -5,15 +5,14 @@ ray job submit --working-dir . -- \
 """
 
 import sys
-from dataclasses import asdict
 from typing import Literal
 
-from gblend.embedding.column import ColumnConfig, add_column
-from gblend.jobs.cli import main
-from gblend.jobs.paths import absolute
-from gblend.jobs.terminal import Result, say, say_aside
+import gblend
+from gblend.jobs.cli import main, prints_log
+from gblend.jobs.terminal import Result
 
 
+@prints_log
 def column(*, data: str, name: str, values: str, on_change: Literal["refuse", "redo"] = "refuse") -> Result:
     """Store a tensor for each clip beside its frames, optical flow and log-mel, as a modality to train on.
 
@@ -27,12 +26,8 @@ def column(*, data: str, name: str, values: str, on_change: Literal["refuse", "r
         values: Parquet file. Path or fsspec URL.
         on_change: What to do if the dataset has this column with other values.
     """
-    config = ColumnConfig(data=absolute(data), name=name, values=absolute(values), on_change=on_change)
-    summary = add_column(config, say=say_aside)
-    say(f"{summary.present} of {summary.clips} clips have {name}, shape {'x'.join(map(str, summary.spec.shape))}")
-    say(f"{summary.shards} shards ({summary.kept_shards} kept); {summary.elsewhere} rows are for other clips")
-    counts = {key: value for key, value in asdict(summary).items() if key != "spec"}
-    return Result(path=config.data, data={"modality": name, "shape": list(summary.spec.shape), **counts})
+    dataset = gblend.Dataset(data).add_column(values, name=name, on_change=on_change)
+    return Result(path=dataset.path, data=dataset.counts)
 
 
 if __name__ == "__main__":

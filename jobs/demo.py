@@ -13,15 +13,15 @@ from pathlib import Path
 
 from gblend.config import ComputeConfig
 from gblend.demo.atari import GAMES, generate, plan_clips
-from gblend.jobs.cli import main
-from gblend.jobs.commands import gblend_here
+from gblend.jobs.cli import main, prints_log
 from gblend.jobs.compare import compare
 from gblend.jobs.manifest import manifest
-from gblend.jobs.manifest_output import SpanFlags
 from gblend.jobs.preprocess import preprocess
-from gblend.jobs.progress import progress
-from gblend.jobs.recipes import demo as recipe
-from gblend.jobs.terminal import Result, say
+from gblend.jobs.shell import gblend_here
+from gblend.jobs.terminal import Result, echo
+from gblend.pipelines.sources.build import SpanFlags
+from gblend.progress import progress
+from gblend.recipes import demo as recipe
 from gblend.schemas.features import FlowSpec, RgbSpec
 
 CLIPS_PER_CLASS = {"train": 32, "val": 6, "test": 24}
@@ -40,6 +40,7 @@ FLOW = FlowSpec(bound_px=16.0, codec="raw")
 """Range for displacements between frames 1/10 s apart, at 48 px."""
 
 
+@prints_log
 def demo(
     *, out: str = "demo-out", seeds: tuple[int, ...] = (0, 1), seed: int = 0, workers: int | None = None
 ) -> Result:
@@ -55,7 +56,7 @@ def demo(
     """
     root = Path(out).resolve()
     plans = plan_clips(GAMES, clips_per_class=CLIPS_PER_CLASS, seed=seed)
-    say(f"four steps, with two seeds about 7 minutes on two cores: {', '.join(STEPS)}; the last takes most of it")
+    echo(f"four steps, with two seeds about 7 minutes on two cores: {', '.join(STEPS)}; the last takes most of it")
     playing = f"playing {', '.join(GAMES)}: {len(plans)} clips of 2 s with audio"
     with stage(1, playing), progress("play", "clips", total=len(plans)) as shown:
         made = generate(plans, root / "videos", on_progress=lambda done, total: shown.step(done, total, ""))
@@ -86,8 +87,8 @@ def demo(
             video=next((os.path.relpath(path) for path in sorted((root / "videos/test").glob("*.*"))), None),
         )
     for line in next_steps(out, seeds=seeds, command=gblend_here()):
-        say(line)
-    say("open this file in a browser:")
+        echo(line)
+    echo("open this file in a browser:")
     return report
 
 
@@ -112,10 +113,10 @@ def next_steps(out: str, *, seeds: Sequence[int], command: str) -> list[str]:
 @contextmanager
 def stage(number: int, title: str) -> Iterator[None]:
     """Print the title of a step, and how long it took."""
-    say(f"== {number}/{len(STEPS)} {title}")
+    echo(f"== {number}/{len(STEPS)} {title}")
     started_s = time.monotonic()
     yield
-    say(f"   {time.monotonic() - started_s:.0f} s")
+    echo(f"   {time.monotonic() - started_s:.0f} s")
 
 
 if __name__ == "__main__":

@@ -5,19 +5,14 @@ gblend export webdataset --data data --out shards        # or huggingface, lance
 """
 
 import sys
-from collections.abc import Callable
 
-from gblend.data.export_formats import export_huggingface, export_lance, export_webdataset
-from gblend.data.export_source import ExportSource
-from gblend.jobs.cli import main
-from gblend.jobs.paths import absolute
-from gblend.jobs.progress import progress
-from gblend.jobs.terminal import Result, say
-from gblend.runs.clip_classifier import load_network
-from gblend.runs.onnx_export import describe, export_onnx
-from gblend.storage.files import write_bytes
+import gblend
+from gblend.jobs.cli import main, prints_log
+from gblend.jobs.terminal import Result, echo
+from gblend.storage.paths import absolute
 
 
+@prints_log
 def _onnx(*, run: str, out: str) -> Result:
     """Write the network of a finished run as an ONNX file, with preprocessing and class names.
 
@@ -27,20 +22,19 @@ def _onnx(*, run: str, out: str) -> Result:
         run: Run directory, written by `gblend train`. Path or fsspec URL.
         out: File to write. Path or fsspec URL.
     """
-    network, out = load_network(absolute(run)), absolute(out)
-    described = describe(network)
-    write_bytes(out, export_onnx(network))
+    described = gblend.load_run(run).export_onnx(out)
     for name, text in described["inputs"].items():
-        say(f"input {name}: {text}")
+        echo(f"input {name}: {text}")
     main_outputs = described["predict_by"]
     if isinstance(main_outputs, str):
-        say(f"main output: {main_outputs}")
+        echo(f"main output: {main_outputs}")
     else:
         for task, name in main_outputs.items():
-            say(f"main output of {task}: {name}")
-    return Result(path=out, data=described)
+            echo(f"main output of {task}: {name}")
+    return Result(path=absolute(out), data=described)
 
 
+@prints_log
 def _webdataset(*, data: str, out: str, modalities: tuple[str, ...] = ()) -> Result:
     """Write a dataset as WebDataset: tar files of clips, in a folder for each split.
 
@@ -53,9 +47,10 @@ def _webdataset(*, data: str, out: str, modalities: tuple[str, ...] = ()) -> Res
         out: New directory. Path or fsspec URL.
         modalities: Modalities to write. Default: all that are stored.
     """
-    return _write(export_webdataset, data, out, modalities)
+    return Result(path=absolute(out), data=gblend.Dataset(data).export("webdataset", out, modalities=modalities))
 
 
+@prints_log
 def _huggingface(*, data: str, out: str, modalities: tuple[str, ...] = ()) -> Result:
     """Write a dataset for Hugging Face `datasets`: Parquet files, which `load_dataset(OUT)` reads.
 
@@ -68,9 +63,10 @@ def _huggingface(*, data: str, out: str, modalities: tuple[str, ...] = ()) -> Re
         out: New directory. Path or fsspec URL.
         modalities: Modalities to write. Default: all that are stored.
     """
-    return _write(export_huggingface, data, out, modalities)
+    return Result(path=absolute(out), data=gblend.Dataset(data).export("huggingface", out, modalities=modalities))
 
 
+@prints_log
 def _lance(*, data: str, out: str, modalities: tuple[str, ...] = ()) -> Result:
     """Write a dataset as Lance, with a table for each split.
 
@@ -83,19 +79,7 @@ def _lance(*, data: str, out: str, modalities: tuple[str, ...] = ()) -> Result:
         out: New directory. Path, or a URL of S3, Google or Azure.
         modalities: Modalities to write. Default: all that are stored.
     """
-    return _write(export_lance, data, out, modalities)
-
-
-def _write(export: Callable[[ExportSource, str], None], data: str, out: str, modalities: tuple[str, ...]) -> Result:
-    source, out = ExportSource(absolute(data), modalities), absolute(out)
-    clips = {split: len(index) for split, index in source.splits.items()}
-    with progress("export", "clips") as shown:
-        source.after_clip = lambda done: shown.step(done, sum(clips.values()), "")
-        export(source, out)
-    say(", ".join(f"{count} clips of {split}" for split, count in clips.items()))
-    if divided := source.divided_groups():
-        say(f"groups with clips in several splits, as in the dataset: {divided}")
-    return Result(path=out, data={"clips": clips, "divided_groups": divided})
+    return Result(path=absolute(out), data=gblend.Dataset(data).export("lance", out, modalities=modalities))
 
 
 export = {"onnx": _onnx, "webdataset": _webdataset, "huggingface": _huggingface, "lance": _lance}

@@ -6,9 +6,6 @@ import re
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 
-GRADIENT_BLENDING = "Gradient-Blending is 'offline' (weights estimated once) or 'online' (again and again)"
-"""Hint for those who name the paper's method."""
-
 
 def did_you_mean(name: str, allowed: Iterable[str]) -> str:
     """Return the most similar of the allowed names as a question, or all of them.
@@ -35,15 +32,10 @@ def refuse_misspelt_methods(arguments: Sequence[str]) -> None:
         lambda word: not word.startswith("-"),
         itertools.islice(itertools.dropwhile(lambda word: word not in ("--method", "--methods"), arguments), 1, None),
     )
-    from gblend.config.methods import all_methods  # Not at the top, so that `gblend --help` responds at once.
-    from gblend.schemas import MODALITIES
-
-    methods = all_methods(MODALITIES)
     for name in given:
-        close = difflib.get_close_matches(name, methods, n=1)
-        is_blending = name.lower() in ("gradient-blending", "g-blend", "gblend")
-        if name not in methods and not name.startswith("uni:") and (close or is_blending):
-            hint = GRADIENT_BLENDING if is_blending else f"did you mean {close[0]!r}?"
+        from gblend.methods.names import misspelling_hint  # Not at the top, so that `--help` responds at once.
+
+        if hint := misspelling_hint(name):
             print(f"error: there is no method {name!r}; {hint}", file=sys.stderr)
             raise SystemExit(2)
 

@@ -6,14 +6,13 @@ ray job submit --working-dir . -- \
 
 import sys
 
-from gblend.inspection.contact_sheet import write_contact_sheet
-from gblend.inspection.inventory import take_inventory
-from gblend.inspection.inventory_text import findings, to_text
-from gblend.jobs.cli import Positional, SheetFlag, main
-from gblend.jobs.paths import absolute
+import gblend
+from gblend.errors import InputError
+from gblend.jobs.cli import Positional, SheetFlag, main, prints_log
 from gblend.jobs.terminal import Result
 
 
+@prints_log
 def inspect(
     dataset: Positional[str] = "",
     /,
@@ -34,15 +33,13 @@ def inspect(
     """
     directory = dataset or data
     if not directory or (dataset and data and dataset != data):
-        raise ValueError("name one dataset: gblend inspect DATA")
+        raise InputError("name one dataset: gblend inspect DATA")
     if clips and not contact_sheet:
-        raise ValueError("clips are for the image; name its file with --contact-sheet FILE.png")
-    directory, sheet = absolute(directory), absolute(contact_sheet) if contact_sheet else ""
-    if sheet:
-        write_contact_sheet(sheet, directory, clips=clips)
-    inventory = take_inventory(directory)
-    numbers = {**inventory.to_json(), "findings": list(findings(inventory))}
-    return Result(path=sheet, text=to_text(inventory), data=numbers)
+        raise InputError("clips are for the image; name its file with --contact-sheet FILE.png")
+    opened = gblend.Dataset(directory)
+    sheet = opened.write_contact_sheet(contact_sheet, clips=clips) if contact_sheet else ""
+    summary = opened.summary()
+    return Result(path=sheet, text=str(summary), data=summary.to_json())
 
 
 if __name__ == "__main__":

@@ -6,136 +6,47 @@ ray job submit --working-dir . -- \
 The report is printed with long lists shortened. The full report is written beside the manifest (clips.report.json).
 """
 
+import functools
+import inspect
+import json
 import sys
-from dataclasses import replace
+from collections.abc import Callable
+from dataclasses import asdict, is_dataclass
+from typing import Any
 
-from gblend.jobs.cli import Flat, main
-from gblend.jobs.manifest_benchmark_sets import BENCHMARK_SETS
-from gblend.jobs.manifest_large_sets import LARGE_SETS
-from gblend.jobs.manifest_output import ManifestPaths, SpanFlags, list_videos, look_for_copies, measured_videos, write
-from gblend.jobs.paths import absolute
-from gblend.jobs.progress import progress
-from gblend.jobs.terminal import Result, say
-from gblend.pipelines.annotations import CutConfig, CutVideos, cut_clips, from_csv, from_folder, read_events
-from gblend.pipelines.annotations.csv_cells import format_csv
-from gblend.pipelines.annotations.text_beside import add_texts_beside
-from gblend.pipelines.manifest import earlier_splits
-from gblend.schemas.task import UNCLEAR_EVENT
-from gblend.storage.files import write_bytes
-
-CUT = CutConfig()
+import gblend
+from gblend.jobs.cli import Flat, main, prints_log
+from gblend.jobs.terminal import Result
+from gblend.pipelines.build_manifest import report_path
+from gblend.pipelines.sources import SOURCES
 
 
-def _csv(*, annotations: str, flags: Flat[SpanFlags], task: str = "label") -> Result:
-    """Make a manifest from your own table: CSV with a header, JSON lines, Parquet or Arrow (Feather).
+def _subcommand(name: str, source: Callable[..., object]) -> Callable[..., Result]:
+    """Return a job with the arguments and the help of a source. The fields of its configurations become flags."""
 
-    Columns: path, split, label, and optionally start and end (in seconds), id and group. For several tasks, use a
-    column label.TASK for each. Separate several labels in a cell by "|", or use a list.
+    def job(*, flags: Any, **options: Any) -> Result:
+        if not flags.out:
+            raise gblend.InputError("--out must name the manifest to write, such as clips.parquet")
+        clips = gblend.Manifest.from_dataset(name, **asdict(flags), **options)
+        assert clips.path is not None
+        assert clips.report is not None
+        events = {"events": clips.events_path} if clips.events_path else {}
+        report = {"report": report_path(clips.path), **json.loads(clips.report.to_json())}
+        return Result(path=clips.path, data={**report, **events})
 
-    Args:
-        annotations: The table, path or fsspec URL.
-        flags: Places and checks. The videos may be a table of features instead.
-        task: Name of the task of the column "label".
-    """
-    clips = from_csv(annotations, default_task=task, bad_rows=flags.bad_rows, videos=flags.videos)
-    files = list_videos(flags.videos)
-    return write(clips, flags, files=files, copies=look_for_copies(flags.videos, files))
-
-
-def _folder(
-    *,
-    flags: Flat[ManifestPaths],
-    task: str = "label",
-    val: float = 0.1,
-    test: float = 0.1,
-    seed: int = 0,
-    groups: str = "names",
-) -> Result:
-    """Make a manifest from a tree SPLIT/CLASS/FILE or CLASS/SPLIT/FILE, or from CLASS/FILE with a random split.
-
-    The files are videos or, if there are none, images. Texts beside them, such as a.txt beside a.jpg, become the
-    column "text".
-
-    Args:
-        flags: Places. The videos are the root directory of the tree.
-        task: Name of the task.
-        val: Share of each class for validation, if the tree has no folder for it. If you repeat the command, clips keep
-            their split.
-        test: Share of each class for testing, if the tree has no splits.
-        seed: Seed of the random split.
-        groups: Which clips stay in one split: parts of one video, as their names tell ("names"), clips in one folder
-            below the class ("folders"), clips in whose paths a regular expression finds the same text, or none
-            ("files").
-    """
-    files = list_videos(flags.videos)
-    copies = look_for_copies(flags.videos, files)
-    drawn = {"val": val, "test": test, "seed": seed, "groups": groups}
-    known = earlier_splits(absolute(flags.out), drawn)
-    clips = from_folder(files, task=task, shares=(val, test), seed=seed, groups=groups, copies=copies, known=known)
-    with progress("read the texts beside the files", "files"):
-        clips = add_texts_beside(clips, videos=flags.videos, files=files)
-    return write(clips, flags, files=files, copies=copies, drawn=drawn)
+    signature = inspect.signature(source)
+    parameters = [
+        each.replace(annotation=Flat[each.annotation]) if is_dataclass(each.annotation) else each  # pyright: ignore[reportInvalidTypeForm]
+        for each in signature.parameters.values()
+    ]
+    wrapper: Any = functools.update_wrapper(job, source, updated=())
+    del wrapper.__wrapped__
+    wrapper.__signature__ = signature.replace(parameters=parameters, return_annotation=Result)
+    wrapper.__annotations__ = {each.name: each.annotation for each in parameters}
+    return prints_log(wrapper)
 
 
-def _events(
-    *,
-    annotations: str,
-    flags: Flat[SpanFlags],
-    cut: Flat[CutConfig] = CUT,
-    tiers: tuple[str, ...] = (),
-    frame_rate: float | None = None,
-    task: str = "event",
-) -> Result:
-    """Make a manifest of events in videos, and of what lies between them, which has the class "none".
-
-    Reads exports of Label Studio, CVAT for video, VIA, ELAN, Praat, Audacity, ActivityNet and AudioSet (strong labels),
-    subtitles, and any table with the columns file, start, end and label. If events overlap, clips have several labels.
-
-    Args:
-        annotations: File, or a folder with a file for each video, which has the same name. Path or fsspec URL.
-        flags: Places and checks. No clip is shorter than a training window.
-        cut: How videos become clips.
-        tiers: Tiers of ELAN or Praat to read. Default: all.
-        frame_rate: Frames per second, where annotations count frames. Default: 24 for Label Studio, as it has itself;
-            for CVAT, the rate of each video.
-        task: Name of the task.
-    """
-    files = list_videos(flags.videos)
-    videos = measured_videos(flags.videos, files.to_pylist(), frame_rate=frame_rate)
-    found = read_events(annotations, videos=videos, tiers=tiers, bad_rows=flags.bad_rows)
-    copies = look_for_copies(flags.videos, files)
-    with progress(f"measure {len(found.videos)} videos", "videos") as shown:
-        for at, name in enumerate(found.videos, start=1):
-            if path := videos.find(name):
-                videos.length_s(path)
-            shown.step(at, len(found.videos), "")
-    drawn = None if any(found.videos.values()) else {"val": cut.val, "test": cut.test, "seed": cut.seed}
-    known = earlier_splits(absolute(flags.out), drawn) if drawn else {}
-    videos_cut = cut_clips(found, videos, config=cut, window_s=flags.window_s, task=task, copies=copies, known=known)
-    result = write(videos_cut.clips, flags, files=files, copies=copies, drawn=drawn)
-    table = result.path.removesuffix(".parquet") + ".events.csv"
-    write_bytes(table, events_csv(videos_cut).encode())
-    say(f"events of all videos, for gblend evaluate --over-time: {table}")
-    return Result(path=result.path, data={**result.data, "events": table})
-
-
-def events_csv(videos: CutVideos) -> str:
-    """Return a table with a row for each event, and one without times for a video in which nothing happens.
-
-    The time of events that are left out has rows, too, so that nobody takes it for time between events.
-    """
-    table = [("file", "split", "start", "end", "label")]
-    for path, events in videos.events.items():
-        unclear = [replace(each, label=UNCLEAR_EVENT) for each in videos.unclear[path]]
-        rows = [
-            (f"{each.start_s:.3f}", "" if each.end_s == float("inf") else f"{each.end_s:.3f}", each.label)
-            for each in sorted([*events, *unclear], key=lambda each: each.start_s)
-        ] or [("", "", "")]
-        table += [(path, videos.splits[path], *row) for row in rows]
-    return format_csv(table)
-
-
-manifest = {"folder": _folder, "csv": _csv, "events": _events, **BENCHMARK_SETS, **LARGE_SETS}
+manifest = {name: _subcommand(name, source) for name, source in SOURCES.items()}
 
 
 if __name__ == "__main__":

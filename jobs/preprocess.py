@@ -4,43 +4,22 @@ ray job submit --working-dir . -- \
     gblend preprocess --manifest s3://b/clips.parquet --videos s3://b/v --out s3://b/data
 """
 
-import shlex
 import sys
-from dataclasses import asdict
-from typing import Literal
+from typing import Any, Literal
 
-from gblend.data.clip_texts import have_texts_changed
-from gblend.data.dataset_summary import leaked_labels, noted_clips, summarize_dataset
-from gblend.data.embedding_source import EmbeddingSource, read_embedding_sources
-from gblend.jobs.cli import JobError, main
-from gblend.jobs.paths import absolute
-from gblend.jobs.progress import progress
-from gblend.jobs.session import connect
-from gblend.jobs.terminal import Result, say, say_aside
-from gblend.pipelines.dataset import (
-    PreprocessConfig,
-    ShardError,
-    TooManyFailuresError,
-    preprocess as make_dataset,
-    preview,
-)
+import gblend
+from gblend.cluster.session import connect
+from gblend.jobs.cli import main, prints_log
+from gblend.jobs.terminal import Result
+from gblend.pipelines.dataset import PreprocessConfig, preview
 from gblend.pipelines.decoding.clip_types import DecodeLimits
-from gblend.pipelines.features.flow import resolve_flow_spec
-from gblend.schemas.features import (
-    MODALITIES,
-    STORED_MODALITIES,
-    FeatureSpec,
-    FlowSpec,
-    LogmelSpec,
-    RgbSpec,
-    StoredModality,
-    WaveformSpec,
-)
-from gblend.storage.dataset_files import find_dataset_info
+from gblend.schemas.features import MODALITIES, FlowSpec, LogmelSpec, RgbSpec, StoredModality, WaveformSpec
+from gblend.storage.paths import absolute
 
 RGB, FLOW, LOGMEL, WAVEFORM, LIMITS = RgbSpec(), FlowSpec(), LogmelSpec(), WaveformSpec(), DecodeLimits()
 
 
+@prints_log
 def preprocess(
     *,
     manifest: str,
@@ -79,76 +58,30 @@ def preprocess(
         logmel: Log-mel spectrogram.
         waveform: Audio for pre-trained encoders, stored with `--modalities waveform`.
         limits: Limits for one clip. A clip that exceeds one fails.
-        dry_run: Only say how long the job will take and how much it will store. It tries a few clips for that.
+        dry_run: Only estimate how long the job will take and how much it will store. It tries a few clips for that.
     """
-    manifest, videos, out = absolute(manifest), absolute(videos), absolute(out)
-    ordered: tuple[StoredModality, ...] = tuple(name for name in STORED_MODALITIES if name in modalities)
-    flow = resolve_flow_spec(flow) if "flow" in ordered else flow
-    features = FeatureSpec(modalities=ordered, rgb=rgb, flow=flow, logmel=logmel, waveform=waveform)
-    config = PreprocessConfig(
-        manifest=manifest,
-        videos=videos,
-        out=out,
-        features=features,
-        max_error_rate=max_error_rate,
-        clips_per_shard=clips_per_shard,
-        on_change=on_change,
-        limits=limits,
-    )
+    specs: dict[str, Any] = {"rgb": rgb, "flow": flow, "logmel": logmel, "waveform": waveform}
+    options: dict[str, Any] = {
+        "videos": absolute(videos),
+        "out": absolute(out),
+        "max_error_rate": max_error_rate,
+        "clips_per_shard": clips_per_shard,
+        "on_change": on_change,
+        "limits": limits,
+    }
     if dry_run:
-        return _preview(config)
-    embedded = _embedding_sources(out)
-    with progress("preprocess", "clips") as shown:
-        try:
-            summary = make_dataset(config, say=say_aside, step=shown.step, cluster=connect)
-        except (ShardError, TooManyFailuresError) as error:
-            raise JobError(str(error)) from error
-    reasons = "".join(f", {count} {reason}" for reason, count in sorted(summary.reasons.items()))
-    say(f"{summary.ok} clips in {summary.shards} shards ({summary.kept_shards} kept), {summary.failed} failed{reasons}")
-    info = find_dataset_info(summary.out)
-    forms = {name: _form_text(spec.shape) for name, spec in info.columns.items()} if info is not None else {}
-    available = [f"{count} have {name}{forms.get(name, '')}" for name, count in summary.present.items()]
-    say(f"Available: {', '.join(available)}")
-    warnings = [*noted_clips(summarize_dataset(summary.out)), *leaked_labels(summary.out)]
-    if warnings:
-        say(f"Note: {'; '.join(warnings)}")
-    for name in summary.lost_columns:
-        clips = "the new clips" if name in summary.incomplete_columns else "all clips"
-        command = f"gblend column --data {shlex.quote(summary.out)} --name {name} --values FILE"
-        say(f"{clips} lack {name}: run `{command}` with a file that has their tensors")
-    for name, source in (embedded | _embedding_sources(out)).items():
-        count = summary.present.get(name, 0)
-        command = source.commands(data=summary.out, name=name)
-        if source.column:
-            assert info is not None, "it names the modality"
-            if have_texts_changed(summary.out, info, source.column, modality=name):
-                say(f"clips with a new {source.column} lack {name}: run `{command}`")
-        elif count < summary.present.get(source.reads, summary.ok):
-            say(f"{'the new clips' if count else 'all clips'} lack {name}: run `{command}`")
-    numbers = {name: value for name, value in asdict(summary).items() if name != "out"}
-    return Result(path=summary.out, data=numbers)
+        from gblend.api.preprocessing import feature_spec
 
-
-def _form_text(shape: tuple[int, ...]) -> str:
-    """Describe how the axes of features are read, which shows whether they are in the right order.
-
-    >>> _form_text((19, 64)), _form_text((512,))
-    (' (up to 19 steps of 64 numbers)', ' (512 numbers)')
-    """
-    if len(shape) == 1:
-        return f" ({shape[0]} numbers)"
-    return f" (up to {shape[0]} steps of {' x '.join(map(str, shape[1:]))} numbers)"
-
-
-def _embedding_sources(data: str) -> dict[str, EmbeddingSource]:
-    """Return how the embedded modalities of a dataset were made; empty if it is not finished."""
-    info = find_dataset_info(data)
-    return {} if info is None else read_embedding_sources(data, info)
+        return _preview(
+            PreprocessConfig(manifest=absolute(manifest), features=feature_spec(modalities, **specs), **options)
+        )
+    dataset = gblend.preprocess(manifest, modalities=modalities, **specs, **options)
+    return Result(path=dataset.path, data=dataset.counts)
 
 
 def _preview(config: PreprocessConfig) -> Result:
     """Describe what a job will take, without writing to its dataset."""
-    estimate, cores = preview(config, say=say_aside, cluster=connect)
+    estimate, cores = preview(config, cluster=connect)
     if estimate is None:
         return Result(text="there is nothing to decode", data={"clips": 0})
     numbers = {

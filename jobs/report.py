@@ -7,38 +7,25 @@ ray job submit --working-dir . -- \
 import inspect
 import shlex
 import sys
-from collections.abc import Sequence
 from typing import Literal
 
-from gblend.config import ComputeConfig, InputConfig
-from gblend.config.settings import differing_settings, with_settings
-from gblend.data.dataset_summary import summarize_dataset
-from gblend.jobs.cli import Positional, main
-from gblend.jobs.commands import next_commands, to_flags, train_commands
-from gblend.jobs.paths import absolute, require_suffix
+import gblend
+from gblend.config.settings import to_flags
+from gblend.invocation import invoked_as
+from gblend.jobs.cli import Positional, main, prints_log
 from gblend.jobs.terminal import Result
-from gblend.report.run_report import write_report
-from gblend.report.sample_clips import load_predictions, load_samples, predicting_run
-from gblend.results.comparison import Comparison, compare_runs
-from gblend.results.run_notes import name_by_settings
-from gblend.runs.finished_runs import Run, load_runs, unfinished_runs
-from gblend.runs.run_files import ANNOTATIONS, ANNOTATIONS_FILE, MEASURE_BY, OUTPUTS_FILE, PREDICT_BY
-from gblend.storage.files import exists
-
-TITLE = "Gradient-Blending report"
-
-CLIPS_PER_SPLIT = 2
-"""Number of sample clips per split."""
+from gblend.storage.paths import require_suffix
 
 
+@prints_log
 def report(
     runs: Positional[tuple[str, ...]],
     /,
     *,
     out: str = "report.html",
-    title: str = TITLE,
+    title: str = "Gradient-Blending report",
     data: str = "",
-    clips_per_split: int = CLIPS_PER_SPLIT,
+    clips_per_split: int = 2,
     predict_by: Literal["fused", "best-head", "mean", "stack"] | None = None,
     measure_by: Literal["accuracy", "balanced-accuracy", "f1"] | None = None,
 ) -> Result:
@@ -53,8 +40,6 @@ def report(
         predict_by: Main predictor of networks with several heads. Default: that of the runs.
         measure_by: Metric by which methods are compared if clips have one label. Default: that of the runs.
     """
-    if not runs:
-        raise ValueError("no run given; name at least one run directory or comparison directory")
     require_suffix(out, ".html", ".htm", holds="an HTML page")
     given = {
         "title": title,
@@ -65,142 +50,11 @@ def report(
     }
     defaults = inspect.signature(report).parameters
     flags = to_flags({name: value for name, value in given.items() if value != defaults[name].default})
-    command = shlex.join(["gblend", "report", *runs, "--out", out, *flags])
-    directories, out, data = list(map(absolute, runs)), absolute(out), absolute(data) if data else ""
-    loaded = [run for directory in directories for run in load_runs(directory, predict_by, measure_by)]
-    unfinished = [name for directory in directories for name in unfinished_runs(directory)]
-    notes = [f"Not finished, so not on this page: {', '.join(unfinished)}."] if unfinished else []
-    page = report_on(
-        compare_runs(name_by_settings(loaded)),
-        out=out,
-        title=title,
-        data=data,
-        clips_per_split=clips_per_split,
-        notes=notes,
-        command=command,
-    )
-    named = [f"{run.result.method} seed {run.result.seed}" for run in loaded]
-    return Result(path=page, data={"runs": named, "unfinished": unfinished})
-
-
-def report_on(
-    comparison: Comparison,
-    *,
-    out: str,
-    title: str = TITLE,
-    data: str = "",
-    clips_per_split: int = CLIPS_PER_SPLIT,
-    notes: Sequence[str] = (),
-    command: str,
-    next_steps: Sequence[str] | None = None,
-) -> str:
-    """Find the data, sample clips and commands of a comparison, write its page, and return the path.
-
-    `report` explains most arguments.
-
-    ``command`` is the running command, and ``next_steps`` are the commands to continue with. None takes those of the
-    recommended run.
-    """
-    runs = comparison.runs
-    samples, predictions, summary, notes = (), None, None, [*notes, *comparison.notes, *_difference_notes(runs)]
-    try:
-        path = data or data_of(runs)
-        # Clips are cut by the setting ``input`` of the runs, if all agree.
-        cut, configs = runs[0].config.get("input"), [run.config for run in runs]
-        config = with_settings(InputConfig(), cut) if cut and "input" not in differing_settings(configs) else None
-        samples, summary = (
-            load_samples(path, config=config, per_split=clips_per_split) if clips_per_split > 0 else (),
-            summarize_dataset(path, with_texts=True),
-        )
-    except (ValueError, OSError) as error:
-        if data:
-            raise
-        # Without the data, the page shows the runs and says what is missing.
-        notes.append(f"Sample clips and the data section are left out: {error}.")
-    best = comparison.run_of(comparison.advice.method)
-    if next_steps is None:  # Without the data, no command could run.
-        next_steps = [] if best is None or summary is None else _next_steps(best, data)
-    asked = predicting_run(comparison)
-    if samples and asked is not None and exists(f"{asked.directory}/{OUTPUTS_FILE}"):
-        try:
-            predictions = load_predictions(asked, data or data_of(runs), samples)
-        except (ValueError, OSError) as error:
-            notes.append(f"The predictions for the sample clips are left out: {error}.")
-    return write_report(
-        comparison,
-        out=out,
-        title=title,
-        samples=samples,
-        predictions=predictions,
-        dataset_summary=summary,
-        command="\n".join([*train_commands(runs), command]),
-        notes=notes,
-        next_steps=next_steps,
-    )
-
-
-def _next_steps(run: Run, data: str) -> list[str]:
-    """Return the commands that train and use a network as in this run. They write beside its comparison."""
-    comparison, runs, _ = run.directory.rpartition("/runs/")
-    return next_commands(
-        run,
-        data=data or run.config.get("data", "data"),
-        out=f"{comparison}/best" if runs else f"{run.directory}-best",
-        compute=ComputeConfig(workers=None if run.result.workers == 1 else run.result.workers),
-    )
-
-
-def _difference_notes(runs: Sequence[Run]) -> list[str]:
-    """Return a note if runs differ in more than method and seed, because their scores then do not compare methods.
-
-    The main predictor does not count, because a table uses the same one for all runs.
-    """
-    notes = []
-    versions: dict[tuple[str, str], set[str]] = {}
-    for run in runs:
-        if run.config.get(ANNOTATIONS):
-            column = run.result.fold.partition("=")[0]
-            versions.setdefault((run.config["data"], column), set()).add(run.config[ANNOTATIONS])
-    corrected = any(len(of_data) > 1 for of_data in versions.values())
-    if corrected:
-        notes.append(
-            "These runs were trained on different versions of the annotations (labels, groups or splits), so their "
-            f"scores do not compare methods. {_versions_text(runs)}"
-        )
-    # Every fold has a seed of its own, and other clips to train on.
-    of_data = {"data_fingerprint"} if corrected or any(run.result.fold for run in runs) else set()
-    ignored = {"method", "seed", "blend", "fold", PREDICT_BY, MEASURE_BY, ANNOTATIONS, ANNOTATIONS_FILE} | of_data
-    differing = [name for name in differing_settings([run.config for run in runs]) if name not in ignored]
-    folds: dict[int, set[str]] = {}
-    for run in runs:
-        folds.setdefault(run.result.seed, set()).add(run.result.fold)
-    if any(len(of_seed) > 1 for of_seed in folds.values()):
-        differing.append("fold")
-    if not differing:
-        return notes
-    return [
-        *notes,
-        f"These runs differ in {', '.join(differing)}, not only in method and seed. So the differences between "
-        "their scores are not due to the methods alone.",
-    ]
-
-
-def _versions_text(runs: Sequence[Run]) -> str:
-    """Report which runs were trained on which version of the annotations."""
-    names: dict[str, list[str]] = {}
-    for run in runs:
-        names.setdefault(run.config.get(ANNOTATIONS) or "unknown", []).append(run.name)
-    return " ".join(f"Version {version}: {', '.join(of_version)}." for version, of_version in names.items())
-
-
-def data_of(runs: Sequence[Run]) -> str:
-    """Return the dataset of all runs. Raises ``ValueError`` if their settings name none or several."""
-    data_sets = sorted({str(run.config["data"]) for run in runs if run.config.get("data")})
-    if len(data_sets) != 1:
-        raise ValueError(
-            f"the runs' settings name {len(data_sets)} datasets ({', '.join(data_sets)}); choose with --data"
-        )
-    return data_sets[0]
+    comparison = gblend.load_comparison(*runs, predict_by=predict_by, measure_by=measure_by)
+    with invoked_as(command=shlex.join(["gblend", "report", *runs, "--out", out, *flags])):
+        page = comparison.write_report(out, title=title, data=data, clips_per_split=clips_per_split)
+    names = [f"{run.method} seed {run.seed}" for run in comparison.runs]
+    return Result(path=page, data={"runs": names, "unfinished": list(comparison.unfinished)})
 
 
 if __name__ == "__main__":

@@ -8,17 +8,19 @@ The reader of standard output may end first, as ``head`` does. That stops no job
 
 import io
 import json
+import logging
 import os
 import select
 import shutil
 import sys
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, redirect_stdout
+from contextlib import AbstractContextManager, contextmanager, nullcontext, redirect_stdout
 from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Any, TextIO
 
 from gblend.aliases import old_names
+from gblend.logs import PROGRESS, handle_log
 
 __getattr__ = old_names(__name__)
 
@@ -84,22 +86,32 @@ def using_output_options(speech: OutputOptions) -> Iterator[TextIO]:
     global _options
     before, _options, out = _options, speech, sys.stdout
     try:
-        if speech.json:
-            with redirect_stdout(sys.stderr):
-                yield out
-        else:
+        with redirect_stdout(sys.stderr) if speech.json else nullcontext(), print_log():
             yield out
     finally:
         _options = before
 
 
-def say(line: str) -> None:
+def print_log(*, to_stderr: bool = False) -> AbstractContextManager[None]:
+    """Print the log during a ``with`` block: warnings and progress to standard error, the rest as messages.
+
+    ``to_stderr`` is for jobs whose standard output other programs read.
+    """
+
+    def emit(record: logging.LogRecord) -> None:
+        is_aside = to_stderr or record.levelno >= logging.WARNING or record.name == PROGRESS
+        (echo_stderr if is_aside else echo)(record.getMessage())
+
+    return handle_log(emit, level=logging.ERROR if _options.quiet else logging.INFO)
+
+
+def echo(line: str) -> None:
     """Print a message, unless the job is quiet."""
     if not _options.quiet:
         _print(line, sys.stdout)
 
 
-def say_aside(line: str) -> None:
+def echo_stderr(line: str) -> None:
     """Print a message to standard error, for jobs whose standard output other programs read."""
     if not _options.quiet:
         print(line, file=sys.stderr, flush=True)

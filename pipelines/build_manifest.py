@@ -13,6 +13,7 @@ from typing import Any, Literal
 import numpy as np
 import pyarrow as pa
 
+from gblend.errors import InputError
 from gblend.pipelines.annotations import Annotations, BadRow, BadRows
 from gblend.pipelines.annotations.class_names import class_notes
 from gblend.pipelines.annotations.columns import fill_missing, make_clip_ids, release_memory, to_array
@@ -219,7 +220,7 @@ def build_manifest(
     release_memory()
     exists = matches.position >= 0
     if not exists.any():
-        raise ValueError(_nothing_found_text(table["name"].slice(0, 3).to_pylist(), total, paths, annotations.root))
+        raise InputError(_nothing_found_text(table["name"].slice(0, 3).to_pylist(), total, paths, annotations.root))
     # A clip without a file keeps its annotated name as path, so that repeated rows are found all the same.
     uri = fill_missing(paths.take(pa.array(matches.position, mask=~exists)), to_array(table["name"]))
     clip_id = fill_missing(to_array(table["clip_id"]), make_clip_ids(uri, table["start_s"], table["end_s"]))
@@ -227,7 +228,7 @@ def build_manifest(
     release_memory()
     conflicts = find_conflicts(annotations, uri, clip_id, repeats, firsts)
     if conflicts and bad_rows == "refuse":
-        raise ValueError(str(next(iter(conflicts.values()))))
+        raise InputError(str(next(iter(conflicts.values()))))
     unique = np.ones(table.num_rows, bool)
     unique[repeats] = False
     kept = np.flatnonzero(unique & exists)
@@ -236,7 +237,7 @@ def build_manifest(
     release_memory()
     if splits_by_video and shared_videos == "refuse":
         video, splits = next(iter(splits_by_video.items()))
-        raise ValueError(
+        raise InputError(
             f"{len(splits_by_video)} videos have clips in several splits, such as {video} in {' and '.join(splits)}; "
             "correct the annotations, or accept the leak with --shared-videos report"
         )
@@ -295,7 +296,7 @@ def _notes(
     if annotations.matched_by == "path":
         unread = "" if is_table(annotations.root) else explain_files(uri)
         if unread and not (are_media(uri) | are_media(uri, (*TENSOR_EXTENSIONS, *IMAGE_EXTENSIONS))).any():
-            raise ValueError(f"no clip can be read, because these are {unread}")
+            raise InputError(f"no clip can be read, because these are {unread}")
         notes += [f"clips that cannot be read are {unread}"] if unread else []
         # Annotations without groups and source videos come from users' tables: names may still tell of a leak.
         if all(annotations.table[name].null_count == annotations.table.num_rows for name in ("group", "video")):

@@ -5,7 +5,7 @@ and failed ones that may succeed now (`clips_to_retry`). Corrected labels, split
 they are in a table beside the shards.
 """
 
-import sys
+import logging
 import time
 from collections import Counter
 from collections.abc import Callable
@@ -13,9 +13,11 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 
 from gblend.durations import Step, periodic_log
+from gblend.errors import InputError
+from gblend.logs import PROGRESS, redirect_log
 from gblend.pipelines.engines import Engine, ShardError, ShardTask, open_engine
 from gblend.pipelines.job_estimate import JobEstimate, estimate_job
-from gblend.pipelines.manifest import Manifest, read_manifest
+from gblend.pipelines.manifest import CheckedManifest, read_manifest
 from gblend.pipelines.settings import TENSOR_EXTENSIONS, PreprocessConfig, PreprocessSummary, is_table
 from gblend.pipelines.shards.dataset_plan import (
     ChangedDatasetError,
@@ -32,6 +34,9 @@ from gblend.schemas.features import FORMAT_VERSION, STORED_MODALITIES, FeatureSp
 from gblend.schemas.tables import pc
 from gblend.storage.files import Store, is_local
 from gblend.storage.machine_limits import count_cores, is_on_cluster
+
+logger = logging.getLogger(PROGRESS)
+
 
 __all__ = [
     "ChangedDatasetError",
@@ -55,8 +60,8 @@ def preprocess(
 
     Args:
         config: The settings of the job.
-        say: Receives log lines; default: print to standard error.
-        step: Receives the progress after every shard: clips done, all clips, and a short text. Default: ``say`` gets a
+        say: Gets the lines of the log, instead of the logger ``gblend``.
+        step: Receives the progress after every shard: clips done, all clips, and a short text. Default: the log gets a
             line now and then.
         cluster: Connects to a Ray cluster for the time of a ``with`` block. It is only called if the job needs one
             (`gblend.pipelines.engines`). Default: the cluster that this process is connected to.
@@ -66,28 +71,33 @@ def preprocess(
         ShardError: A shard could not be written.
         TooManyFailuresError: More clips have failed than ``config.max_error_rate`` allows.
     """
-    say = say or _print_line
+    with redirect_log(say):
+        return _preprocess(config, step or periodic_log("preprocess", "clips", say=logger.info), cluster)
+
+
+def _preprocess(
+    config: PreprocessConfig, step: Step, cluster: Callable[[], AbstractContextManager[object]]
+) -> PreprocessSummary:
     began_s = time.monotonic()
-    dataset_plan = _plan(config, say)
+    dataset_plan = _plan(config)
     tally = Tally.of_kept(dataset_plan)
     if dataset_plan.todo and not tally.has_too_many_failures(dataset_plan):
         job_config = replace(dataset_plan.config, features=_resolve_features(dataset_plan))
         with open_engine(job_config, cluster=cluster) as engine:
             by_gpus = engine.cpu_features != job_config.features
             if is_on_cluster() and job_config.features.wants_gpu and not by_gpus:
-                say("preprocess: no GPU is known on this cluster, so CPUs compute the flow")
+                logger.info("preprocess: no GPU is known on this cluster, so CPUs compute the flow")
             estimate = None if is_table(config.videos) else estimate_job(dataset_plan, engine.cpu_features)
             work_s = 0.0
             if estimate is not None:
                 work_s = estimate.work_s.high
                 without = ", without the flow, which GPUs compute" if by_gpus else ""
-                say(f"preprocess: {estimate.text(cores=engine.count_cores(work_s))}{without}")
-            step = step or periodic_log("preprocess", "clips", say=say)
+                logger.info(f"preprocess: {estimate.text(cores=engine.count_cores(work_s))}{without}")
             _write_missing(dataset_plan, tally, job_config, engine, work_s=work_s, step=step)
     summary = finalize_dataset(dataset_plan, tally, wall_s=time.monotonic() - began_s)
     for modality, count in summary.present.items():
         if count == 0:
-            say(f"preprocess: warning: not one clip has {modality}")
+            logger.warning(f"preprocess: warning: not one clip has {modality}")
     return summary
 
 
@@ -107,7 +117,8 @@ def preview(
     Returns:
         None in place of the estimate if there is nothing to decode.
     """
-    dataset_plan = _plan(config, say or _print_line)
+    with redirect_log(say):
+        dataset_plan = _plan(config)
     features = _resolve_features(dataset_plan)
     if not is_on_cluster():
         return estimate_job(dataset_plan, features, always=True), count_cores()
@@ -116,8 +127,8 @@ def preview(
         return estimate, engine.count_cores(estimate.work_s.high if estimate is not None else 0.0)
 
 
-def _plan(config: PreprocessConfig, say: Callable[[str], object]) -> DatasetPlan:
-    """Read the manifest, find the shards that can stay, and say what changes."""
+def _plan(config: PreprocessConfig) -> DatasetPlan:
+    """Read the manifest, find the shards that can stay, and log what changes."""
     manifest = read_manifest(config.manifest, videos=config.videos)
     config = _with_kind_of_files(config, manifest)
     if not (is_table(config.videos) or Store(config.videos).is_directory()):
@@ -125,28 +136,28 @@ def _plan(config: PreprocessConfig, say: Callable[[str], object]) -> DatasetPlan
     dataset_plan = plan_dataset(manifest, config)
     work = Counter(plan.work for plan in dataset_plan.shards)
     more = f", {work['extend']} to get more modalities" if work["extend"] else ""
-    say(
+    logger.info(
         f"preprocess: {manifest.table.num_rows} clips in {len(dataset_plan.shards)} shards, {work['keep']} already "
         f"finished{more}"
     )
     if dataset_plan.info is not None:
         for line in find_changes(dataset_plan.store, dataset_plan.info, manifest):
-            say(f"preprocess: {line}")
+            logger.info(f"preprocess: {line}")
     if files := dataset_plan.newer_media:
         which = "all clips" if dataset_plan.features.format_version < FORMAT_VERSION else "these clips"
         then = f"if their contents have changed, make {which} again with --on-change redo"
         if config.on_change == "redo":
             then = "their shards are made again"
-        say(f"preprocess: media files newer than their clips: {len(files)}, such as {files[0]}; {then}")
+        logger.info(f"preprocess: media files newer than their clips: {len(files)}, such as {files[0]}; {then}")
     if dataset_plan.features.format_version < FORMAT_VERSION:
-        say(
+        logger.info(
             f"preprocess: {config.out} keeps the media format {dataset_plan.features.format_version}; for format "
             f"{FORMAT_VERSION}, write to another directory or make all clips again with --on-change redo"
         )
     return dataset_plan
 
 
-def _with_kind_of_files(config: PreprocessConfig, manifest: Manifest) -> PreprocessConfig:
+def _with_kind_of_files(config: PreprocessConfig, manifest: CheckedManifest) -> PreprocessConfig:
     """Return the settings without modalities to compute if the manifest names files of tensors."""
     endings = pc.utf8_lower(manifest.table["uri"])
     tensors = pc.or_(*(pc.ends_with(endings, extension) for extension in TENSOR_EXTENSIONS))
@@ -154,22 +165,18 @@ def _with_kind_of_files(config: PreprocessConfig, manifest: Manifest) -> Preproc
         tensors = pc.is_valid(endings)
     if not pc.any(tensors).as_py():
         if not config.features.modalities:
-            raise ValueError(f"modalities must be at least one of {', '.join(STORED_MODALITIES)}, got none")
+            raise InputError(f"modalities must be at least one of {', '.join(STORED_MODALITIES)}, got none")
         return config
     if not pc.all(tensors).as_py():
-        raise ValueError(f"{config.manifest} names files of tensors and media files; make a dataset of each kind")
+        raise InputError(f"{config.manifest} names files of tensors and media files; make a dataset of each kind")
     if replace(config.features, flow=FlowSpec()) != FeatureSpec():
-        raise ValueError(
+        raise InputError(
             f"{config.manifest} names files of tensors, from which nothing is computed; leave --modalities, "
             "--rgb, --flow, --logmel and --waveform out"
         )
     # This opens the source, and so finds mistakes in a table before any work starts.
     clips_per_shard = choose_shard_size(manifest.table["uri"], config)
     return replace(config, features=replace(config.features, modalities=()), clips_per_shard=clips_per_shard)
-
-
-def _print_line(line: str) -> None:
-    print(line, file=sys.stderr, flush=True)
 
 
 def _write_missing(
@@ -208,7 +215,7 @@ def _resolve_features(dataset_plan: DatasetPlan) -> FeatureSpec:
     """Return the features of the dataset, with flow resolved (`resolve_flow_spec`) if a shard lacks it.
 
     A shard can lack flow even if this job does not ask for it, because other shards of the dataset may have it.
-    A missing encoder or algorithm is a ``ValueError`` here, instead of a failure of every clip.
+    A missing encoder or algorithm is an `InputError` here, instead of a failure of every clip.
     """
     # Imported here, because workers import this module and do not compute flow in their own process.
     from gblend.pipelines.features.flow import resolve_flow_spec

@@ -15,6 +15,7 @@ from typing import Protocol, runtime_checkable
 
 import pyarrow as pa
 
+from gblend.errors import JobError, StoreError
 from gblend.pipelines.decoding.downloads import hold_download
 from gblend.pipelines.decoding.subprocess_client import DecoderClient, shared_decoder
 from gblend.pipelines.settings import PreprocessConfig, is_table
@@ -23,7 +24,6 @@ from gblend.pipelines.shards.write_shard import LostClipError, extend_shard, wri
 from gblend.schemas.features import FeatureSpec
 from gblend.storage.machine_limits import count_cores, is_on_cluster, visible_gpus
 from gblend.storage.scratch import process_scratch
-from gblend.storage.store_errors import StoreError
 
 MAX_THREADS = 16
 """With more cores, Ray's processes are used. Threads compute for a thirtieth of the time, one of them at once."""
@@ -32,7 +32,7 @@ DECODERS_PER_GPU = 4
 """Decoders that share a GPU for optical flow. It computes flow faster than one CPU core decodes."""
 
 
-class ShardError(RuntimeError):
+class ShardError(JobError, RuntimeError):
     """A shard could not be written for a reason other than its clips, such as a full disk or workers that died."""
 
 

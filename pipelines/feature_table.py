@@ -19,6 +19,7 @@ import numpy as np
 import pyarrow as pa
 from jaxtyping import Bool, Float32, Float64, Int
 
+from gblend.errors import InputError
 from gblend.pipelines.annotations.column_names import TableColumns, find_table_columns
 from gblend.pipelines.annotations.table_files import TableFile, open_table, to_text
 from gblend.pipelines.decoding.clip_types import DecodeLimits
@@ -56,7 +57,7 @@ def read_lists(column: pa.Array) -> Rows:
     values: Any = column
     if isinstance(column.type, pa.FixedShapeTensorType):
         if column.type.permutation not in (None, list(range(len(column.type.shape)))):
-            raise ValueError(f"tensors of {column.type} have their axes in another order; write them as lists")
+            raise InputError(f"tensors of {column.type} have their axes in another order; write them as lists")
         inner, values = tuple(column.type.shape), column.storage  # pyright: ignore[reportAttributeAccessIssue]
     sizes, axes = np.ones(len(column), np.int64), []
     while not (pa.types.is_integer(values.type) or pa.types.is_floating(values.type)):
@@ -124,14 +125,14 @@ class FeatureTable:
         with open_table(path) as table:
             columns = find_table_columns(table.schema, what=path)
             if not columns.features:
-                raise ValueError(
+                raise InputError(
                     f"{path} has no features; write a column of lists for each modality, or columns such as audio_0, "
                     "audio_1, ... with a number each"
                 )
             modalities = [modality_name(name) for name in columns.features]
             if len(set(modalities)) < len(modalities):
                 repeated = next(name for name in modalities if modalities.count(name) > 1)
-                raise ValueError(f"{path} has two columns for the modality {repeated!r}; rename one")
+                raise InputError(f"{path} has two columns for the modality {repeated!r}; rename one")
             names, self._steps = self._copy(table, columns)
         encoded = names.dictionary_encode()
         clips = pc.fill_null(encoded.indices, -1).to_numpy(zero_copy_only=False)
@@ -143,7 +144,7 @@ class FeatureTable:
         if has_steps and np.isnan(self._steps).any():
             repeated = self._names[int(np.argmax(rows_of_clip > 1))].as_py()
             hint = f"write a number into every cell of {columns.step!r}" if columns.step else "add a column 'time'"
-            raise ValueError(
+            raise InputError(
                 f"{path} has several rows with the {columns.key} {repeated!r}; give every clip one row or, if they are "
                 f"its steps, {hint}"
             )

@@ -12,6 +12,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from gblend.aliases import old_names
+from gblend.errors import InputError
 from gblend.pipelines.settings import is_table
 from gblend.schemas.checks import require_schema
 from gblend.schemas.tables import SPLITS, manifest_schema, own_columns, pc
@@ -19,12 +21,14 @@ from gblend.schemas.task import Task, decode_tasks
 from gblend.storage.files import Store, exists, is_directory
 from gblend.storage.open_file import open_file
 
+__getattr__ = old_names(__name__)
+
 SORTED_AT_ONCE = 1 << 16
 """Number of values that `repeated_rows` compares at a time."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Manifest:
+class CheckedManifest:
     """A clip manifest that has passed all checks."""
 
     table: pa.Table
@@ -35,7 +39,7 @@ class Manifest:
     """The user's own columns, such as folds. Preprocessing copies them into the dataset."""
 
 
-def read_manifest(path: str, *, videos: str = "") -> Manifest:
+def read_manifest(path: str, *, videos: str = "") -> CheckedManifest:
     """Read and check a manifest, so that mistakes are found before any work starts.
 
     ``videos`` is the video root. If it is a table of features, the paths are only names of its clips.
@@ -50,7 +54,7 @@ def read_manifest(path: str, *, videos: str = "") -> Manifest:
     except FileNotFoundError:
         raise FileNotFoundError(f"there is no manifest at {path}; make one with `gblend manifest`") from None
     except pa.ArrowInvalid as error:
-        raise ValueError(f"{path} is not a Parquet file ({error}); make one with `gblend manifest`") from None
+        raise InputError(f"{path} is not a Parquet file ({error}); make one with `gblend manifest`") from None
     return check_manifest(table, what=path, are_paths=not is_table(videos))
 
 
@@ -74,16 +78,16 @@ def earlier_splits(path: str, drawn: Mapping[str, Any]) -> dict[str, str]:
     return {}
 
 
-def check_manifest(table: pa.Table, *, what: str, are_paths: bool = True) -> Manifest:
+def check_manifest(table: pa.Table, *, what: str, are_paths: bool = True) -> CheckedManifest:
     """Check schema, ids, splits, spans, labels and paths. ``what`` names the manifest in errors."""
     tasks = decode_tasks(table.schema.metadata, what=what)
     schema = manifest_schema(tasks)
     require_schema(table.schema, schema, what=what, remedy="write it with `gblend manifest`")
     if table.num_rows == 0:
-        raise ValueError(f"{what} has no rows")
+        raise InputError(f"{what} has no rows")
     for field in schema:  # The cast below refuses null cells too, but with an unclear message.
         if not field.nullable and table.column(field.name).null_count:
-            raise ValueError(f"{what}: column {field.name!r} has empty cells; every clip needs one")
+            raise InputError(f"{what}: column {field.name!r} has empty cells; every clip needs one")
     columns = own_columns(table, tasks)
     table = table.select(schema.names).cast(pa.schema(list(schema), metadata=schema.metadata))
     if any(column.num_chunks != 1 for column in table.columns):
@@ -91,12 +95,12 @@ def check_manifest(table: pa.Table, *, what: str, are_paths: bool = True) -> Man
     repeats, firsts = repeated_rows(table["clip_id"])
     if len(repeats):
         times = 1 + np.count_nonzero(firsts == firsts[0])
-        raise ValueError(
+        raise InputError(
             f"{what}: clip_id {table['clip_id'][int(firsts[0])].as_py()!r} occurs {times} times; ids must be unique"
         )
     unknown = sorted(set(pc.unique(table["split"]).to_pylist()) - set(SPLITS))
     if unknown:
-        raise ValueError(f"{what}: unknown split {unknown[0]!r}; allowed: {', '.join(SPLITS)}")
+        raise InputError(f"{what}: unknown split {unknown[0]!r}; allowed: {', '.join(SPLITS)}")
     start, end = pc.fill_null(table["start_s"], 0.0), table["end_s"]
     bad_span = pc.or_kleene(pc.less(start, 0.0), pc.less_equal(end, start))
     _refuse_rows(table, bad_span, what, "has a span that is empty or begins before 0")
@@ -105,7 +109,7 @@ def check_manifest(table: pa.Table, *, what: str, are_paths: bool = True) -> Man
         _refuse_rows(table, bad_path, what, "has a uri that is not a plain path below the video root")
     for task in tasks:
         _check_labels(table, task, what)
-    return Manifest(table=table, tasks=tasks, columns=columns)
+    return CheckedManifest(table=table, tasks=tasks, columns=columns)
 
 
 def repeated_rows(values: Any) -> tuple[np.ndarray, np.ndarray]:
@@ -132,12 +136,12 @@ def repeated_rows(values: Any) -> tuple[np.ndarray, np.ndarray]:
 
 
 def _refuse_rows(table: pa.Table, bad: pa.ChunkedArray, what: str, problem: str) -> None:
-    """Raise ``ValueError`` for the first bad row, if there is one."""
+    """Raise `InputError` for the first bad row, if there is one."""
     first = pc.index(pc.fill_null(bad, False), True).as_py()
     if first >= 0:
         row = table.slice(first, 1).to_pylist()[0]
         span = f"[{row['start_s']}, {row['end_s']})"
-        raise ValueError(f"{what}: row {first} (uri {row['uri']!r}, span {span}) {problem}")
+        raise InputError(f"{what}: row {first} (uri {row['uri']!r}, span {span}) {problem}")
 
 
 def _check_labels(table: pa.Table, task: Task, what: str) -> None:
@@ -146,7 +150,7 @@ def _check_labels(table: pa.Table, task: Task, what: str) -> None:
     outside = pc.or_(pc.less(values, 0), pc.greater_equal(values, len(task.classes)))
     if pc.any(outside).as_py():
         first = values.filter(outside)[0].as_py()
-        raise ValueError(f"{what}: {task.column} holds {first}, allowed are 0..{len(task.classes) - 1}")
+        raise InputError(f"{what}: {task.column} holds {first}, allowed are 0..{len(task.classes) - 1}")
 
 
 def write_manifest(table: pa.Table, out: str) -> None:

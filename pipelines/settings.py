@@ -3,6 +3,7 @@
 from dataclasses import dataclass, field
 from typing import Literal
 
+from gblend.errors import InputError
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.schemas.features import FeatureSpec
 from gblend.storage.store_errors import refuse_credentials
@@ -49,9 +50,9 @@ class PreprocessConfig:
         for url in (self.manifest, self.videos, self.out):
             refuse_credentials(url)
         if not 0 <= self.max_error_rate <= 1:
-            raise ValueError(f"max_error_rate must be in [0, 1], got {self.max_error_rate}")
+            raise InputError(f"max_error_rate must be in [0, 1], got {self.max_error_rate}")
         if self.clips_per_shard is not None and self.clips_per_shard < 1:
-            raise ValueError(f"clips_per_shard must be at least 1, got {self.clips_per_shard}")
+            raise InputError(f"clips_per_shard must be at least 1, got {self.clips_per_shard}")
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

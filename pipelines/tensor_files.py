@@ -17,6 +17,7 @@ import numpy as np
 import pyarrow as pa
 from jaxtyping import Float32, Int
 
+from gblend.errors import InputError
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.pipelines.decoding.errors import DecodeError, TooLargeError, UnreadableError
 from gblend.pipelines.decoding.local_media import local_media
@@ -111,10 +112,10 @@ class TensorFiles:
             try:
                 tensors, _ = read_tensors_of_clip(self._root, uri, self._limits)
             except DecodeError as error:
-                raise ValueError(f"{uri} changed while it was read ({error}); run the job again") from None
+                raise InputError(f"{uri} changed while it was read ({error}); run the job again") from None
             forms = {name: TensorForm.of(tensor.shape) for name, tensor in tensors.items()}
             if any(name not in self._shapes or TensorForm.of(self._shapes[name]) != forms[name] for name in forms):
-                raise ValueError(f"{uri} changed while it was read; run the job again")
+                raise InputError(f"{uri} changed while it was read; run the job again")
             yield slice(position, position + 1), {name: TensorColumn.of([each]) for name, each in tensors.items()}
 
 

@@ -1,4 +1,4 @@
-"""Checks of settings and schemas. Each raises a one-line ``ValueError`` that says what is wrong and what is allowed."""
+"""Checks of settings and schemas. Each raises a one-line `InputError` that says what is wrong and what is allowed."""
 
 from dataclasses import fields
 from types import NoneType
@@ -6,17 +6,19 @@ from typing import Any, Literal, get_args, get_origin
 
 import pyarrow as pa
 
+from gblend.errors import InputError
+
 
 def require(condition: bool, name: str, rule: str, value: Any) -> None:
-    """Raise ``ValueError`` unless the condition holds.
+    """Raise `InputError` unless the condition holds.
 
     >>> require(False, "epochs", "at least 1", 0)
     Traceback (most recent call last):
         ...
-    ValueError: epochs must be at least 1, got 0
+    gblend.errors.InputError: epochs must be at least 1, got 0
     """
     if not condition:
-        raise ValueError(f"{name} must be {rule}, got {value}")
+        raise InputError(f"{name} must be {rule}, got {value}")
 
 
 def require_number(name: str, value: Any, *, maximum: float) -> None:
@@ -25,23 +27,23 @@ def require_number(name: str, value: Any, *, maximum: float) -> None:
     >>> require_number("rgb.fps", 0.0, maximum=240.0)
     Traceback (most recent call last):
         ...
-    ValueError: rgb.fps must be above 0 and at most 240, got 0.0
+    gblend.errors.InputError: rgb.fps must be above 0 and at most 240, got 0.0
     """
     # NaN fails too, because every comparison with it is false.
     if isinstance(value, bool) or not isinstance(value, int | float) or not 0 < value <= maximum:
-        raise ValueError(f"{name} must be above 0 and at most {maximum:g}, got {value!r}")
+        raise InputError(f"{name} must be above 0 and at most {maximum:g}, got {value!r}")
 
 
 def require_whole(name: str, value: Any, *, minimum: int, maximum: int) -> None:
     """Require an integer from ``minimum`` to ``maximum``, both included."""
     if isinstance(value, bool) or not isinstance(value, int) or not minimum <= value <= maximum:
-        raise ValueError(f"{name} must be a whole number in {minimum}..{maximum}, got {value!r}")
+        raise InputError(f"{name} must be a whole number in {minimum}..{maximum}, got {value!r}")
 
 
 def require_one_of(name: str, value: Any, allowed: tuple[str, ...]) -> None:
     """Require one of the allowed values."""
     if value not in allowed:
-        raise ValueError(f"{name} must be {' or '.join(allowed)}, got {value!r}")
+        raise InputError(f"{name} must be {' or '.join(allowed)}, got {value!r}")
 
 
 def require_choices(config: Any, section: str) -> None:
@@ -78,6 +80,7 @@ def require_schema(found: pa.Schema, expected: pa.Schema, *, what: str, remedy: 
         elif not _is_compatible(found.field(index).type, field.type):
             problems.append(f"column {field.name!r} is {found.field(index).type}, must be {field.type}")
     if problems:
+        # The released documentation shows this type in its example.
         raise ValueError(f"{what} does not fit its schema: {'; '.join(problems)}; {remedy}")
 
 

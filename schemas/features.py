@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, fields, replace
 from typing import Any, Literal, get_args
 
+from gblend.errors import InputError
 from gblend.schemas.checks import require_number, require_one_of, require_whole
 from gblend.schemas.flow import FlowSpec
 from gblend.schemas.logmel import LogmelSpec
@@ -90,19 +91,19 @@ class RgbSpec:
         require_whole("rgb.short_side_px", self.short_side_px, minimum=16, maximum=8192)
         if self.fixed_size_px is not None:
             if len(self.fixed_size_px) != 2:
-                raise ValueError(f"rgb.fixed_size_px must be height and width, got {self.fixed_size_px}")
+                raise InputError(f"rgb.fixed_size_px must be height and width, got {self.fixed_size_px}")
             for side_px in self.fixed_size_px:
                 require_whole("rgb.fixed_size_px", side_px, minimum=16, maximum=8192)
         require_one_of("rgb.codec", self.codec, ("jpeg", "raw", "h264"))
         require_whole("rgb.jpeg_quality", self.jpeg_quality, minimum=1, maximum=100)
         require_whole("rgb.h264_crf", self.h264_crf, minimum=1, maximum=51)
         if self.codec != "h264" and self.h264_crf != DEFAULT_H264_CRF:
-            raise ValueError(
+            raise InputError(
                 f"rgb.h264_crf is an option of the codec h264, got {self.h264_crf} with {self.codec}; leave it out or "
                 "set rgb.codec to h264"
             )
         if self.codec == "h264" and self.jpeg_quality != DEFAULT_JPEG_QUALITY:
-            raise ValueError(
+            raise InputError(
                 f"rgb.jpeg_quality is an option of the codec jpeg, got {self.jpeg_quality} with h264; set rgb.h264_crf "
                 "instead"
             )
@@ -124,9 +125,9 @@ class WaveformSpec:
         require_whole("waveform.sample_rate_hz", self.sample_rate_hz, minimum=1000, maximum=192_000)
 
     def require_rate(self, sample_rate_hz: int, *, encoder: str) -> None:
-        """Raise ``ValueError`` unless the stored audio has the rate that an encoder reads."""
+        """Raise `InputError` unless the stored audio has the rate that an encoder reads."""
         if self.sample_rate_hz != sample_rate_hz:
-            raise ValueError(
+            raise InputError(
                 f"{encoder} reads audio of {sample_rate_hz} Hz, the dataset has {self.sample_rate_hz} Hz; replace it "
                 f"with `gblend preprocess --modalities waveform --waveform.sample-rate-hz {sample_rate_hz} --on-change "
                 "redo` and the other flags of the first run"
@@ -152,14 +153,14 @@ class FeatureSpec:
 
     def __post_init__(self) -> None:
         if self.format_version not in READABLE_FORMATS:
-            raise ValueError(
+            raise InputError(
                 f"format_version must be one of {', '.join(map(str, READABLE_FORMATS))}, got {self.format_version!r}"
             )
         for name in self.modalities:
             if name not in STORED_MODALITIES:
-                raise ValueError(f"unknown modality {name!r}; allowed: {', '.join(STORED_MODALITIES)}")
+                raise InputError(f"unknown modality {name!r}; allowed: {', '.join(STORED_MODALITIES)}")
         if len(set(self.modalities)) < len(self.modalities):
-            raise ValueError(f"modalities must be distinct, got {list(self.modalities)}")
+            raise InputError(f"modalities must be distinct, got {list(self.modalities)}")
 
     @property
     def wants_gpu(self) -> bool:
@@ -259,7 +260,7 @@ class FeatureSpec:
         """
         unknown = sorted(set(values) - {f.name for f in fields(cls)})
         if unknown:
-            raise ValueError(f"feature spec has unknown keys {unknown}; it was written by another version")
+            raise InputError(f"feature spec has unknown keys {unknown}; it was written by another version")
         rgb = dict(values["rgb"])
         if rgb["fixed_size_px"] is not None:
             rgb["fixed_size_px"] = tuple(rgb["fixed_size_px"])

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
 from typing import Any, Literal, get_args
 
+from gblend.errors import InputError
 from gblend.schemas.checks import require_number, require_one_of, require_whole
 
 Algorithm = Literal["dis", "farneback", "tvl1", "raft"]
@@ -129,7 +130,7 @@ class FlowSpec:
             algorithm = _ALGORITHM_OF_OPTION.get(item.name, self.algorithm)
             value = getattr(self, item.name)
             if algorithm != self.algorithm and value != item.default:
-                raise ValueError(
+                raise InputError(
                     f"flow.{item.name} is an option of the algorithm {algorithm}, got {value!r} with {self.algorithm}; "
                     f"leave it out or set flow.algorithm to {algorithm}"
                 )
@@ -137,7 +138,7 @@ class FlowSpec:
         require_one_of("flow.raft_model", self.raft_model, ("small", "large"))
         checksum = self.raft_weights_sha256
         if checksum is not None and re.fullmatch("[0-9a-f]{64}", checksum) is None:
-            raise ValueError(f"flow.raft_weights_sha256 must be 64 lower-case hexadecimal digits, got {checksum!r}")
+            raise InputError(f"flow.raft_weights_sha256 must be 64 lower-case hexadecimal digits, got {checksum!r}")
         require_whole("flow.stride", self.stride, minimum=1, maximum=1000)
         require_number("flow.bound_px", self.bound_px, maximum=8192.0)
         require_one_of("flow.codec", self.codec, ("jpeg", "raw"))
@@ -188,7 +189,7 @@ class FlowSpec:
     def describe(self) -> dict[str, Any]:
         """Return all settings that the stored values depend on, and the meaning of a level."""
         if self.algorithm == "raft" and self.raft_weights_sha256 is None:
-            raise ValueError(
+            raise InputError(
                 "flow.raft_weights_sha256 is not known yet, and the flow depends on it; "
                 "call gblend.pipelines.features.flow.resolve_flow_spec first"
             )

@@ -9,6 +9,7 @@ import re
 from dataclasses import asdict, dataclass, field, fields
 from typing import Any, get_origin
 
+from gblend.errors import InputError
 from gblend.schemas.features import COMPACT_FORMAT, FORMAT_VERSION, READABLE_FORMATS, STORED_MODALITIES, FeatureSpec
 from gblend.schemas.tables import SPLITS
 from gblend.schemas.task import Task, tasks_from_json
@@ -76,7 +77,7 @@ class ShardDone:
 
     @classmethod
     def loads(cls, text: str) -> "ShardDone":
-        """Read the result of `dumps`. Raise ``ValueError`` if the text is anything else."""
+        """Read the result of `dumps`. Raise `InputError` if the text is anything else."""
         values = json.loads(text)
         kinds: dict[str, Any] = {item.name: get_origin(item.type) or item.type for item in fields(cls)}
         if (
@@ -84,7 +85,7 @@ class ShardDone:
             or values.keys() != kinds.keys()
             or not all(isinstance(values[name], kind) for name, kind in kinds.items())
         ):
-            raise ValueError(f"not a {DONE_FILE} of this version")
+            raise InputError(f"not a {DONE_FILE} of this version")
         return cls(**values)
 
 
@@ -141,12 +142,12 @@ class DatasetInfo:
         try:
             values = json.loads(text)
         except ValueError as error:
-            raise ValueError(f"{what} is not JSON ({error}); rerun `gblend preprocess`") from None
+            raise InputError(f"{what} is not JSON ({error}); rerun `gblend preprocess`") from None
         if not isinstance(values, dict):
-            raise ValueError(f"{what} must hold a JSON object; rerun `gblend preprocess`")
+            raise InputError(f"{what} must hold a JSON object; rerun `gblend preprocess`")
         readable = (*READABLE_FORMATS, COMPACT_FORMAT)
         if values.get("format_version") not in readable:
-            raise ValueError(
+            raise InputError(
                 f"{what} has format_version {values.get('format_version')}, this version reads "
                 f"{', '.join(map(str, readable))}; rerun `gblend preprocess`, or update gblend if the "
                 "dataset is newer"
@@ -167,10 +168,10 @@ class DatasetInfo:
                 format_version=values["format_version"],
             )
         except KeyError as error:
-            raise ValueError(f"{what} lacks {error}; rerun `gblend preprocess`") from None
+            raise InputError(f"{what} lacks {error}; rerun `gblend preprocess`") from None
         except (TypeError, ValueError, AttributeError) as error:
             # A TypeError means that the keys of an entry are not the fields of its dataclass.
-            raise ValueError(f"{what} is not as this version writes it ({error}); rerun `gblend preprocess`") from None
+            raise InputError(f"{what} is not as this version writes it ({error}); rerun `gblend preprocess`") from None
 
     @property
     def modalities(self) -> tuple[str, ...]:
@@ -192,7 +193,7 @@ class DatasetInfo:
     def require_split(self, split: str) -> tuple[ShardEntry, ...]:
         """Return the shards that may have clips of a split. An empty split is an error."""
         if split not in self.splits:
-            raise ValueError(
+            raise InputError(
                 f"the dataset has no clip in split {split!r}; splits with clips: {', '.join(self.splits) or 'none'}"
             )
         return tuple(shard for shard in self.shards if shard.clips > 0 and (self.annotations or shard.split == split))
@@ -208,5 +209,5 @@ class DatasetInfo:
 def require_annotations_name(name: Any) -> str:
     """Return the name of the annotations in the dataset directory. It must not be that of a file outside."""
     if name and not re.fullmatch(rf"{ANNOTATIONS}[0-9a-f]+\.parquet", str(name)):
-        raise ValueError(f"annotations must name a file such as {ANNOTATIONS}0a1b.parquet, got {name!r}")
+        raise InputError(f"annotations must name a file such as {ANNOTATIONS}0a1b.parquet, got {name!r}")
     return name

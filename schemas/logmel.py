@@ -11,6 +11,7 @@ from dataclasses import asdict, dataclass, fields
 from typing import Any, Literal, get_args
 
 from gblend.aliases import old_names
+from gblend.errors import InputError
 from gblend.schemas.checks import require_number, require_one_of, require_whole
 
 __getattr__ = old_names(__name__)
@@ -72,7 +73,7 @@ class LogmelParams:
             value = getattr(self, name)
             require_number(f"logmel.custom.{name}", value, maximum=1.0)
             if round(value * self.sample_rate_hz) < minimum:
-                raise ValueError(
+                raise InputError(
                     f"logmel.custom.{name} must be at least {minimum} samples at {self.sample_rate_hz} Hz, got {value}"
                 )
         if self.fft_samples is not None:
@@ -83,10 +84,10 @@ class LogmelParams:
         if self.min_hz != 0.0:
             require_number("logmel.custom.min_hz", self.min_hz, maximum=self.sample_rate_hz / 2)
         if not self.min_hz < self.max_hz:
-            raise ValueError(f"logmel.custom.min_hz must be below max_hz ({self.max_hz}), got {self.min_hz}")
+            raise InputError(f"logmel.custom.min_hz must be below max_hz ({self.max_hz}), got {self.min_hz}")
         require_number("logmel.custom.log_offset", self.log_offset, maximum=1e6)
         if self.formula != "vggish" and self.log_offset != 0.01:
-            raise ValueError(
+            raise InputError(
                 f"logmel.custom.log_offset is a number of the formula vggish, got {self.log_offset} with "
                 f"{self.formula}; leave it out or set logmel.custom.formula to vggish"
             )
@@ -116,7 +117,7 @@ class LogmelSpec:
         require_one_of("logmel.recipe", self.recipe, get_args(Recipe))
         for name, value in asdict(self.custom).items():
             if self.recipe != "custom" and value != getattr(DEFAULT_PARAMS, name):
-                raise ValueError(
+                raise InputError(
                     f"logmel.custom.{name} is a number of the recipe custom, got {value!r} with {self.recipe}, which "
                     f"has {getattr(RECIPES[self.recipe], name)!r}; set logmel.recipe to custom for other numbers"
                 )
@@ -220,7 +221,7 @@ class LogmelSpec:
         recipe, params = values["recipe"], LogmelParams(**{k: v for k, v in values.items() if k != "recipe"})
         spec = cls(recipe=recipe, custom=params) if recipe == "custom" else cls(recipe=recipe)
         if spec.params != params:
-            raise ValueError(f"logmel.recipe {recipe} stood for other numbers when this was written: {params}")
+            raise InputError(f"logmel.recipe {recipe} stood for other numbers when this was written: {params}")
         return spec
 
     @classmethod

@@ -12,6 +12,8 @@ from typing import Any, Literal
 
 import pyarrow as pa
 
+from gblend.errors import InputError
+
 TaskKind = Literal["single", "multi"]
 
 TASKS_KEY = b"gblend.tasks"
@@ -37,16 +39,16 @@ class Task:
 
     def __post_init__(self) -> None:
         if self.kind not in ("single", "multi"):
-            raise ValueError(f"task {self.name!r} has kind {self.kind!r}; allowed: single, multi")
+            raise InputError(f"task {self.name!r} has kind {self.kind!r}; allowed: single, multi")
         if "/" in self.name:
-            raise ValueError(
+            raise InputError(
                 f"task {self.name!r} has a / in its name, which separates task and branch in head names; rename it"
             )
         if not self.classes:
-            raise ValueError(f"task {self.name!r} has no classes; name at least one")
+            raise InputError(f"task {self.name!r} has no classes; name at least one")
         repeated = sorted({name for name in self.classes if self.classes.count(name) > 1})
         if repeated:
-            raise ValueError(f"task {self.name!r} names the class {repeated[0]!r} twice; class names are unique")
+            raise InputError(f"task {self.name!r} names the class {repeated[0]!r} twice; class names are unique")
 
     @property
     def column(self) -> str:
@@ -90,14 +92,14 @@ def decode_tasks(metadata: Mapping[bytes, bytes] | None, *, what: str) -> tuple[
     ('x',)
     """
     if metadata is None or TASKS_KEY not in metadata:
-        raise ValueError(
+        raise InputError(
             f"{what} does not say which tasks its labels belong to (no schema metadata {TASKS_KEY.decode()!r}); "
             "write it with `gblend manifest`"
         )
     try:
         values = json.loads(metadata[TASKS_KEY])
     except ValueError as error:
-        raise ValueError(f"{what}: schema metadata {TASKS_KEY.decode()!r} is not JSON ({error})") from None
+        raise InputError(f"{what}: schema metadata {TASKS_KEY.decode()!r} is not JSON ({error})") from None
     return tasks_from_json(values, what=what)
 
 
@@ -107,25 +109,26 @@ def tasks_from_json(values: Any, *, what: str = "dataset.json") -> tuple[Task, .
     >>> tasks_from_json([{"name": "a", "kind": "single"}], what="m")
     Traceback (most recent call last):
         ...
-    ValueError: m: task 0 must have name, kind and classes (a list of names), got {'name': 'a', 'kind': 'single'}
+    gblend.errors.InputError: m: task 0 must have name, kind and classes (a list of names), got {'name': 'a', 'kind':
+    'single'}
     """
     if not isinstance(values, list) or not values:
-        raise ValueError(f"{what}: tasks must be a list of at least one task, got {values!r:.200}")
+        raise InputError(f"{what}: tasks must be a list of at least one task, got {values!r:.200}")
     tasks = []
     for index, value in enumerate(values):
         entry = value if isinstance(value, dict) else {}
         classes = entry.get("classes")
         texts: list[Any] = [entry.get("name"), entry.get("kind"), *(classes if isinstance(classes, list) else [None])]
         if not all(isinstance(text, str) for text in texts):
-            raise ValueError(
+            raise InputError(
                 f"{what}: task {index} must have name, kind and classes (a list of names), got {value!r:.200}"
             )
         try:
             tasks.append(Task(name=texts[0], kind=texts[1], classes=tuple(texts[2:])))
         except ValueError as error:
-            raise ValueError(f"{what}: {error}") from None
+            raise InputError(f"{what}: {error}") from None
     if len({task.name for task in tasks}) < len(tasks):
-        raise ValueError(f"{what}: two tasks have the same name: {', '.join(task.name for task in tasks)}")
+        raise InputError(f"{what}: two tasks have the same name: {', '.join(task.name for task in tasks)}")
     return tuple(tasks)
 
 

@@ -13,6 +13,7 @@ from typing import Any, Literal
 
 import pyarrow as pa
 
+from gblend.errors import InputError
 from gblend.schemas.features import SPEC_KEY, STORED_MODALITIES, fingerprint_of
 from gblend.schemas.tables import Column, arrow_fields
 
@@ -57,10 +58,10 @@ class TensorSpec:
 
     def __post_init__(self) -> None:
         if not self.shape or min(self.shape) < 1:
-            raise ValueError(f"a tensor column's shape must be one positive number or more, got {list(self.shape)}")
+            raise InputError(f"a tensor column's shape must be one positive number or more, got {list(self.shape)}")
         for name, values in (("mean", self.mean), ("sd", self.sd)):
             if len(values) != self.channels or not all(map(math.isfinite, values)):
-                raise ValueError(f"{name} must be {self.channels} finite numbers, one per channel")
+                raise InputError(f"{name} must be {self.channels} finite numbers, one per channel")
 
     @property
     def channels(self) -> int:
@@ -147,7 +148,7 @@ def read_tensor_spec(schema: pa.Schema, *, what: str) -> TensorSpec:
     try:
         return TensorSpec.from_json(json.loads((schema.metadata or {})[SPEC_KEY])["column"])
     except (KeyError, TypeError, ValueError) as error:
-        raise ValueError(
+        raise InputError(
             f"{what} has no readable description of its tensors ({error!r}); add it again with `gblend column`"
         ) from None
 
@@ -167,13 +168,13 @@ def is_custom_name(name: str) -> bool:
 
 
 def require_custom_name(name: str, *, what: str) -> None:
-    """Raise ``ValueError`` unless a custom modality can have this name. ``what`` names the setting in the error."""
+    """Raise `InputError` unless a custom modality can have this name. ``what`` names the setting in the error."""
     if name in TORCH_NAMES:
-        raise ValueError(
+        raise InputError(
             f"{what} must not be {name!r}, which torch has its own use for; choose another, such as my_{name}"
         )
     if not is_custom_name(name):
-        raise ValueError(
+        raise InputError(
             f"{what} must begin with a letter, hold letters, digits and underscores and be none of "
             f"{', '.join(GBLEND_NAMES)}; got {name!r}"
         )

@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from gblend.config.methods import check_methods
 from gblend.data.inputs import require_size
 from gblend.jobs.cli import main
+from gblend.methods import check_methods
 from gblend.schemas.features import FeatureSpec
 
 

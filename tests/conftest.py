@@ -216,7 +216,7 @@ def s3_bucket(s3_client: Any) -> str:
 @pytest.fixture(scope="session")
 def ray_session(s3_socket: socket.socket, tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     """A private local cluster with two CPUs, started once, whatever clusters run on the host."""
-    from gblend.jobs.session import connect
+    from gblend.cluster.session import connect
     from tests.ray_worker import can_fork, forked_workers
 
     address = os.environ.pop("RAY_ADDRESS", None)

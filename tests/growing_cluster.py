@@ -15,7 +15,7 @@ from pathlib import Path
 
 from benchmarks.shared.job import environment
 from benchmarks.shared.processes import descendants
-from gblend.jobs.session import offline_head_environment
+from gblend.cluster.session import offline_head_environment
 from tests.jobs.job_server import RAY, free_port
 
 OBJECT_STORE_BYTES = 80 * 2**20

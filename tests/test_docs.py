@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from gblend.jobs.recipes import small_cpu
+from gblend.recipes import small_cpu
 from tests.commands import assert_taken, commands_in, require_fitting_data
 from tests.paths import ROOT
 

@@ -26,7 +26,7 @@ from typing import IO, Any
 
 from benchmarks.shared.job import ROOT, environment
 from benchmarks.shared.processes import Process, descendants, read_process
-from gblend.jobs.session import offline_head_environment
+from gblend.cluster.session import offline_head_environment
 
 OBJECT_STORE_BYTES = 100 * 2**20
 """Object store of a node. By default, every simulated node would reserve a share of the whole machine's memory."""

@@ -34,11 +34,11 @@ import torch
 from benchmarks.shared.table import table
 from gblend.config import TrainConfig
 from gblend.config.blend_config import PAPER, ROBUST
-from gblend.config.methods import RunSpec
 from gblend.data.run_data import RunData, load_run_data
 from gblend.data.stored_clip_dataset import Sample, WindowDataset, WindowIndex
-from gblend.jobs.recipes import small_cpu
+from gblend.methods import RunSpec
 from gblend.networks.model import make_model
+from gblend.recipes import small_cpu
 from gblend.runs.trainer import Trainer
 from gblend.schemas import FeatureSpec, RgbSpec, Task
 from gblend.training.loop import make_optimizer

@@ -31,19 +31,19 @@ from torch import Tensor
 from benchmarks.shared.table import table
 from benchmarks.speed.turns import AfterStep, in_turns
 from gblend.config import TrainConfig
-from gblend.config.heads import FUSED
-from gblend.config.methods import RunSpec
 from gblend.data.batches import Batch, measuring_loader
 from gblend.data.run_data import RunData, load_run_data
 from gblend.data.shared_loader import LoaderSettings
 from gblend.data.stored_clip_dataset import WindowDataset
-from gblend.jobs.recipes import features, with_features
+from gblend.methods import RunSpec
 from gblend.networks.model import BlendModel, make_model
 from gblend.pipelines.annotations import from_csv, list_files
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.dataset import PreprocessConfig, preprocess
 from gblend.pipelines.manifest import write_manifest
+from gblend.recipes import features, with_features
 from gblend.runs.runner import Runner
+from gblend.schemas.heads import FUSED
 
 MAX_RATIO = 1.5
 """Upper limit for the CPU time of an epoch, relative to the plain loop."""

@@ -25,7 +25,15 @@ from benchmarks.shared.nodes import simulated_nodes
 from benchmarks.shared.table import table
 from benchmarks.speed.checkouts import Way, compare_ways
 from benchmarks.speed.cost import cost_report
-from benchmarks.speed.preprocess_runs import SECONDS, Bench, Comparison, prepare, run_in_turns, run_job, run_other_tool
+from benchmarks.speed.preprocess_runs import (
+    SECONDS,
+    Bench,
+    ComparisonResult,
+    prepare,
+    run_in_turns,
+    run_job,
+    run_other_tool,
+)
 from benchmarks.speed.preprocess_stages import stage_rows
 from benchmarks.speed.rivals import OTHER_TOOLS
 
@@ -33,7 +41,7 @@ MIN_RATIO = 0.90
 """Lower limit for the clips per CPU second, relative to the plain loop."""
 
 
-def speed_rows(bench: Bench, comparison: Comparison) -> list[list[object]]:
+def speed_rows(bench: Bench, comparison: ComparisonResult) -> list[list[object]]:
     """Return the rows of the table of speeds: job, plain loop and other tools."""
     job, loop, loop_s = comparison.job, comparison.loop, comparison.loop_s(comparison.middle)
     does = "rgb, flow and log-mel to checked shards with a ledger"

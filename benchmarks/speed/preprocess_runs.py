@@ -141,7 +141,7 @@ def _run(
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Comparison:
+class ComparisonResult:
     """Runs of the job and the plain loop in turns. The loop runs first and last."""
 
     jobs: tuple[Cost, ...]
@@ -176,7 +176,7 @@ class Comparison:
         return self.loops[self.middle]
 
 
-def run_in_turns(bench: Bench, repeats: int) -> Comparison:
+def run_in_turns(bench: Bench, repeats: int) -> ComparisonResult:
     """Run the job and the plain loop in turns."""
     jobs, loops, stages = [], [], Counter[str]()
     for i in range(2 * repeats + 1):
@@ -187,4 +187,4 @@ def run_in_turns(bench: Bench, repeats: int) -> Comparison:
             stages.update(json.loads(tail(bench.folder / "loop.log"))["spent_s"])
     clips = len(loops) * bench.clips
     by_stage = {stage: spent_s / clips for stage, spent_s in stages.items()}
-    return Comparison(jobs=tuple(jobs), loops=tuple(loops), loop_stages_s=by_stage)
+    return ComparisonResult(jobs=tuple(jobs), loops=tuple(loops), loop_stages_s=by_stage)

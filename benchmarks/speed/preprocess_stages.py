@@ -8,7 +8,7 @@ from pathlib import Path
 
 from benchmarks.shared.job import ROOT, environment
 from benchmarks.speed.bare_loop import STAGES
-from benchmarks.speed.preprocess_runs import Bench, Comparison
+from benchmarks.speed.preprocess_runs import Bench, ComparisonResult
 
 CLIPS_PER_SHARD = 12
 """For the profile."""
@@ -37,7 +37,7 @@ STAGE_OF_FILE = {
 """Stage of preprocessing by source file. The innermost function of a stack that is in one of these files counts."""
 
 
-def stage_rows(bench: Bench, comparison: Comparison) -> list[list[object]]:
+def stage_rows(bench: Bench, comparison: ComparisonResult) -> list[list[object]]:
     """Return the rows of the table of stages: CPU time per clip, measured by the loop and by a profile of the job."""
     job, loop_s, loop = comparison.job, comparison.loop_s(comparison.middle), comparison.loop_stages_s
     scale = loop_s / sum(loop.values())  # Stages are means over all runs of the loop.

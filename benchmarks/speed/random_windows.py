@@ -7,9 +7,9 @@ import numpy as np
 import torch
 
 from gblend.config import TrainConfig
-from gblend.config.heads import tasks_by_key
 from gblend.data.stored_clip_dataset import Sample, WindowIndex
 from gblend.schemas import FeatureSpec, Task
+from gblend.schemas.heads import tasks_by_key
 
 TASK = Task(name="action", kind="single", classes=tuple(f"class {i}" for i in range(10)))
 

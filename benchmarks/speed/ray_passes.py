@@ -56,10 +56,10 @@ def _read_once(reader: subprocess.Popen[str]) -> float:
 
 def main() -> None:
     from gblend.cluster.ray_loader import feed_from_ray
+    from gblend.cluster.session import connect
     from gblend.data.batches import training_batches, training_loader
     from gblend.data.run_data import load_run_data
-    from gblend.jobs.recipes import small_cpu
-    from gblend.jobs.session import connect
+    from gblend.recipes import small_cpu
 
     torch.set_num_threads(1)
     run = load_run_data(sys.argv[1], replace(small_cpu(), modalities=("rgb", "logmel")))

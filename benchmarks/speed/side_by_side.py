@@ -30,9 +30,9 @@ PLAIN = """
 import sys
 from dataclasses import replace
 import torch
-from gblend.config.methods import RunSpec
+from gblend.methods import RunSpec
 from gblend.data.run_data import load_run_data
-from gblend.jobs.recipes import small_cpu
+from gblend.recipes import small_cpu
 from gblend.runs.runner import Runner
 data, out, epochs, method, *seeds = sys.argv[1:]
 torch.set_num_threads(1)

@@ -38,13 +38,13 @@ from benchmarks.speed.random_windows import TASK, PlainClips, WindowsInMemory, m
 from benchmarks.speed.turns import AfterStep, clock_of, in_turns
 from benchmarks.speed.waiting import waiting_rows
 from gblend.config import ComputeConfig, EncodersConfig, TrainConfig
-from gblend.config.heads import FUSED
 from gblend.data.inputs import to_inputs
 from gblend.data.run_data import RunData
-from gblend.jobs.recipes import RECIPES
 from gblend.networks.model import BlendModel, make_model
 from gblend.networks.prepare import prepare_for_training
+from gblend.recipes import RECIPES
 from gblend.schemas import FeatureSpec
+from gblend.schemas.heads import FUSED
 from gblend.training.loop import EpochRange, make_optimizer, train_networks
 from gblend.training.train_state import Learner, TrainState
 

@@ -30,7 +30,7 @@ from benchmarks.shared.table import table
 from gblend.data.batches import measuring_loader, training_batches, training_loader
 from gblend.data.run_data import RunData, load_run_data
 from gblend.data.shared_loader import LoaderSettings
-from gblend.jobs.recipes import paper_r3d50
+from gblend.recipes import paper_r3d50
 from gblend.storage.shard_cache import ShardCache
 
 REMOTE = "s3://bucket/data"
@@ -99,7 +99,7 @@ def main() -> int:
 
         expected, rows, holds = read_epoch(str(local), cache("none"), 0, 1), [], True
         context = multiprocessing.get_context("forkserver")
-        context.set_forkserver_preload(["gblend.data.run_data", "gblend.jobs.recipes", "s3fs"])
+        context.set_forkserver_preload(["gblend.data.run_data", "gblend.recipes", "s3fs"])
         for nodes, faults in ((1, {}), (4, {}), (1, {"throttle_every": 11, "drop_every": 13})):
             store.take_counts(latency_s=latency_s, **faults)
             with ProcessPoolExecutor(nodes, context) as pool:

@@ -32,11 +32,11 @@ from torch.multiprocessing.spawn import spawn
 from benchmarks.shared.table import table
 from benchmarks.speed.blend_cost import write_clips
 from gblend.config import OptimConfig, TrainConfig
-from gblend.config.methods import RunSpec
 from gblend.data.run_data import load_run_data
-from gblend.jobs.recipes import small_cpu
+from gblend.methods import RunSpec
+from gblend.recipes import small_cpu
 from gblend.runs import make_learner
-from gblend.runs.finished_runs import load_run
+from gblend.runs.finished_runs import read_run
 from gblend.runs.runner import Runner
 from gblend.training import loop, measure
 
@@ -100,7 +100,7 @@ def run_on_workers(world: int, data: str, config: TrainConfig, dtype: torch.dtyp
     """Run the training on ``world`` workers."""
     with tempfile.TemporaryDirectory() as folder:
         spawn(run_worker, args=(world, data, config, dtype, folder), nprocs=world)
-        history = load_run(f"{folder}/run").history
+        history = read_run(f"{folder}/run").history
         cpu_s = sum(float(path.read_text()) for path in Path(folder).glob("*.txt"))
     return RunSummary(
         losses=np.array([[score.loss_nats for score in record.heldout.values()] for record in history]), cpu_s=cpu_s

@@ -30,12 +30,12 @@ from benchmarks.studies.study_runs import CPU_FILE, StudySet, Variant
 from benchmarks.studies.study_tables import spread
 from gblend.config import TrainConfig
 from gblend.config.blend_config import PAPER, ROBUST
-from gblend.config.heads import FUSED
-from gblend.config.methods import RunSpec
 from gblend.data.run_data import load_run_data
+from gblend.methods import RunSpec
 from gblend.runs.runner import Runner
 from gblend.schedule import super_epochs
-from gblend.scoring.records import RunResult, run_result
+from gblend.schemas.heads import FUSED
+from gblend.schemas.run import RunResult, run_result
 from gblend.storage.documents import read_json, read_lines
 
 PREDICTORS = (FUSED, "stack")

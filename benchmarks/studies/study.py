@@ -31,8 +31,8 @@ from typing import Any
 from benchmarks.studies.study_runs import Job, StudySet, Variant, all_variants, parse_set, train_runs
 from benchmarks.studies.study_summary import missed, summary
 from benchmarks.studies.study_tables import Cell, table_of
-from gblend.config.methods import RunSpec, needed_runs
 from gblend.data.run_data import resolve_modalities
+from gblend.methods import RunSpec, needed_runs
 from gblend.storage.dataset_files import read_dataset_info
 
 

@@ -39,17 +39,17 @@ from benchmarks.studies.study import run_all
 from benchmarks.studies.study_runs import StudySet, Variant
 from benchmarks.studies.study_tables import spread
 from gblend.config import EncodersConfig, TrainConfig
-from gblend.config.methods import RunSpec, needed_runs
 from gblend.data.annotations import read_annotations, rows_by_shard
 from gblend.data.clip_index import resolve_modalities
 from gblend.data.inputs import stretch
 from gblend.data.run_data import load_run_data
 from gblend.data.shard_reader import ClipReader
 from gblend.embedding.column import ColumnConfig, add_column
+from gblend.methods import RunSpec, needed_runs
 from gblend.networks.encoders import TENSOR_WIDTH
-from gblend.runs.run_files import WEIGHTS_FILE
+from gblend.runs.run_files import read_result
 from gblend.runs.runner import Runner
-from gblend.scoring.records import estimate_record, read_result
+from gblend.schemas.run import WEIGHTS_FILE, estimate_record
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import read_lines
 

@@ -10,10 +10,10 @@ from typing import Any
 import torch
 
 from gblend.config import EncodersConfig, TrainConfig
-from gblend.config.methods import RunSpec, needed_runs
 from gblend.data.annotations import read_folds, with_annotations
 from gblend.data.run_data import load_run_data
-from gblend.jobs.recipes import features, small_cpu, with_features, with_larger_batches
+from gblend.methods import RunSpec, needed_runs
+from gblend.recipes import features, small_cpu, with_features, with_larger_batches
 from gblend.runs.runner import Runner
 from gblend.storage.dataset_files import read_dataset_info
 

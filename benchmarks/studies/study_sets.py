@@ -19,8 +19,8 @@ import pyarrow.parquet as pq
 from gblend.demo.atari import GAMES, generate, plan_clips
 from gblend.holdout import hold_out
 from gblend.jobs.manifest import manifest
-from gblend.jobs.manifest_output import SpanFlags
 from gblend.jobs.preprocess import preprocess
+from gblend.pipelines.sources.build import SpanFlags
 from gblend.schemas.features import RgbSpec
 
 VAL, TEST = 12, 24

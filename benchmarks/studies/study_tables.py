@@ -9,13 +9,13 @@ from typing import Any
 
 from benchmarks.shared.table import table
 from benchmarks.studies.study_runs import CPU_FILE, TWICE, StudySet, Variant, all_variants, run_directory
-from gblend.config.heads import FUSED
-from gblend.config.methods import RunSpec, needed_runs
-from gblend.jobs.compare import default_methods
+from gblend.methods import RunSpec, needed_runs
+from gblend.methods.planning import default_methods
 from gblend.results.advice import best_method
 from gblend.results.comparison_table import comparison_table
 from gblend.runs.run_scores import join_runs
-from gblend.scoring.records import HeadScore, PredictionScores, RunResult, run_result
+from gblend.schemas.heads import FUSED
+from gblend.schemas.run import HeadScore, PredictionScores, RunResult, run_result
 from gblend.storage.documents import read_json
 
 SINGLE_RUN = "uni:"

@@ -25,9 +25,10 @@ from benchmarks.shared.table import table
 from benchmarks.studies.study import add_study_options, make_cell
 from benchmarks.studies.study_runs import StudySet, parse_set, run_directory
 from gblend.config.blend_config import ROBUST, BlendConfig
-from gblend.config.heads import FUSED
 from gblend.estimation.estimate_weights import estimate, probe_losses
-from gblend.training.snapshots import LOSSES_FILE, LossSnapshot, load_snapshots
+from gblend.schemas.heads import FUSED
+from gblend.schemas.run import LOSSES_FILE
+from gblend.training.snapshots import LossSnapshot, load_snapshots
 
 HEADS = {"rgb": "uni:rgb", "logmel": "uni:logmel", FUSED: "naive"}
 """Variant whose run serves as the probe, by head."""

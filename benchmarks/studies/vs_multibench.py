@@ -41,13 +41,13 @@ from torch.utils.data import DataLoader, TensorDataset
 
 from benchmarks.shared.table import table
 from gblend.config import BlendConfig, OptimConfig, TrainConfig
-from gblend.config.heads import FUSED, tasks_by_key
-from gblend.config.methods import RunSpec
 from gblend.data.run_data import RunData
+from gblend.methods import RunSpec
 from gblend.networks.fusion import Concat
 from gblend.networks.model import BlendModel
 from gblend.runs.trainer import Trainer
 from gblend.schemas import FeatureSpec, Task
+from gblend.schemas.heads import FUSED, tasks_by_key
 from gblend.training.loop import make_optimizer, refit
 from gblend.training.train_state import Learner, TrainState
 

@@ -22,15 +22,21 @@ MODULES = {
     "gblend.blend_config": "gblend.config.blend_config",
     "gblend.bootstrap": "gblend.estimation.bootstrap",
     "gblend.class_figure": "gblend.report.class_figure",
+    "gblend.config.heads": "gblend.schemas.heads",
+    "gblend.config.methods": "gblend.methods",
     "gblend.config.later": "gblend.config.settings",
     "gblend.config.setting_changes": "gblend.config.settings",
     "gblend.epoch_ogr": "gblend.report.epoch_ogr_figure",
     "gblend.estimate": "gblend.estimation.estimate_weights",
     "gblend.figures": "gblend.report.figures",
     "gblend.fusion": "gblend.networks.fusion",
-    "gblend.heads": "gblend.config.heads",
+    "gblend.heads": "gblend.schemas.heads",
     "gblend.inputs": "gblend.data.inputs",
     "gblend.inspection.findings": "gblend.inspection.inventory_text",
+    "gblend.jobs.manifest_output": "gblend.pipelines.sources.build",
+    "gblend.jobs.progress": "gblend.progress",
+    "gblend.jobs.recipes": "gblend.recipes",
+    "gblend.jobs.session": "gblend.cluster.session",
     "gblend.loop": "gblend.training.loop",
     "gblend.loss": "gblend.training.loss",
     "gblend.metrics": "gblend.scoring.metrics",
@@ -46,7 +52,9 @@ MODULES = {
     "gblend.resnet2d": "gblend.networks.resnet2d",
     "gblend.resnet3d": "gblend.networks.resnet3d",
     "gblend.results.class_gains": "gblend.report.class_figure",
+    "gblend.runs.clip_classifier": "gblend.inference.clip_classifier",
     "gblend.runs.refit": "gblend.training.loop",
+    "gblend.scoring.records": "gblend.schemas.run",
     "gblend.tensor_encoder": "gblend.networks.encoders",
     "gblend.training.remedies": "gblend.training.step_hooks",
     "jobs": "gblend.jobs",
@@ -68,13 +76,33 @@ NAMES = {
     },
     "gblend.data.choose_window": {"sound_mask": "window_audio_mask"},
     "gblend.jobs.cli": {"split_speech": "split_output_flags"},
-    "gblend.jobs.progress": {"said_now_and_then": "periodic_log"},
-    "gblend.jobs.terminal": {"Speech": "OutputOptions", "speaking": "using_output_options"},
+    "gblend.pipelines.sources.build": {"Places": "ManifestPaths"},
+    "gblend.progress": {
+        **{name: f"gblend.durations.{name}" for name in ("FEW", "LINE_EVERY_S", "RECENT_S")},
+        "said_now_and_then": "periodic_log",
+    },
+    "gblend.jobs.terminal": {
+        "Speech": "OutputOptions",
+        "say": "echo",
+        "say_aside": "echo_stderr",
+        "speaking": "using_output_options",
+    },
+    "gblend.pipelines.manifest": {"Manifest": "CheckedManifest"},
     "gblend.schemas": {"LogmelNumbers": "LogmelParams"},
     "gblend.schemas.logmel": {"LogmelNumbers": "LogmelParams"},
     "gblend.pipelines.features.flow": {"prepared": "resolve_flow_spec"},
     "gblend.search.search_spaces": {"Candidate": "TrialConfig"},
     "gblend.training.loop": {"Position": "EpochRange"},
+    "gblend.training.loss": {"LearnedWeights": "gblend.methods.uncertainty.LearnedWeights"},
+    "gblend.training.step_hooks": {
+        "LearnedWeights": "gblend.methods.uncertainty.LearnedWeights",
+        "MMPareto": "gblend.methods.mmpareto.MMPareto",
+        "OgmGe": "gblend.methods.ogm_ge.OgmGe",
+        "Remedy": "StepHook",
+        "Teachers": "gblend.methods.umt.Teachers",
+        "label_scores": "gblend.methods.ogm_ge.label_scores",
+        "modulation_factors": "gblend.methods.ogm_ge.modulation_factors",
+    },
 }
 """By new module path: new name by old name. A new name with dots is in another module."""
 
@@ -89,7 +117,7 @@ def current_path(path: str) -> str | None:
         return MODULES[path]
     parent, _, name = path.rpartition(".")
     package = current_path(parent) if parent else None
-    return f"{package}.{name}" if package else None
+    return MODULES.get(f"{package}.{name}", f"{package}.{name}") if package else None
 
 
 def current_name(module: str, name: str) -> str:

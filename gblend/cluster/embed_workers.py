@@ -18,6 +18,7 @@ from gblend.data.embedding_source import SpeechSource
 from gblend.embedding.embed_dataset import EmbedConfig, ShardEmbedder
 from gblend.embedding.finished_dataset import write_column
 from gblend.embedding.transcribe_dataset import ShardTranscriber
+from gblend.errors import InputError
 from gblend.pipelines.ray_rows import actor_pool, begin_row, count_attempts, cpu_nodes_only, make_rows, take_results
 from gblend.schemas.layout import ShardDone
 from gblend.storage.machine_limits import can_add_nodes, read_node_limits
@@ -46,7 +47,7 @@ def spread_rows(
     most = unknown if limits is None else limits.gpus
     on_gpus = device != "cpu" and max(places, most) > 0
     if device == "cuda" and not on_gpus:
-        raise ValueError("device cuda: the cluster has no such GPU; leave --device out")
+        raise InputError("device cuda: the cluster has no such GPU; leave --device out")
     if not on_gpus:
         places = count_fitting_workers(nodes, {"CPU": 1.0, "memory": float(WORKER_BYTES)})
         unknown = len(rows) if grows else 0
@@ -84,7 +85,7 @@ def embed_on_cluster(
     )
     for row in workers:
         if row["error"] is not None:
-            raise ValueError(row["error"])
+            raise InputError(row["error"])
         yield row["shard"], ShardDone.loads(row["done"])
 
 
@@ -104,7 +105,7 @@ class EmbedShard:
             config = replace(config, threads=max(1, int(node.get("CPU", 1) // node.get("GPU", 1))))
         embedder = self.kind(config)
         if embedder.source != self.source:
-            raise ValueError(
+            raise InputError(
                 f"{self.source.model} has other weights or code on {ray.util.get_node_ip_address()} than where the job "
                 "was started; copy the same files to all machines"
             )

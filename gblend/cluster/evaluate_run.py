@@ -1,16 +1,23 @@
 """The evaluation of a finished run as a task, for this process or for the workers of a Ray cluster."""
 
-from collections.abc import Callable
+import logging
 from dataclasses import dataclass, replace
 from typing import Literal
 
+from gblend.cluster.session import connect
 from gblend.cluster.worker import WorkerProcess
 from gblend.config import ComputeConfig
 from gblend.data.choose_window import Views
 from gblend.data.shared_loader import LoaderSettings
 from gblend.durations import Report
-from gblend.runs.evaluation import Evaluation, SplitData, evaluate, open_evaluation
+from gblend.errors import InputError, JobError
+from gblend.global_state import compute_threads
+from gblend.progress import progress
+from gblend.runs.evaluation import SplitData, SplitScores, evaluate, open_evaluation
 from gblend.runs.finished_runs import TrainedNetwork
+from gblend.storage.machine_limits import is_on_cluster
+
+logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -31,7 +38,7 @@ class EvaluationTask:
         """Name in messages."""
         return f"evaluation of {self.run}"
 
-    def work(self, process: WorkerProcess) -> Evaluation:
+    def work(self, process: WorkerProcess) -> SplitScores:
         """Score the run, on all processes of a worker together."""
         trained, data = self.open(process.loader_settings)
         trained.to(process.device)
@@ -42,9 +49,7 @@ class EvaluationTask:
         return open_evaluation(self.run, self.data, self.split, self.views, loader, self.missing)
 
 
-def evaluate_on_cluster(
-    task: EvaluationTask, compute: ComputeConfig, *, storage: str, say: Callable[[str], object], report: Report
-) -> Evaluation:
+def evaluate_on_cluster(task: EvaluationTask, compute: ComputeConfig, *, storage: str, report: Report) -> SplitScores:
     """Score a finished run on a new worker of ``compute.world_size`` processes.
 
     Ray Train keeps its own state below ``storage``, a directory shared by the nodes, until the end.
@@ -55,10 +60,34 @@ def evaluate_on_cluster(
 
     compute = replace(compute, parallel_runs=1)
     require_room(compute, spread=False)
-    with listen_to_workers(say, compute) as listener:
+    with listen_to_workers(compute) as listener:
         worker = make_ray_worker("", compute=compute, listener=listener, storage=storage)
         try:
             worker.start()
             return worker.run(task, report)
         finally:
             worker.stop()
+
+
+def evaluate_split(task: EvaluationTask, compute: ComputeConfig, *, storage: str) -> SplitScores:
+    """Score a finished run in this process or, with a cluster or several workers, as `evaluate_on_cluster` does."""
+    is_alone = compute.world_size == 1 and not is_on_cluster()
+    process = WorkerProcess.alone(compute, sharers=1) if is_alone else None
+    # Workers open the run and its data again, but wrong data are rejected before they start.
+    trained, opened = task.open(None if process is None else process.loader_settings)
+    known = trained.model.modalities
+    if not set(task.without) <= set(known) or set(task.without) == set(known):
+        raise InputError(f"--without takes some of {', '.join(known)}, but not all; got {' '.join(task.without)}")
+    for note in opened.notes:
+        logger.info(note)
+    with progress("evaluate", "clips", total=len(opened.clips.index)) as bar:
+        try:
+            if process is None:
+                with connect():
+                    return evaluate_on_cluster(task, compute, storage=storage, report=bar.report)
+            threads = max(1, int(compute.cpus_per_worker))
+            with compute_threads(torch_threads=threads, opencv_threads=threads):
+                trained.to(process.device)
+                return evaluate(trained, opened, without=task.without, report=bar.report)
+        except RuntimeError as error:
+            raise JobError(f"evaluation failed: {error}") from error

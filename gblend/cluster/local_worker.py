@@ -7,13 +7,14 @@ three of them. A plain fork of this process would copy its threads, and any lock
 The output of a worker goes to a file. If the process is lost, the last line of it is shown.
 """
 
+import logging
 import multiprocessing
 import os
 import signal
 import sys
 import tempfile
 import traceback
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from multiprocessing.context import ForkServerContext, ForkServerProcess
@@ -26,7 +27,11 @@ from gblend.cluster.worker import WorkerTask, error_text, process_here
 from gblend.config import ComputeConfig
 from gblend.data.shared_loader import Failure, end_with_parent
 from gblend.durations import Report
+from gblend.logs import redirect_log
 from gblend.storage.machine_limits import visible_gpus
+
+logger = logging.getLogger(__name__)
+
 
 PRELOAD = [__name__, "torch._dynamo"]
 """Modules that the fork server imports. The first optimiser of a process would import the second."""
@@ -45,8 +50,8 @@ class Result:
 class LocalWorker:
     """A process on this machine that works on one task after another."""
 
-    def __init__(self, number: int, *, sharers: int, compute: ComputeConfig, say: Callable[[str], object]) -> None:
-        self._number, self._sharers, self._compute, self._say = number, sharers, compute, say
+    def __init__(self, number: int, *, sharers: int, compute: ComputeConfig) -> None:
+        self._number, self._sharers, self._compute = number, sharers, compute
         self._process: ForkServerProcess | None = None
         self._connection: Any = None
         self._output = tempfile.NamedTemporaryFile(prefix="gblend-worker-", suffix=".log")  # noqa: SIM115
@@ -67,7 +72,7 @@ class LocalWorker:
                 reason = self._end()
                 if self._stopped or restarts_left == 0:
                     raise RuntimeError(reason) from error
-                self._say(f"{task.title}: {reason}; it continues in a new process")
+                logger.info(f"{task.title}: {reason}; it continues in a new process")
         raise AssertionError("the last attempt returns or raises")
 
     def stop(self) -> None:
@@ -95,7 +100,7 @@ class LocalWorker:
                 self._end()
                 raise message.as_error()
             if isinstance(message, str):
-                self._say(message)
+                logger.info(message)
             else:
                 report(*message)
 
@@ -173,10 +178,9 @@ def _serve(connection: Any, sharers: int, compute: ComputeConfig, environment: M
     process = process_here(
         compute,
         sharers=sharers,
-        say=connection.send,
         report=lambda share, note: connection.send((share, note)),
     )
-    with suppress(EOFError):
+    with suppress(EOFError), redirect_log(connection.send):
         while True:
             task: WorkerTask = connection.recv()
             try:

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 import torch
 
 from gblend.config import ComputeConfig
+from gblend.errors import InputError
 from gblend.runs.plan import Plan
 from gblend.storage.machine_limits import count_cores, free_memory_bytes
 from gblend.storage.shard_cache import GIB
@@ -137,27 +138,27 @@ def groups_beside(nodes: Iterable[Resources], worker: Resources, *, workers: int
 
 
 def require_torch_ingest(compute: ComputeConfig) -> None:
-    """Raise ``ValueError`` if Ray Data reads clips on the CPUs that probe groups need."""
+    """Raise `InputError` if Ray Data reads clips on the CPUs that probe groups need."""
     if compute.ingest == "ray":
-        raise ValueError(
+        raise InputError(
             "--ingest ray reads clips on all CPUs that training leaves, where --blend.probes spread would place its "
             "groups; use --ingest torch, or --blend.probes shared"
         )
 
 
 def require_workers(nodes: Iterable[Resources], compute: ComputeConfig) -> None:
-    """Raise ``ValueError`` if the smallest allowed number of workers does not fit.
+    """Raise `InputError` if the smallest allowed number of workers does not fit.
 
     >>> require_workers([{"CPU": 2.0}], ComputeConfig(workers=3))
     Traceback (most recent call last):
     ...
-    ValueError: 3 workers of 1 CPU each do not fit on the cluster, which has room for 2; use fewer --workers, less for
-    each of them, or more nodes. If nodes are still joining, try again later.
+    gblend.errors.InputError: 3 workers of 1 CPU each do not fit on the cluster, which has room for 2; use fewer
+    --workers, less for each of them, or more nodes. If nodes are still joining, try again later.
     """
     fewest, worker = compute.min_workers or compute.world_size, resources_of(compute)
     fitting = count_fitting_workers(nodes, worker)
     if fitting < fewest:
-        raise ValueError(
+        raise InputError(
             f"{fewest} workers of {amounts_text(worker)} each do not fit on the cluster, which has room for {fitting}; "
             "use fewer --workers, less for each of them, or more nodes. If nodes are still joining, try again later."
         )
@@ -173,11 +174,11 @@ def readers_each(nodes: Iterable[Resources], compute: ComputeConfig) -> int:
 
 
 def require_readers(nodes: Iterable[Resources], compute: ComputeConfig) -> None:
-    """Raise ``ValueError`` if training leaves fewer CPUs to read clips than it has workers."""
+    """Raise `InputError` if training leaves fewer CPUs to read clips than it has workers."""
     nodes = list(nodes)
     free = _free_cpus(nodes, compute)
     if free < compute.world_size:
-        raise ValueError(
+        raise InputError(
             f"--ingest ray needs at least one free CPU per worker; the cluster has {_cpus(nodes):g} CPUs, and "
             f"{compute.world_size} workers with {compute.cpus_per_worker:g} each leave {max(free, 0.0):g}; add CPU "
             "nodes, use fewer workers, or use --ingest torch"
@@ -198,10 +199,10 @@ def idle_gpus(nodes: Iterable[Resources], compute: ComputeConfig) -> str | None:
 
 
 def require_group_beside(nodes: Iterable[Resources], compute: ComputeConfig) -> None:
-    """Raise ``ValueError`` if no second group of workers fits beside the run's own."""
+    """Raise `InputError` if no second group of workers fits beside the run's own."""
     nodes, worker = list(nodes), resources_of(compute)
     if groups_beside(nodes, worker, workers=compute.world_size) < 1:
-        raise ValueError(
+        raise InputError(
             f"--blend.probes spread needs a group of {compute.world_size} workers beside the run's own, so room for "
             f"{2 * compute.world_size} workers of {amounts_text(worker)}; the cluster has room for "
             f"{count_fitting_workers(nodes, worker)}: use --blend.probes shared, fewer --workers, or more nodes"

@@ -6,6 +6,7 @@ results that it has and waits for the others. The run's own workers train no ``s
 a worker is lost, and with stale weights they train the run at the same time.
 """
 
+import logging
 import threading
 import uuid
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -26,6 +27,9 @@ from gblend.data.run_data import load_run_data
 from gblend.durations import LINE_EVERY_S, Timer
 from gblend.estimation.probes import PollProbes, ProbeTask, run_probe
 from gblend.training.train_state import State
+
+logger = logging.getLogger(__name__)
+
 
 POLL_S = 1.0
 """Seconds to wait for a message before other conditions are checked."""
@@ -113,7 +117,7 @@ def serve_probes(data: str, compute: ComputeConfig, *, listener: Listener, stora
         of_probe = replace(compute, workers=workers, min_workers=None, parallel_runs=None)
         return make_ray_worker(name, compute=of_probe, listener=listener, storage=storage)
 
-    service = ProbeService(data=data, compute=compute, say=listener.say, client=client, make_worker=make_worker)
+    service = ProbeService(data=data, compute=compute, client=client, make_worker=make_worker)
     thread = threading.Thread(target=service.serve, daemon=True)
     thread.start()
     try:
@@ -135,7 +139,6 @@ class ProbeService:
 
     data: str
     compute: ComputeConfig
-    say: Callable[[str], object]
     client: ProbeClient
     make_worker: Callable[[str, int], Worker]
     """Makes a worker with a name and a number of processes."""
@@ -247,7 +250,7 @@ class ProbeService:
             training = ", ".join(branch for branch in unfinished if branch in current)
             waiting = ", ".join(branch for branch in unfinished if branch not in current)
             parts = [f"{training} training"] * bool(training) + [f"{waiting} waiting for machines"] * bool(waiting)
-            self.say(f"probes on workers of their own: {'; '.join(parts)}")
+            logger.info(f"probes on workers of their own: {'; '.join(parts)}")
 
     def report_wait(self, task: ProbeTask, probes: int) -> None:
         """Report once if there is no room for all probes at the same time."""
@@ -255,7 +258,7 @@ class ProbeService:
         if groups < probes and not self.reported_wait:
             self.reported_wait = True
             wait = "take turns" if groups > 0 else "wait for other machines"
-            self.say(
+            logger.info(
                 f"{probes} probes of {task.run} {wait}: there is room for {max(groups, 0)} groups of {task.workers} "
                 "workers beside the run's own"
             )

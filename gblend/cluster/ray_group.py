@@ -30,6 +30,7 @@ from gblend.cluster.worker import Worker, WorkerProcess, WorkerTask, set_up_proc
 from gblend.cluster.worker_log import Listener, Presence, Progress, WorkerLog, error_reason, start_on_this_node
 from gblend.config import ComputeConfig
 from gblend.durations import Report
+from gblend.logs import redirect_log
 from gblend.networks import distributed
 from gblend.runs.run_files import RAY_PREFIX
 from gblend.storage.files import delete
@@ -168,12 +169,12 @@ def _work_on_tasks(settings: dict[str, Any]) -> None:
         compute=compute,
         device=ray.train.torch.get_device(),
         sharers=count_sharers(compute, here=ray.train.get_context().get_local_world_size()),
-        say=log.put,
         report=report,
     )
     while (sent := ray.get(relay.take.remote())) is not None:
         task, number = ray.get(sent[0])
-        result = task.work(process)
+        with redirect_log(log.put):
+            result = task.work(process)
         if is_first:
             ray.get(relay.finish.remote(pickle.dumps(result)))
         distributed.barrier()  # No worker asks for the next task before this one is marked as finished.

@@ -16,6 +16,7 @@ from gblend.cluster.worker import WorkerTask, process_here
 from gblend.cluster.worker_log import Listener, Presence, Progress, WorkerLog, error_reason
 from gblend.config import ComputeConfig
 from gblend.durations import Report
+from gblend.logs import redirect_log
 
 
 class RayWorker:
@@ -81,7 +82,6 @@ class WorkerActor:
         self._process = process_here(
             compute,
             sharers=count_sharers(compute, here=1),
-            say=log.put,
             report=lambda share, note: log.put(Progress(task=self._task, share=share, note=note)),
         )
 
@@ -92,7 +92,8 @@ class WorkerActor:
     def run(self, task: WorkerTask, number: int) -> Any:
         """Return the result of a task."""
         self._task = number
-        return task.work(self._process)
+        with redirect_log(self._log.put):
+            return task.work(self._process)
 
 
 def count_sharers(compute: ComputeConfig, *, here: int) -> int:

@@ -50,7 +50,7 @@ def this_node() -> Resources:
 
 
 def require_room(compute: ComputeConfig, *, spread: bool) -> None:
-    """Raise ``ValueError`` if the cluster will never have room for a run.
+    """Raise `InputError` if the cluster will never have room for a run.
 
     With ``spread``, probes train on groups of workers beside the run's own.
     """

@@ -7,8 +7,9 @@ Settings and seed decide each run. Finished runs are read back and stopped ones 
 the same command started again, continues where it was interrupted.
 """
 
+import logging
 import threading
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 
@@ -23,19 +24,52 @@ from gblend.cluster.placement import (
     workers_per_gpu,
 )
 from gblend.cluster.run_queue import QueuedTask, RunQueue, at_work
+from gblend.cluster.session import connect
 from gblend.cluster.worker import TrainRun, Worker
 from gblend.config import ComputeConfig
-from gblend.config.heads import heads_by_task
 from gblend.durations import Report
+from gblend.errors import InputError, JobError
 from gblend.estimation.probes import SubmitProbes
+from gblend.methods import find_method
+from gblend.progress import progress
 from gblend.runs.plan import Plan
+from gblend.runs.progress import BRANCH_EPOCH
+from gblend.runs.run_files import delete_ray_directories
+from gblend.schemas.heads import heads_by_task
+from gblend.schemas.run import RunResult
 from gblend.scoring.head_metrics import metric_text
-from gblend.scoring.records import RunResult
 from gblend.storage.machine_limits import is_on_cluster
 from gblend.storage.shared_memory import memory_limit
 
+logger = logging.getLogger(__name__)
+
+
 NAMED_RUNS = 2
 """Number of runs that the progress names. It counts the others."""
+
+
+def train_plans(plans: Sequence[Plan], compute: ComputeConfig, *, storage: str) -> None:
+    """Train the unfinished runs of several plans. Without any, no process is started."""
+    delete_ray_directories(storage)  # A driver that was killed may have left some.
+    plans = [plan for plan in plans if plan.pending]
+    if not plans:
+        return
+    for note in dict.fromkeys(note for plan in plans for note in plan.notes):
+        logger.info(note)
+    pending = sum(each.pending for each in plans)
+    runs = "1 run" if pending == 1 else f"{pending} runs"
+    cost = sum(each.branch_epochs for each in plans)
+    limit = "up to " if any(plan.config.patience for plan in plans) else ""
+    logger.info(f"to train: {runs}, {limit}{cost:.4g} branch epochs ({BRANCH_EPOCH})")
+    with progress("train", "branch epochs", total=cost) as bar:
+        try:
+            if can_train_here(plans, compute):
+                train_here(plans, compute, report=bar.report)
+            else:
+                with connect():
+                    train_on_cluster(plans, compute, storage=storage, report=bar.report)
+        except RuntimeError as error:
+            raise JobError(f"training failed: {error}") from error
 
 
 def can_train_here(plans: Sequence[Plan], compute: ComputeConfig) -> bool:
@@ -47,25 +81,25 @@ def can_train_here(plans: Sequence[Plan], compute: ComputeConfig) -> bool:
     )
 
 
-def train_here(plans: Sequence[Plan], compute: ComputeConfig, *, say: Callable[[str], object], report: Report) -> None:
+def train_here(plans: Sequence[Plan], compute: ComputeConfig, *, report: Report) -> None:
     """Train all unfinished runs in processes of this machine, as many at the same time as it has room for.
 
-    ``say`` gets a line for every finished, resumed or failed run, and ``report`` the progress of all runs together. If
+    The log gets a line for every finished, resumed or failed run, and ``report`` the progress of all runs together. If
     runs fail, a ``RuntimeError`` names them when all others are finished.
     """
     machine = {**this_machine(), "clips": float(memory_limit(compute.memory_bytes))}
     require_workers([machine], compute)
     count, hint = runs_at_once([machine], compute, plans)
     if compute.gpus_per_worker > 0 and count > machine["GPU"] * workers_per_gpu(compute):
-        raise ValueError(
+        raise InputError(
             f"{count} runs at the same time with {compute.gpus_per_worker:g} GPUs each need more than the "
             f"{machine['GPU']:g} GPUs of this machine; use fewer --parallel-runs, or a part of a GPU for each "
             "(--gpus-per-worker 0.5)"
         )
     for line in filter(None, (idle_gpus([machine], compute), clips_in_memory_text([machine], compute, plans), hint)):
-        say(line)
-    workers = [LocalWorker(number, sharers=count, compute=compute, say=say) for number in range(count)]
-    train_on_workers(plans, workers, say=say, report=report)
+        logger.info(line)
+    workers = [LocalWorker(number, sharers=count, compute=compute) for number in range(count)]
+    train_on_workers(plans, workers, report=report)
 
 
 def train_on_cluster(
@@ -73,7 +107,6 @@ def train_on_cluster(
     compute: ComputeConfig,
     *,
     storage: str,
-    say: Callable[[str], object] = print,
     report: Report = lambda *_: None,
 ) -> None:
     """Train all unfinished runs on a Ray cluster, as `train_here` does. The plans are on the same data.
@@ -89,43 +122,45 @@ def train_on_cluster(
     from gblend.cluster.worker_log import listen_to_workers
 
     compute = replace(compute, workers=max(each.workers for each in plans))
-    trained = [(plan.config.blend.probes, run.spec.method) for plan in plans for run in plan.unfinished]
-    spread = ("spread", "online") in trained
+    spread = any(
+        plan.config.blend.probes == "spread" and find_method(run.spec.method).reads("probes")
+        for plan in plans
+        for run in plan.unfinished
+    )
     if spread:
         require_torch_ingest(compute)
         compute = replace(compute, parallel_runs=None)  # There is one run, but workers of probes train beside it.
     require_room(compute, spread=spread)
     nodes = free_nodes()
     for line in filter(None, (idle_gpus(cluster_nodes(), compute), clips_in_memory_text(nodes, compute, plans))):
-        say(line)
+        logger.info(line)
     count, hint = runs_at_once(nodes, compute, plans)
     # `spread` probes and Ray Data use all that one run leaves free. The size of an elastic group follows from the free
     # room, so there is one such group.
     if spread or compute.ingest == "ray" or compute.min_workers not in (None, compute.world_size):
         count, hint = 1, None
     if hint is not None:
-        say(hint)
+        logger.info(hint)
     with (
-        listen_to_workers(say, compute) as listener,
+        listen_to_workers(compute) as listener,
         serve_probes(plans[0].data, compute, listener=listener, storage=storage)
         if spread
         else nullcontext() as submit_probes,
     ):
         workers = make_ray_workers(count, compute=compute, listener=listener, storage=storage)
-        train_on_workers(plans, workers, say=say, report=report, submit_probes=submit_probes)
+        train_on_workers(plans, workers, report=report, submit_probes=submit_probes)
 
 
 def train_on_workers(
     plans: Sequence[Plan],
     workers: Sequence[Worker],
     *,
-    say: Callable[[str], object],
     report: Report,
     submit_probes: SubmitProbes | None = None,
 ) -> None:
     """Train all unfinished runs of these plans, and stop the workers. ``submit_probes`` starts ``spread`` probes."""
     runs = [TrainRun(plan=plan, run=run, submit_probes=submit_probes) for plan in plans for run in plan.unfinished]
-    queue, reporter = RunQueue(runs), RunsReport(runs=runs, say=say, report=report)
+    queue, reporter = RunQueue(runs), RunsReport(runs=runs, report=report)
     with at_work(workers, queue, finish=reporter.finish, fail=reporter.fail, report=reporter.update):
         queue.wait()
     raise_failures(queue.tasks, queue.failures)
@@ -136,7 +171,6 @@ class RunsReport:
     """Collects the reports of all workers, which may come from several threads."""
 
     runs: Sequence[TrainRun]
-    say: Callable[[str], object]
     report: Report
     finished: int = 0
     _ended_epochs: float = 0.0
@@ -153,13 +187,13 @@ class RunsReport:
         """Show the scores of a finished run."""
         with self._lock:
             self.finished += 1
-            self.say(f"[{self.finished}/{len(self.runs)}] {result_text(result)}")
+            logger.info(f"[{self.finished}/{len(self.runs)}] {result_text(result)}")
             self._end(index)
 
     def fail(self, index: int, reason: str) -> None:
         """Explain why a run has failed."""
         with self._lock:
-            self.say(f"{self.runs[index].title} failed: {reason}")
+            logger.info(f"{self.runs[index].title} failed: {reason}")
             self._end(index)
 
     def _end(self, index: int) -> None:

@@ -19,7 +19,7 @@ until the process ends, so the worker would take one task after another from the
 """
 
 import ctypes
-from collections.abc import Callable
+import logging
 from dataclasses import dataclass, field
 from typing import Any, Protocol, runtime_checkable
 
@@ -34,7 +34,9 @@ from gblend.estimation.probes import SubmitProbes
 from gblend.networks import distributed
 from gblend.runs.plan import Plan, PlannedRun
 from gblend.runs.runner import Runner
-from gblend.scoring.records import RunResult
+from gblend.schemas.run import RunResult
+
+logger = logging.getLogger(__name__)
 
 
 @dataclass(kw_only=True)
@@ -45,9 +47,14 @@ class WorkerProcess:
     device: torch.device
     sharers: int
     """Number of processes that share the cache of this node."""
-    say: Callable[[str], object]
     report: Report
     _opened: tuple[Plan, Runner] | None = field(default=None, init=False)
+
+    @classmethod
+    def alone(cls, compute: ComputeConfig, *, sharers: int, report: Report = lambda *_: None) -> "WorkerProcess":
+        """Return this process as one that works alone."""
+        device = torch.device("cuda", 0) if compute.gpus_per_worker > 0 else torch.device("cpu")
+        return cls(compute=compute, device=device, sharers=sharers, report=report)
 
     @property
     def loader_settings(self) -> LoaderSettings:
@@ -65,7 +72,6 @@ class WorkerProcess:
                 device=self.device,
                 compute=self.compute,
                 elsewhere=submit_probes,
-                say=self.say,
                 step=self.report,
             )
             self._opened = plan, runner
@@ -74,7 +80,7 @@ class WorkerProcess:
     def _open_clips(self, plan: Plan) -> RunData:
         data = load_run_data(plan.data, plan.config, self.loader_settings)
         if distributed.rank() == 0 and (line := describe_reading(data.train)) is not None:
-            self.say(line)
+            logger.info(line)
         data = data if plan.test == "scored" else without_test(data, plan.data)
         if self.compute.ingest == "ray":
             from gblend.cluster.placement import readers_each
@@ -90,13 +96,10 @@ M_TRIM_THRESHOLD, M_MMAP_THRESHOLD = -1, -3
 request gets memory of its own, which is returned at once. The latter can be 32 MiB at most."""
 
 
-def process_here(
-    compute: ComputeConfig, *, sharers: int, say: Callable[[str], object], report: Report = lambda *_: None
-) -> WorkerProcess:
+def process_here(compute: ComputeConfig, *, sharers: int, report: Report = lambda *_: None) -> WorkerProcess:
     """Return this process as one that works alone. From now on it computes as a worker (`set_up_process`)."""
     set_up_process(compute)
-    device = torch.device("cuda", 0) if compute.gpus_per_worker > 0 else torch.device("cpu")
-    return WorkerProcess(compute=compute, device=device, sharers=sharers, say=say, report=report)
+    return WorkerProcess.alone(compute, sharers=sharers, report=report)
 
 
 def set_up_process(compute: ComputeConfig) -> None:

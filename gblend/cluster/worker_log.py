@@ -7,6 +7,7 @@ written to the worker's own log, because a message must never end a run.
 import itertools
 import logging
 import pickle
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -23,6 +24,9 @@ from gblend.cluster.placement import amounts_text, resources_of
 from gblend.cluster.worker import error_text
 from gblend.config import ComputeConfig
 from gblend.durations import LINE_EVERY_S, Report, Timer
+
+logger = logging.getLogger(__name__)
+
 
 POLL_S = 0.5
 """Seconds that the driver waits for a line before it checks whether the workers have finished."""
@@ -116,16 +120,15 @@ class WorkerLog:
         try:
             self.queue.put(message)
         except RayError as error:
-            logging.getLogger(__name__).warning("%s (not passed on: %s)", message, error)
+            print(f"{message} (not passed on: {error})", file=sys.stderr)  # The logger would call this method again.
 
 
 @dataclass(kw_only=True)
 class Listener:
     """The driver's end of the queue: passes on lines and progress, and reports a long wait for workers."""
 
-    say: Callable[[str], object]
     waits: str
-    """Line to say now and then while there are no workers."""
+    """Line to log now and then while there are no workers."""
     log: WorkerLog
     clock: Callable[[], float] = time.monotonic
     workers: set[str] = field(default_factory=set)
@@ -155,24 +158,24 @@ class Listener:
         elif isinstance(message, Progress):
             self.reports.get(message.task, lambda *_: None)(message.share, message.note)
         else:
-            self.say(str(message))
+            logger.info(str(message))
 
     def hear_nothing(self) -> None:
         """Report the wait for workers if it is time to. Ray waits for ever, and without a message."""
         if not self.workers and self.timer.is_due():
-            self.say(self.waits)
+            logger.info(self.waits)
 
 
 _numbers = itertools.count()
 
 
 @contextmanager
-def listen_to_workers(say: Callable[[str], object], compute: ComputeConfig) -> Iterator[Listener]:
+def listen_to_workers(compute: ComputeConfig) -> Iterator[Listener]:
     """Pass on what workers send during a ``with`` block."""
     fewest = compute.world_size if compute.min_workers is None else compute.min_workers
     amounts = amounts_text(resources_of(compute))
     waits = f"no workers yet: {fewest} with {amounts} each are starting, or the cluster has no room for them now"
-    listener, done = Listener(say=say, waits=waits, log=WorkerLog(queue=queue_on_this_node())), threading.Event()
+    listener, done = Listener(waits=waits, log=WorkerLog(queue=queue_on_this_node())), threading.Event()
     queue = listener.log.queue
 
     def forward() -> None:
@@ -182,7 +185,7 @@ def listen_to_workers(say: Callable[[str], object], compute: ComputeConfig) -> I
             except Empty:
                 listener.hear_nothing()
             except RayError as error:
-                say(f"output of the workers is no longer shown; training continues ({type(error).__name__})")
+                logger.info(f"output of the workers is no longer shown; training continues ({type(error).__name__})")
                 return
 
     thread = threading.Thread(target=forward, daemon=True)

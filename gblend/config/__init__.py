@@ -1,4 +1,4 @@
-"""Settings of a run: frozen dataclasses, the list of methods, and the names of heads."""
+"""Settings of a run: frozen dataclasses, their names with dots, and custom code by name."""
 
 from gblend.config.blend_config import BlendConfig
 from gblend.config.compute_config import ComputeConfig

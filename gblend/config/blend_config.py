@@ -4,6 +4,7 @@ import math
 from dataclasses import dataclass
 from typing import Any, Literal
 
+from gblend.errors import InputError
 from gblend.schemas.checks import require, require_choices
 
 ROBUST: dict[str, Any] = {"probe_end": "best-v", "overfitting_floor": "standard-error", "shrinkage": "noise"}
@@ -101,7 +102,7 @@ class BlendConfig:
         require(0.0 < self.weight_cap <= 1.0, "blend.weight_cap", "in (0, 1]", self.weight_cap)
         require(0.0 <= self.fused_floor < 1.0, "blend.fused_floor", "in [0, 1)", self.fused_floor)
         if self.fused_floor > self.weight_cap:
-            raise ValueError(
+            raise InputError(
                 f"blend.fused_floor ({self.fused_floor}) must not be above blend.weight_cap ({self.weight_cap}); "
                 "lower the floor or raise the cap"
             )
@@ -121,9 +122,9 @@ class BlendConfig:
         return self.holdout_max_clips if round(self.holdout_share * clips) > self.holdout_max_clips else 0
 
     def check_heads(self, count: int) -> None:
-        """Raise ``ValueError`` if the weights of ``count`` heads cannot sum to 1 under the cap."""
+        """Raise `InputError` if the weights of ``count`` heads cannot sum to 1 under the cap."""
         if self.weight_cap * count < 1.0 - 1e-9:
-            raise ValueError(
+            raise InputError(
                 f"blend.weight_cap ({self.weight_cap}) must be at least 1 / {count} for {count} heads, or the weights "
                 "cannot add up to 1"
             )

@@ -9,6 +9,7 @@ import math
 from dataclasses import dataclass
 from typing import Literal
 
+from gblend.errors import InputError
 from gblend.schemas.checks import require, require_choices
 
 
@@ -81,13 +82,13 @@ class ComputeConfig:
             require(getattr(self, name) >= 0, name, "at least 0", getattr(self, name))
         require_choices(self, "")
         if self.ingest == "ray" and self.loader_processes > 0:
-            raise ValueError(
+            raise InputError(
                 f"loader_processes ({self.loader_processes}) need ingest torch; with ingest ray, free CPUs of the "
                 "cluster decode clips: leave loader_processes out"
             )
 
         if self.cudnn == "benchmark" and self.gpus_per_worker == 0.0:
-            raise ValueError("cudnn benchmark is for GPUs, and gpus_per_worker is 0; set it to 1, or leave cudnn out")
+            raise InputError("cudnn benchmark is for GPUs, and gpus_per_worker is 0; set it to 1, or leave cudnn out")
 
     @property
     def memory_bytes(self) -> int | None:

@@ -9,8 +9,9 @@ reached an accuracy of .21 to .24 with global pooling (chance is .17) and .31 wi
 
 import math
 from dataclasses import dataclass, field, fields
-from typing import Literal
+from typing import Literal, get_args
 
+from gblend.errors import InputError
 from gblend.schemas import MODALITIES
 from gblend.schemas.checks import require, require_choices
 from gblend.schemas.features import STORED_MODALITIES
@@ -21,6 +22,9 @@ Residual = Literal["basic", "bottleneck"]
 
 LIBRARIES = {"timm": ("rgb", "flow"), "torchvision": ("rgb", "flow"), "transformers": ("rgb", "waveform")}
 """Libraries whose pre-trained networks can be named (`gblend.networks.backbones.encoder`), and what these read."""
+
+Fusion = Literal["concat", "mid", "se-gate", "nl-gate", "lmf", "tokens"]
+"""The built-in fusions."""
 
 Trained = Literal["none", "norms", "last-blocks", "all"]
 """What is trained of a pre-trained network."""
@@ -65,20 +69,20 @@ class EncodersConfig:
             module, _, attribute = path.partition(":")
             if module in LIBRARIES and attribute:
                 if name not in LIBRARIES[module]:
-                    raise ValueError(
+                    raise InputError(
                         f"model.encoders.{name} cannot be {path!r}: networks of {module} read "
                         f"{' and '.join(LIBRARIES[module])}; for audio, set waveform to transformers:NAME, store "
                         "features with `gblend embed`, or give a module:callable"
                     )
             elif not (module and attribute.isidentifier()):
-                raise ValueError(
+                raise InputError(
                     f"model.encoders.{name} must be module:callable, got {path!r}; for rgb and flow also timm:NAME, "
                     "torchvision:NAME or transformers:NAME, for waveform transformers:NAME"
                 )
         for name in self.other:
             # The name becomes a part of parameter names and file names.
             if not name.isidentifier() or name in (*MODALITIES, "fused"):
-                raise ValueError(
+                raise InputError(
                     f"model.encoders.other takes names of letters, digits and underscores, and none "
                     f"of {', '.join(MODALITIES)}, fused; got {name!r}"
                 )
@@ -90,7 +94,7 @@ class EncodersConfig:
         unused = {"last_blocks": self.trained != "last-blocks", "learning_rate_factor": self.trained == "none"}
         for item in fields(self):
             if unused.get(item.name) and getattr(self, item.name) != item.default:
-                raise ValueError(
+                raise InputError(
                     f"model.encoders.{item.name} has no effect with model.encoders.trained {self.trained}; leave it out"
                 )
 
@@ -150,9 +154,10 @@ class ModelConfig:
     """Pre-trained weights of the encoder of log-mel: path or URL of a state dict with torchvision's names."""
     encoders: EncodersConfig = field(default_factory=EncodersConfig)
     """Encoders instead of the built-in ones."""
-    fusion: Literal["concat", "mid", "se-gate", "nl-gate", "lmf", "tokens"] = "concat"
+    fusion: Fusion | str = "concat"
     """How the features of the modalities are joined; see ``gblend.networks.fusion``.
-    ``mid`` joins feature maps inside the encoders; all others join feature vectors at their end."""
+    ``mid`` joins feature maps inside the encoders; all others join feature vectors at their end.
+    Your own, as ``module:callable``, gets the lengths of these vectors and this configuration."""
     mid_stages: int = 2
     """For ``mid``: number of stages that each modality has to itself."""
     se_reduction: int = 16
@@ -190,22 +195,26 @@ class ModelConfig:
             ("audio", self.audio_depth, self.audio_layers),
         ):
             if depth is not None and layers:
-                raise ValueError(
+                raise InputError(
                     f"model.{kind}_depth ({depth}) and model.{kind}_layers ({list(layers)}) both say how many blocks a "
                     f"stage has; keep one of them and reset the other (--model.{kind}-depth None, or "
                     f"--model.{kind}-layers with nothing after it)"
                 )
         require(0.0 <= self.fused_dropout < 1.0, "model.fused_dropout", "in [0, 1)", self.fused_dropout)
         require_choices(self, "model.")
+        is_fusion = isinstance(self.fusion, str) and (self.fusion in get_args(Fusion) or ":" in self.fusion)
+        require(
+            is_fusion, "model.fusion", f"one of {', '.join(get_args(Fusion))}, or module:callable", repr(self.fusion)
+        )
         if self.fusion == "tokens" and self.fused_hidden % self.token_heads:
-            raise ValueError(
+            raise InputError(
                 f"model.fused_hidden ({self.fused_hidden}) must be a multiple of model.token_heads "
                 f"({self.token_heads}) with fusion tokens; change one of them"
             )
         if self.audio_stem == "authors":
             require(self.audio_width % 4 == 0, "model.audio_width", "a multiple of 4 (stem authors)", self.audio_width)
         if self.r2plus1d_middle == "block" and (self.visual_block != "r2plus1d" or self.visual_kind != "basic"):
-            raise ValueError(
+            raise InputError(
                 f"model.r2plus1d_middle block needs the basic blocks of r2plus1d, as at depth 18 and 34; got the "
                 f"{self.visual_kind} blocks of {self.visual_block}"
             )

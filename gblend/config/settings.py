@@ -13,13 +13,16 @@ result is a run that anybody can repeat from the start.
 """
 
 import difflib
-import importlib
+import inspect
 import json
-from collections.abc import Callable, Mapping, Sequence
+import os
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, fields, is_dataclass, replace
 from typing import Any, TypeVar
 
-from gblend.config.train_config import TrainConfig
+from gblend.config.custom_code import name_of
+from gblend.config.train_config import Auto, TrainConfig
+from gblend.errors import InputError
 
 Settings = Mapping[str, Any]
 """Values of settings, by dotted name or nested."""
@@ -30,7 +33,7 @@ Config = TypeVar("Config")
 def with_settings(config: Config, settings: Settings, prefix: str = "") -> Config:
     """Return the configuration with some settings changed. All changes to a section are checked together.
 
-    A name or value that is not allowed is a ``ValueError``, in which ``prefix`` comes before the names.
+    A name or value that is not allowed is an `InputError`, in which ``prefix`` comes before the names.
 
     >>> with_settings(TrainConfig(name="doc"), {"epochs": 20, "blend.first_epochs": 4}).blend.first_epochs
     4
@@ -45,10 +48,19 @@ def with_settings(config: Config, settings: Settings, prefix: str = "") -> Confi
         if is_dataclass(getattr(part, first, None)) and (rest or isinstance(value, Mapping)):
             sections.setdefault(first, {}).update({rest: value} if rest else value)
         else:
-            changes[_checked(part, name, prefix)] = tuple(value) if isinstance(value, list) else value
+            changes[_checked(part, name, prefix)] = _plain(value, f"{prefix}{name}")
     for name, section_settings in sections.items():
         changes[name] = with_settings(getattr(part, name), section_settings, f"{prefix}{name}.")
     return replace(part, **changes)
+
+
+def _plain(value: Any, setting: str) -> Any:
+    """Return a value as a configuration holds it: lists as tuples, paths as text, and custom code by its name."""
+    if isinstance(value, os.PathLike):
+        return os.fspath(value)
+    if inspect.isclass(value) or inspect.isfunction(value):
+        return name_of(value, setting=setting)
+    return tuple(value) if isinstance(value, list) else value
 
 
 def setting_of(config: TrainConfig, name: str) -> Any:
@@ -70,7 +82,11 @@ def settings_to_repeat(before: TrainConfig, now: TrainConfig) -> dict[str, Any]:
     {'epochs': 3}
     """
     values = {name: setting_of(now, name) for name in _setting_names(now)}
-    return {name: value for name, value in values.items() if value != setting_of(before, name)}
+    return {name: value for name, value in values.items() if _differ(value, setting_of(before, name))}
+
+
+def _differ(value: Any, other: Any) -> bool:
+    return value != other or isinstance(value, Auto) != isinstance(other, Auto)
 
 
 def with_defaults(settings: Settings, defaults: Settings | None = None) -> dict[str, Any]:
@@ -133,34 +149,13 @@ def setting_differences(before: Settings, now: Settings, *, places: tuple[str, s
     return [f"{name}: {old.get(name)} {places[0]}, {new.get(name)} {places[1]}" for name in differing]
 
 
-def import_callable(name: str, path: str, *, purpose: str) -> Callable[..., Any]:
-    """Import your own code that a setting names as ``module:callable``.
-
-    ``name`` is the setting, and ``purpose`` the arguments that the callable must take, both for error messages.
-
-    >>> import_callable("loss.callable", "math:sqrt", purpose="a number")(4.0)
-    2.0
-    """
-    module_name, _, attribute = path.partition(":")
-    try:
-        module = importlib.import_module(module_name)
-    except ImportError as error:
-        raise ValueError(f"{name}: {module_name} cannot be imported ({error})") from error
-    function = getattr(module, attribute, None)
-    if function is None:
-        raise ValueError(f"{name}: module {module_name} has no {attribute}")
-    if not callable(function):
-        raise ValueError(f"{name}: {attribute} must be callable with {purpose}, is {type(function).__name__}")
-    return function
-
-
 def _checked(part: Any, name: str, prefix: str = "") -> str:
     """Return ``name`` if it is a setting of ``part``. Otherwise, raise an error that suggests a similar name."""
     known = _setting_names(part)
     if name not in known:
         close = difflib.get_close_matches(name, known, n=1)
         hint = f"; did you mean {prefix}{close[0]}?" if close else ""
-        raise ValueError(f"there is no setting {prefix}{name}{hint}")
+        raise InputError(f"there is no setting {prefix}{name}{hint}")
     return name
 
 
@@ -210,9 +205,9 @@ def parse_change(text: str) -> Change:
     epoch, _, rest = text.strip().partition(" ")
     name, _, value = rest.strip().partition(" ")
     if not epoch.isdecimal() or not value.strip():
-        raise ValueError(f"later must be of the form 'EPOCH NAME VALUE', got {text!r}")
+        raise InputError(f"later must be of the form 'EPOCH NAME VALUE', got {text!r}")
     if name not in CHANGEABLE:
-        raise ValueError(f"later can change {', '.join(CHANGEABLE)}, got {name}")
+        raise InputError(f"later can change {', '.join(CHANGEABLE)}, got {name}")
     try:  # All numbers that can change are real numbers, so 1 means 1.0.
         parsed = json.loads(value, parse_int=float)
     except json.JSONDecodeError:
@@ -251,11 +246,11 @@ def next_change(config: TrainConfig, epoch: int, end: int) -> int:
 
 
 def check_later(config: TrainConfig) -> None:
-    """Raise ``ValueError`` if a change is not possible or would never apply."""
+    """Raise `InputError` if a change is not possible or would never apply."""
     changes = changes_of(config)
     for change in changes:
         if not 0 < change.epoch < config.epochs:
-            raise ValueError(
+            raise InputError(
                 f"later changes {change.name} after epoch {change.epoch}; in a run of {config.epochs} epochs, the "
                 f"epoch must be from 1 to {config.epochs - 1}"
             )
@@ -265,7 +260,19 @@ def check_later(config: TrainConfig) -> None:
             form = (
                 "a list, such as [0.2, 0.3, 0.5]" if change.name == "blend.fixed_weights" else "a number, such as 0.02"
             )
-            raise ValueError(f"later cannot set {change.name} to {change.value!r}; give {form}") from None
+            raise InputError(f"later cannot set {change.name} to {change.value!r}; give {form}") from None
     times = [(change.epoch, change.name) for change in changes]
     if len(set(times)) < len(times):
-        raise ValueError(f"later changes a setting twice after the same epoch: {'; '.join(map(str, changes))}")
+        raise InputError(f"later changes a setting twice after the same epoch: {'; '.join(map(str, changes))}")
+
+
+def to_flags(settings: Mapping[str, Any]) -> list[str]:
+    """Return flags that set these settings.
+
+    >>> to_flags({"optim.clip_norm": None, "input.jitter_px": [48, 64]})
+    ['--optim.clip-norm', 'None', '--input.jitter-px', '48', '64']
+    """
+    flags = []
+    for name, value in settings.items():
+        flags += ["--" + name.replace("_", "-"), *map(str, value if isinstance(value, list | tuple) else [value])]
+    return flags

@@ -1,4 +1,4 @@
-"""All settings that decide a run, together with its method and its seed. ``jobs/recipes.py`` has named combinations.
+"""All settings that decide a run, together with its method and its seed. `gblend.recipes` has named combinations.
 
 Why some settings are as they are:
 
@@ -18,9 +18,17 @@ from typing import Any, Literal
 
 from gblend.config.blend_config import BlendConfig
 from gblend.config.model_config import ModelConfig
+from gblend.errors import InputError
 from gblend.schemas.checks import require, require_choices
 from gblend.schemas.features import STORED_MODALITIES
 from gblend.schemas.tensor import is_custom_name
+
+
+class Auto(int):
+    """A number of a recipe that nobody has chosen. `gblend.recipes.for_dataset` replaces it by one that suits the data.
+
+    Anywhere else it is a plain number. A setting or a flag replaces it by an ``int``, even by one of the same value.
+    """
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -53,7 +61,7 @@ class InputConfig:
         for name in ("frames", "frame_step", "crop_px", "mel_frames"):
             require(getattr(self, name) >= 1, f"input.{name}", "at least 1", getattr(self, name))
         if self.scale_px is not None and self.scale_px < self.crop_px:
-            raise ValueError(f"input.scale_px ({self.scale_px}) must not be below input.crop_px ({self.crop_px})")
+            raise InputError(f"input.scale_px ({self.scale_px}) must not be below input.crop_px ({self.crop_px})")
         for side in self.jitter_px:
             require(side >= self.crop_px, "input.jitter_px", f"at least input.crop_px ({self.crop_px})", side)
         for name in ("time_masks", "band_masks"):
@@ -61,7 +69,7 @@ class InputConfig:
             valid = masks == (0, 0) or min(masks) >= 1
             require(valid, f"input.{name}", "a number of masks and their largest width, both at least 1, or 0 0", masks)
         if self.time_masks[1] > self.mel_frames:
-            raise ValueError(
+            raise InputError(
                 f"input.time_masks ({self.time_masks[1]}) must not be wider than input.mel_frames ({self.mel_frames})"
             )
         require_choices(self, "input.")
@@ -106,9 +114,9 @@ class LossConfig:
         if self.callable is not None:
             module, _, attribute = self.callable.partition(":")
             if not (module and attribute.isidentifier()):
-                raise ValueError(f"loss.callable must be module:callable, got {self.callable!r}")
+                raise InputError(f"loss.callable must be module:callable, got {self.callable!r}")
             if self.label_smoothing > 0.0 or weights != "equal":
-                raise ValueError(
+                raise InputError(
                     f"loss.label_smoothing and loss.class_weights are settings of cross-entropy, which loss.callable "
                     f"({self.callable}) replaces; leave them out, or do it inside the callable"
                 )
@@ -139,7 +147,7 @@ class OptimConfig:
         require(0.0 < self.learning_rate < math.inf, "optim.learning_rate", "positive", self.learning_rate)
         require(0.0 <= (self.momentum or 0.0) < 1.0, "optim.momentum", "in [0, 1)", self.momentum)
         if self.momentum is not None and self.name != "sgd":
-            raise ValueError(
+            raise InputError(
                 f"optim.momentum ({self.momentum}) is a setting of sgd, and {self.name} would ignore it; leave it out, "
                 "or set it to None where the recipe gives it"
             )
@@ -149,7 +157,7 @@ class OptimConfig:
             require(0.0 < self.clip_norm < math.inf, "optim.clip_norm", "positive", self.clip_norm)
         require(min(self.milestones, default=0) >= 0, "optim.milestones", "at least 0", list(self.milestones))
         if (self.schedule == "step") != bool(self.milestones):
-            raise ValueError(
+            raise InputError(
                 f"optim.milestones and schedule step need each other; got schedule {self.schedule} with milestones "
                 f"{list(self.milestones)}; give both or neither"
             )
@@ -229,6 +237,23 @@ class TrainConfig:
     def missing_in_training(self) -> Literal["drop", "zero"]:
         """What the fused head has learned from: complete clips only (``drop``), or also clips that lack a modality."""
         return "zero" if self.modality_dropout > 0 else self.missing
+
+    def with_settings(self, settings: Mapping[str, Any]) -> "TrainConfig":
+        """Return a copy with some settings changed. Their names have dots, as the flags of the commands do.
+
+        >>> TrainConfig(name="doc").with_settings({"epochs": 20, "optim.learning_rate": 0.1}).optim.learning_rate
+        0.1
+        """
+        from gblend.config.settings import with_settings  # That module imports this one.
+
+        return with_settings(self, settings)
+
+    def custom_code(self) -> dict[str, str]:
+        """Return the custom code that the settings name as ``module:name``, by setting."""
+        encoders = self.model.encoders
+        named = {f"model.encoders.{m}": name for m, name in encoders.paths().items() if m not in encoders.pretrained()}
+        named |= {"model.fusion": self.model.fusion, "loss.callable": self.loss.callable or ""}
+        return {setting: name for setting, name in named.items() if ":" in name}
 
     def to_json(self) -> dict[str, Any]:
         """Return the settings as plain JSON values for ``config.json``."""

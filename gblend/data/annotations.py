@@ -8,6 +8,7 @@ from functools import lru_cache
 import numpy as np
 import pyarrow as pa
 
+from gblend.errors import InputError
 from gblend.schemas import DatasetInfo, Task, require_schema
 from gblend.schemas.layout import require_annotations_name
 from gblend.schemas.tables import annotations_schema, own_columns, pc
@@ -22,7 +23,7 @@ _read_table = lru_cache(maxsize=1)(read_annotations_table)
 def read_annotations(data: str, info: DatasetInfo, fold: str = "") -> pa.Table:
     """Return the annotations, one row per clip of the manifest. A fold ("COLUMN=VALUE") decides the splits."""
     if not info.annotations:
-        raise ValueError(
+        raise InputError(
             f"{data} has no columns for folds, because it was made by release 0.1.0; make its manifest again, with the "
             "column of folds, and run `gblend preprocess`"
         )
@@ -47,7 +48,7 @@ def with_annotations(data: str, info: DatasetInfo, file: str) -> DatasetInfo:
     if file == info.annotations:
         return info
     if not exists(f"{data.rstrip('/')}/{require_annotations_name(file)}"):
-        raise ValueError(f"{data} has no {file}; name another --annotations-file, or leave it out")
+        raise InputError(f"{data} has no {file}; name another --annotations-file, or leave it out")
     table = _read_table(data, file)
     counts: dict[str, dict[str, int]] = {}
     for (split, status), count in Counter(zip(*table.select(["split", "ledger.status"]), strict=True)).items():
@@ -55,7 +56,7 @@ def with_annotations(data: str, info: DatasetInfo, file: str) -> DatasetInfo:
     used = set(table["ledger.shard"].drop_null().to_pylist())
     shards = tuple(shard for shard in info.shards if shard.name in used)
     if len(shards) < len(used):
-        raise ValueError(f"{data} does not have the clips of {file} any more; train on the current annotations")
+        raise InputError(f"{data} does not have the clips of {file} any more; train on the current annotations")
     tasks = decode_tasks(table.schema.metadata, what=file)
     return replace(info, annotations=file, tasks=tasks, counts=counts, shards=shards, present={})
 
@@ -116,14 +117,14 @@ def fold_texts(annotations: pa.Table, column: str, tasks: tuple[Task, ...], *, d
     """Return the fold of every clip as text; null if it has none."""
     names = [*own_columns(annotations, tasks).column_names, "group"]
     if column not in names:
-        raise ValueError(
+        raise InputError(
             f"{data} has no column {column!r} of folds; it has {', '.join(names)}; add the column to your table, make "
             "the manifest again and run `gblend preprocess`"
         )
     texts = annotations[column].cast(pa.string())
     folds = fold_names(texts.to_pylist())
     if len(folds) < 3:
-        raise ValueError(
+        raise InputError(
             f"column {column!r} of {data} has {len(folds)} folds ({', '.join(folds)}); at least 3 are needed, "
             "for test, val and train"
         )
@@ -151,7 +152,7 @@ def splits_of_fold(texts: Sequence[str | None], fold: str) -> list[str | None]:
     """
     names = fold_names(texts)
     if fold not in names:
-        raise ValueError(f"there is no fold {fold!r}; the folds are {', '.join(names)}")
+        raise InputError(f"there is no fold {fold!r}; the folds are {', '.join(names)}")
     splits = dict.fromkeys(names, "train")
     splits[names[(names.index(fold) + 1) % len(names)]] = "val"
     splits[fold] = "test"

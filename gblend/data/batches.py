@@ -13,6 +13,7 @@ import torch
 from torch import Tensor
 
 from gblend.data.stored_clip_dataset import BatchIndex, Sample, StoredClipDataset, WindowDataset, window_indices
+from gblend.errors import InputError
 
 _DICT_FIELDS = ("labels", "arrays", "present")
 
@@ -24,7 +25,7 @@ class Batch:
     position: Tensor
     """int64 (batch): position of each clip in its dataset."""
     labels: dict[str, Tensor]
-    """Per task key (`gblend.config.heads`): int64 (batch) for a single-label task, float32 (batch, classes) of 0 and 1
+    """Per task key (`gblend.schemas.heads`): int64 (batch) for a single-label task, float32 (batch, classes) of 0 and 1
     for a multi-label task. Unlabelled clips have -1."""
     arrays: dict[str, Tensor]
     """Per modality, (batch, ...): arrays from `gblend.data.inputs.cut_window`. On the device, `to_inputs` replaces them
@@ -98,7 +99,7 @@ def training_batches(
         max_workers = min_batch // (MIN_CLIPS * micro_batches)
         hint = f"use at most {max_workers} worker{'s' if max_workers > 1 else ''}, or" if max_workers else "use"
         micro_text = f" with {micro_batches} micro-batches each" if micro_batches > 1 else ""
-        raise ValueError(
+        raise InputError(
             f"{count} training clips in batches of {min_batch} (batch_size {batch_size}) are too few for {world} "
             f"workers{micro_text}: a forward pass needs {MIN_CLIPS} clips for BatchNorm, and batches stay as near to "
             f"batch_size as their number allows; {hint} {'fewer micro_batches or ' if micro_text else ''}a larger "

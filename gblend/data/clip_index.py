@@ -13,9 +13,9 @@ import numpy as np
 import pyarrow as pa
 from jaxtyping import Bool, Int
 
-from gblend.config.heads import tasks_by_key
 from gblend.data.annotations import read_annotations
 from gblend.data.text_column import TextColumn
+from gblend.errors import InputError
 from gblend.schemas import (
     DatasetInfo,
     ShardEntry,
@@ -27,6 +27,7 @@ from gblend.schemas import (
     tensor_schema,
 )
 from gblend.schemas.features import SPEC_KEY, STORED_MODALITIES
+from gblend.schemas.heads import tasks_by_key
 from gblend.schemas.layout import CLIPS_FILE, DATASET_FILE
 from gblend.schemas.tables import PRESENCE_COLUMNS, arrow_fields, has_modality, pc
 from gblend.schemas.tensor import TensorForm
@@ -46,8 +47,8 @@ class ClipIndex:
     groups: TextColumn
     """Groups that a hold-out must not divide."""
     labels: dict[str, pa.Array]
-    """Per task key (`gblend.config.heads`), class indices as int32, or lists of them for a multi-label task. Null marks
-    an unlabelled clip."""
+    """Per task key (`gblend.schemas.heads`), class indices as int32, or lists of them for a multi-label task. Null
+    marks an unlabelled clip."""
     present: dict[str, Bool[np.ndarray, " clips"]]
     """Per modality of the run, whether the clip has it."""
     shards: TextColumn
@@ -114,7 +115,7 @@ def resolve_modalities(
     missing = [name for name in requested if name not in stored]
     if missing:
         is_known = missing[0] in STORED_MODALITIES
-        raise ValueError(
+        raise InputError(
             f"the dataset has no modality {missing[0]!r}; it holds {', '.join(stored)}; add it with `gblend "
             f"{'preprocess --modalities' if is_known else 'column --name'} {missing[0]}` or leave it out"
         )
@@ -159,7 +160,7 @@ def _from_annotations(files: ShardFiles, info: DatasetInfo, split: str, columns:
     chosen = np.flatnonzero(is_stored.to_numpy() & (shards >= 0))
     if not len(chosen):
         if fold:
-            raise ValueError(f"no clip of split {split!r} could be stored for fold {fold}; leave this fold out")
+            raise InputError(f"no clip of split {split!r} could be stored for fold {fold}; leave this fold out")
         info.require_split(split)
     rows = table["ledger.row"].fill_null(0).to_numpy().astype(np.int64)
     chosen = chosen[np.lexsort((rows[chosen], shards[chosen]))]
@@ -207,15 +208,15 @@ def clip_numbers(
 
 
 def _check_labels(table: pa.Table, tasks: tuple[Task, ...], path: str) -> None:
-    """Raise ``ValueError`` unless every label is a class."""
+    """Raise `InputError` unless every label is a class."""
     for task in tasks:
         column, classes = table.column(task.column), len(task.classes)
         flat = column if task.kind == "single" else pc.list_flatten(column)
         outside = [label for label in flat.unique().to_pylist() if label is not None and not 0 <= label < classes]
         if outside:
-            raise ValueError(f"{path}: {task.column} is {outside[0]}, but there are {classes} classes; {HINT}")
+            raise InputError(f"{path}: {task.column} is {outside[0]}, but there are {classes} classes; {HINT}")
         if task.kind == "multi" and flat.null_count:
-            raise ValueError(f"{path}: {flat.null_count} labels inside the lists of {task.column} are null; {HINT}")
+            raise InputError(f"{path}: {flat.null_count} labels inside the lists of {task.column} are null; {HINT}")
 
 
 def _read_presence(
@@ -252,13 +253,13 @@ def _has_tensor(files: ShardFiles, info: DatasetInfo, shard: ShardEntry, modalit
 
 
 def require_clips(clips: int, expected: int, path: str) -> None:
-    """Raise ``ValueError`` unless a file has as many clips as ``dataset.json`` states."""
+    """Raise `InputError` unless a file has as many clips as ``dataset.json`` states."""
     if clips != expected:
-        raise ValueError(f"{path} holds {clips} clips, {DATASET_FILE} says {expected}; {HINT}")
+        raise InputError(f"{path} holds {clips} clips, {DATASET_FILE} says {expected}; {HINT}")
 
 
 def require_file(schema: pa.Schema, modality: str, info: DatasetInfo, path: str) -> None:
-    """Raise ``ValueError`` unless the file of a modality has the schema that ``dataset.json`` describes."""
+    """Raise `InputError` unless the file of a modality has the schema that ``dataset.json`` describes."""
     if modality not in info.columns:
         expected = feature_schema(modality, info.features)  # pyright: ignore[reportArgumentType]
         require_schema(schema, expected, what=path, remedy=HINT)
@@ -270,4 +271,4 @@ def require_file(schema: pa.Schema, modality: str, info: DatasetInfo, path: str)
     if not spec.sha256:  # The dataset was made of files of tensors, which share only their form.
         described = TensorForm.of(spec.shape).describe()
     if stored != described:
-        raise ValueError(f"{path} holds other values than {DATASET_FILE} says; add them again with `gblend column`")
+        raise InputError(f"{path} holds other values than {DATASET_FILE} says; add them again with `gblend column`")

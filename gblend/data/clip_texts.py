@@ -14,6 +14,7 @@ import pyarrow as pa
 from gblend.data.annotations import read_annotations, read_own_columns, rows_by_shard
 from gblend.data.embedding_source import SpeechSource, read_embedding_sources
 from gblend.data.split import open_split
+from gblend.errors import InputError
 from gblend.schemas import DatasetInfo
 from gblend.schemas.layout import ShardDone, feature_file
 from gblend.schemas.tables import pc
@@ -58,7 +59,7 @@ class ClipTexts:
         heard = _heard_in(self._store, info.shards[0].name)
         if column not in heard:
             kind = f"holds {own.field(column).type}" if column in own.names else "does not exist"
-            raise ValueError(
+            raise InputError(
                 f"text {column!r}: this column of {data} {kind}; its columns of text: "
                 f"{', '.join([*texts, *heard]) or 'none'}; to add one, run `gblend transcribe`, or put it into your "
                 "table, make the manifest again and run `gblend preprocess`"
@@ -79,7 +80,7 @@ class ClipTexts:
     def _transcript_of(self, shard: str) -> Texts:
         heard = _heard_in(self._store, shard).get(self._column)
         if heard is None or self.speech is None or not heard.hears_same(self.speech):
-            raise ValueError(
+            raise InputError(
                 f"{self._store.url} has {self._column} for some clips only; run `gblend transcribe --name "
                 f"{self._column}` again first"
             )

@@ -10,13 +10,13 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from gblend.config.heads import tasks_by_key
 from gblend.data.annotations import read_annotations
 from gblend.data.clip_texts import TextSummary, summarize_texts
 from gblend.data.shard_reader import ClipReader
 from gblend.data.split import open_split
 from gblend.schemas import SPLITS, Task
 from gblend.schemas.features import FORMAT_VERSION
+from gblend.schemas.heads import tasks_by_key
 from gblend.schemas.tables import ledger_of, pc, read_notes
 from gblend.storage.dataset_files import read_dataset_info, read_ledger
 

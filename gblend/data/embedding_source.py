@@ -65,6 +65,8 @@ class EmbeddingSource(SpeechSource):
     """Feature vectors per second; 0 for text, which has one vector."""
     column: str = ""
     """The column of text that it reads; empty if it reads video or audio."""
+    extracts_from: StoredModality | None = None
+    """The modality that it reads, if it is a custom `gblend.Extractor`."""
 
     @property
     def model(self) -> str:
@@ -75,6 +77,8 @@ class EmbeddingSource(SpeechSource):
     def text(self) -> str:
         """The source in words, for messages."""
         weights = f" (SHA-256 {self.weights_sha256[:12]})" if self.weights_sha256 else ""
+        if self.extracts_from:
+            return f"{self.encoder}{weights}"
         return f"{self.encoder}{weights} {f'of the text {self.column}' if self.column else f'with fps {self.fps:g}'}"
 
     @property
@@ -82,15 +86,15 @@ class EmbeddingSource(SpeechSource):
         """The stored modality that the encoder reads; ``text`` for a column of the user's table."""
         if self.recogniser:
             return "waveform"
-        return "text" if self.column else modality_read_by(self.encoder)
+        return "text" if self.column else self.extracts_from or modality_read_by(self.encoder)
 
     def embed_command(self, *, data: str, name: str) -> str:
         """Return the command that makes the same modality for all clips of a dataset."""
-        how = ["--text", self.column] if self.column else ["--fps", f"{self.fps:g}"]
+        how = ["--text", self.column] if self.column else [] if self.extracts_from else ["--fps", f"{self.fps:g}"]
         return shlex.join(["gblend", "embed", "--data", data, "--name", name, "--encoder", self.encoder, *how])
 
     def commands(self, *, data: str, name: str) -> str:
-        """Return the same, after the command that writes down what new clips say."""
+        """Return the same, after the command that transcribes new clips."""
         embed = self.embed_command(data=data, name=name)
         if not self.recogniser:
             return embed

@@ -35,6 +35,7 @@ import numpy as np
 import pyarrow as pa
 
 from gblend.data.export_source import ExportedClip, ExportSource, label_column
+from gblend.errors import InputError
 from gblend.storage.files import new_directory
 from gblend.storage.scratch import process_scratch
 
@@ -52,7 +53,7 @@ def export_webdataset(source: ExportSource, out: str) -> None:
     """Write a dataset as WebDataset to a new directory, a path or fsspec URL."""
     writer = _import("webdataset.writer", "webdataset", kind="webdataset")
     if len({name.lower() for name in source.modalities}) < len(source.modalities):
-        raise ValueError(
+        raise InputError(
             f"WebDataset reads names in lower case, in which two of {', '.join(source.modalities)} are the same; "
             "choose among them with --modalities"
         )
@@ -145,7 +146,7 @@ def _import(module: str, package: str, *, kind: str) -> Any:
     try:
         return import_module(module)
     except ImportError as error:
-        raise ValueError(f'export {kind} needs {package}: pip install "gblend[{kind}]"') from error
+        raise InputError(f'export {kind} needs {package}: pip install "gblend[{kind}]"') from error
 
 
 def _write_files(

@@ -10,13 +10,14 @@ import numpy as np
 import pyarrow as pa
 
 from gblend.config import ComputeConfig
-from gblend.config.heads import tasks_by_key
 from gblend.data.clip_index import resolve_modalities
 from gblend.data.image_reader import ImageReader
 from gblend.data.shard_reader import ClipReader
 from gblend.data.split import open_split
 from gblend.data.stored_clip import StoredClip, decode_clip_rows
+from gblend.errors import InputError
 from gblend.schemas import FeatureSpec
+from gblend.schemas.heads import tasks_by_key
 from gblend.schemas.layout import CLIPS_FILE
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.shard_cache import GIB, ShardCache
@@ -144,12 +145,12 @@ class ExportSource:
         for task in self.info.tasks:
             column = label_column(task.name, len(self.info.tasks))
             if column in columns:
-                raise ValueError(f"two tasks have the column {column}, because . becomes _; rename one in the manifest")
+                raise InputError(f"two tasks have the column {column}, because . becomes _; rename one in the manifest")
             columns[column] = task.arrow_type
         for name in self.modalities:
             if name in columns:
                 others = " ".join(each for each in self.modalities if each != name)
-                raise ValueError(
+                raise InputError(
                     f"the modality {name} has the name of another column; leave it out with --modalities {others}"
                 )
             if name in ("rgb", "flow"):

@@ -7,6 +7,7 @@ import cv2
 import numpy as np
 
 from gblend.data.stored_clip import StoredClip
+from gblend.errors import InputError
 from gblend.schemas import FeatureSpec
 
 if TYPE_CHECKING:
@@ -61,7 +62,7 @@ class ImageReader:
 
 def _require_decoded(image: np.ndarray | None) -> np.ndarray:
     if image is None:
-        raise ValueError(
+        raise InputError(
             "a stored image cannot be decoded: the shard is damaged; delete it and rerun `gblend preprocess`"
         )
     return image

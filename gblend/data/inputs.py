@@ -19,6 +19,7 @@ from gblend.config import InputConfig
 from gblend.data.choose_window import Window, apply_masks, cut_audio, window_mel_positions
 from gblend.data.image_reader import ImageReader
 from gblend.data.stored_clip import StoredClip
+from gblend.errors import InputError
 from gblend.schemas import FeatureSpec, TensorSpec
 from gblend.windows import frame_indices, mel_window
 
@@ -56,19 +57,19 @@ def cut_window(
 
 
 def require_size(spec: FeatureSpec, config: InputConfig, modalities: Sequence[str]) -> None:
-    """Raise ``ValueError`` if the stored frames are smaller than a window, or a mask may be wider than the log-mel.
+    """Raise `InputError` if the stored frames are smaller than a window, or a mask may be wider than the log-mel.
 
     Enlarged frames would look like a larger input without containing more detail.
     """
     stored_px = _stored_px(spec)
     wanted_px = config.scale_px or config.crop_px
     if {"rgb", "flow"} & set(modalities) and stored_px < wanted_px:
-        raise ValueError(
+        raise InputError(
             f"stored frames have a short side of {stored_px} px, the recipe wants {wanted_px}; preprocess with "
             f"--rgb.short-side-px {wanted_px}, or lower --input.scale-px and --input.crop-px"
         )
     if "logmel" in modalities and config.band_masks[1] > spec.logmel.mels:
-        raise ValueError(
+        raise InputError(
             f"input.band_masks ({config.band_masks[1]}) must not be wider than the {spec.logmel.mels} mel bands that "
             "are stored"
         )

@@ -14,7 +14,6 @@ from jaxtyping import Bool, Int
 
 from gblend.channel_statistics import channel_statistics
 from gblend.config import BlendConfig, TrainConfig
-from gblend.config.heads import tasks_by_key
 from gblend.data.clip_index import ClipIndex
 from gblend.data.clip_memory import ClipMemory
 from gblend.data.fingerprints import annotations_fingerprint, fingerprint
@@ -30,8 +29,10 @@ from gblend.data.split import (
     open_split,
     strata,
 )
+from gblend.errors import InputError
 from gblend.holdout import hold_out, sample_groups
 from gblend.schemas import SPLITS, DatasetInfo, ShardEntry, Task, TensorSpec
+from gblend.schemas.heads import tasks_by_key
 
 CANDIDATES = 5
 """If V is limited, V and T' are chosen from a random sample with this many times their clips. That is enough to
@@ -173,22 +174,22 @@ def run_notes(
 
 
 def require_labels(parts: Mapping[str, ClipIndex], tasks: Mapping[str, Task]) -> None:
-    """Raise ``ValueError`` if a task has no label at all in one of the parts (training, held-out, or a split)."""
+    """Raise `InputError` if a task has no label at all in one of the parts (training, held-out, or a split)."""
     for part, index in parts.items():
         for key, task in tasks.items():
             if index.labels[key].null_count == len(index):
-                raise ValueError(
+                raise InputError(
                     f"task {task.name!r} has no label on any of the {len(index)} {part} clips; label some, or leave "
                     "the task out of the manifest"
                 )
 
 
 def require_disjoint(train: ClipIndex, other: ClipIndex, split: str, *, fold: str = "") -> None:
-    """Raise ``ValueError`` if train and ``split`` share a source video, because its clips would not be unseen data."""
+    """Raise `InputError` if train and ``split`` share a source video, because its clips would not be unseen data."""
     shared = train.uris.shared_with(other.uris)
     if shared:
         kind = f"value of {fold.partition('=')[0]}" if fold else "split"
-        raise ValueError(
+        raise InputError(
             f"{len(shared)} source videos are both in train and in {split}, for example {min(shared)!r}: scores there "
             f"would not be of unseen data; give every video one {kind} in the manifest"
         )
@@ -214,7 +215,7 @@ def standardise(
 
 def _standardised(name: str, spec: TensorSpec, clips: ClipIndex, reader: ClipReader, memory: ClipMemory) -> TensorSpec:
     if not len(clips):
-        raise ValueError(f"no training clip has {name}; leave it out with --modalities, or change the splits")
+        raise InputError(f"no training clip has {name}; leave it out with --modalities, or change the splits")
     is_stretched = not spec.sha256 and len(spec.shape) > 1
     stored = None if is_stretched else memory.stored(name, spec)
 
@@ -240,7 +241,7 @@ def choose_probe_clips(train: ClipIndex, fraction: float, *, seed: int) -> Int[n
     try:
         return np.flatnonzero(hold_out(strata(train), train.groups, fraction, seed=seed))
     except ValueError:
-        raise ValueError(
+        raise InputError(
             f"blend.probe_fraction ({fraction:g}) of {len(train)} training clips in {len(set(train.groups))} groups is "
             "none or all of them; use more clips, or 1"
         ) from None

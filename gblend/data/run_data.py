@@ -4,7 +4,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from gblend.config import TrainConfig
-from gblend.config.heads import tasks_by_key
 from gblend.data.annotations import with_annotations
 from gblend.data.clip_index import resolve_modalities
 from gblend.data.clip_memory import ClipMemory
@@ -14,7 +13,9 @@ from gblend.data.run_dataset_info import RunDatasetInfo
 from gblend.data.shard_reader import ClipReader
 from gblend.data.shared_loader import LoaderSettings, feed_from_loader
 from gblend.data.stored_clip_dataset import StoredClipDataset, WindowDataset
+from gblend.errors import InputError
 from gblend.schemas import FeatureSpec, Task
+from gblend.schemas.heads import tasks_by_key
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.shard_files import ShardFiles
 
@@ -67,7 +68,7 @@ class RunData:
 
     @property
     def tasks(self) -> Mapping[str, Task]:
-        """Tasks by key (`gblend.config.heads`)."""
+        """Tasks by key (`gblend.schemas.heads`)."""
         return self.train.tasks
 
     @property
@@ -87,7 +88,7 @@ def load_run_data(data: str, config: TrainConfig, feeding: LoaderSettings | None
         feeding: Loader processes and cache, which do not change the batches. None reads clips in this process.
 
     Raises:
-        ValueError: The dataset is not finished, a split has no usable clip, train shares a source video with another
+        InputError: The dataset is not finished, a split has no usable clip, train shares a source video with another
             split, a modality is not stored, a task has no labels, or stored frames are smaller than the network's
             input.
     """
@@ -141,7 +142,7 @@ def load_run_data(data: str, config: TrainConfig, feeding: LoaderSettings | None
 def without_test(data: RunData, where: str) -> RunData:
     """Return the data that a trial of a search may see: everything but the test split."""
     if SEARCH_SPLIT not in data.splits:
-        raise ValueError(
+        raise InputError(
             f"{where} has no clip in split {SEARCH_SPLIT!r}, by which a search chooses; hold some training clips out "
             f"as {SEARCH_SPLIT!r} in the manifest and run `gblend preprocess` again"
         )

@@ -8,11 +8,12 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
-from gblend.config.heads import tasks_by_key
 from gblend.config.settings import setting_differences
 from gblend.data.clip_index import resolve_modalities
 from gblend.data.embedding_source import EmbeddingSource, read_embedding_sources
+from gblend.errors import InputError
 from gblend.schemas import DatasetInfo, FeatureSpec, Task, TensorSpec
+from gblend.schemas.heads import tasks_by_key
 from gblend.schemas.task import tasks_from_json
 from gblend.storage.dataset_files import read_dataset_info
 
@@ -52,7 +53,7 @@ class RunDatasetInfo:
 
     @property
     def by_key(self) -> dict[str, Task]:
-        """Tasks by key (`gblend.config.heads`)."""
+        """Tasks by key (`gblend.schemas.heads`)."""
         return tasks_by_key(self.tasks)
 
     @property
@@ -82,11 +83,11 @@ class RunDatasetInfo:
                 encoders={name: EmbeddingSource(**source) for name, source in values.get("encoders", {}).items()},
             )
         except (KeyError, TypeError, AttributeError) as error:
-            raise ValueError(f"{what} is not as this version writes it ({error!r}); train the run again") from None
+            raise InputError(f"{what} is not as this version writes it ({error!r}); train the run again") from None
 
 
 def require_compatible(info: DatasetInfo, run: RunDatasetInfo, *, data: str) -> None:
-    """Raise ``ValueError`` unless a dataset has the tasks of a run and the same features in the run's modalities.
+    """Raise `InputError` unless a dataset has the tasks of a run and the same features in the run's modalities.
 
     Other modalities and tasks of the dataset do not matter, and classes are matched by name (`open_split`). A custom
     column must have the same shape; its values are standardised with the run's mean and standard deviation. Embedded
@@ -99,7 +100,7 @@ def require_compatible(info: DatasetInfo, run: RunDatasetInfo, *, data: str) -> 
         if name in run.columns:
             if name not in info.columns or not _fits(info.columns[name], run.columns[name]):
                 stored_shape = list(info.columns[name].shape) if name in info.columns else "another kind"
-                raise ValueError(
+                raise InputError(
                     f"{data}: {name} is {stored_shape}, the run was trained on {list(run.columns[name].shape)}"
                 )
             continue
@@ -108,7 +109,7 @@ def require_compatible(info: DatasetInfo, run: RunDatasetInfo, *, data: str) -> 
         stored, expected = (features.describe(name) for features in (info.features, run_features))  # pyright: ignore[reportArgumentType]
         differences = setting_differences(stored, expected, places=("there", "in the run"))
         if differences:
-            raise ValueError(
+            raise InputError(
                 f"{data} holds other {name} than the run was trained on ({'; '.join(differences)}); preprocess it with "
                 "the run's settings, which are in its inputs.json"
             )
@@ -118,7 +119,7 @@ def _require_encoders(info: DatasetInfo, run: RunDatasetInfo, data: str) -> None
     stored = read_embedding_sources(data, info) if run.encoders else {}
     for name, source in run.encoders.items():
         if name in stored and not source.is_same(stored[name]):
-            raise ValueError(
+            raise InputError(
                 f"{data}: {name} was made by {stored[name].text}, the run was trained on {source.text}; replace it "
                 "with `gblend embed --on-change redo` and the run's encoder"
             )
@@ -142,12 +143,12 @@ def _require_tasks(tasks: tuple[Task, ...], run_tasks: tuple[Task, ...], data: s
         # If both have one task, its name does not matter.
         task = next((each for each in tasks if each.name == run_task.name or len(tasks) == len(run_tasks) == 1), None)
         if task is None or (task.kind == "multi" and run_task.kind == "single"):
-            raise ValueError(
+            raise InputError(
                 f"{data} has the tasks {names(tasks)}, the run was trained on {names(run_tasks)}; give a dataset that "
                 "has these tasks"
             )
         if not set(task.classes) & set(run_task.classes):
-            raise ValueError(
+            raise InputError(
                 f"{data}: no class of task {task.name!r} ({', '.join(task.classes[:5])}) is one that the run was "
                 f"trained on ({', '.join(run_task.classes[:5])}); classes are matched by name"
             )

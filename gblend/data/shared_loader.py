@@ -36,6 +36,7 @@ from gblend.data.prefetch import Prefetch
 from gblend.data.shard_reader import INDEX_BYTES
 from gblend.data.stored_clip_dataset import BatchIndex, StoredClipDataset, WindowDataset
 from gblend.durations import bytes_text
+from gblend.errors import InputError
 from gblend.schemas import feature_file
 from gblend.storage.range_file import RangeFile
 from gblend.storage.shard_cache import GIB, ShardCache
@@ -104,7 +105,7 @@ class Failure:
     line: str
     trace: str
     of_the_user: bool
-    """Whether it was a ``ValueError``: the user can correct its cause, and the line says how."""
+    """Whether it was an `InputError`: the user can correct its cause, and the line says how."""
 
     @classmethod
     def of(cls, error: Exception) -> "Failure":
@@ -116,7 +117,7 @@ class Failure:
 
     def as_error(self) -> Exception:
         """Return an exception to raise in this process. The original traceback is its cause."""
-        error = ValueError(self.line) if self.of_the_user else RuntimeError(self.line)
+        error = InputError(self.line) if self.of_the_user else RuntimeError(self.line)
         error.__cause__ = RuntimeError(self.trace)
         return error
 
@@ -155,7 +156,7 @@ class SharedLoader:
     def batches(self, name: str, modalities: tuple[str, ...], indices: Sequence[BatchIndex]) -> Iterator[Batch]:
         """Load batches of one dataset in order. The loop may be left early.
 
-        If a clip cannot be read, that is a ``ValueError``, as without loader processes; any other error there is a
+        If a clip cannot be read, that is an `InputError`, as without loader processes; any other error there is a
         ``RuntimeError``.
         """
         dataset = self._source.select(name, modalities)

@@ -13,10 +13,11 @@ import numpy as np
 import pyarrow as pa
 from jaxtyping import Bool, Float
 
-from gblend.config.heads import tasks_by_key
 from gblend.data.clip_index import ClipIndex, read_index
+from gblend.errors import InputError
 from gblend.holdout import Label
 from gblend.schemas import DatasetInfo, Task
+from gblend.schemas.heads import tasks_by_key
 from gblend.schemas.tables import pc
 from gblend.storage.shard_files import ShardFiles
 
@@ -82,7 +83,7 @@ def open_split(
         stored, unknown = translate_clips(stored, tasks_by_key(info.tasks), tasks)
     opened = choose_clips(stored, missing=missing, unlabelled="keep" if unlabelled == "keep" else "drop")
     if not len(opened.clips) and not (unlabelled == "allow" and not stored.labelled().any()):
-        raise ValueError(_why_empty(split, opened, unknown, missing))
+        raise InputError(_why_empty(split, opened, unknown, missing))
     return replace(opened, left_out=(*unknown, *opened.left_out))
 
 

@@ -60,7 +60,7 @@ class WindowDataset(Protocol):
 
     @property
     def tasks(self) -> Mapping[str, Task]:
-        """Tasks by key (`gblend.config.heads`)."""
+        """Tasks by key (`gblend.schemas.heads`)."""
         ...
 
     def __len__(self) -> int:

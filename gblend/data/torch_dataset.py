@@ -23,7 +23,6 @@ from torch import Tensor
 from torch.utils.data import Dataset, default_collate
 
 from gblend.config import ComputeConfig, InputConfig
-from gblend.config.heads import tasks_by_key
 from gblend.data.clip_index import resolve_modalities
 from gblend.data.image_reader import ImageReader
 from gblend.data.inputs import flow_to_pixels, require_size, window_spec
@@ -31,8 +30,10 @@ from gblend.data.shard_reader import ClipReader
 from gblend.data.split import choose_clips, label_value, open_split, translate_clips
 from gblend.data.stored_clip import StoredClip
 from gblend.data.stored_clip_dataset import Sample, StoredClipDataset
+from gblend.errors import InputError
 from gblend.schemas import FeatureSpec, Task, TensorSpec
 from gblend.schemas.checks import require_one_of
+from gblend.schemas.heads import tasks_by_key
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.flac import from_flac
 from gblend.storage.shard_cache import GIB, ShardCache
@@ -76,7 +77,7 @@ class ClipDataset(Dataset[dict[str, Any]]):
         cache_gib: Largest size of these copies together. A larger split is read by byte ranges instead.
 
     Raises:
-        ValueError: The dataset is not finished, lacks the split or a modality, or its frames are smaller than the
+        InputError: The dataset is not finished, lacks the split or a modality, or its frames are smaller than the
             window.
     """
 
@@ -98,9 +99,9 @@ class ClipDataset(Dataset[dict[str, Any]]):
         require_one_of("missing", missing, ("zero", "drop"))
         require_one_of("unlabelled", unlabelled, ("drop", "keep"))
         if window is None and windows == "random":
-            raise ValueError("windows must be central for whole clips, got 'random'; give the size of a window too")
+            raise InputError("windows must be central for whole clips, got 'random'; give the size of a window too")
         if isinstance(modalities, str):
-            raise ValueError(f"modalities must be a list of names, got {modalities!r}; write [{modalities!r}]")
+            raise InputError(f"modalities must be a list of names, got {modalities!r}; write [{modalities!r}]")
         path = os.fspath(data)
         info = read_dataset_info(path)
         selected = resolve_modalities(info, tuple(modalities), readers="all")
@@ -159,7 +160,7 @@ class ClipDataset(Dataset[dict[str, Any]]):
         """
         unknown = [name for name in modalities if name not in self.modalities]
         if unknown:
-            raise ValueError(f"there is no modality {unknown[0]!r}; this dataset has {', '.join(self.modalities)}")
+            raise InputError(f"there is no modality {unknown[0]!r}; this dataset has {', '.join(self.modalities)}")
         selection = copy.copy(self)
         selection._clips = self._clips.select_modalities(tuple(modalities))
         selection.modalities = selection._clips.modalities
@@ -210,7 +211,7 @@ class ClipDataset(Dataset[dict[str, Any]]):
         with a time axis, the number of steps of every clip without padding.
 
         Raises:
-            ValueError: The frames differ in size.
+            InputError: The frames differ in size.
         """
         batch = default_collate([{key: value for key, value in clip.items() if key != "inputs"} for clip in clips])
         tensors = {name: [clip["inputs"][name] for clip in clips] for name in clips[0]["inputs"]}
@@ -250,7 +251,7 @@ def _pad(tensors: Sequence[Tensor], name: str) -> Tensor:
     shapes = {tuple(tensor.shape[1:]) for tensor in tensors if len(tensor)}
     if len(shapes) > 1:
         one, other = sorted(shapes)[:2]
-        raise ValueError(
+        raise InputError(
             f"{name} has clips of the shapes {list(one)} and {list(other)}, which cannot be one batch; give the "
             "dataset a window, or preprocess with --rgb.fixed-size-px"
         )

@@ -27,6 +27,7 @@ from typing import Any
 import av
 import numpy as np
 
+from gblend.errors import InputError
 from gblend.pipelines.annotations.csv_cells import format_csv
 from gblend.storage.documents import write_text
 from gblend.storage.machine_limits import count_cores
@@ -127,13 +128,13 @@ def plan_clips(
     """
     episodes = [(split, game) for split, count in clips_per_class.items() for game in games for _ in range(count)]
     if not episodes:
-        raise ValueError(f"nothing to play: games {list(games)}, clips_per_class {dict(clips_per_class)}")
+        raise InputError(f"nothing to play: games {list(games)}, clips_per_class {dict(clips_per_class)}")
     if len(set(games)) != len(games):
-        raise ValueError(f"games must differ, got {list(games)}")
+        raise InputError(f"games must differ, got {list(games)}")
     if len(episodes) > SEEDS_PER_PLAN:
-        raise ValueError(f"a plan holds up to {SEEDS_PER_PLAN:,} episodes, got {len(episodes):,}")
+        raise InputError(f"a plan holds up to {SEEDS_PER_PLAN:,} episodes, got {len(episodes):,}")
     if not 0 <= seed < 2**31 // SEEDS_PER_PLAN:  # The seed of the emulator has 32 bits.
-        raise ValueError(f"seed must be from 0 to {2**31 // SEEDS_PER_PLAN - 1}, got {seed}")
+        raise InputError(f"seed must be from 0 to {2**31 // SEEDS_PER_PLAN - 1}, got {seed}")
     return tuple(
         ClipPlan(game=game, action=action, seed=number, split=split, path=f"{split}/{game}-{number}-{action}.mp4")
         for number, (split, game) in enumerate(episodes, start=seed * SEEDS_PER_PLAN)
@@ -248,7 +249,7 @@ def _import_ale() -> ModuleType:
     try:
         import ale_py
     except ImportError as error:
-        raise ValueError("ale-py is not installed; pip install 'gblend[demo]'") from error
+        raise InputError("ale-py is not installed; pip install 'gblend[demo]'") from error
     ale_py.ALEInterface.setLoggerMode(ale_py.LoggerMode.Error)  # Otherwise it prints a banner for every game.
     return ale_py
 
@@ -259,7 +260,7 @@ def _start_console(game: str, *, seed: int) -> Any:
     from ale_py import ALEInterface, roms
 
     if game not in roms.get_all_rom_ids():  # ale-py would end the process.
-        raise ValueError(f"ale-py has no game {game!r}; it has {', '.join(sorted(roms.get_all_rom_ids()))}")
+        raise InputError(f"ale-py has no game {game!r}; it has {', '.join(sorted(roms.get_all_rom_ids()))}")
     console: Any = ALEInterface()
     console.setInt("random_seed", seed)
     console.setFloat("repeat_action_probability", 0.0)  # Hold exactly the given actions.

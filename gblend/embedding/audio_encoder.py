@@ -3,9 +3,9 @@
     transformers:NAME      a model of the Hugging Face hub or a folder, such as ``facebook/wav2vec2-base-960h``
     torchaudio:BUNDLE      a pipeline of torchaudio, such as ``WAVLM_BASE``
 
-The audio is cut into pieces of the length that the encoder was trained with. Each clip is encoded alone, because padding
-changes the features of most encoders. Weights are read from safetensors or as tensors only, and code of a model's own
-is never run.
+The audio is cut into pieces of the length that the encoder was trained with. Each clip is encoded alone, because
+padding changes the features of most encoders. Weights are read from safetensors or as tensors only, and code of a
+model's own is never run.
 """
 
 import math
@@ -18,6 +18,7 @@ import numpy as np
 import torch
 from jaxtyping import Float32
 
+from gblend.errors import InputError
 from gblend.networks.backbones.audio_from_transformers import encode_audio, load_audio_model
 from gblend.networks.backbones.backbone import checksum_of, no_weights
 
@@ -96,12 +97,12 @@ def _load_torchaudio(name: str, model: str, device: torch.device) -> AudioEncode
 
     bundles = [key for key, value in vars(pipelines).items() if isinstance(value, pipelines.Wav2Vec2Bundle)]
     if model not in bundles:
-        raise ValueError(f"torchaudio has no audio encoder {model!r}; it has {', '.join(sorted(bundles))}")
+        raise InputError(f"torchaudio has no audio encoder {model!r}; it has {', '.join(sorted(bundles))}")
     bundle = getattr(pipelines, model)
     try:
         network: Any = bundle.get_model(dl_kwargs={"weights_only": True, "progress": False})
     except Exception as error:
-        raise ValueError(no_weights(name, error, folder="the folder TORCH_HOME")) from error
+        raise InputError(no_weights(name, error, folder="the folder TORCH_HOME")) from error
     network = network.eval().requires_grad_(False).to(device)
     # Models that standardise their input are wrapped. Their last norm is not part of any layer.
     transformer = getattr(network, "model", network).encoder.transformer

@@ -12,14 +12,17 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from gblend.data.decoded_clip import Clip, decode_clip
 from gblend.data.embedding_source import EmbeddingSource, is_same_model, modality_read_by
 from gblend.data.image_reader import ImageReader
 from gblend.data.stored_clip import StoredClip
 from gblend.embedding.audio_encoder import AudioEncoder, load_audio_encoder
+from gblend.embedding.extractor import checksum_of_extractor, extract, import_extractor, is_extractor
 from gblend.embedding.image_encoder import ImageEncoder, load_encoder
 from gblend.embedding.speech import load_recogniser, spoken_text
 from gblend.embedding.text_encoder import load_text_encoder
-from gblend.schemas.features import FeatureSpec, RgbSpec, StoredModality
+from gblend.errors import InputError
+from gblend.schemas.features import STORED_MODALITIES, FeatureSpec, RgbSpec, StoredModality
 from gblend.storage.flac import from_flac
 
 logger = logging.getLogger(__name__)
@@ -27,7 +30,7 @@ logger = logging.getLogger(__name__)
 AHEAD = 3
 """Number of prepared clips that wait for the encoder, besides those that threads are preparing."""
 
-Clip = TypeVar("Clip")
+Item = TypeVar("Item")
 
 END = torch.empty(0)
 """Marks the end of the clips."""
@@ -45,10 +48,13 @@ class ClipEncoder:
     encode: Callable[[Iterable[Any]], Iterator[np.ndarray | None]]
     """Returns the features of every clip, in order: (step, channel), or (channel) for text. None for a clip that lacks
     the modality."""
-    channels: Callable[[], int]
-    """Returns the length of a feature vector, for a shard whose clips all lack the modality."""
+    channels: Callable[[], int] | None
+    """Returns the length of a feature vector, for a shard whose clips all lack the modality. None: only a clip
+    tells."""
     checksum: str
     """SHA-256 of the weights."""
+    extract: Callable[[Clip], np.ndarray | None] | None = None
+    """Of a custom `Extractor`: returns the features of a decoded clip."""
 
 
 def load_clip_encoder(
@@ -58,6 +64,8 @@ def load_clip_encoder(
 
     It returns ``fps`` feature vectors per second. Threads decode and scale frames while it works on batches of them.
     """
+    if is_extractor(name):
+        return _load_extractor(name, features, device)
     if modality_read_by(name) == "rgb":
         _require(features, "rgb", name, "")
         frames = load_encoder(name, device=torch.device(device))
@@ -84,6 +92,22 @@ def load_clip_encoder(
     )
 
 
+def _load_extractor(name: str, features: FeatureSpec, device: str) -> ClipEncoder:
+    extractor = import_extractor(name)
+    _require(features, extractor.reads, name, "")
+    extractor.setup(torch.device(device))
+    of_clip = partial(extract, extractor, name=name)
+    # A file to predict has the modalities of other encoders, too, which the extractor did not get in the dataset.
+    others = dict.fromkeys(set(STORED_MODALITIES) - {extractor.reads})
+    return ClipEncoder(
+        reads=extractor.reads,
+        encode=lambda clips: (of_clip(decode_clip(replace(clip, **others, columns={}), features)) for clip in clips),
+        channels=None,
+        checksum=checksum_of_extractor(name),
+        extract=of_clip,
+    )
+
+
 def load_clip_text_encoder(name: str, *, device: str, batch_size: int = 32, stored_checksum: str = "") -> ClipEncoder:
     """Load an encoder of text. For its name and ``stored_checksum``, see `gblend.embedding.text_encoder`."""
     encoder = load_text_encoder(name, device=torch.device(device), stored_checksum=stored_checksum)
@@ -96,7 +120,7 @@ def load_clip_text_encoder(name: str, *, device: str, batch_size: int = 32, stor
 
 
 def load_encoder_of(source: EmbeddingSource, features: FeatureSpec, *, device: str) -> ClipEncoder:
-    """Load the encoder that made a modality. If it read what was said, a recogniser writes that down first."""
+    """Load the encoder that made a modality. If it read a transcript, the speech recognizer comes first."""
     if source.reads == "text":
         return load_clip_text_encoder(source.encoder, device=device, stored_checksum=source.weights_sha256)
     if not source.recogniser:
@@ -109,7 +133,7 @@ def load_encoder_of(source: EmbeddingSource, features: FeatureSpec, *, device: s
             "and `gblend embed` with --on-change redo"
         )
     elif not is_same_model((source.recogniser, recogniser.checksum), (source.recogniser, source.recogniser_sha256)):
-        raise ValueError(
+        raise InputError(
             f"{source.recogniser} has other weights or code (SHA-256 {recogniser.checksum[:12]}) than when it wrote "
             f"{source.column!r} ({source.recogniser_sha256[:12]}); put those back, or run `gblend transcribe` and "
             "`gblend embed` with --on-change redo and train again"
@@ -125,7 +149,7 @@ def load_encoder_of(source: EmbeddingSource, features: FeatureSpec, *, device: s
 
 def _require(features: FeatureSpec, modality: StoredModality, name: str, flags: str) -> None:
     if modality not in features.modalities:
-        raise ValueError(
+        raise InputError(
             f"{name} reads {modality}, which the dataset lacks; add it with `gblend preprocess --modalities "
             f"{modality}{flags}` and the other flags of the first run"
         )
@@ -163,9 +187,9 @@ def frames_of(clip: StoredClip, *, rgb: RgbSpec, fps: float) -> Tensor | None:
 
 
 def embed_clips(
-    clips: Iterable[Clip],
+    clips: Iterable[Item],
     *,
-    prepare: Callable[[Clip], Tensor | None],
+    prepare: Callable[[Item], Tensor | None],
     encode: Callable[[Tensor], Tensor],
     batch_size: int,
     threads: int = 1,
@@ -223,7 +247,7 @@ def _complete(lengths: deque[int | None], features: list[Tensor]) -> Iterator[np
 
 
 def _prepare_ahead(
-    clips: Iterable[Clip], prepare: Callable[[Clip], Tensor | None], threads: int
+    clips: Iterable[Item], prepare: Callable[[Item], Tensor | None], threads: int
 ) -> Iterator[Tensor | None]:
     """Yield the prepared clips in order, while threads prepare those after them."""
     waiting = deque[Future[Tensor | None]]()

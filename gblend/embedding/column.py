@@ -4,6 +4,7 @@ The flags that say which clips have the modality are in its new file, not in ``c
 without the values. The user's file is read and checked before the first shard changes.
 """
 
+import logging
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Literal
@@ -14,6 +15,8 @@ import pyarrow as pa
 from gblend.data.embedding_source import read_embedding_sources
 from gblend.embedding.column_values import OtherValuesError, Tensors, read_tensors
 from gblend.embedding.finished_dataset import FinishedDataset
+from gblend.errors import InputError
+from gblend.logs import PROGRESS
 from gblend.pipelines.shards.shard_writer import write_modalities
 from gblend.pipelines.shards.tensors import columns_of, kept_columns, tensor_table
 from gblend.pipelines.tensor_files import PART_BYTES, TensorColumn
@@ -24,6 +27,9 @@ from gblend.storage.dataset_files import read_ledger, read_shard_table
 from gblend.storage.files import Store
 from gblend.storage.scratch import process_scratch
 from gblend.storage.store_errors import refuse_credentials
+
+logger = logging.getLogger(PROGRESS)
+
 
 __all__ = ["ColumnConfig", "ColumnSummary", "add_column", "columns_of", "kept_columns"]
 
@@ -65,24 +71,24 @@ class ColumnSummary:
     """Number of these shards that had the same column already."""
 
 
-def add_column(config: ColumnConfig, *, say: Callable[[str], None] = print) -> ColumnSummary:
+def add_column(config: ColumnConfig, *, say: Callable[[str], object] | None = None) -> ColumnSummary:
     """Write ``<name>.arrow`` into every shard, then update ``dataset.json``.
 
     If the dataset has the column already, clips that the file leaves out keep their tensors.
 
     Args:
         config: The dataset, and the column to add.
-        say: Receives a line of progress for every shard.
+        say: Gets a line of progress for every shard, instead of the logger ``gblend``.
 
     Raises:
-        ValueError: The dataset is unfinished, the tensors do not fit it, or it has another column of this name.
+        InputError: The dataset is unfinished, the tensors do not fit it, or it has another column of this name.
     """
     dataset, name = FinishedDataset(config.data), config.name
     dataset.require_no_text(name)
     store, info, done = dataset.store, dataset.info, dataset.done
     source = read_embedding_sources(config.data, info).get(name)
     if source is not None and config.on_change == "refuse":
-        raise ValueError(
+        raise InputError(
             f"{config.data} has a modality {name!r} that was made by {source.text}; choose another --name, or "
             "replace it with --on-change redo"
         )
@@ -111,7 +117,7 @@ def add_column(config: ColumnConfig, *, say: Callable[[str], None] = print) -> C
         example = f"clip {error.clip_id!r}"
         if old is not None and old.shape != error.shape:
             example = f"shape {old.shape}, these {error.shape}"
-        raise ValueError(
+        raise InputError(
             f"{config.data} has a column {name!r} with other values ({example}); choose another --name, or replace it "
             "with --on-change redo"
         ) from None
@@ -125,7 +131,7 @@ def add_column(config: ColumnConfig, *, say: Callable[[str], None] = print) -> C
     for shard, rows in rows_of.items():
         if shard not in kept:
             _write_column(store, shard, done[shard], name=name, tensors=tensors, rows=rows, clip_ids=clip_ids[rows])
-        say(f"column: {shard} has {name} for {counts[shard]} of {rows.stop - rows.start} clips")
+        (say or logger.info)(f"column: {shard} has {name} for {counts[shard]} of {rows.stop - rows.start} clips")
     present = dataset.publish(name, tensors.spec, partial_columns=partial)
     return ColumnSummary(
         spec=tensors.spec,

@@ -17,6 +17,7 @@ import pyarrow.parquet as pq
 from jaxtyping import Bool, Float32, Int
 
 from gblend.channel_statistics import channel_statistics
+from gblend.errors import InputError
 from gblend.pipelines.feature_table import read_lists
 from gblend.pipelines.manifest import repeated_rows
 from gblend.schemas.tables import pc
@@ -30,7 +31,7 @@ CHUNK_BYTES = 64 << 20
 """Bytes of values that are in memory at a time while statistics and the checksum are computed."""
 
 
-class OtherValuesError(ValueError):
+class OtherValuesError(InputError):
     """A clip has another tensor in the dataset than in the file, whose tensors have the given shape."""
 
     def __init__(self, *, clip_id: str, shape: tuple[int, ...]) -> None:
@@ -94,7 +95,7 @@ def read_tensors(
                     sorted_file = os.path.join(directory, f"{name}.float32")
                     values = np.memmap(sorted_file, np.float32, "w+", shape=(len(clip_ids), math.prod(shape)))
                 if tensors.shape[1:] != shape:
-                    raise ValueError(
+                    raise InputError(
                         f"{path}: the tensor of clip {filled_ids[0]!r} has shape {tensors.shape[1:]}, earlier ones "
                         f"{shape}; all must have one shape: cut or pad them to it"
                     )
@@ -104,14 +105,14 @@ def read_tensors(
     except FileNotFoundError:
         raise FileNotFoundError(f"there is no file of tensors at {path}") from None
     except pa.ArrowInvalid as error:
-        raise ValueError(f"{path} is not a Parquet file ({error}); write `clip_id` and a tensor column") from None
+        raise InputError(f"{path} is not a Parquet file ({error}); write `clip_id` and a tensor column") from None
     if shape is not None and values is not None:
         for position, tensor in before:
             if tensor.shape != shape or (has[position] and not np.array_equal(values[position], tensor.ravel())):
                 raise OtherValuesError(clip_id=clip_ids[position], shape=shape)
             has[position], values[position] = True, tensor.ravel()
     if shape is None or values is None or not (has & training).any():
-        raise ValueError(f"{path} has a tensor for none of the dataset's training clips; check its clip_id column")
+        raise InputError(f"{path} has a tensor for none of the dataset's training clips; check its clip_id column")
     rows = max(1, CHUNK_BYTES // (8 * values.shape[1]))
     chosen = np.flatnonzero(has & training)
     mean, sd = channel_statistics(
@@ -129,11 +130,11 @@ def _tensor_column(schema: pa.Schema, name: str, path: str) -> str:
     if "clip_id" not in schema.names or not (
         pa.types.is_string(schema.field("clip_id").type) or pa.types.is_large_string(schema.field("clip_id").type)
     ):
-        raise ValueError(f"{path} must have a string column 'clip_id'; its columns: {_columns_text(schema)}")
+        raise InputError(f"{path} must have a string column 'clip_id'; its columns: {_columns_text(schema)}")
     others = [column for column in schema.names if column != "clip_id"]
     if name in others or len(others) == 1:
         return name if name in others else others[0]
-    raise ValueError(
+    raise InputError(
         f"{path} must have a column {name!r}, or one only beside 'clip_id'; its columns: {_columns_text(schema)}"
     )
 
@@ -145,14 +146,14 @@ def _columns_text(schema: pa.Schema) -> str:
 def _positions(ids: Any, clip_ids: Sequence[str], failed: set[str], path: str) -> Int[np.ndarray, " rows"]:
     """Return the position of each row's clip in the dataset; -1 if the clip is not stored."""
     if ids.null_count:
-        raise ValueError(f"{path} has an empty clip_id; every row needs one")
+        raise InputError(f"{path} has an empty clip_id; every row needs one")
     repeats, _ = repeated_rows(ids)
     if len(repeats):
-        raise ValueError(f"{path} has two rows for clip_id {ids[int(repeats[0])].as_py()!r}; give every clip one")
+        raise InputError(f"{path} has two rows for clip_id {ids[int(repeats[0])].as_py()!r}; give every clip one")
     positions = pc.fill_null(pc.index_in(ids, value_set=pa.array(clip_ids, ids.type)), -1).to_numpy()
     for row in np.flatnonzero(positions < 0).tolist():
         if ids[row].as_py() not in failed:
-            raise ValueError(
+            raise InputError(
                 f"{path} has clip_id {ids[row].as_py()!r}, which the dataset does not know; leave it out, or take the "
                 "ids from the clip manifest"
             )
@@ -165,7 +166,7 @@ def _to_array(cells: pa.Array, clip_ids: list[str], path: str) -> Float32[np.nda
     while pa.types.is_list(kind) or pa.types.is_large_list(kind) or pa.types.is_fixed_size_list(kind):
         kind = kind.value_type
     if not (pa.types.is_floating(kind) or pa.types.is_integer(kind)) and not (clip_ids and pa.types.is_null(kind)):
-        raise ValueError(f"{path} holds tensors of {kind}; allowed: integers and floating-point numbers")
+        raise InputError(f"{path} holds tensors of {kind}; allowed: integers and floating-point numbers")
     if not clip_ids:
         return np.empty((0, 1), np.float32)
     if pa.types.is_null(kind):  # Arrow does not know the type of the numbers in empty lists.
@@ -177,19 +178,19 @@ def _to_array(cells: pa.Array, clip_ids: list[str], path: str) -> Float32[np.nda
     if len(different):
         first = int(different[0])
         other_shape = f"the shape {tuple(rows.shapes[first].tolist())}, that of clip {clip_ids[0]!r} {shape}"
-        raise ValueError(
+        raise InputError(
             f"{path}: the tensor of clip {clip_ids[first]!r} has "
             f"{'lists of several lengths' if is_ragged[first] else other_shape}; all must have one shape: cut or pad "
             "them to it"
         )
     if 0 in shape:
-        raise ValueError(
+        raise InputError(
             f"{path}: the tensor of clip {clip_ids[0]!r} is empty; leave the cell empty (null) where there is none"
         )
     values = rows.values.reshape(len(clip_ids), *shape)
     not_finite = np.flatnonzero(~np.isfinite(values.reshape(len(clip_ids), -1)).all(axis=1))
     if len(not_finite):
-        raise ValueError(
+        raise InputError(
             f"{path}: the tensor of clip {clip_ids[not_finite[0]]!r} holds a number that is missing or not finite in "
             "single precision; correct it, or leave the cell empty (null) where there is none"
         )

@@ -5,20 +5,26 @@ A clip gets a sequence of feature vectors at equal distances in time, or one vec
 
 from collections.abc import Collection, Iterable
 from dataclasses import asdict, dataclass, replace
+from functools import cached_property
 from typing import Any, Literal
+
+import numpy as np
 
 from gblend.data.clip_texts import TEXTS_KEY, ClipTexts, checksum_of_texts
 from gblend.data.embedding_source import UNKNOWN, EmbeddingSource
+from gblend.data.shard_reader import ClipReader
 from gblend.data.stored_clip import StoredClip
 from gblend.durations import Step
 from gblend.embedding.clip_encoder import load_clip_encoder, load_clip_text_encoder
 from gblend.embedding.finished_dataset import EmbedShards, FinishedDataset, ShardColumn, embed_here
+from gblend.errors import InputError
 from gblend.pipelines.shards.tensors import TensorStatistics, join_tensor_specs, tensor_table
 from gblend.pipelines.tensor_files import TensorColumn
 from gblend.schemas.checks import require
 from gblend.schemas.layout import ShardDone, feature_file
 from gblend.schemas.tensor import TensorForm, require_custom_name, tensor_schema
 from gblend.storage.dataset_files import read_dataset_info
+from gblend.storage.shard_files import ShardFiles
 from gblend.storage.store_errors import refuse_credentials
 
 
@@ -57,7 +63,7 @@ class ShardEmbedder:
     """A loaded encoder that makes the features of shards."""
 
     def __init__(self, config: EmbedConfig) -> None:
-        """Load the encoder. It is a ``ValueError`` if the dataset lacks what it reads."""
+        """Load the encoder. It is an `InputError` if the dataset lacks what it reads."""
         self.config = config
         self.info = read_dataset_info(config.data)
         self._texts = ClipTexts(config.data, self.info, config.text) if config.text else None
@@ -72,11 +78,20 @@ class ShardEmbedder:
             batch_size=config.batch_size,
             threads=config.threads,
         )
+        defaults = EmbedConfig(data=config.data, encoder=config.encoder, name=config.name)
+        if self._encoder.extract is not None and (config.fps, config.batch_size) != (defaults.fps, defaults.batch_size):
+            raise InputError(
+                f"{config.encoder} is an extractor, which gets whole clips; leave --fps and --batch-size out"
+            )
 
     @property
     def source(self) -> EmbeddingSource:
         """How the features are made."""
         config, weights = self.config, self._encoder.checksum
+        if self._encoder.extract is not None and self._encoder.reads != "text":
+            return EmbeddingSource(
+                encoder=config.encoder, weights_sha256=weights, fps=0.0, extracts_from=self._encoder.reads
+            )
         fps = 0.0 if config.text else config.fps
         speech = {} if self._texts is None or self._texts.speech is None else asdict(self._texts.speech)
         return EmbeddingSource(encoder=config.encoder, weights_sha256=weights, fps=fps, column=config.text, **speech)
@@ -99,9 +114,20 @@ class ShardEmbedder:
     def make(self, shard: str, clips: Iterable[StoredClip], clip_ids: Any) -> ShardColumn:
         """Return the features of one shard."""
         texts = None if self._texts is None else self._texts.of(shard)
-        tensors = list(self._encoder.encode(clips if texts is None else texts))
-        channels = next((tensor.shape[-1] for tensor in tensors if tensor is not None), 0) or self._encoder.channels()
-        form = TensorForm(time="any" if texts is None else "none", shape=(channels,))
+        tensors: list[np.ndarray | None] = []
+        try:
+            tensors.extend(self._encoder.encode(clips if texts is None else texts))
+        except InputError as error:
+            if self._encoder.extract is None:
+                raise
+            raise InputError(f"clip {clip_ids[len(tensors)]}: {error}") from error
+        forms = {TensorForm.of(tensor.shape): tensor.shape for tensor in tensors if tensor is not None}
+        if len(forms) > 1:
+            shapes = " and ".join(map(str, list(forms.values())[:2]))
+            raise InputError(
+                f"{self.config.encoder} returns the shapes {shapes}; only time, the first axis, may differ"
+            )
+        form = next(iter(forms), None) or self._form
         column, statistics = TensorColumn.of(tensors), TensorStatistics(form)
         statistics.add(column)
         spec = {**statistics.describe(), "source": self.source.to_json()}
@@ -109,6 +135,18 @@ class ShardEmbedder:
             spec[TEXTS_KEY] = checksum_of_texts(texts)
         table = tensor_table(clip_ids, column, tensor_schema(self.config.name, form))
         return ShardColumn(table=table, fingerprint=form.fingerprint(), spec=spec)
+
+    @cached_property
+    def _form(self) -> TensorForm:
+        """The form of the tensors, for a shard in which no clip has one."""
+        if self._encoder.channels is not None:
+            return TensorForm(time="any" if self._texts is None else "none", shape=(self._encoder.channels(),))
+        reader = ClipReader(ShardFiles.by_checked_ranges(self.config.data), self.info, (self.reads,))
+        clips = (reader.read(shard.name, row) for shard in self.info.shards for row in range(shard.clips))
+        tensor = next((tensor for tensor in self._encoder.encode(clips) if tensor is not None), None)
+        if tensor is None:
+            raise InputError(f"{self.config.encoder} returns None for every clip of {self.config.data}")
+        return TensorForm.of(tensor.shape)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -131,7 +169,7 @@ def embed_dataset(config: EmbedConfig, *, step: Step, embed_shards: EmbedShards 
     embedder, done = ShardEmbedder(config), dataset.done
     counts = [of_split.get(embedder.reads) for of_split in dataset.info.present.values()]
     if not config.text and counts and not any(count is None or count for count in counts):
-        raise ValueError(f"no clip of {config.data} has {embedder.reads}, which {config.encoder} reads")
+        raise InputError(f"no clip of {config.data} has {embedder.reads}, which {config.encoder} reads")
     kept = {shard for shard, document in done.items() if embedder.is_done(shard, document)}
     _remove_other(dataset, embedder.source, config, kept=kept)
     dataset.complete(embedder, embed_shards, kept=kept, step=step)
@@ -174,7 +212,7 @@ def _remove_other(
         made = f"by {others[0].text}" if others else "with `gblend column`"
         if others and source.column and replace(others[0], weights_sha256=source.weights_sha256).text == source.text:
             made += ", with other weights or code, or by an earlier version of gblend that computed other vectors"
-        raise ValueError(
+        raise InputError(
             f"{config.data} has a modality {config.name!r} that was made {made}; choose another --name, or replace it "
             "with --on-change redo"
         )

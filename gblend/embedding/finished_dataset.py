@@ -16,6 +16,7 @@ from gblend.data.shard_reader import ClipReader
 from gblend.data.split import open_split
 from gblend.data.stored_clip import StoredClip
 from gblend.durations import Step
+from gblend.errors import InputError
 from gblend.pipelines.shards.shard_writer import write_modalities
 from gblend.schemas import DatasetInfo
 from gblend.schemas.layout import CLIPS_FILE, DATASET_FILE, ShardDone
@@ -85,7 +86,7 @@ def embed_here(work: ShardWork, shards: Sequence[str]) -> Iterator[tuple[str, Sh
 
 
 class FinishedDataset:
-    """A finished dataset, given as path or URL. An unfinished one is a ``ValueError``."""
+    """A finished dataset, given as path or URL. An unfinished one is an `InputError`."""
 
     def __init__(self, data: str) -> None:
         self.info = read_dataset_info(data)
@@ -121,9 +122,9 @@ class FinishedDataset:
             step(finished, sum(clips.values()), shard)
 
     def require_no_text(self, name: str) -> None:
-        """Raise ``ValueError`` if `gblend transcribe` has written a text of this name, which has the same file."""
+        """Raise `InputError` if `gblend transcribe` has written a text of this name, which has the same file."""
         if any(name in speech_sources(done) for done in self.done.values()):
-            raise ValueError(f"{self._data} has a text {name!r}; choose another --name for the modality")
+            raise InputError(f"{self._data} has a text {name!r}; choose another --name for the modality")
 
     def hide(self, name: str, **changes: Any) -> None:
         """Remove a modality from ``dataset.json``, and change other fields.

@@ -15,7 +15,8 @@ import torch
 from jaxtyping import Float32
 from torch import Tensor, nn
 
-from gblend.config.settings import import_callable
+from gblend.config.custom_code import import_callable
+from gblend.errors import InputError
 from gblend.networks.backbones.backbone import ImageFormat, Images, checksum_of
 from gblend.networks.backbones.encoder import load_backbone
 
@@ -45,7 +46,7 @@ class ImageEncoder:
             features = self.network(prepared)
         if not isinstance(features, Tensor) or features.ndim != 2 or len(features) != len(prepared):
             shape = tuple(features.shape) if isinstance(features, Tensor) else type(features).__name__
-            raise ValueError(f"encoder {self.name} must return ({len(prepared)}, channels), returned {shape}")
+            raise InputError(f"encoder {self.name} must return ({len(prepared)}, channels), returned {shape}")
         return features.float()
 
 
@@ -53,13 +54,13 @@ def load_encoder(name: str, *, device: torch.device | None = None) -> ImageEncod
     """Load an encoder by its name."""
     library, _, model = name.partition(":")
     if not model:
-        raise ValueError(f"encoder {name!r} must be timm:NAME, torchvision:NAME, transformers:NAME or module:callable")
+        raise InputError(f"encoder {name!r} must be timm:NAME, torchvision:NAME, transformers:NAME or module:callable")
     if library in ("timm", "torchvision"):
         if library == "torchvision":
             from torchvision.models import list_models, video  # It takes as long to load as PyTorch itself.
 
             if model in list_models(module=video):
-                raise ValueError(f"{name} does not take single images; choose a model for image classification")
+                raise InputError(f"{name} does not take single images; choose a model for image classification")
         backbone = load_backbone(name)
         network, image_format = backbone.network, backbone.format
     else:

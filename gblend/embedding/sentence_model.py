@@ -14,6 +14,7 @@ from typing import Any
 import torch.nn.functional as F
 from torch import Tensor, nn
 
+from gblend.errors import InputError
 from gblend.networks.backbones.backbone import checksum_of
 
 EARLIER_POOLINGS = {"pooling_mode_mean_tokens": "mean", "pooling_mode_cls_token": "cls"}
@@ -23,7 +24,7 @@ POOLED = "sentence_embedding"
 """The library's name of the pooled vector."""
 
 
-class UnsupportedModuleError(ValueError):
+class UnsupportedModuleError(InputError):
     """A model has a module that gblend does not implement."""
 
 

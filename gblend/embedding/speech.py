@@ -12,10 +12,11 @@ from itertools import islice
 import numpy as np
 import torch
 
-from gblend.config.settings import import_callable
+from gblend.config.custom_code import import_callable
 from gblend.data.stored_clip import StoredClip
 from gblend.embedding.transcript import Audio, Phrase, WindowTranscript
 from gblend.embedding.whisper import Whisper
+from gblend.errors import InputError
 from gblend.networks.backbones.backbone import checksum_of
 from gblend.schemas.features import FeatureSpec
 from gblend.storage.flac import from_flac
@@ -79,18 +80,18 @@ def load_recogniser(name: str, features: FeatureSpec, *, device: str, language: 
     """Load a recogniser by its name, and check that the clips have what it reads."""
     library, _, model = name.partition(":")
     if "waveform" not in features.modalities:
-        raise ValueError(
+        raise InputError(
             "speech is recognised from the modality waveform, which the dataset lacks; add it with `gblend preprocess "
             "--modalities waveform` and the other flags of the first run"
         )
     if not model or library in ("timm", "torchvision", "torchaudio"):
-        raise ValueError(f"model must be transformers:NAME or module:callable, got {name!r}")
+        raise InputError(f"model must be transformers:NAME or module:callable, got {name!r}")
     if library == "transformers":
         recogniser = _load_whisper(name, torch.device(device), language)
         features.waveform.require_rate(recogniser.sample_rate_hz, encoder=name)
         return recogniser
     if language:
-        raise ValueError(f"language is for models of transformers; {name} is a function of your own: leave it out")
+        raise InputError(f"language is for models of transformers; {name} is a function of your own: leave it out")
     function = import_callable("model", name, purpose="samples and their rate")
     rate_hz = features.waveform.sample_rate_hz
     return SpeechRecogniser(

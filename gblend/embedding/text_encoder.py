@@ -21,8 +21,9 @@ import torch
 from jaxtyping import Float32
 from torch import Tensor
 
-from gblend.config.settings import import_callable
+from gblend.config.custom_code import import_callable
 from gblend.embedding.sentence_model import SentenceModel, UnsupportedModuleError, load_sentence_model, pooling_of
+from gblend.errors import InputError
 from gblend.networks.backbones.backbone import checksum_of, clear_unused, no_weights, one_line, used_by
 from gblend.networks.backbones.from_transformers import import_transformers, load_model
 
@@ -51,7 +52,7 @@ class TextEncoder:
             features = self.network(list(texts))
         values = features.float().cpu().numpy() if isinstance(features, Tensor) else np.asarray(features, np.float32)
         if values.ndim != 2 or len(values) != len(texts):
-            raise ValueError(f"encoder {self.name} must return ({len(texts)}, channels), returned {values.shape}")
+            raise InputError(f"encoder {self.name} must return ({len(texts)}, channels), returned {values.shape}")
         return values
 
     def encode_clips(
@@ -73,7 +74,7 @@ def load_text_encoder(name: str, *, device: torch.device, stored_checksum: str =
     """
     library, _, model = name.partition(":")
     if not model or library in ("timm", "torchvision", "torchaudio"):
-        raise ValueError(f"encoder {name!r} does not read text; give transformers:NAME or module:callable")
+        raise InputError(f"encoder {name!r} does not read text; give transformers:NAME or module:callable")
     if library == "transformers":
         return _load_transformers(name, model, device, stored_checksum)
     network = import_callable("encoder", name, purpose="no argument, or with a list of texts")
@@ -90,14 +91,14 @@ def _load_transformers(name: str, model: str, device: torch.device, stored_check
         network, missing = load_model(model, lambda config: transformers.AutoModel)
         tokenizer = transformers.AutoTokenizer.from_pretrained(model, trust_remote_code=False)
     except Exception as error:
-        raise ValueError(no_weights(name, error)) from error
+        raise InputError(no_weights(name, error)) from error
     tower = network.get_encoder() if network.config.is_encoder_decoder else getattr(network, "text_model", network)
     tokenizer.pad_token = tokenizer.pad_token or tokenizer.eos_token
     tokenizer.padding_side = "right"
     try:
         features = _encode_in_pieces(["text"], tower=tower, tokenizer=tokenizer, pooling="mean")
     except Exception as error:
-        raise ValueError(f"{name} does not encode text ({one_line(error)}); choose another encoder") from error
+        raise InputError(f"{name} does not encode text ({one_line(error)}); choose another encoder") from error
     if missing:
         clear_unused(network, missing, used_by(features, network), name=name)
     network.eval().requires_grad_(False).to(device)
@@ -107,14 +108,14 @@ def _load_transformers(name: str, model: str, device: torch.device, stored_check
         steps = None if checksum == stored_checksum else load_sentence_model(model)
         pooling = pooling_of(model) if steps is None else steps.pooling
     except UnsupportedModuleError as error:
-        raise ValueError(
+        raise InputError(
             f"{name} has {error}; gblend applies Transformer, Pooling, and plain Dense and Normalize: choose another "
             "encoder, or call sentence-transformers in your own module:callable"
         ) from None
     except Exception as error:
-        raise ValueError(no_weights(name, error)) from error
+        raise InputError(no_weights(name, error)) from error
     if pooling not in POOLINGS:
-        raise ValueError(f"{name} joins its tokens by {pooling}, which gblend cannot; choose another encoder")
+        raise InputError(f"{name} joins its tokens by {pooling}, which gblend cannot; choose another encoder")
     if steps is None:
         encode = partial(_encode_in_pieces, tower=tower, tokenizer=tokenizer, pooling=pooling)
         return TextEncoder(name=name, network=encode, checksum=checksum)

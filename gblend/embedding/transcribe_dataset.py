@@ -16,6 +16,7 @@ from gblend.data.stored_clip import StoredClip
 from gblend.durations import Step
 from gblend.embedding.finished_dataset import EmbedShards, FinishedDataset, ShardColumn, embed_here
 from gblend.embedding.speech import load_recogniser
+from gblend.errors import InputError
 from gblend.schemas.checks import require
 from gblend.schemas.features import fingerprint_of
 from gblend.schemas.layout import ShardDone
@@ -58,7 +59,7 @@ class ShardTranscriber:
     reads = "waveform"
 
     def __init__(self, config: TranscribeConfig) -> None:
-        """Load the recogniser. It is a ``ValueError`` if the dataset has no audio for it."""
+        """Load the recogniser. It is an `InputError` if the dataset has no audio for it."""
         self.config = config
         self.info = read_dataset_info(config.data)
         self.recogniser = load_recogniser(
@@ -122,14 +123,14 @@ def transcribe_dataset(
     """Write the transcript into every shard, in this process or by ``embed_shards``, as the file ``<name>.arrow``."""
     dataset, name = FinishedDataset(config.data), config.name
     if name in dataset.info.columns or name in read_own_columns(config.data, dataset.info).column_names:
-        raise ValueError(f"{config.data} has another column {name!r}; choose another --name")
+        raise InputError(f"{config.data} has another column {name!r}; choose another --name")
     transcriber = ShardTranscriber(config)
     stored = [source for done in dataset.done.values() if (source := speech_sources(done).get(name)) is not None]
     other = next((source for source in stored if not source.hears_same(transcriber.source)), None)
     if other is not None and config.on_change == "refuse":
         is_former = other.recogniser_sha256 == transcriber.recogniser.former_checksum
         how = "an earlier version of gblend, which lost words" if is_former else "other weights, code or settings"
-        raise ValueError(
+        raise InputError(
             f"{config.data} has a text {name!r} that {other.recogniser} wrote with {how}; choose another --name, or "
             "replace it with --on-change redo"
         )

@@ -18,6 +18,7 @@ import torch
 from torch import Tensor
 
 from gblend.embedding.transcript import Audio, Phrase, WindowTranscript
+from gblend.errors import InputError
 from gblend.networks.backbones.backbone import checksum_of, no_weights
 from gblend.networks.backbones.from_transformers import import_transformers, load_model
 
@@ -62,7 +63,7 @@ class Whisper:
             model, _ = load_model(repository, lambda config: transformers.AutoModelForSpeechSeq2Seq)
             processor = transformers.AutoProcessor.from_pretrained(repository, trust_remote_code=False)
         except Exception as error:
-            raise ValueError(no_weights(name, error)) from error
+            raise InputError(no_weights(name, error)) from error
         _require_usable(model, name=name, language=language)
         self._model = model.eval().requires_grad_(False).to(device)
         self._extractor, self._tokenizer = processor.feature_extractor, processor.tokenizer
@@ -177,15 +178,15 @@ def count_finished_tokens(is_timestamp: Sequence[bool]) -> int | None:
 
 
 def _require_usable(model: Any, *, name: str, language: str) -> None:
-    """Raise ``ValueError`` unless a model is a Whisper that has timestamps and knows the language."""
+    """Raise `InputError` unless a model is a Whisper that has timestamps and knows the language."""
     if model.config.model_type != "whisper":
-        raise ValueError(f"{name} is {model.config.model_type}; choose a Whisper, such as openai/whisper-small")
+        raise InputError(f"{name} is {model.config.model_type}; choose a Whisper, such as openai/whisper-small")
     languages = [token.strip("<|>") for token in getattr(model.generation_config, "lang_to_id", None) or ()]
     if language and language not in languages:
         known = ", ".join(sorted(languages)) or "English alone, for which you leave language out"
-        raise ValueError(f"{name} does not know the language {language!r}; it knows {known}")
+        raise InputError(f"{name} does not know the language {language!r}; it knows {known}")
     if getattr(model.generation_config, "no_timestamps_token_id", None) is None:
-        raise ValueError(
+        raise InputError(
             f"{name} does not say which of its tokens are times; copy generation_config.json from the Whisper that it "
             "was made from"
         )

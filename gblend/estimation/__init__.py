@@ -1,7 +1,8 @@
 """Estimation of loss weights. The way of one weight in a run of the method ``online``, from the losses to the step:
 
     runs/trainer.py                  before each super-epoch, asks for the weights of its epochs
-      loss_weight_scheduler.py       decides them by the method (Algorithms 2 and 3)
+      methods/gradient_blending.py   chooses where the probes come from (Algorithms 2 and 3)
+      weight_estimator.py            trains or reads them, and records the estimate
         probes.py                    trains a copy of every branch alone, with training/loop.py
           training/snapshots.py      losses of every clip of T' and V after each epoch (training/measure.py)
         estimate_weights.py          from their changes to O, G and the weights (Algorithm 1)

@@ -15,6 +15,7 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
+from gblend.errors import InputError
 from gblend.networks.model import BlendModel, eager
 from gblend.scoring.combine_heads import head_mask
 from gblend.training.loss import clip_losses, labelled
@@ -54,7 +55,7 @@ def forward_batch(network: nn.Module, batch: Any) -> LogitsAndLabels:
 def _forward_dict(network: nn.Module, batch: Mapping[str, Any]) -> LogitsAndLabels:
     key = next((name for name in ("labels", "label") if name in batch), None)
     if key is None:
-        raise ValueError(
+        raise InputError(
             f"a batch is a dict without labels; it has {', '.join(batch)}; give a function forward= that returns "
             "logits and labels"
         )
@@ -119,10 +120,10 @@ def measure_samples(
         for batch in batches:
             logits, labels = forward(network, batch)
             if not isinstance(logits, Mapping):
-                raise ValueError(f"the network must return a dict of logits by head; got {type(logits).__name__}")
+                raise InputError(f"the network must return a dict of logits by head; got {type(logits).__name__}")
             for head, values in logits.items():
                 if not isinstance(labels, Tensor) and head not in labels:
-                    raise ValueError(
+                    raise InputError(
                         f"labels must have one entry for every head, and there is none for {head}; they have "
                         f"{', '.join(labels) or 'none'}"
                     )
@@ -137,7 +138,7 @@ def measure_samples(
                     (losses.cpu().numpy(), has_label.cpu().numpy(), label.cpu().numpy())
                 )
     if not parts_by_head:
-        raise ValueError("there is no batch to measure; batches must be there each time they are iterated over")
+        raise InputError("there is no batch to measure; batches must be there each time they are iterated over")
     return {
         head: MeasuredHead(
             losses=np.ma.masked_array(
@@ -154,7 +155,7 @@ def _losses_of(logits: Tensor, labels: Tensor, loss: SampleLoss) -> Tensor:
     losses = loss(logits, labels)
     if not (isinstance(losses, Tensor) and losses.shape == labels.shape[:1]):
         got = tuple(losses.shape) if isinstance(losses, Tensor) else type(losses).__name__
-        raise ValueError(
+        raise InputError(
             f"loss must return one number for each of {len(labels)} samples, got {got}; use reduction='none'"
         )
     return losses
@@ -169,7 +170,7 @@ def copy_branch(network: nn.Module, head: str, *, branch: Callable[[nn.Module, s
     if branch is not None:
         copied = branch(network, head)
         if {id(p) for p in network.parameters()} & {id(p) for p in copied.parameters()}:
-            raise ValueError(
+            raise InputError(
                 f"branch must return a deep copy; what it returned for {head} shares parameters with the network"
             )
     else:

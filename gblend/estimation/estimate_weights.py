@@ -16,10 +16,11 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from gblend.config import BlendConfig
+from gblend.errors import InputError
 from gblend.estimation.bootstrap import LossChanges, resample_weights
 from gblend.ogr import LossPair, blend_weights, measured
 from gblend.rules import apply_rules, noise_share
-from gblend.scoring.records import EstimateRecord
+from gblend.schemas.run import EstimateRecord
 from gblend.training.measure import HeadLosses
 from gblend.training.snapshots import LossSnapshot
 
@@ -83,7 +84,7 @@ def chosen_end(valid: Sequence[HeadLosses], config: BlendConfig) -> int:
     (3, 2)
     """
     if len(valid) < 2:
-        raise ValueError(f"a probe needs losses before and after it, got {len(valid)} measurements")
+        raise InputError(f"a probe needs losses before and after it, got {len(valid)} measurements")
     means = np.array([losses.mean(config.measure) for losses in valid[1:]])
     if config.probe_end == "last" or not np.isfinite(means).any():
         return len(valid) - 1
@@ -171,14 +172,14 @@ def estimate(
 
 
 def _require_same_clips(probes: Mapping[str, ProbeLosses]) -> None:
-    """Raise ``ValueError`` unless all heads have losses of the same clips at both ends, as paired differences need."""
+    """Raise `InputError` unless all heads have losses of the same clips at both ends, as paired differences need."""
     for part in ("train", "heldout"):
         sizes = {
             head: [getattr(probe, f"{end}_{part}").counted.size for end in ("start", "end")]
             for head, probe in probes.items()
         }
         if len({size for pair in sizes.values() for size in pair}) > 1:
-            raise ValueError(
+            raise InputError(
                 f"probes must be measured on the same clips, got start and end counts on {part} of {sizes}; "
                 "use probes of one dataset and one blend.holdout_seed"
             )

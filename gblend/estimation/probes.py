@@ -12,13 +12,14 @@ import torch
 from torch import Tensor
 
 from gblend.config import ComputeConfig, TrainConfig
-from gblend.config.heads import branch_of
 from gblend.data.run_data import RunData
+from gblend.errors import InputError
 from gblend.estimation.estimate_weights import ProbeLosses, probe_losses
 from gblend.networks import distributed
 from gblend.networks.model import BlendModel, make_model
 from gblend.networks.prepare import prepare_for_training
 from gblend.schemas.features import fingerprint_of
+from gblend.schemas.heads import branch_of
 from gblend.storage.documents import to_json
 from gblend.training.loop import EpochRange, make_optimizer, train_networks
 from gblend.training.snapshots import LossSnapshot, snapshots_from_state, snapshots_to_state, take_snapshot
@@ -110,7 +111,7 @@ class Probes:
             and self.poll_probes is None
         ):
             if self.submit_probes is None:
-                raise ValueError("blend.probes spread needs workers that no one has given this run; use shared")
+                raise InputError("blend.probes spread needs workers that no one has given this run; use shared")
             self.poll_probes = self.submit_probes(self.task())
 
     def run(

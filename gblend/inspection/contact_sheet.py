@@ -15,15 +15,16 @@ import numpy as np
 from jaxtyping import UInt8
 from PIL import Image, ImageDraw, ImageFont
 
-from gblend.config.heads import tasks_by_key
 from gblend.data.clip_index import ClipIndex
 from gblend.data.shard_reader import ClipReader
 from gblend.data.split import count_classes, open_split
 from gblend.data.stored_clip import StoredClip
+from gblend.errors import InputError
 from gblend.inspection.media_statistics import decode_flow, decode_frame, middle_positions
 from gblend.report.flow_colour import flow_image, flow_scale_px, wheel_image
 from gblend.report.sample_clips import label_texts
 from gblend.schemas import FeatureSpec, Task
+from gblend.schemas.heads import tasks_by_key
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.files import write_bytes
 
@@ -50,7 +51,7 @@ BACKGROUND, EMPTY_CELL, TEXT, PALE_TEXT = (255, 255, 255), (236, 236, 236), (20,
 def write_contact_sheet(path: str, data: str, *, clips: Sequence[str] = (), seed: int = 0) -> None:
     """Draw the clips with these ids, or one random clip for each class of the first task, into a PNG file."""
     if not path.lower().endswith(".png"):
-        raise ValueError(f"the contact sheet is a PNG file, and {path} has another suffix; end it in .png")
+        raise InputError(f"the contact sheet is a PNG file, and {path} has another suffix; end it in .png")
     info = read_dataset_info(data)
     modalities = info.features.network_modalities
     indexes = {
@@ -60,7 +61,7 @@ def write_contact_sheet(path: str, data: str, *, clips: Sequence[str] = (), seed
     tasks = tasks_by_key(info.tasks)
     chosen = choose_named_clips(clips, indexes) if clips else choose_clip_per_class(indexes, tasks, seed=seed)
     if not chosen:
-        raise ValueError(f"{data} has no labelled clip to draw; name clips with --clips")
+        raise InputError(f"{data} has no labelled clip to draw; name clips with --clips")
     reader, rows = ClipReader(data, info, modalities), []
     labels = {split: label_texts(index, tasks) for split, index in indexes.items()}
     for split, at in chosen:
@@ -109,7 +110,7 @@ def choose_named_clips(clips: Sequence[str], indexes: Mapping[str, ClipIndex]) -
         if clip not in places:
             similar = difflib.get_close_matches(clip, [*places][:10_000], n=1)
             hint = f"; did you mean {similar[0]!r}?" if similar else "; ledger.parquet says what became of every clip"
-            raise ValueError(f"the dataset stores no clip {clip!r}{hint}")
+            raise InputError(f"the dataset stores no clip {clip!r}{hint}")
     return [places[clip] for clip in clips]
 
 

@@ -12,7 +12,6 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from gblend.config.heads import tasks_by_key
 from gblend.data.clip_index import ClipIndex, resolve_modalities
 from gblend.data.dataset_summary import DatasetSummary, MissingClips, leaked_labels, summarize_dataset
 from gblend.data.split import choose_clips, count_classes, left_out_notes, open_split
@@ -20,6 +19,7 @@ from gblend.drift import Drift, class_drift, number_drift
 from gblend.inspection.media_statistics import MediaStatistics, measure_media, summary_statistics
 from gblend.pipelines.annotations.source_names import leak_notes
 from gblend.schemas import SPLITS, DatasetInfo, Task, feature_file
+from gblend.schemas.heads import tasks_by_key
 from gblend.schemas.layout import CLIPS_FILE
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.files import open_fs, with_retries

@@ -13,6 +13,7 @@ from torch import Tensor, nn
 from torch.autograd import Function
 from torch.nn.modules.batchnorm import _BatchNorm
 
+from gblend.errors import InputError
 from gblend.networks import distributed
 
 REPLACEABLE = (nn.BatchNorm1d, nn.BatchNorm2d, nn.BatchNorm3d, nn.SyncBatchNorm)
@@ -41,7 +42,7 @@ class SyncedBatchNorm(_BatchNorm):
 
     def _check_input_dim(self, input: Tensor) -> None:
         if input.dim() < 2:
-            raise ValueError(f"BatchNorm needs (batch, channels, ...), got {tuple(input.shape)}")
+            raise InputError(f"BatchNorm needs (batch, channels, ...), got {tuple(input.shape)}")
 
     def forward(self, input: Tensor) -> Tensor:
         """Normalise (batch, channels, ...). The batch may be empty if another worker has clips."""
@@ -85,7 +86,7 @@ def sync_batch_norm(module: nn.Module) -> None:
         if type(child) in REPLACEABLE:
             setattr(module, name, SyncedBatchNorm.of(child))  # type: ignore[arg-type]
         elif isinstance(child, _BatchNorm) and not isinstance(child, SyncedBatchNorm):
-            raise ValueError(
+            raise InputError(
                 f"batch_norm sync is for PyTorch's own BatchNorm, and the network has a {type(child).__module__}."
                 f"{type(child).__qualname__}; use batch_norm local, or another network"
             )

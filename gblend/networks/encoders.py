@@ -10,7 +10,8 @@ from collections.abc import Mapping
 from torch import Tensor, nn
 
 from gblend.config import ModelConfig
-from gblend.config.settings import import_callable
+from gblend.config.custom_code import import_callable
+from gblend.errors import InputError
 from gblend.networks.backbones.encoder import PretrainedEncoder, make_pretrained_encoder
 from gblend.networks.pretrained import load_pretrained
 from gblend.networks.resnet import Trunk
@@ -43,7 +44,7 @@ class CustomEncoder(nn.Module):
         expected = (x.shape[0], self.output_dim)
         shape = tuple(features.shape) if isinstance(features, Tensor) else type(features).__name__
         if shape != expected:
-            raise ValueError(f"{self._name} must map {tuple(x.shape)} to {expected}, (batch, output_dim); got {shape}")
+            raise InputError(f"{self._name} must map {tuple(x.shape)} to {expected}, (batch, output_dim); got {shape}")
         return features
 
 
@@ -99,7 +100,7 @@ def make_encoder(
     elif modality in IN_CHANNELS:
         channels = IN_CHANNELS[modality]
     else:
-        raise ValueError(
+        raise InputError(
             f"unknown modality {modality!r}; allowed: {', '.join(DIMS)}, and tensors of your own: give their shape"
         )
     if modality in config.encoders.pretrained():
@@ -108,13 +109,13 @@ def make_encoder(
         return _custom_encoder(f"model.encoders.{modality} ({custom_path})", custom_path, channels)
     if shape is not None:
         if len(shape) > 2:
-            raise ValueError(
+            raise InputError(
                 f"tensors of {modality} have {len(shape)} axes, but the built-in network takes 1 or 2; set your own "
                 f"with --model.encoders.other {modality} module:callable"
             )
         return TensorEncoder(shape)
     if modality == "waveform":
-        raise ValueError(
+        raise InputError(
             "waveform has no built-in network; name one with --model.encoders.waveform "
             "transformers:facebook/wav2vec2-base-960h or your own module:callable, or choose logmel"
         )
@@ -131,8 +132,8 @@ def _custom_encoder(name: str, path: str, in_channels: int) -> CustomEncoder:
     create = import_callable(name, path, purpose="the number of channels")
     network = create(in_channels)
     if not isinstance(network, nn.Module):
-        raise ValueError(f"{name} must return a torch.nn.Module, returned {type(network).__name__}")
+        raise InputError(f"{name} must return a torch.nn.Module, returned {type(network).__name__}")
     output_dim = getattr(network, "output_dim", None)
     if not isinstance(output_dim, int) or output_dim < 1:
-        raise ValueError(f"{name}: the network needs an attribute output_dim, the length of its features (an int)")
+        raise InputError(f"{name}: the network needs an attribute output_dim, the length of its features (an int)")
     return CustomEncoder(network, output_dim=output_dim, name=name)

@@ -13,6 +13,7 @@ which layer, sizes and alignment we chose. Two or more modalities can be fused, 
 modality that a clip lacks arrives as zeros.
 """
 
+import inspect
 from collections.abc import Callable, Mapping, Sequence
 
 import torch
@@ -20,6 +21,8 @@ import torch.nn.functional as F
 from torch import Tensor, nn
 
 from gblend.config import ModelConfig
+from gblend.config.custom_code import import_callable
+from gblend.errors import InputError
 
 
 class Concat(nn.Module):
@@ -212,6 +215,24 @@ LATE_FUSIONS: Mapping[str, Callable[[Sequence[int], ModelConfig], nn.Module]] = 
     ),
 }
 """Functions that create a fusion of vectors from their lengths and the configuration."""
+
+
+def make_late_fusion(dims: Sequence[int], config: ModelConfig) -> nn.Module:
+    """Create the fusion of vectors with these lengths that ``config.fusion`` names. A custom one is imported."""
+    if config.fusion in LATE_FUSIONS:
+        return LATE_FUSIONS[config.fusion](dims, config)
+    create = import_callable("model.fusion", config.fusion, purpose="the lengths of the vectors and a ModelConfig")
+    try:
+        inspect.signature(create).bind(dims, config)
+    except TypeError:
+        raise InputError(f"model.fusion {config.fusion} must take two arguments, (dims, config)") from None
+    fusion = create(dims, config)
+    if not isinstance(fusion, nn.Module) or not isinstance(getattr(fusion, "output_dim", None), int):
+        raise InputError(
+            f"model.fusion {config.fusion} must return a torch.nn.Module with an attribute output_dim, the length of "
+            "its output (an int)"
+        )
+    return fusion
 
 
 def fused_head(input_dim: int, classes: int, config: ModelConfig) -> nn.Sequential:

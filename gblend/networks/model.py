@@ -3,7 +3,7 @@
 A *branch* is a head with everything it reads. The single-modality network is the branch of that modality's head, and
 the naive joint network is the branch of the fused head. So probes, baselines and parts of the blend are the same kind
 of object. With several tasks, a branch has one head per task. These heads differ only in the last linear layer, which
-is stored as one layer with the outputs of all tasks side by side (`gblend.config.heads` names the heads).
+is stored as one layer with the outputs of all tasks side by side (`gblend.schemas.heads` names the heads).
 
 With the fusion ``mid``, the fused head reads the feature maps of truncated trunks. The head of a modality reads the
 output of its *end*, the rest of the same trunk. So the branch of a modality is the same single-modality network as with
@@ -20,13 +20,14 @@ from torch import Tensor, nn
 from torch._functorch import config as aot_autograd_config
 
 from gblend.config import EncodersConfig, ModelConfig
-from gblend.config.heads import FUSED, head_name, head_names
+from gblend.errors import InputError
 from gblend.networks.backbones.encoder import PretrainedEncoder
 from gblend.networks.batch_norm import exchanges_statistics
 from gblend.networks.encoders import DIMS, make_encoder
-from gblend.networks.fusion import LATE_FUSIONS, Concat, MidConcat, fused_head
+from gblend.networks.fusion import LATE_FUSIONS, Concat, MidConcat, fused_head, make_late_fusion
 from gblend.networks.resnet import Trunk
 from gblend.networks.resnet3d import last_stages
+from gblend.schemas.heads import FUSED, head_name, head_names
 
 PRETRAINED_SETTINGS = ("trained", "last_blocks", "learning_rate_factor", "size_px")
 """Settings in ``model.encoders`` that only pre-trained networks use."""
@@ -51,7 +52,7 @@ class BlendModel(nn.Module):
         ends: Per modality, layers between the encoder and the modality's head, where there are any.
 
     Raises:
-        ValueError: An encoder has no ``output_dim``, or a head has no encoder.
+        InputError: An encoder has no ``output_dim``, or a head has no encoder.
     """
 
     def __init__(
@@ -66,12 +67,12 @@ class BlendModel(nn.Module):
         super().__init__()
         for name, encoder in encoders.items():
             if not isinstance(getattr(encoder, "output_dim", None), int):
-                raise ValueError(
+                raise InputError(
                     f"the encoder of {name} needs an attribute output_dim, the length of its features (an int)"
                 )
         without_encoder = [name for name in heads if name != FUSED and name not in encoders]
         if without_encoder:
-            raise ValueError(
+            raise InputError(
                 f"head {without_encoder[0]} has no encoder; a head must have the name of an encoder "
                 f"({', '.join(encoders)}) or be called {FUSED}"
             )
@@ -221,7 +222,7 @@ class BlendModel(nn.Module):
     def branch(self, name: str) -> "BlendModel":
         """Return a deep copy of a branch. Training it does not change this network."""
         if name not in self.heads:
-            raise ValueError(f"there is no branch {name!r}; branches: {', '.join(self.branches)}")
+            raise InputError(f"there is no branch {name!r}; branches: {', '.join(self.branches)}")
         modalities = self.modalities if name == FUSED else (name,)
         branch = BlendModel(
             encoders={modality: copy.deepcopy(self.encoders[modality]) for modality in modalities},
@@ -309,15 +310,15 @@ def make_model(
             then made without their weights, so nothing is downloaded.
 
     Raises:
-        ValueError: There is no modality, one comes twice or has no encoder, weights do not fit, or the fusion is not
+        InputError: There is no modality, one comes twice or has no encoder, weights do not fit, or the fusion is not
             possible with these encoders.
     """
     if not modalities or len(set(modalities)) < len(modalities):
-        raise ValueError(f"a network needs at least one modality, each once, got {list(modalities)}")
+        raise InputError(f"a network needs at least one modality, each once, got {list(modalities)}")
     custom_shapes = shapes or {}
     reserved = [name for name in modalities if hasattr(nn.ModuleDict(), name)]
     if reserved:
-        raise ValueError(
+        raise InputError(
             f"torch has its own use for the name {reserved[0]!r}; give the modality another one "
             "(`gblend column --name`)"
         )
@@ -348,16 +349,16 @@ def make_model(
             )
         else:
             starts, ends = encoders, {}
-            fusion = LATE_FUSIONS[config.fusion]([encoder.output_dim for encoder in encoders.values()], config)
+            fusion = make_late_fusion([encoder.output_dim for encoder in encoders.values()], config)
         heads[FUSED] = fused_head(cast(int, fusion.output_dim), outputs, config)
     return BlendModel(encoders=starts, heads=heads, classes=per_task, fusion=fusion, ends=ends)
 
 
 def _require_used_settings(encoders: Mapping[str, nn.Module], config: ModelConfig) -> None:
-    """Raise ``ValueError`` if no encoder uses the settings of custom and pre-trained networks."""
+    """Raise `InputError` if no encoder uses the settings of custom and pre-trained networks."""
     unused = [name for name in config.encoders.paths() if name not in encoders]
     if unused:
-        raise ValueError(
+        raise InputError(
             f"model.encoders has a network for {', '.join(unused)}, and the run's modalities are "
             f"{', '.join(encoders)}; leave it out, or add the modality"
         )
@@ -365,18 +366,18 @@ def _require_used_settings(encoders: Mapping[str, nn.Module], config: ModelConfi
         name for name in PRETRAINED_SETTINGS if getattr(config.encoders, name) != getattr(EncodersConfig(), name)
     ]
     if changed and not config.encoders.pretrained():
-        raise ValueError(
+        raise InputError(
             f"model.encoders.{changed[0]} is for pre-trained encoders, and the run has none; leave it out, or name one "
             "with --model.encoders.rgb"
         )
     if config.encoders.size_px is not None and config.encoders.pretrained() == ("waveform",):
-        raise ValueError(
+        raise InputError(
             "model.encoders.size_px is for pre-trained encoders of frames, and the run has none; leave it out"
         )
     for dims, setting in ((3, "visual_weights"), (2, "audio_weights")):
         is_used = any(isinstance(encoder, Trunk) and DIMS[name] == dims for name, encoder in encoders.items())
         if getattr(config, setting) is not None and not is_used:
-            raise ValueError(
+            raise InputError(
                 f"model.{setting} are for a {dims}D trunk, and none of {', '.join(encoders)} has one; leave them out"
             )
 
@@ -386,7 +387,7 @@ def _require_trunks(encoders: Mapping[str, nn.Module]) -> dict[str, Trunk]:
     trunks = {name: encoder for name, encoder in encoders.items() if isinstance(encoder, Trunk)}
     others = [name for name in encoders if name not in trunks]
     if others:
-        raise ValueError(
+        raise InputError(
             f"fusion mid cuts trunks in two, and the encoder of {others[0]} is "
             f"{'pre-trained' if isinstance(encoders[others[0]], PretrainedEncoder) else 'a network of your own'}; "
             f"choose a fusion of vectors: {', '.join(LATE_FUSIONS)}"

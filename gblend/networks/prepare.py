@@ -9,6 +9,7 @@ import torch
 from torch import nn
 
 from gblend.config import ComputeConfig, TrainConfig
+from gblend.errors import InputError
 from gblend.networks.backbones.backbone import PatchLayer
 from gblend.networks.backbones.encoder import PretrainedEncoder
 from gblend.networks.batch_norm import exclude_from_compilation, sync_batch_norm
@@ -21,7 +22,7 @@ FAULTY_CUDNN = range(90800, 91500)
 
 
 def require_audio_rate(model: BlendModel, features: FeatureSpec) -> None:
-    """Raise ``ValueError`` unless the stored audio has the rate that the pre-trained encoder of the waveform reads."""
+    """Raise `InputError` unless the stored audio has the rate that the pre-trained encoder of the waveform reads."""
     for name, encoder in model.encoders.items():
         if isinstance(encoder, PretrainedEncoder) and encoder.sample_rate_hz is not None:
             features.waveform.require_rate(encoder.sample_rate_hz, encoder=f"model.encoders.{name}")
@@ -54,7 +55,7 @@ def prepare_cudnn(network: nn.Module, compute: ComputeConfig) -> None:
 
 
 def require_conv3d(version: int | None, *, torch_version: str) -> None:
-    """Raise ``ValueError`` if this version of cuDNN has faulty 3D convolutions. None: there is no cuDNN.
+    """Raise `InputError` if this version of cuDNN has faulty 3D convolutions. None: there is no cuDNN.
 
     >>> require_conv3d(91501, torch_version="2.10.0")
     >>> require_conv3d(91002, torch_version="2.8.0")
@@ -63,7 +64,7 @@ def require_conv3d(version: int | None, *, torch_version: str) -> None:
     """
     if version is not None and version in FAULTY_CUDNN:
         major, minor, patch = version // 10000, version // 100 % 100, version % 100
-        raise ValueError(
+        raise InputError(
             f"3D convolutions on a GPU are slow or wrong with cuDNN {major}.{minor}.{patch} (torch {torch_version}); "
             "install torch 2.11 or newer"
         )

@@ -15,6 +15,7 @@ from collections.abc import Mapping
 import torch
 from torch import Tensor
 
+from gblend.errors import InputError
 from gblend.networks.resnet import Trunk
 from gblend.storage.files import read_bytes
 
@@ -61,7 +62,7 @@ def load_pretrained(trunk: Trunk, path: str, *, modality: str = "rgb") -> None:
     problems = {"missing": missing, "unexpected": unexpected, "of another shape": misshapen}
     if any(problems.values()):
         description = "; ".join(f"{problem}: {_first_names(names)}" for problem, names in problems.items() if names)
-        raise ValueError(
+        raise InputError(
             f"the weights in {path} are of another network ({description}); model.visual_block, r2plus1d_middle, "
             "visual_ or audio_ depth, layers and width, and audio_stem must be those it was trained with"
         )
@@ -79,7 +80,7 @@ def _encoder_of_run(modality: str, state: Mapping[str, Tensor], path: str) -> di
     similar = {"rgb": "flow", "flow": "rgb"}.get(modality, "")
     chosen = next((name for name in (modality, similar) if name in encoders), None)
     if chosen is None:
-        raise ValueError(f"{path} has encoders of {', '.join(sorted(encoders))}, and none of {modality}")
+        raise InputError(f"{path} has encoders of {', '.join(sorted(encoders))}, and none of {modality}")
     prefix = f"encoders.{chosen}."
     return {name.removeprefix(prefix): values for name, values in state.items() if name.startswith(prefix)}
 
@@ -113,9 +114,9 @@ def _read(path: str) -> Mapping[str, Tensor]:
         raise
     except Exception as error:
         reason = str(error).strip().partition("\n")[0]
-        raise ValueError(f"{path} cannot be read as weights ({type(error).__name__}: {reason})") from error
+        raise InputError(f"{path} cannot be read as weights ({type(error).__name__}: {reason})") from error
     if not isinstance(state, Mapping) or not all(isinstance(value, Tensor) for value in state.values()):
-        raise ValueError(f"{path} holds no state dict: it must map names to tensors, got {type(state).__name__}")
+        raise InputError(f"{path} holds no state dict: it must map names to tensors, got {type(state).__name__}")
     return state
 
 

@@ -13,6 +13,8 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
+from gblend.errors import InputError
+
 BLOCKS: Mapping[int, tuple[int, ...]] = {
     18: (2, 2, 2, 2),
     34: (3, 4, 6, 3),
@@ -129,7 +131,7 @@ class Trunk(nn.Module):
 
     def _check_cut(self, stages: int) -> None:
         if not 1 <= stages < len(self.stages):
-            raise ValueError(
+            raise InputError(
                 f"a trunk of {len(self.stages)} stages cannot be cut after stage {stages}; model.mid_stages must leave "
                 "every trunk at least one stage on either side"
             )

@@ -14,10 +14,11 @@ from typing import Literal
 import numpy as np
 from jaxtyping import Float, Int
 
+from gblend.methods import label_of_row
 from gblend.report.page import INK, MUTED, Figure, name_rows, panel
 from gblend.results.table import ComparisonTable
-from gblend.results.text_format import capitalize, decimal, method_name, method_with_predictor
-from gblend.runs.finished_runs import Run, RunPredictions, load_predictions
+from gblend.results.text_format import capitalize, decimal, method_with_predictor
+from gblend.runs.finished_runs import FinishedRun, RunPredictions, load_predictions
 from gblend.scoring.metrics import rank_clips
 
 MOST_CLASSES = 20
@@ -63,7 +64,7 @@ class ClassGains:
 
 
 def load_gains(
-    runs: Sequence[Run], table: ComparisonTable, class_names: Sequence[str] | None, *, joint: str | None
+    runs: Sequence[FinishedRun], table: ComparisonTable, class_names: Sequence[str] | None, *, joint: str | None
 ) -> ClassGains | None:
     """Compare a joint method with the best single modality, for the task of the comparison table.
 
@@ -179,7 +180,7 @@ def _caption(gains: ClassGains) -> str:
     fewest = min(each.clips for each in gains.classes)
     joint = capitalize(method_with_predictor(gains.joint, gains.predictor))
     text = (
-        f"{joint}, compared with {method_name(gains.single)}, the best single modality. "
+        f"{joint}, compared with {label_of_row(gains.single)}, the best single modality. "
         f"Each dot is a run; the line is their mean. Of {len(gains.classes)} classes, "
         f"{len(gaining)} {'gains' if len(gaining) == 1 else 'gain'} and "
         f"{len(losing)} {'loses' if len(losing) == 1 else 'lose'}."

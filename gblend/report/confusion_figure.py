@@ -17,7 +17,7 @@ from matplotlib.patches import Rectangle
 from gblend.report.page import INK, MUTED, PAPER, WRONG, Figure, panel
 from gblend.results.table import ComparisonTable
 from gblend.results.text_format import capitalize, decimal, method_with_predictor, verb_form
-from gblend.runs.finished_runs import Run, load_predictions
+from gblend.runs.finished_runs import FinishedRun, load_predictions
 
 MOST_CLASSES = 20
 """At most this many classes are shown."""
@@ -78,7 +78,7 @@ class ShownClasses:
 
 
 def load_confusion(
-    runs: Sequence[Run], table: ComparisonTable, class_names: Sequence[str] | None, *, method: str | None
+    runs: Sequence[FinishedRun], table: ComparisonTable, class_names: Sequence[str] | None, *, method: str | None
 ) -> Confusion | None:
     """Compute the confusion matrix of a method. None for a multi-label task, or if no predictions were stored.
 

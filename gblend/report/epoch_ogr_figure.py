@@ -19,7 +19,7 @@ from gblend.ogr import RELATIVE_TOLERANCE, overfitting_to_generalization_ratio, 
 from gblend.report.figures import PAIR_PX, all_heads, compared_curves
 from gblend.report.page import MUTED, PAPER, Figure, head_ink, panel
 from gblend.results.method_runs import LossCurve, group_runs, loss_curves, task_keys
-from gblend.runs.finished_runs import Run
+from gblend.runs.finished_runs import FinishedRun
 
 DRAWN_OGR = (1e-2, 1e2)
 """Smallest and largest OGR on the axis. Values outside only say that O or G was almost 0, and are drawn at its ends."""
@@ -83,7 +83,7 @@ def epoch_ratios(curve: LossCurve) -> EpochRatios:
         )
 
 
-def epoch_figure(runs: Sequence[Run]) -> Figure:
+def epoch_figure(runs: Sequence[FinishedRun]) -> Figure:
     """Draw two panels per method and task: the OGR of every epoch on a log axis, and O against G over training.
 
     All methods share the scales.
@@ -109,7 +109,7 @@ def epoch_figure(runs: Sequence[Run]) -> Figure:
     return Figure(panels=tuple(panels), caption=_caption(runs))
 
 
-def _caption(runs: Sequence[Run]) -> str:
+def _caption(runs: Sequence[FinishedRun]) -> str:
     """Explain the panels, and name for every head the first epoch that was not worth its cost."""
     text = (
         "OGR per epoch is Eq. 3 between one measured epoch and the next, on a log axis. An open mark means that the "

@@ -11,8 +11,7 @@ from collections.abc import Sequence
 import numpy as np
 from matplotlib.ticker import MaxNLocator
 
-from gblend.config.heads import FUSED, branches_of
-from gblend.config.methods import ENSEMBLES, method_of
+from gblend.methods import Naive, label_of_row, method_of_row, modality_of_row
 from gblend.report.page import PAPER, Figure, head_ink, panel
 from gblend.results.method_runs import (
     LossCurve,
@@ -23,8 +22,9 @@ from gblend.results.method_runs import (
     runs_by_method,
     task_keys,
 )
-from gblend.results.text_format import decimal, head_order, method_name
-from gblend.runs.finished_runs import Run
+from gblend.results.text_format import decimal, head_order
+from gblend.runs.finished_runs import FinishedRun
+from gblend.schemas.heads import FUSED, branches_of
 
 PANEL_PX = (300, 220)
 """Width and height of a panel."""
@@ -33,16 +33,16 @@ PAIR_PX = (400, 230)
 """Width and height of a panel in figures with two panels per method, which stand side by side on a wide page."""
 
 
-def all_heads(runs: Sequence[Run]) -> tuple[str, ...]:
+def all_heads(runs: Sequence[FinishedRun]) -> tuple[str, ...]:
     """Return all branches that were trained. The position of a branch decides its colour.
 
     The comparison table has the same heads in the same order, and predictors after them.
     """
-    trained = (run.result.heads for run in runs if method_of(run.result.method) not in ENSEMBLES)
+    trained = (run.result.heads for run in runs if not method_of_row(run.result.method).is_ensemble)
     return head_order(branches_of(head for heads in trained for head in heads))
 
 
-def loss_figure(runs: Sequence[Run]) -> Figure:
+def loss_figure(runs: Sequence[FinishedRun]) -> Figure:
     """Draw the training loss (dashed) and the held-out loss (solid) of every head, with one panel per method.
 
     The panels of a task have the same scale.
@@ -91,7 +91,7 @@ def _loss_limits(curves: Sequence[LossCurve]) -> tuple[float, float, bool]:
     return 0.0, 1.05 * max(high, 1e-3), float(losses.max()) > ceiling
 
 
-def compared_curves(runs: Sequence[Run], task: str = "") -> tuple[str, dict[str, LossCurve]]:
+def compared_curves(runs: Sequence[FinishedRun], task: str = "") -> tuple[str, dict[str, LossCurve]]:
     """Return the loss curves that show best how each head overfits by itself, and the start of a sentence about them.
 
     These are the curves of single modalities and, with them, of the fused head after naive training. If no modality was
@@ -99,12 +99,12 @@ def compared_curves(runs: Sequence[Run], task: str = "") -> tuple[str, dict[str,
     """
     by_method = runs_by_method(runs)
     alone = {
-        method.removeprefix("uni:"): loss_curves(of_method, task)
+        modality_of_row(method): loss_curves(of_method, task)
         for method, of_method in by_method.items()
-        if method.startswith("uni:")
+        if modality_of_row(method)
     }
     curves = {head: of_method[head] for head, of_method in alone.items() if head in of_method}
-    naive = loss_curves(by_method.get("naive", []), task).get(FUSED)
+    naive = loss_curves(by_method.get(Naive().name, []), task).get(FUSED)
     if curves and naive is not None:
         start, curves = "trained alone (the fused head by naive training)", {**curves, FUSED: naive}
     elif curves:
@@ -112,17 +112,17 @@ def compared_curves(runs: Sequence[Run], task: str = "") -> tuple[str, dict[str,
     else:
         of_methods = ((method, loss_curves(of_method, task)) for method, of_method in by_method.items())
         method, curves = next(((method, of_method) for method, of_method in of_methods if of_method), ("", {}))
-        start = f"in {method_name(method)}"
+        start = f"in {label_of_row(method)}"
     start = f"For {task}, {start}" if task else start[0].upper() + start[1:]
     return start, curves
 
 
-def _loss_caption(runs: Sequence[Run]) -> str:
+def _loss_caption(runs: Sequence[FinishedRun]) -> str:
     key = "Dashed lines are training clips, solid lines held-out clips. The circle is the lowest held-out loss."
     return " ".join([key, *filter(None, (_gap_text(runs, task) for task in task_keys(runs)))])
 
 
-def _gap_text(runs: Sequence[Run], task: str) -> str:
+def _gap_text(runs: Sequence[FinishedRun], task: str) -> str:
     (start, curves), unit = compared_curves(runs, task), loss_unit(runs, task)
     finite = [(curve, head) for head, curve in curves.items() if math.isfinite(curve.gap)]
     by_gap = sorted(finite, key=lambda item: item[0].gap)
@@ -140,7 +140,7 @@ def _gap_text(runs: Sequence[Run], task: str) -> str:
     return f"{gap} is widest for {widest_head} ({details}) and narrowest for {narrowest_head} ({narrowest.gap:.2f})."
 
 
-def weights_figure(runs: Sequence[Run]) -> Figure:
+def weights_figure(runs: Sequence[FinishedRun]) -> Figure:
     """Draw the mean loss weights as stacked bars, one per super-epoch and as wide as it is long."""
     heads = all_heads(runs)
     panels = []
@@ -179,7 +179,7 @@ def weights_figure(runs: Sequence[Run]) -> Figure:
     return Figure(panels=tuple(panels), caption=_weights_caption(runs))
 
 
-def _weights_caption(runs: Sequence[Run]) -> str:
+def _weights_caption(runs: Sequence[FinishedRun]) -> str:
     parts = ["Weight = (G / O²) / Σ (G / O²) (Eq. 5-6, Proposition 1), so the weights sum to 1."]
     for group, periods in estimated_groups(runs):
         first, last = (max(period.heads, key=lambda head: head.weight.mean) for period in (periods[0], periods[-1]))

@@ -11,13 +11,13 @@ import numpy as np
 from matplotlib.axes import Axes
 from matplotlib.ticker import MaxNLocator
 
-from gblend.config.heads import FUSED
 from gblend.report.figures import PAIR_PX, all_heads
 from gblend.report.page import INK, MUTED, PAPER, Figure, head_ink, panel
 from gblend.results.method_runs import HeadEstimate, SuperEpoch, estimated_groups
 from gblend.results.noise import Spread
 from gblend.results.text_format import head_order, join_words, ogr_text
-from gblend.runs.finished_runs import Run
+from gblend.runs.finished_runs import FinishedRun
+from gblend.schemas.heads import FUSED
 
 ISO_OGR = (0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 20.0)
 """OGRs for which the plane may have a line."""
@@ -26,7 +26,7 @@ Limits = tuple[tuple[float, float], tuple[float, float]]
 """Lower and upper end of the G axis, then of the O axis."""
 
 
-def ogr_figure(runs: Sequence[Run]) -> Figure:
+def ogr_figure(runs: Sequence[FinishedRun]) -> Figure:
     """Draw two panels per method that estimated weights: OGR of every head, and O against G.
 
     With one estimate, the OGRs are bars; with several, lines over the epochs.
@@ -196,7 +196,7 @@ def _draw_iso_lines(axes: Axes, limits: Limits) -> None:
         )
 
 
-def _caption(runs: Sequence[Run]) -> str:
+def _caption(runs: Sequence[FinishedRun]) -> str:
     """Explain the figure with the OGRs, and say how much faster one modality overfits than another.
 
     The numbers are those of the first estimate of each method.

@@ -28,8 +28,8 @@ from markupsafe import Markup
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure as Canvas
 
-from gblend.config.heads import FUSED
 from gblend.config.settings import flatten_settings
+from gblend.schemas.heads import FUSED
 from gblend.storage.files import write_bytes
 
 INK, MUTED, RULE, PAPER, WRONG = "#010101", "#010102", "#010103", "#010104", "#010105"

@@ -5,8 +5,8 @@ from typing import Any
 
 from markupsafe import Markup
 
-from gblend.config.heads import tasks_by_key
 from gblend.data.dataset_summary import DatasetSummary
+from gblend.methods import label_of_row
 from gblend.report.class_figure import class_figure, load_gains
 from gblend.report.confusion_figure import confusion_figure, load_confusion
 from gblend.report.epoch_ogr_figure import epoch_figure
@@ -17,24 +17,18 @@ from gblend.report.page import Section, figure_section, setting_texts, settings,
 from gblend.report.sample_clips import SampleClip, SamplePredictions, animation, logmel_svg, right_counts
 from gblend.report.score_figures import accuracy_figure, advice_caption, advice_figure
 from gblend.results.advice import best_joint_method, best_method
-from gblend.results.comparison import NEXT_STEPS, Comparison
+from gblend.results.comparison import NEXT_STEPS, ComparisonResult
 from gblend.results.method_runs import estimated_groups
 from gblend.results.table import ComparisonTable
 from gblend.results.table_columns import Column, comparison_columns, predictor_columns, same_seeds
-from gblend.results.text_format import (
-    PREDICTOR_MEANINGS,
-    PREDICTOR_NAMES,
-    decimal,
-    method_name,
-    ogr_text,
-    seeds_text,
-)
+from gblend.results.text_format import PREDICTOR_MEANINGS, PREDICTOR_NAMES, decimal, ogr_text, seeds_text
 from gblend.runs.finished_runs import stored_inputs
+from gblend.schemas.heads import tasks_by_key
 from gblend.scoring.head_metrics import ACCURACY, metric_text
 
 
 def write_report(
-    comparison: Comparison,
+    comparison: ComparisonResult,
     *,
     out: str,
     title: str,
@@ -69,7 +63,7 @@ def write_report(
         joint_predictor=PREDICTOR_NAMES[table.joint_predictor],
         predictors=PREDICTOR_MEANINGS,
         tables=[(table, _column_groups(table)) for table in comparison.tables],
-        method_name=method_name,
+        label_of_row=label_of_row,
         predictor_tables=[
             (table, [row.method for row in rows], predictor_columns(rows))
             for table, rows in zip(comparison.tables, comparison.predictors, strict=True)
@@ -110,7 +104,7 @@ def _column_groups(table: ComparisonTable) -> list[tuple[str, list[Column]]]:
     return [(title, of_group) for title, of_group in groups if of_group]
 
 
-def _figures(comparison: Comparison, summary: DatasetSummary | None) -> dict[str, Section]:
+def _figures(comparison: ComparisonResult, summary: DatasetSummary | None) -> dict[str, Section]:
     runs, tables, main = comparison.runs, comparison.tables, comparison.table
     heads, wide = all_heads(runs), "panels wide"
     # The classes of the dataset may have changed since the runs, or between them.
@@ -143,7 +137,7 @@ def _figures(comparison: Comparison, summary: DatasetSummary | None) -> dict[str
     }
 
 
-def _subtitle(comparison: Comparison, summary: DatasetSummary | None) -> str:
+def _subtitle(comparison: ComparisonResult, summary: DatasetSummary | None) -> str:
     runs, table = comparison.runs, comparison.table
     methods, seeds = len(table.rows), sorted({run.result.seed for run in runs})
     epochs = sorted({run.result.epochs for run in runs})

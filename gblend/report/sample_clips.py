@@ -22,20 +22,20 @@ from jaxtyping import Float32, UInt8
 from PIL import Image
 
 from gblend.config import InputConfig
-from gblend.config.heads import head_name, tasks_by_key
-from gblend.config.methods import ENSEMBLES, method_of
 from gblend.data.choose_window import choose_window
 from gblend.data.clip_index import ClipIndex, resolve_modalities
 from gblend.data.inputs import cut_window, flow_to_pixels, window_spec
 from gblend.data.shard_reader import ClipReader
 from gblend.data.split import open_split
 from gblend.data.stored_clip import StoredClip
+from gblend.methods import method_of_row
 from gblend.report.page import panel
 from gblend.results.advice import best_method
-from gblend.results.comparison import Comparison
-from gblend.runs.finished_runs import Run, predictions_of
-from gblend.runs.run_files import HOLDOUT_FILE, OUTPUTS_FILE
+from gblend.results.comparison import ComparisonResult
+from gblend.runs.finished_runs import FinishedRun, predictions_of
 from gblend.schemas import DatasetInfo, Task
+from gblend.schemas.heads import head_name, tasks_by_key
+from gblend.schemas.run import HOLDOUT_FILE, OUTPUTS_FILE
 from gblend.schemas.task import class_names
 from gblend.scoring.head_outputs import HELDOUT, HeadOutputs, load_outputs
 from gblend.storage.dataset_files import read_dataset_info
@@ -196,18 +196,18 @@ class SamplePredictions:
     """Ids of the sample clips that the run was trained on."""
 
 
-def predicting_run(comparison: Comparison) -> Run | None:
+def predicting_run(comparison: ComparisonResult) -> FinishedRun | None:
     """Choose the run whose predictions are shown: the first seed of the best method.
 
     If that is an ensemble or missing, any run that trained a network can be chosen.
     """
     method = best_method(comparison.table)
-    networks = [run for run in comparison.runs if method_of(run.result.method) not in ENSEMBLES]
+    networks = [run for run in comparison.runs if not method_of_row(run.result.method).is_ensemble]
     candidates = [run for run in networks if run.result.method == method] or networks
     return min(candidates, key=lambda run: run.result.seed, default=None)
 
 
-def load_predictions(run: Run, data: str, samples: Sequence[SampleClip]) -> SamplePredictions:
+def load_predictions(run: FinishedRun, data: str, samples: Sequence[SampleClip]) -> SamplePredictions:
     """Read the stored predictions of a run for the sample clips, which come from the dataset ``data``."""
     info = read_dataset_info(data)
     modalities = resolve_modalities(info, tuple(run.config.get("modalities") or ()))
@@ -247,7 +247,7 @@ def load_predictions(run: Run, data: str, samples: Sequence[SampleClip]) -> Samp
 
 
 def _log_probs(
-    run: Run, outputs: HeadOutputs, task: str, positions: Mapping[str, int]
+    run: FinishedRun, outputs: HeadOutputs, task: str, positions: Mapping[str, int]
 ) -> dict[str, dict[str, np.ndarray]]:
     """Return the log-probabilities of each clip, per head and for the predictor that the run is scored by."""
     outputs = outputs.take(list(positions.values()))

@@ -5,11 +5,12 @@ from collections.abc import Sequence
 
 from matplotlib.ticker import MaxNLocator
 
-from gblend.config.heads import FUSED
+from gblend.methods import label_of_row
 from gblend.report.page import INK, MUTED, PAPER, Figure, head_ink, name_rows, panel
 from gblend.results.advice import Advice
 from gblend.results.table import ComparisonTable, MethodRow
-from gblend.results.text_format import decimal, method_name
+from gblend.results.text_format import decimal
+from gblend.schemas.heads import FUSED
 
 ROW_PX, WIDTH_PX = 26, 350
 """Height of a row and width of the figure, so that it fits a phone. On wider pages, it is enlarged."""
@@ -102,7 +103,7 @@ def _caption(table: ComparisonTable) -> str:
     text = "Each dot is a run; the bar is their mean."
     if not table.best_single:
         return text
-    line = f"The dashed line is {method_name(table.best_single)}, the best single modality."
+    line = f"The dashed line is {label_of_row(table.best_single)}, the best single modality."
     return f"{text} {line} {_inside_joint(table)}".rstrip()
 
 
@@ -118,6 +119,6 @@ def _inside_joint(table: ComparisonTable) -> str:
         return ""
     mean, method = max(reached)
     return (
-        f"Inside joint networks, the {best.primary} head reaches {decimal(mean)} at most ({method_name(method)}); "
+        f"Inside joint networks, the {best.primary} head reaches {decimal(mean)} at most ({label_of_row(method)}); "
         f"trained alone, it reaches {decimal(alone.mean)}."
     )

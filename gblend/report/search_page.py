@@ -6,6 +6,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from gblend.methods import label_of_row
 from gblend.report.figures import all_heads, weights_figure
 from gblend.report.page import Figure, figure_section, settings, versions, write_page
 from gblend.report.trial_figures import (
@@ -19,8 +20,8 @@ from gblend.report.trial_figures import (
 )
 from gblend.results.table import ComparisonTable
 from gblend.results.table_columns import Group, comparison_columns
-from gblend.results.text_format import decimal, method_name, seeds_text, with_sd
-from gblend.runs.finished_runs import Run
+from gblend.results.text_format import decimal, seeds_text, with_sd
+from gblend.runs.finished_runs import FinishedRun
 from gblend.scoring.head_metrics import metric_text
 from gblend.search.final_comparison import EQUAL, PAPER_SCHEDULE, WINNER
 from gblend.search.trial_results import Trial, best_trial, pareto_trials
@@ -38,7 +39,7 @@ IMPORTANCE = (
 )
 COST = "Finished trials. Numbered ones are not beaten by any other trial at the same or a lower cost."
 FINAL_COLUMNS: tuple[Group, ...] = ("heads", "metrics", "differences", "cost", "repeats")
-BASELINES = {PAPER_SCHEDULE: "the paper's schedule (10, 5)", EQUAL: method_name(EQUAL)}
+BASELINES = {PAPER_SCHEDULE: "the paper's schedule (10, 5)", EQUAL: label_of_row(EQUAL)}
 """Baselines of the winner, with their names in a sentence."""
 WEIGHTS = "Loss weights of the best trial, after each estimate."
 
@@ -49,7 +50,7 @@ def write_search_page(
     out: str,
     title: str,
     tables: Sequence[ComparisonTable],
-    best_run: Run | None,
+    best_run: FinishedRun | None,
     shares: Mapping[str, float],
     why_no_shares: str,
     config: Mapping[str, Any],

@@ -9,26 +9,15 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from gblend.config.methods import ENSEMBLES, ESTIMATORS, method_of
 from gblend.estimation.estimate_weights import MIN_CLIPS
+from gblend.methods import label_of_row, method_of_row, modality_of_row
+from gblend.methods.planning import PREFERRED
+from gblend.results.comparison_table import EQUAL, NAIVE
 from gblend.results.noise import LARGEST_DIFFERENCE, Guess
 from gblend.results.table import ComparisonTable, MethodRow
-from gblend.results.text_format import (
-    METHOD_MEANINGS,
-    capitalize,
-    decimal,
-    join_words,
-    method_name,
-    seeds_text,
-    verb_form,
-)
+from gblend.results.text_format import capitalize, decimal, join_words, seeds_text, verb_form
+from gblend.schemas.run import BEST_HEAD, STACK
 from gblend.scoring.head_metrics import ACCURACY, BALANCED_ACCURACY
-from gblend.scoring.records import BEST_HEAD, STACK
-
-PREFERRED = ("pretrain+equal", "pretrain", "equal")
-"""Methods to recommend where val cannot tell, the first one that was trained. The first has the best mean accuracy of
-all networks over the datasets of ``docs/method.md``, and is ahead after few epochs. With few seeds and clips, the best
-network on val is often not the best one elsewhere."""
 
 STANDARD_ERRORS = 1.96
 """The 95 % noise in standard errors. With few seeds it is more, so the preferred method is kept a little longer."""
@@ -111,8 +100,8 @@ def advise(table: ComparisonTable, guess: Guess | None) -> Advice:
     else:
         reaches = verb_form(best.method, "reaches", "reach")
         above = "" if guess is None else f", above guessing ({decimal(guess.score)})"
-        sentence = f"{capitalize(method_name(best.method))} {reaches} {_score_text(table, best)}{above}."
-        method = best.method if len(table.rows) == 1 and method_of(best.method) not in ENSEMBLES else None
+        sentence = f"{capitalize(label_of_row(best.method))} {reaches} {_score_text(table, best)}{above}."
+        method = best.method if len(table.rows) == 1 and not method_of_row(best.method).is_ensemble else None
         if len(scored) > 1 and not any(math.isfinite(row.val_score) for row in scored):
             explanation = "No network is recommended, because the choice is made on val, and no clip there has a label."
     why = [] if method is None or chosen is None else [_why(table, chosen), LONGER, _blending(table)]
@@ -136,7 +125,7 @@ def _nothing_learned(
     if found and balanced[found] > guess.balanced_limit:
         sentence = (
             "By accuracy, no network is clearly better than naming the most frequent class for every clip "
-            f"({decimal(guess.score)}). But {method_name(found)} {verb_form(found, 'tells', 'tell')} the classes "
+            f"({decimal(guess.score)}). But {label_of_row(found)} {verb_form(found, 'tells', 'tell')} the classes "
             f"apart: {decimal(balanced[found])} balanced accuracy."
         )
         return sentence, "To compare by that, repeat the command with --measure-by balanced-accuracy."
@@ -168,9 +157,9 @@ def best_method(table: ComparisonTable) -> str | None:
 def best_joint_method(table: ComparisonTable) -> str | None:
     """Return `best_method` or, if that is a single modality, the joint method with the highest mean score on val."""
     method = best_method(table)
-    if method is not None and not method.startswith("uni:"):
+    if method is not None and not modality_of_row(method):
         return method
-    joint = [row for row in table.rows if not row.method.startswith("uni:") and math.isfinite(row.val_score)]
+    joint = [row for row in table.rows if not modality_of_row(row.method) and math.isfinite(row.val_score)]
     return max(joint, key=lambda row: row.val_score).method if joint else None
 
 
@@ -193,7 +182,7 @@ def _choose(table: ComparisonTable) -> MethodRow | None:
     needed = noise if noise is None or table.val_noise is None else noise / STANDARD_ERRORS
     if needed is not None and best.val_score - preferred.val_score > needed:
         return best
-    single = _best([row for row in networks if row.method.startswith("uni:")])
+    single = _best([row for row in networks if modality_of_row(row.method)])
     return single if single is not None and single.val_score > preferred.val_score else preferred
 
 
@@ -205,7 +194,7 @@ def _cheaper(table: ComparisonTable, chosen: MethodRow) -> list[MethodRow]:
     noise = table.known_val_noise
     near = [] if noise is None else [r for r in table.networks if chosen.val_score - r.val_score <= noise]
     cheap = [row for row in near if row.branch_epochs < chosen.branch_epochs]
-    single = [row for row in cheap if row.method.startswith("uni:")]
+    single = [row for row in cheap if modality_of_row(row.method)]
     return [row for row in (_best([row for row in cheap if row not in single]), _best(single)) if row is not None]
 
 
@@ -222,8 +211,8 @@ def _recommendation(table: ComparisonTable, chosen: MethodRow, guess: Guess | No
     """Describe what to use, how good it is, and how it compares with the baselines."""
     single = "the best single modality that all clips have" if _on_fewer_clips(table) else "the best single modality"
     baselines = (
-        ("best single", single, (table.best_single or "").removeprefix("uni:")),
-        ("naive", method_name("naive"), ""),
+        ("best single", single, modality_of_row(table.best_single or "")),
+        (NAIVE, label_of_row(NAIVE), ""),
     )
     parts = [
         _comparison(table, text, detail, difference.mean)
@@ -236,10 +225,10 @@ def _recommendation(table: ComparisonTable, chosen: MethodRow, guess: Guess | No
     if parts and table.noise is None:
         doubts.append(f"one {table.repeat} cannot show whether that is chance")
     if table.heldout_clips < MIN_CLIPS and (
-        method_of(chosen.method) in ESTIMATORS or chosen.primary in (STACK, BEST_HEAD)
+        method_of_row(chosen.method).estimates_weights or chosen.primary in (STACK, BEST_HEAD)
     ):
         doubts.append(f"only {table.heldout_clips} held-out clips decided how much each of its heads counts")
-    use = f"Use {method_name(chosen.method)}: {_score_text(table, chosen)}"
+    use = f"Use {label_of_row(chosen.method)}: {_score_text(table, chosen)}"
     return "; ".join([", ".join([use, *([join_words(parts)] if parts else [])]), *doubts]) + "."
 
 
@@ -270,10 +259,10 @@ def _shown_scores(table: ComparisonTable, chosen: MethodRow, method: str | None)
     def clips_of(row: MethodRow) -> tuple[int, int]:
         return row.fold_clips, row.clips[table.split]
 
-    methods = dict.fromkeys([chosen.method, "equal", "naive", table.best_single or ""])
+    methods = dict.fromkeys([chosen.method, EQUAL, NAIVE, table.best_single or ""])
     rows = [row for name in methods if (row := table.row(name)) is not None and clips_of(row) == clips_of(chosen)]
     return tuple(
-        ShownScore(name=method_name(row.method), value=table.score(row), recommended=row.method == method)
+        ShownScore(name=label_of_row(row.method), value=table.score(row), recommended=row.method == method)
         for row in rows
         if math.isfinite(table.score(row))
     )
@@ -282,22 +271,22 @@ def _shown_scores(table: ComparisonTable, chosen: MethodRow, method: str | None)
 def _on_fewer_clips(table: ComparisonTable) -> MethodRow | None:
     """Return the best of the single modalities that beat ``best_single``, but on fewer clips: those that have them."""
     best = table.row(table.best_single or "")
-    single = [row for row in table.rows if row.method.startswith("uni:") and math.isfinite(table.score(row))]
+    single = [row for row in table.rows if modality_of_row(row.method) and math.isfinite(table.score(row))]
     above = [row for row in single if best is not None and table.score(row) > table.score(best)]
     return max(above, key=table.score, default=None)
 
 
 def _explanations(table: ComparisonTable, chosen: MethodRow, guess: Guess | None) -> list[str]:
     """Explain the recommended method, scores above its own, and guessing."""
-    meaning = METHOD_MEANINGS.get(method_of(chosen.method))
-    sentences = [f"{capitalize(method_name(chosen.method))}: {meaning}."] if meaning else []
+    meaning = method_of_row(chosen.method).description
+    sentences = [f"{capitalize(label_of_row(chosen.method))}: {meaning}."] if meaning else []
     compared = _shown_scores(table, chosen, chosen.method)
     if table.split == "test" and any(shown.value > table.score(chosen) for shown in compared):
         sentences.append("The choice is made on the validation clips; on the test clips, another network is ahead.")
     if (other := _on_fewer_clips(table)) is not None:
-        sentences.append(f"{capitalize(method_name(other.method))} reaches {_score_text(table, other)}.")
-    single = [row for row in table.rows if row.method.startswith("uni:")]
-    if only_guess := [method_name(row.method) for row in single if not _beats_guessing(table, row, guess)]:
+        sentences.append(f"{capitalize(label_of_row(other.method))} reaches {_score_text(table, other)}.")
+    single = [row for row in table.rows if modality_of_row(row.method)]
+    if only_guess := [label_of_row(row.method) for row in single if not _beats_guessing(table, row, guess)]:
         sentences.append(f"{join_words(only_guess)} may be no better than guessing.")
     if guess is not None and table.metric == ACCURACY:
         named = "class" if len(table.scored_tasks) == 1 else "combination of classes"
@@ -313,30 +302,30 @@ def _why(table: ComparisonTable, chosen: MethodRow) -> str:
     gap = best.val_score - chosen.val_score
     if gap > 0:
         text = (
-            f"On the validation clips, {method_name(best.method)} {verb_form(best.method, 'is', 'are')} {decimal(gap)} "
-            "better, which may be chance"
+            f"On the validation clips, {label_of_row(best.method)} {verb_form(best.method, 'is', 'are')} "
+            f"{decimal(gap)} better, which may be chance"
         )
         if chosen.method == PREFERRED[0]:
             text += f". On average over datasets, {PREFERRED[0]} does better (docs/method.md)"
     if others := _cheaper(table, chosen):
         text += (
-            f". Perhaps as good, with fewer epochs in all: {join_words([method_name(row.method) for row in others])}"
+            f". Perhaps as good, with fewer epochs in all: {join_words([label_of_row(row.method) for row in others])}"
         )
     left_out: dict[str, list[str]] = {}
     for row in table.rows:
         if row not in comparable:
             is_scored = math.isfinite(row.val_score) and math.isfinite(table.score(row))
             reason = "scored on fewer clips" if is_scored else f"a {table.repeat} has no score"
-            left_out.setdefault(reason, []).append(method_name(row.method))
+            left_out.setdefault(reason, []).append(label_of_row(row.method))
     not_compared = [f" Not compared, because {reason}: {join_words(names)}." for reason, names in left_out.items()]
     return f"{text}.{''.join(not_compared)}"
 
 
 def _blending(table: ComparisonTable) -> str:
     """Report whether the loss weights that Gradient-Blending estimates were worth their cost."""
-    equal, parts, gains = table.row("equal"), [], []
+    equal, parts, gains = table.row(EQUAL), [], []
     for row in table.rows:
-        difference = row.differences.get("equal") if method_of(row.method) in ESTIMATORS else None
+        difference = row.differences.get(EQUAL) if method_of_row(row.method).estimates_weights else None
         if equal is None or difference is None or not math.isfinite(difference.mean):
             continue
         times = decimal(row.branch_epochs / equal.branch_epochs, 1)

@@ -9,7 +9,6 @@ from typing import Any
 
 import numpy as np
 
-from gblend.config.heads import branch_of, task_key_of
 from gblend.results.advice import LONGER, Advice, advise
 from gblend.results.comparison_table import comparison_tables
 from gblend.results.noise import Guess, guess
@@ -18,12 +17,12 @@ from gblend.results.run_notes import divergence, has_diverged, has_stopped_impro
 from gblend.results.table import ComparisonTable
 from gblend.results.table_columns import table_to_text
 from gblend.results.text_format import decimal, wrapped
-from gblend.runs.finished_runs import Run
-from gblend.runs.run_files import OUTPUTS_FILE
+from gblend.runs.finished_runs import FinishedRun
+from gblend.schemas.heads import branch_of, task_key_of
+from gblend.schemas.run import OUTPUTS_FILE, HeadScore, RunResult, ScoresBySplit
 from gblend.scoring.compared_by import change_scores
 from gblend.scoring.head_metrics import ACCURACY, BALANCED_ACCURACY, F1
 from gblend.scoring.head_outputs import HeadOutputs, load_outputs
-from gblend.scoring.records import HeadScore, RunResult, ScoresBySplit
 from gblend.storage.documents import to_json
 from gblend.storage.files import exists
 
@@ -35,10 +34,10 @@ BAR_COLUMNS = 40
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Comparison:
+class ComparisonResult:
     """What finished runs say."""
 
-    runs: tuple[Run, ...]
+    runs: tuple[FinishedRun, ...]
     tables: tuple[ComparisonTable, ...]
     """The main table, and with several tasks one table for each task after it."""
     predictors: tuple[tuple[PredictorRow, ...], ...]
@@ -53,7 +52,7 @@ class Comparison:
         """The main table."""
         return self.tables[0]
 
-    def run_of(self, method: str | None) -> Run | None:
+    def run_of(self, method: str | None) -> FinishedRun | None:
         """Return the first run of a method, or None."""
         return next((run for run in self.runs if run.result.method == method), None)
 
@@ -86,7 +85,7 @@ class Comparison:
         }
 
 
-def compare_runs(runs: Sequence[Run]) -> Comparison:
+def compare_runs(runs: Sequence[FinishedRun]) -> ComparisonResult:
     """Compare finished runs, or describe a single one."""
     results = without_empty_folds([run.result for run in runs])
     tables = comparison_tables(results)
@@ -101,7 +100,7 @@ def compare_runs(runs: Sequence[Run]) -> Comparison:
         advice = replace(advice, reasons=(*advice.reasons, *filter(None, [left])))
     if trained and all(map(has_stopped_improving, trained)):  # More epochs would not have helped.
         advice = replace(advice, reasons=tuple(reason for reason in advice.reasons if reason != LONGER))
-    return Comparison(
+    return ComparisonResult(
         runs=tuple(runs),
         tables=tables,
         predictors=tuple(predictor_rows(results, table) for table in tables),
@@ -143,7 +142,7 @@ def _lacks_classes(heads: Mapping[str, HeadScore], name: str) -> bool:
     return all(score.lacks_classes for score in by_task or [heads[name]])
 
 
-def guess_of(runs: Sequence[Run], table: ComparisonTable) -> Guess | None:
+def guess_of(runs: Sequence[FinishedRun], table: ComparisonTable) -> Guess | None:
     """Return what guessing reaches on the clips of the table's split.
 
     None if a multi-label task is averaged with others, and if no run has stored labels that can be scored. Folds whose

@@ -11,15 +11,19 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from gblend.config.heads import FUSED, branches_of, heads_by_task, select_task
+from gblend.errors import InputError
+from gblend.methods import Equal, Naive, method_order, modality_of_row
 from gblend.results.noise import Spread, clip_noise, seed_noise, spread, total_noise
 from gblend.results.table import ComparisonTable, Difference, MethodRow
-from gblend.results.text_format import head_order, method_order
+from gblend.results.text_format import head_order
+from gblend.schemas.heads import FUSED, branches_of, heads_by_task, select_task
+from gblend.schemas.run import HeadScore, RunResult
 from gblend.scoring.compared_by import with_metric
 from gblend.scoring.head_metrics import ACCURACY, MEAN_OF_TASKS
-from gblend.scoring.records import HeadScore, RunResult
 
-BASELINES = ("naive", "equal", "best single")
+NAIVE, EQUAL = Naive().name, Equal().name
+
+BASELINES = (NAIVE, EQUAL, "best single")
 """Every method is compared with these. ``best single`` is the best single modality."""
 
 RunsBySeed = Mapping[int, RunResult]
@@ -37,10 +41,10 @@ def comparison_table(results: Sequence[RunResult], task: str = "", *, also_again
     ``also_against`` is a method that serves as a baseline besides `BASELINES`.
     """
     if not results:
-        raise ValueError("no run to compare; give at least one finished run")
+        raise InputError("no run to compare; give at least one finished run")
     predictors = sorted({result.predict_by for result in results if len(branches_of(result.heads)) > 1})
     if len(predictors) > 1:
-        raise ValueError(
+        raise InputError(
             f"the runs are scored by different predictors ({', '.join(predictors)}); choose one with --predict-by"
         )
     tasks = _task_names(results)
@@ -48,7 +52,7 @@ def comparison_table(results: Sequence[RunResult], task: str = "", *, also_again
     runs = _by_method(results)
     split = "test" if any("test" in result.scores for result in results) else "val"
     best_single = _best_single_modality(runs, split)
-    baselines = {name: name for name in ("naive", "equal", also_against) if name}
+    baselines = {name: name for name in (NAIVE, EQUAL, also_against) if name}
     if best_single:
         baselines["best single"] = best_single
     rows = tuple(_method_row(method, runs, baselines, split) for method in method_order(runs))
@@ -134,7 +138,7 @@ def _by_method(results: Sequence[RunResult]) -> dict[str, dict[int, RunResult]]:
     runs: dict[str, dict[int, RunResult]] = defaultdict(dict)
     for result in results:
         if result.seed in runs[result.method]:
-            raise ValueError(f"two runs of {result.method!r} have seed {result.seed}; give one run per method and seed")
+            raise InputError(f"two runs of {result.method!r} have seed {result.seed}; give one run per method and seed")
         runs[result.method][result.seed] = result
     return runs
 
@@ -191,7 +195,7 @@ def _best_single_modality(runs: Mapping[str, RunsBySeed], split: str) -> str | N
     ranks = {}
     for method, by_seed in sorted(runs.items()):
         scored = {seed: score for seed, run in by_seed.items() if (score := _primary_score(run, split)) is not None}
-        if method.startswith("uni:") and scored:
+        if modality_of_row(method) and scored:
             share = min(score.count / max(most_clips[seed], 1) for seed, score in scored.items())
             ranks[method] = (share, spread(score.value for score in scored.values()).mean)
     finite = [method for method, (_, mean) in ranks.items() if math.isfinite(mean)]

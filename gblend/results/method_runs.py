@@ -11,12 +11,13 @@ from dataclasses import dataclass
 import numpy as np
 from jaxtyping import Float
 
-from gblend.config.heads import branch_of, head_name, heads_by_task, select_task, task_key_of
+from gblend.methods import label_of_row, method_order
 from gblend.ogr import overfitting_to_generalization_ratio
 from gblend.results.noise import Spread, spread
-from gblend.results.text_format import capitalize, head_order, method_name, method_order
-from gblend.runs.finished_runs import Run
-from gblend.scoring.records import EstimateRecord
+from gblend.results.text_format import capitalize, head_order
+from gblend.runs.finished_runs import FinishedRun
+from gblend.schemas.heads import branch_of, head_name, heads_by_task, select_task, task_key_of
+from gblend.schemas.run import EstimateRecord
 
 ACCURACY_UNITS = {"nats": "error rate", "nats per class": "1 − LRAP"}
 """Unit of O and G with ``blend.measure accuracy``, by the unit of the loss."""
@@ -28,8 +29,8 @@ class RunGroup:
 
     method: str
     task: str
-    """Key of the task (`gblend.config.heads`)."""
-    runs: list[Run]
+    """Key of the task (`gblend.schemas.heads`)."""
+    runs: list[FinishedRun]
     """One run per seed, ascending."""
 
     @property
@@ -40,7 +41,7 @@ class RunGroup:
     @property
     def subject(self) -> str:
         """Start of a sentence about this group."""
-        return capitalize(method_name(self.method)) + (f" for {self.task}" if self.task else "")
+        return capitalize(label_of_row(self.method)) + (f" for {self.task}" if self.task else "")
 
     @property
     def unit(self) -> str:
@@ -48,7 +49,7 @@ class RunGroup:
         return loss_unit(self.runs, self.task)
 
 
-def group_runs(runs: Sequence[Run]) -> list[RunGroup]:
+def group_runs(runs: Sequence[FinishedRun]) -> list[RunGroup]:
     """Group runs by method, and every method once per task."""
     tasks = task_keys(runs)
     return [
@@ -58,20 +59,20 @@ def group_runs(runs: Sequence[Run]) -> list[RunGroup]:
     ]
 
 
-def runs_by_method(runs: Iterable[Run]) -> dict[str, list[Run]]:
+def runs_by_method(runs: Iterable[FinishedRun]) -> dict[str, list[FinishedRun]]:
     """Return the runs of each method by seed. Methods have the order of tables and figures."""
-    by_method: dict[str, list[Run]] = defaultdict(list)
+    by_method: dict[str, list[FinishedRun]] = defaultdict(list)
     for run in sorted(runs, key=lambda run: (run.result.seed, run.name)):
         by_method[run.result.method].append(run)
     return {method: by_method[method] for method in method_order(by_method)}
 
 
-def task_keys(runs: Iterable[Run]) -> tuple[str, ...]:
-    """Return the keys of the tasks that the runs have heads for (`gblend.config.heads`)."""
+def task_keys(runs: Iterable[FinishedRun]) -> tuple[str, ...]:
+    """Return the keys of the tasks that the runs have heads for (`gblend.schemas.heads`)."""
     return tuple(heads_by_task(head for run in runs for head in run.result.heads))
 
 
-def loss_unit(runs: Iterable[Run], task: str = "") -> str:
+def loss_unit(runs: Iterable[FinishedRun], task: str = "") -> str:
     """Return the unit of a task's losses. For a multi-label task, a loss is a mean over classes."""
     scores = (
         score for run in runs for heads in run.result.scores.values() for score in select_task(heads, task).values()
@@ -108,7 +109,7 @@ class LossCurve:
         return math.nan if np.isnan(mean).all() else float(mean[-1] - np.nanmin(mean))
 
 
-def loss_curves(runs: Sequence[Run], task: str = "") -> dict[str, LossCurve]:
+def loss_curves(runs: Sequence[FinishedRun], task: str = "") -> dict[str, LossCurve]:
     """Return the curve of every branch of a task, on the epochs that all runs of a method have measured."""
     runs = [run for run in runs if run.history]
     if not runs:
@@ -179,13 +180,13 @@ class SuperEpoch:
     """Warnings that the weights may mean little. If there are several seeds, each begins with its seed."""
 
 
-def estimated_groups(runs: Sequence[Run]) -> list[tuple[RunGroup, tuple[SuperEpoch, ...]]]:
+def estimated_groups(runs: Sequence[FinishedRun]) -> list[tuple[RunGroup, tuple[SuperEpoch, ...]]]:
     """Return the groups of `group_runs` whose loss weights were estimated, each with its estimates."""
     groups = ((group, estimated_super_epochs(group.runs, group.task)) for group in group_runs(runs))
     return [(group, periods) for group, periods in groups if periods]
 
 
-def estimated_super_epochs(runs: Sequence[Run], task: str = "") -> tuple[SuperEpoch, ...]:
+def estimated_super_epochs(runs: Sequence[FinishedRun], task: str = "") -> tuple[SuperEpoch, ...]:
     """Return the estimates of one method for one task by epoch, each over the seeds that have one at this epoch."""
     starts = sorted({e.epoch for run in runs for e in run.estimates if task_key_of(e.heads[0]) == task})
     if not starts:
@@ -196,7 +197,7 @@ def estimated_super_epochs(runs: Sequence[Run], task: str = "") -> tuple[SuperEp
     )
 
 
-def _super_epoch(runs: Sequence[Run], task: str, start: int, end: int) -> SuperEpoch:
+def _super_epoch(runs: Sequence[FinishedRun], task: str, start: int, end: int) -> SuperEpoch:
     estimates, warnings, seeds_by_reason = [], [], defaultdict(list)
     for run in runs:
         for estimate in run.estimates:

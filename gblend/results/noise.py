@@ -11,8 +11,8 @@ from dataclasses import dataclass
 import numpy as np
 from jaxtyping import Bool, Float, Int
 
+from gblend.schemas.run import HeadScore
 from gblend.scoring.head_metrics import ACCURACY
-from gblend.scoring.records import HeadScore
 
 # Quantiles of Student's t, two-sided 95 %, for 1 to 30 degrees of freedom. SciPy has them, but is no dependency.
 _T_95 = (12.706, 4.303, 3.182, 2.776, 2.571, 2.447, 2.365, 2.306, 2.262, 2.228, 2.201, 2.179, 2.160, 2.145, 2.131)

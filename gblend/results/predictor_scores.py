@@ -9,21 +9,13 @@ from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from gblend.config.heads import select_task
-from gblend.config.methods import ENSEMBLES
 from gblend.data.split import MODALITY_TEXTS
+from gblend.methods import label_of_row, method_of_row, method_order
 from gblend.results.noise import Spread, spread
 from gblend.results.table import ComparisonTable
-from gblend.results.text_format import (
-    PREDICTOR_NAMES,
-    capitalize,
-    decimal,
-    join_words,
-    method_name,
-    method_order,
-    verb_form,
-)
-from gblend.scoring.records import RunResult
+from gblend.results.text_format import PREDICTOR_NAMES, capitalize, decimal, join_words, verb_form
+from gblend.schemas.heads import select_task
+from gblend.schemas.run import RunResult
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -95,17 +87,17 @@ def left_without(
             left[MODALITY_TEXTS.get(name, name)] = same
     if not predicts_all:
         return (
-            f"{capitalize(method_name(method))} {verb_form(method, 'predicts', 'predict')} only for clips that have "
+            f"{capitalize(label_of_row(method))} {verb_form(method, 'predicts', 'predict')} only for clips that have "
             "all modalities; --modality-dropout changes that."
         )
     if not left:
         return ""
     (first, values), *others = left.items()
     parts = [f"without {name} {decimal(spread(of).mean)}" for name, of in others]
-    reaches = f"{method_name(method)} {verb_form(method, 'reaches', 'reach')} {decimal(spread(values).mean)}"
+    reaches = f"{label_of_row(method)} {verb_form(method, 'reaches', 'reach')} {decimal(spread(values).mean)}"
     sentence = f"Without {first}, {join_words([f'{reaches} {table.metric_label}', *parts])}."
     loss = spread(score.value for score in complete if score).mean - min(spread(of).mean for of in left.values())
-    if loss < LARGE_LOSS or method in ENSEMBLES or modality_dropout > 0:
+    if loss < LARGE_LOSS or method_of_row(method).is_ensemble or modality_dropout > 0:
         return sentence
     hint = "If clips may lack one, try --modality-dropout 0.3, which cost nothing on complete clips of our data."
     return f"{sentence} {hint}"

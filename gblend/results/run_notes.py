@@ -7,19 +7,21 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from gblend.config.heads import FUSED, branches_of, heads_by_task
-from gblend.config.methods import METHODS_BY_SETTING, method_of
 from gblend.config.settings import flatten_settings, with_defaults
+from gblend.errors import InputError
+from gblend.methods import method_of_row
+from gblend.methods.planning import METHOD_SETTINGS
 from gblend.results.text_format import join_words
-from gblend.runs.finished_runs import Run
+from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.run_files import ANNOTATIONS, identifying_settings
-from gblend.scoring.records import RunResult
+from gblend.schemas.heads import FUSED, branches_of, heads_by_task
+from gblend.schemas.run import RunResult
 
 NO_SETTINGS = ("name", "method", "seed", "fold", "data", "data_fingerprint")
 """Entries of ``config.json`` in which runs of one row may differ."""
 
 
-def notes_on(runs: Sequence[Run]) -> tuple[str, ...]:
+def notes_on(runs: Sequence[FinishedRun]) -> tuple[str, ...]:
     """Return a sentence for everything that readers of the scores must know, each once."""
     notes = [note for run in runs for note in (*run.result.notes, *_unscored(run.result))]
     for run in runs:
@@ -28,7 +30,7 @@ def notes_on(runs: Sequence[Run]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(notes))
 
 
-def divergence(run: Run) -> str:
+def divergence(run: FinishedRun) -> str:
     """Report which heads have no finite loss at the end of a run, since when, and what to do. May be empty."""
     diverged = _diverged_heads(run)
     if not diverged:
@@ -41,24 +43,24 @@ def divergence(run: Run) -> str:
     )
 
 
-def has_diverged(run: Run) -> bool:
+def has_diverged(run: FinishedRun) -> bool:
     """Whether no head of a run has a finite loss at its end, so that the network is of no use."""
     return bool(run.history) and len(_diverged_heads(run)) == len(run.history[-1].train)
 
 
-def has_stopped_improving(run: Run) -> bool:
+def has_stopped_improving(run: FinishedRun) -> bool:
     """Whether ``patience`` has ended a run, and not the number of its epochs."""
     patience, kept = run.config.get("patience", 0), run.result.kept_epoch
     return patience > 0 and kept is not None and run.result.epochs - kept >= patience
 
 
-def require_useful(run: Run) -> None:
-    """Raise ``ValueError`` if a run has diverged, because its network predicts nothing."""
+def require_useful(run: FinishedRun) -> None:
+    """Raise `InputError` if a run has diverged, because its network predicts nothing."""
     if has_diverged(run):
-        raise ValueError(f"the network in {run.directory} is of no use: {divergence(run)}")
+        raise InputError(f"the network in {run.directory} is of no use: {divergence(run)}")
 
 
-def _diverged_heads(run: Run) -> list[str]:
+def _diverged_heads(run: FinishedRun) -> list[str]:
     kept = [record for record in run.history if record.epoch == run.result.kept_epoch] or run.history[-1:]
     return [
         head
@@ -81,7 +83,7 @@ def _unscored(result: RunResult) -> list[str]:
     return notes
 
 
-def _untrained(run: Run) -> str:
+def _untrained(run: FinishedRun) -> str:
     """Report which heads were never trained, and what predicts in place of the fused one."""
     untrained = run.result.untrained_heads
     if not untrained:
@@ -91,7 +93,7 @@ def _untrained(run: Run) -> str:
     return f"the loss weight of {join_words(untrained)} was always 0, so no predictor asks {asked}{instead}"
 
 
-def name_by_settings(runs: Sequence[Run]) -> list[Run]:
+def name_by_settings(runs: Sequence[FinishedRun]) -> list[FinishedRun]:
     """Add the settings in which runs of one method differ to its name, so that each setting has a row of its own.
 
     Runs with the same settings and seed are named by their directories.
@@ -118,7 +120,7 @@ def name_by_settings(runs: Sequence[Run]) -> list[Run]:
     return named
 
 
-def _data_text(run: Run, alike: Sequence[Run]) -> list[str]:
+def _data_text(run: FinishedRun, alike: Sequence[FinishedRun]) -> list[str]:
     """Name the dataset of a run, or the version of its annotations, if others were trained on another one.
 
     A dataset that was moved has the same fingerprint. With folds, only the fingerprint differs.
@@ -134,15 +136,12 @@ def _data_text(run: Run, alike: Sequence[Run]) -> list[str]:
     return []
 
 
-def _settings(run: Run) -> dict[str, Any]:
+def _settings(run: FinishedRun) -> dict[str, Any]:
     """Return the settings that decide a run of its method, by dotted name."""
     settings = flatten_settings(identifying_settings(with_defaults(run.config)))
-    method = method_of(run.result.method)
-    return {
-        name: value
-        for name, value in settings.items()
-        if name not in NO_SETTINGS and method in METHODS_BY_SETTING.get(name.removeprefix("blend."), (method,))
-    }
+    method = method_of_row(run.result.method)
+    unread = {f"blend.{name}" for name in METHOD_SETTINGS if not method.reads(name)}
+    return {name: value for name, value in settings.items() if name not in NO_SETTINGS and name not in unread}
 
 
 def _text(value: object) -> str:

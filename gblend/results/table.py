@@ -8,9 +8,9 @@ import math
 from dataclasses import dataclass
 from typing import Any, Literal
 
-from gblend.config.heads import FUSED
-from gblend.config.methods import ENSEMBLES, method_of
+from gblend.methods import method_of_row
 from gblend.results.noise import LARGEST_DIFFERENCE, Spread, total_noise
+from gblend.schemas.heads import FUSED
 from gblend.scoring.head_metrics import MEAN_OF_TASKS, metric_text
 from gblend.storage.documents import to_json
 
@@ -97,7 +97,7 @@ class ComparisonTable:
     min_seeds: int
     """Smallest number of seeds of any method."""
     rows: tuple[MethodRow, ...]
-    """One row per method, in the order of `gblend.results.text_format.method_order`."""
+    """One row per method, in the order of `gblend.methods.method_order`."""
     folds: int = 0
     """Number of folds that were test splits, each with a seed of its own; 0 if the dataset decides the splits."""
 
@@ -130,7 +130,7 @@ class ComparisonTable:
     @property
     def networks(self) -> list[MethodRow]:
         """Those of `comparable` that are single networks, which ensembles are not."""
-        return [row for row in self.comparable if method_of(row.method) not in ENSEMBLES]
+        return [row for row in self.comparable if not method_of_row(row.method).is_ensemble]
 
     @property
     def known_val_noise(self) -> float | None:

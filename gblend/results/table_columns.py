@@ -97,11 +97,8 @@ def same_seeds(table: ComparisonTable) -> bool:
     return len({row.seeds for row in table.rows}) == 1
 
 
-def table_to_text(table: ComparisonTable, *, columns: int | None = None) -> str:
-    """Return the columns that decide between methods, aligned, with an explanation below them.
-
-    ``columns`` is the width of the terminal, at which text is wrapped. None: there is no terminal and no limit.
-    """
+def table_cells(table: ComparisonTable) -> list[list[str]]:
+    """Return the titles of the columns that decide between methods, and then their cells, row by row."""
     metric, every = metric_text(table.metric), comparison_columns(table)
     shown = [
         replace(every["score"][0], title=f"{table.split} {metric}"),
@@ -116,9 +113,18 @@ def table_to_text(table: ComparisonTable, *, columns: int | None = None) -> str:
     ]
     shown = [column for column in shown if column.is_filled]
     lines = [[row.method, *(str(column.cells[i]) for column in shown)] for i, row in enumerate(table.rows)]
+    return [["method", *(column.title for column in shown)], *lines]
+
+
+def table_to_text(table: ComparisonTable, *, columns: int | None = None) -> str:
+    """Return `table_cells` aligned, with an explanation below them.
+
+    ``columns`` is the width of the terminal, at which text is wrapped. None: there is no terminal and no limit.
+    """
+    titles, *lines = table_cells(table)
     note = f"Mean ± standard deviation over {table.repeat}s. " if table.min_seeds > 1 else ""
     note += "'epochs' is the cost, with the training of all networks that a method builds on."
-    return f"{aligned(['method', *(column.title for column in shown)], lines)}\n{wrapped(note, columns)}"
+    return f"{aligned(titles, lines)}\n{wrapped(note, columns)}"
 
 
 def _balanced(table: ComparisonTable) -> list[Column]:

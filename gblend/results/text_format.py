@@ -1,65 +1,16 @@
 """Words and number formats for results, on the terminal, in JSON and on pages.
 
-These are the names, meanings and order of methods and heads, parts of sentences, numbers, and aligned columns.
+These are the names and order of heads and predictors, parts of sentences, numbers, and aligned columns.
 """
 
 import math
 import textwrap
 from collections.abc import Callable, Iterable, Sequence
 
-from gblend.config.heads import FUSED
-from gblend.config.methods import BLENDS, ENSEMBLES, FUSED_ONLY, method_of
+from gblend.methods import label_of_row, method_of_row
 from gblend.schemas.features import STORED_MODALITIES
-from gblend.scoring.records import BEST_HEAD, MEAN, REFIT, STACK
-
-METHOD_NAMES = {
-    "naive": "naive joint training",
-    "dropout": "naive training with dropout",
-    "early-stop": "early stopping on V",
-    "pretrain": "fine-tuning single-modality networks",
-    "umt": "UMT",
-    "ogm-ge": "OGM-GE",
-    "i2m2": "I2M2",
-    "equal": "equal weights",
-    "pretrain+equal": "pretrain+equal",
-    "mmpareto": "MMPareto",
-    "detached": "detached encoders",
-    "fixed": "fixed weights",
-    "uncertainty": "learned weights",
-    "tracked": "G-Blend without probes",
-    "offline": "offline G-Blend",
-    "online": "online G-Blend",
-    "ensemble": "the ensemble of single modalities",
-    "ensemble+naive": "the ensemble with the naive network",
-}
-
-JOINT = "one network reads all modalities"
-
-METHOD_MEANINGS = {
-    "naive": f"{JOINT}, and only its joint prediction counts in the loss",
-    "dropout": f"{JOINT}, and only its joint prediction counts in the loss, with dropout",
-    "early-stop": f"{JOINT}, and training keeps the epoch that is best on held-out clips",
-    "pretrain": "each modality is trained alone first; then one network is trained on all of them",
-    "umt": f"{JOINT}, and its parts also learn from networks of the single modalities",
-    "ogm-ge": f"{JOINT}, and training slows down the modality that is ahead",
-    "i2m2": "networks of the single modalities and one of all are trained alone first, and then together, so that the "
-    "product of their predictions is right",
-    "equal": f"{JOINT}; its joint prediction and the one from each modality count the same in the loss",
-    "pretrain+equal": "each modality is trained alone first, and then one network for all; its joint prediction "
-    "and the one from each modality count the same in the loss",
-    "mmpareto": f"{JOINT}, and learns in directions that help both the joint prediction and that of each modality",
-    "detached": f"{JOINT}; each modality learns from its own prediction alone, and the joint prediction from all that "
-    "they have learned",
-    "fixed": f"{JOINT}, and the loss of each prediction has a weight that you set",
-    "uncertainty": f"{JOINT}, and learns how much the loss of each prediction counts",
-    "tracked": f"{JOINT}, and a modality that overfits counts less in training",
-    "offline": f"{JOINT}, and a modality that overfits counts less in training, as measured once before it",
-    "online": f"{JOINT}, and a modality that overfits counts less in training, as measured again and again",
-}
-"""What a method does, for people who have not read the paper. The names of single modalities explain themselves."""
-
-PLURAL_METHODS = ("equal", "detached", "fixed", "uncertainty")
-"""Methods whose names are plural."""
+from gblend.schemas.heads import FUSED
+from gblend.schemas.run import BEST_HEAD, MEAN, REFIT, STACK
 
 PREDICTOR_NAMES = {
     FUSED: "the fused head",
@@ -78,20 +29,6 @@ PREDICTOR_MEANINGS = {
 }
 """How each predictor predicts."""
 
-METHOD_ORDER = ("uni", *FUSED_ONLY, *BLENDS, *ENSEMBLES)
-"""Methods from the simplest to the most elaborate; ``uni`` stands for all single modalities."""
-
-
-def method_name(method: str) -> str:
-    """Name a method in a sentence.
-
-    >>> method_name("equal"), method_name("uni:rgb")
-    ('equal weights', 'rgb alone')
-    """
-    name = method_of(method)
-    kind, _, modality = name.partition(":")
-    return (f"{modality} alone" if kind == "uni" else METHOD_NAMES.get(name, name)) + method.removeprefix(name)
-
 
 def verb_form(method: str, singular: str, plural: str) -> str:
     """Choose the form of a verb that follows a method's name.
@@ -99,7 +36,7 @@ def verb_form(method: str, singular: str, plural: str) -> str:
     >>> verb_form("equal", "is", "are"), verb_form("online", "is", "are")
     ('are', 'is')
     """
-    return plural if method_of(method) in PLURAL_METHODS else singular
+    return plural if method_of_row(method).has_plural_label else singular
 
 
 def method_with_predictor(method: str, predictor: str) -> str:
@@ -108,9 +45,9 @@ def method_with_predictor(method: str, predictor: str) -> str:
     >>> method_with_predictor("equal", "stack"), method_with_predictor("naive", "fused")
     ('equal weights with the stack of all heads', 'naive joint training')
     """
-    if method.startswith("uni:") or method_of(method) in FUSED_ONLY:
-        return method_name(method)
-    return f"{method_name(method)} with {PREDICTOR_NAMES[predictor]}"
+    if method_of_row(method).heads in ("unimodal", "fused"):
+        return label_of_row(method)
+    return f"{label_of_row(method)} with {PREDICTOR_NAMES[predictor]}"
 
 
 def seeds_text(count: int, repeat: str = "seed") -> str:
@@ -153,22 +90,6 @@ def head_order(heads: Iterable[str]) -> tuple[str, ...]:
         return last_rank.get(head, 0), modality_rank.get(head, len(modality_rank)), head
 
     return tuple(sorted(set(heads), key=rank))
-
-
-def method_order(methods: Iterable[str]) -> tuple[str, ...]:
-    """Sort methods by `METHOD_ORDER`, and single modalities as `head_order` does. Unknown methods come last.
-
-    >>> method_order({"online", "uni:logmel", "naive", "uni:rgb", "other"})
-    ('uni:rgb', 'uni:logmel', 'naive', 'online', 'other')
-    """
-    kind_rank = {name: index for index, name in enumerate(METHOD_ORDER)}
-    modality_rank: dict[str, int] = {name: index for index, name in enumerate(STORED_MODALITIES)}
-
-    def rank(method: str) -> tuple[int, int, str]:
-        kind, _, modality = method_of(method).partition(":")
-        return kind_rank.get(kind, len(kind_rank)), modality_rank.get(modality, len(modality_rank)), method
-
-    return tuple(sorted(set(methods), key=rank))
 
 
 def decimal(value: float | None, digits: int = 3, *, signed: bool = False) -> str:

@@ -1,6 +1,6 @@
 """Training one run, its checkpoints and run directory, and reading finished runs back. The way of one clip to a step:
 
-    jobs/train.py                      hands the runs that plan.py plans to workers (`gblend.cluster`)
+    api/training.py                    hands the runs that plan.py plans to workers (`gblend.cluster`)
       data/run_data.py                 opens the splits (data/split.py), in every worker
       runs/runner.py                   has make_learner.py make the network, and trainer.py go through the epochs
         training/loop.py               takes batches

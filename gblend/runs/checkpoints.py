@@ -17,17 +17,22 @@ workers resume from the same one, or all start from the beginning.
 import hashlib
 import io
 import json
-from collections.abc import Callable, Iterator, Mapping
+import logging
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
 import torch
 
+from gblend.errors import InputError
 from gblend.networks import distributed
 from gblend.schemas.features import fingerprint_of
 from gblend.storage.documents import write_json
 from gblend.storage.files import delete, list_directory, make_parent, read_bytes, with_retries, write_bytes
 from gblend.training.train_state import APPENDED, State, merge_per_worker, split_per_worker
+
+logger = logging.getLogger(__name__)
+
 
 FORMAT = 3
 """Version of the file format."""
@@ -60,8 +65,6 @@ class CheckpointManager:
     """Device on which workers exchange numbers."""
     other_sizes: Literal["refuse", "allow"] = "refuse"
     """Whether another number of workers may resume the run."""
-    say: Callable[[str], object] = print
-    """Called on one worker with a line that says why a checkpoint is not used."""
     number: int = NONE
     """Number of the newest checkpoint, complete or not."""
     usable: list[int] = field(default_factory=list)
@@ -74,7 +77,7 @@ class CheckpointManager:
     def newest(self) -> State | None:
         """Load the newest checkpoint that every worker can read; None if there is none.
 
-        If another number of workers saved it and ``other_sizes`` refuses that, it is a ``ValueError``.
+        If another number of workers saved it and ``other_sizes`` refuses that, it is an `InputError`.
         """
         is_first = distributed.rank() == 0
         numbers = checkpoint_numbers(self.directory) if is_first else []
@@ -97,9 +100,9 @@ class CheckpointManager:
                     self.usable, self.appended = [number], read_index(path, self.settings).get(APPENDED, [])
                 return state
             if failing == distributed.rank():
-                self.say(f"{path} is not used: {reason}")
+                logger.info(f"{path} is not used: {reason}")
         if self.number != NONE and is_first:
-            self.say(f"{self.directory} holds no state that can be used: the run starts anew")
+            logger.info(f"{self.directory} holds no state that can be used: the run starts anew")
         return None
 
     def write(self, state: State, *, at: str) -> None:
@@ -158,9 +161,9 @@ def saved_by(directory: str, settings: Mapping[str, Any]) -> int | None:
 
 
 def require_workers(directory: str, saved_by: int, workers: int) -> None:
-    """Raise ``ValueError`` if another number of workers than ``workers`` saved the checkpoints in a directory."""
+    """Raise `InputError` if another number of workers than ``workers`` saved the checkpoints in a directory."""
     if saved_by != workers:
-        raise ValueError(
+        raise InputError(
             f"{directory} was saved by {saved_by} workers, and this run has {workers}; BatchNorm and dropout depend on "
             f"their number: use --workers {saved_by}, allow another number with --min-workers, or delete the directory "
             "to train from the start"
@@ -185,7 +188,7 @@ def copy_checkpoint(directory: str, settings: Mapping[str, Any], *, of: str, the
             write_bytes(path, stored)
         write_index(target, {**index, "settings": fingerprint_of(settings)})
         return
-    raise ValueError(f"{of} holds no state that can be used, so no other run can resume from it")
+    raise InputError(f"{of} holds no state that can be used, so no other run can resume from it")
 
 
 def _load(path: str, settings: Mapping[str, Any]) -> State:

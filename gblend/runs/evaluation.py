@@ -9,7 +9,6 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 from typing import Literal
 
-from gblend.config.heads import tasks_by_key
 from gblend.data.choose_window import Views
 from gblend.data.clip_memory import ClipMemory
 from gblend.data.inputs import require_size
@@ -19,21 +18,23 @@ from gblend.data.shared_loader import LoaderSettings, feed_from_loader
 from gblend.data.split import MODALITY_TEXTS, UNTRAINED, choose_clips, left_out_notes, open_split, unknown_class_notes
 from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.durations import PROGRESS_INTERVAL_S, Report, Timer
+from gblend.errors import InputError
 from gblend.networks import distributed
 from gblend.networks.model import BlendModel
 from gblend.runs.finished_runs import TrainedNetwork, load_trained
 from gblend.runs.run_scores import scores_of_first_worker
 from gblend.schemas import FeatureSpec
+from gblend.schemas.heads import tasks_by_key
+from gblend.schemas.run import HeadScore
 from gblend.scoring.head_outputs import HeadOutputs, average_views
 from gblend.scoring.predictors import score_heads, score_predictors
-from gblend.scoring.records import HeadScore
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.shard_files import ShardFiles
 from gblend.training.measure import keep_on_first_worker, measure_outputs, pieces_of
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Evaluation:
+class SplitScores:
     """Scores of a finished run on one split."""
 
     run: str
@@ -109,7 +110,7 @@ def open_evaluation(
     notes = left_out_notes({split: opened}, inputs.by_key)
     if not len(opened.clips):
         if missing == "drop":
-            raise ValueError(
+            raise InputError(
                 f"no clip of split {split!r} has all of {', '.join(inputs.modalities)}; use --missing zero"
             )
         opened = stored
@@ -151,7 +152,7 @@ def evaluate(
     *,
     without: tuple[str, ...] = (),
     report: Report = lambda *_: None,
-) -> Evaluation:
+) -> SplitScores:
     """Score a run on a split. Several workers call this together, and each of them processes a share of the clips.
 
     The modalities in ``without`` are hidden from the network, as if all clips lacked them.
@@ -173,7 +174,7 @@ def evaluate(
     outputs = outputs_of(trained.model)
     refitted = None if trained.refitted is None else outputs_of(trained.refitted)
     views = data.clips.views
-    return Evaluation(
+    return SplitScores(
         run=trained.directory,
         method=trained.result.method,
         seed=trained.result.seed,

@@ -15,51 +15,47 @@ import torch
 from jaxtyping import Bool, Float, Int
 
 from gblend.config import TrainConfig
-from gblend.config.heads import FUSED
-from gblend.config.methods import BLENDS, ENSEMBLES, FUSED_ONLY, method_config
 from gblend.config.settings import with_settings
 from gblend.data.annotations import fold_of_run, read_annotations
 from gblend.data.clip_index import resolve_modalities
 from gblend.data.inputs import window_spec
 from gblend.data.run_dataset_info import RunDatasetInfo
+from gblend.errors import InputError
+from gblend.methods import find_method
+from gblend.networks.checkpoint import read_checkpoint
 from gblend.networks.model import BlendModel, make_model
-from gblend.runs.run_files import (
-    ANNOTATIONS_FILE,
+from gblend.runs.run_files import ANNOTATIONS_FILE, MEASURE_BY, PREDICT_BY, read_result
+from gblend.runs.run_scores import with_best_head_by
+from gblend.schemas import DatasetInfo, FeatureSpec
+from gblend.schemas.heads import FUSED
+from gblend.schemas.run import (
     CHECKPOINT_FILE,
     CONFIG_FILE,
     HISTORY_FILE,
     HOLDOUT_FILE,
     INPUTS_FILE,
-    MEASURE_BY,
     OUTPUTS_FILE,
-    PREDICT_BY,
     REFIT_FILE,
     RESULT_FILE,
     WEIGHTS_FILE,
-    read_checkpoint,
-)
-from gblend.runs.run_scores import with_best_head_by
-from gblend.schemas import DatasetInfo, FeatureSpec
-from gblend.schemas.task import decode_tasks
-from gblend.scoring.compared_by import as_compared, chosen_metric
-from gblend.scoring.head_metrics import ACCURACY
-from gblend.scoring.head_outputs import HeadOutputs, load_outputs
-from gblend.scoring.predictors import Choice, choice_of, combine_outputs
-from gblend.scoring.records import (
     EpochRecord,
     EstimateRecord,
     RunResult,
     epoch_record,
     estimate_record,
-    read_result,
 )
+from gblend.schemas.task import decode_tasks
+from gblend.scoring.compared_by import as_compared, chosen_metric
+from gblend.scoring.head_metrics import ACCURACY
+from gblend.scoring.head_outputs import HeadOutputs, load_outputs
+from gblend.scoring.predictors import Choice, choice_of, combine_outputs
 from gblend.storage.dataset_files import read_annotations_table
 from gblend.storage.documents import read_json, read_lines, read_object, to_json, write_json
 from gblend.storage.files import exists, is_directory, list_directory
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Run:
+class FinishedRun:
     """A finished run."""
 
     name: str
@@ -74,18 +70,18 @@ class Run:
     """Run directory, for files that are only read when needed; empty for a run that was never written."""
 
 
-def load_run(directory: str, predict_by: str | None = None, measure_by: str | None = None) -> Run:
+def read_run(directory: str, predict_by: str | None = None, measure_by: str | None = None) -> FinishedRun:
     """Read one run directory, compared by a predictor and a metric. None keeps those that it was trained with."""
     base = directory.rstrip("/")
     if not exists(directory):
-        raise ValueError(f"{directory} does not exist; give a run directory or a comparison directory")
+        raise InputError(f"{directory} does not exist; give a run directory or a comparison directory")
     if not exists(f"{base}/{RESULT_FILE}"):
-        raise ValueError(f"{directory} holds no result.json; {_hint(base)}")
+        raise InputError(f"{directory} holds no result.json; {_hint(base)}")
     result = read_result(f"{base}/{RESULT_FILE}")
     config = read_object(f"{base}/{CONFIG_FILE}") if exists(f"{base}/{CONFIG_FILE}") else {}
     chosen = {PREDICT_BY: predict_by, **({} if measure_by is None else {MEASURE_BY: measure_by})}
     if measure_by not in (None, "auto") and not _has_metric(result, chosen_metric(chosen)):
-        raise ValueError(
+        raise InputError(
             f"{directory} has no score by {measure_by}: its clips have several labels, or an earlier version scored "
             "them; leave --measure-by out"
         )
@@ -96,7 +92,7 @@ def load_run(directory: str, predict_by: str | None = None, measure_by: str | No
         missing = "zero" if config.get("modality_dropout") else config.get("missing", "drop")
         result = with_best_head_by(metric, result, base, missing=missing)
     try:
-        return Run(
+        return FinishedRun(
             name=base.rsplit("/", 1)[-1],
             config=config,
             result=as_compared(result, {**config, **chosen}),
@@ -105,10 +101,10 @@ def load_run(directory: str, predict_by: str | None = None, measure_by: str | No
             directory=base,
         )
     except (json.JSONDecodeError, KeyError, TypeError, AttributeError) as error:
-        raise ValueError(f"{directory} was not written by this version of gblend ({error}); rerun it") from error
+        raise InputError(f"{directory} was not written by this version of gblend ({error}); rerun it") from error
 
 
-def keep_choices(run: Run, measure_by: str) -> None:
+def keep_choices(run: FinishedRun, measure_by: str) -> None:
     """Let the network of a finished run predict as it is now compared, wherever it is used: by this predictor and head.
 
     ``measure_by`` is the setting that the run was loaded with.
@@ -126,19 +122,19 @@ def _has_metric(result: RunResult, metric: str) -> bool:
     return not scores or any(metric in score.metrics for score in scores)
 
 
-def load_runs(directory: str, predict_by: str | None = None, measure_by: str | None = None) -> list[Run]:
+def read_runs(directory: str, predict_by: str | None = None, measure_by: str | None = None) -> list[FinishedRun]:
     """Read every finished run of a comparison directory (``runs/<name>/``) by name, or a single run directory."""
     if not is_directory(f"{directory.rstrip('/')}/runs"):
-        return [load_run(directory, predict_by, measure_by)]
+        return [read_run(directory, predict_by, measure_by)]
     unfinished = unfinished_runs(directory)
     finished = [name for name in run_names(directory) if name not in unfinished]
     if not finished:
-        raise ValueError(f"{directory}/runs holds no finished run (none has a result.json); let the comparison finish")
-    return [load_run(f"{directory.rstrip('/')}/runs/{name}", predict_by, measure_by) for name in finished]
+        raise InputError(f"{directory}/runs holds no finished run (none has a result.json); let the comparison finish")
+    return [read_run(f"{directory.rstrip('/')}/runs/{name}", predict_by, measure_by) for name in finished]
 
 
 def unfinished_runs(directory: str) -> tuple[str, ...]:
-    """Return the names of the runs of a comparison that have no ``result.json``. `load_runs` leaves them out."""
+    """Return the names of the runs of a comparison that have no ``result.json``. `read_runs` leaves them out."""
     base = directory.rstrip("/")
     return tuple(name for name in run_names(directory) if not exists(f"{base}/runs/{name}/{RESULT_FILE}"))
 
@@ -151,7 +147,10 @@ def _hint(base: str) -> str:
     if not is_directory(f"{base}/runs"):
         return "is it a run directory, and has its run finished?"
     unfinished = unfinished_runs(base)
-    finished = sorted(set(run_names(base)) - set(unfinished), key=lambda name: (name.startswith(ENSEMBLES), name))
+    finished = sorted(
+        set(run_names(base)) - set(unfinished),
+        key=lambda name: (not exists(f"{base}/runs/{name}/{CHECKPOINT_FILE}"), name),
+    )
     if not finished:
         return "it is a comparison of which no run has finished; let one finish, and name that"
     return f"it is a comparison: name one of its runs, such as {base}/runs/{finished[0]}"
@@ -236,21 +235,22 @@ class TrainedNetwork:
 def load_trained(directory: str, *, info: DatasetInfo | None = None) -> TrainedNetwork:
     """Load a finished run and its network. Runs of earlier versions, without ``inputs.json``, need ``info``."""
     directory = directory.rstrip("/")
-    result = load_run(directory).result
-    if result.method in ENSEMBLES:
-        raise ValueError(
+    result = read_run(directory).result
+    method = find_method(result.method)
+    if method.is_ensemble:
+        raise InputError(
             f"{directory} is an {result.method}, which has no network; give the run of one of the networks it joins"
         )
     settings = read_object(f"{directory}/{CONFIG_FILE}")
     try:
-        config = method_config(result.method, network_config(settings))
+        config = method.configure(network_config(settings))
     except (KeyError, TypeError, ValueError) as error:
-        raise ValueError(f"{directory}/{CONFIG_FILE} was written by another version of gblend ({error})") from error
+        raise InputError(f"{directory}/{CONFIG_FILE} was written by another version of gblend ({error})") from error
     inputs = stored_inputs(directory)
     if inputs is None and info is not None:
         inputs = RunDatasetInfo.of(info, resolve_modalities(info, config.modalities))
     if inputs is None:
-        raise ValueError(
+        raise InputError(
             f"{directory} was written by an earlier version without {INPUTS_FILE}; name the dataset that the run was "
             "trained on with --data"
         )
@@ -305,24 +305,14 @@ def _network(
     model_config = replace(config.model, encoders=replace(config.model.encoders, **dict.fromkeys(dropped)))
     shapes = inputs.shapes | dict.fromkeys(dropped, (1,))  # The smallest networks take their places.
     joint = make_model(inputs.modalities, classes, model_config, seed=0, shapes=shapes, stored=checkpoint)
-    network = network_of(result.method, joint)
-    if result.method == "i2m2":
-        network.add_experts({name: joint.branch(name) for name in joint.modalities})
-    return network
-
-
-def network_of(method: str, joint: BlendModel) -> BlendModel:
-    """Return the part of the joint network that a method trains."""
-    if method in BLENDS:
-        return joint
-    return joint.branch(FUSED if method in FUSED_ONLY else method.removeprefix("uni:"))
+    return find_method(result.method).build_model(joint)
 
 
 def _read(path: str) -> Mapping[str, torch.Tensor]:
     try:
         return read_checkpoint(path)
     except FileNotFoundError:
-        raise ValueError(f"{path} is missing; train the run again") from None
+        raise InputError(f"{path} is missing; train the run again") from None
 
 
 def _load(module: torch.nn.Module, checkpoint: Mapping[str, torch.Tensor], path: str) -> None:
@@ -330,7 +320,7 @@ def _load(module: torch.nn.Module, checkpoint: Mapping[str, torch.Tensor], path:
         module.load_state_dict(checkpoint)
     except RuntimeError as error:
         start = " ".join(str(error).split())[:200]
-        raise ValueError(f"{path} does not fit the network that the run's settings describe: {start}") from error
+        raise InputError(f"{path} does not fit the network that the run's settings describe: {start}") from error
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -345,7 +335,7 @@ class RunPredictions:
     """Class of each clip or, for a multi-label task, which classes it has."""
 
 
-def load_predictions(run: Run, *, split: str, task: str = "") -> RunPredictions | None:
+def load_predictions(run: FinishedRun, *, split: str, task: str = "") -> RunPredictions | None:
     """Read the predictions of a run. None if it has stored none for this split."""
     try:
         outputs = load_outputs(f"{run.directory}/{OUTPUTS_FILE}", task, split=split).get(split)
@@ -354,7 +344,7 @@ def load_predictions(run: Run, *, split: str, task: str = "") -> RunPredictions 
     return None if outputs is None else predictions_of(run, outputs, task=task)
 
 
-def predictions_of(run: Run, outputs: HeadOutputs, *, task: str = "") -> RunPredictions:
+def predictions_of(run: FinishedRun, outputs: HeadOutputs, *, task: str = "") -> RunPredictions:
     """Return the predictions of the predictor that a run is scored by, given the outputs of its heads."""
     predictor, scores = run.result.primary, run.result.predictions
     if predictor in outputs.heads or scores is None:

@@ -7,6 +7,7 @@ not stop the training: the records that it lacks are sent with the next one.
 
 import importlib
 import importlib.util
+import logging
 import math
 import re
 import secrets
@@ -16,9 +17,13 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol, runtime_checkable
 
 from gblend.config.settings import flatten_settings
-from gblend.scoring.records import EpochRecord, EstimateRecord
+from gblend.errors import InputError
+from gblend.schemas.run import EpochRecord, EstimateRecord
 from gblend.storage.documents import read_json, write_json
 from gblend.storage.files import delete, exists
+
+logger = logging.getLogger(__name__)
+
 
 RECORD_CURVE = "record"
 """An extra curve in MLflow with the numbers of the records. It shows which records MLflow has."""
@@ -141,10 +146,10 @@ Record = EpochRecord | EstimateRecord
 
 
 def require_packages(names: Sequence[str]) -> None:
-    """Raise ``ValueError`` unless the packages of these services are installed."""
+    """Raise `InputError` unless the packages of these services are installed."""
     for name in names:
         if importlib.util.find_spec(name) is None:
-            raise ValueError(
+            raise InputError(
                 f"log {name} needs the package {name}, which is not installed here; "
                 f"pip install 'gblend[{name}]' on all nodes, or leave it out of --log"
             )
@@ -182,7 +187,6 @@ class RunLog:
 
     open_service: Mapping[str, Callable[[], LogService]]
     """Functions that open a service, by its name."""
-    say: Callable[[str], object] = print
     records: list[Record] = field(default_factory=list)
     _services: dict[str, LogService] = field(default_factory=dict)
     _paused_until_s: dict[str, float] = field(default_factory=dict)
@@ -202,7 +206,7 @@ class RunLog:
             try:
                 self._services[name].close()
             except Exception as error:
-                self.say(f"log {name} could not be closed: {_one_line(error)}")
+                logger.info(f"log {name} could not be closed: {_one_line(error)}")
 
     def _send(self, name: str) -> bool:
         """Send the missing records to a service, and return whether it has all of them."""
@@ -223,18 +227,16 @@ class RunLog:
                 problem = f"lacks {missing} records, which are kept for later"
             else:
                 problem = "cannot be opened, which is tried again later"
-            self.say(f"log {name} {problem}: {_one_line(error)}")
+            logger.info(f"log {name} {problem}: {_one_line(error)}")
             return False
         return True
 
 
-def open_log(
-    names: Sequence[str], directory: str, *, run: str, settings: Mapping[str, Any], say: Callable[[str], object]
-) -> RunLog:
+def open_log(names: Sequence[str], directory: str, *, run: str, settings: Mapping[str, Any]) -> RunLog:
     """Return the log of a new or resumed run; on worker 0 only.
 
     The run continues at the services as long as its directory exists. They show the name ``run`` and the settings of
-    ``config.json``. ``say`` gets a line on what could not be logged.
+    ``config.json``. What a service does not accept is noted in the log of gblend.
     """
     ids = ServiceRunIds(f"{directory}/{LOGS_FILE}")
     services: dict[str, Callable[[], LogService]] = {
@@ -242,7 +244,7 @@ def open_log(
         "mlflow": lambda: MLflow(ids, run=run, settings=settings),
         "wandb": lambda: WeightsAndBiases(ids, run=run, settings=settings),
     }
-    return RunLog(open_service={name: services[name] for name in names}, say=say)
+    return RunLog(open_service={name: services[name] for name in names})
 
 
 def _one_line(error: Exception) -> str:

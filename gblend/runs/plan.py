@@ -11,7 +11,7 @@ from torch import Tensor, nn
 from torch.autograd.graph import saved_tensors_hooks
 
 from gblend.config import ComputeConfig, TrainConfig
-from gblend.config.methods import ENSEMBLES, RunSpec, check_methods, needed_runs, with_needed_runs
+from gblend.config.custom_code import require_importable
 from gblend.data.batches import training_batches
 from gblend.data.choose_window import Window
 from gblend.data.inputs import cut_window, to_inputs
@@ -19,19 +19,15 @@ from gblend.data.run_data import RunData, load_run_data
 from gblend.data.shared_loader import LoaderSettings
 from gblend.data.stored_clip import StoredClip
 from gblend.data.stored_clip_dataset import StoredClipDataset
+from gblend.errors import InputError
+from gblend.methods import RunSpec, check_methods, find_method, needed_runs, with_needed_runs
 from gblend.networks.model import make_model
 from gblend.networks.prepare import prepare_for_training, require_audio_rate
 from gblend.runs.checkpoints import require_workers, saved_by
 from gblend.runs.loggers import require_packages
 from gblend.runs.progress import branch_epochs, network_epochs
-from gblend.runs.run_files import (
-    STATE_DIRECTORY,
-    finished_run,
-    identifying_settings,
-    join_refusals,
-    run_settings,
-    settings_to_keep,
-)
+from gblend.runs.run_files import finished_run, identifying_settings, join_refusals, run_settings, settings_to_keep
+from gblend.schemas.run import STATE_DIRECTORY
 from gblend.storage.files import delete
 from gblend.training.loss import class_weights_by_task
 
@@ -44,7 +40,7 @@ class PlannedRun:
     directory: str
     """Run directory. On several nodes, it must be on shared storage."""
     needed: dict[str, str] = field(default_factory=dict)
-    """Directories of the runs that it builds on, by branch (`gblend.config.methods.needed_runs`)."""
+    """Directories of the runs that it builds on, by branch (`gblend.methods.needed_runs`)."""
     is_finished: bool = False
     """Before the plan was made."""
     trained_by: int | None = None
@@ -110,13 +106,15 @@ def make_plan(
     run directories with other settings are named in one `OtherRunsError`.
     """
     if not methods or not seeds:
-        raise ValueError(f"at least one method and one seed are needed, got {list(methods)} and {list(seeds)}")
+        raise InputError(f"at least one method and one seed are needed, got {list(methods)} and {list(seeds)}")
     if min(seeds) < 0:
-        raise ValueError(f"seeds must not be negative, got {min(seeds)}")
+        raise InputError(f"seeds must not be negative, got {min(seeds)}")
     require_packages(compute.log)
+    for setting, name in (*(("method", name) for name in methods), *config.custom_code().items()):
+        require_importable(name, setting=setting)
     loaded = load_run_data(data, config, LoaderSettings(memory_bytes=compute.memory_bytes))
     if config.patience > 0 and "val" not in loaded.splits:
-        raise ValueError(
+        raise InputError(
             f"patience needs clips of the split val to score every epoch on, and {data} has none with a label; hold "
             "some training clips out as val in the manifest, or leave patience out"
         )
@@ -161,7 +159,7 @@ def _plan_run(
     if result is None:
         trained_by = saved_by(checkpoints, identifying_settings(settings_to_keep(directory, settings)))
     else:
-        trained_by = None if spec.method in ENSEMBLES else result.workers
+        trained_by = None if find_method(spec.method).is_ensemble else result.workers
         delete(checkpoints)  # A job that was killed after the result was written may have left them.
     work = {
         "modalities": len(loaded.modalities),
@@ -201,8 +199,8 @@ def _check_network(loaded: RunData, config: TrainConfig, compute: ComputeConfig,
     memory_bytes = 0
     if compute.gpus_per_worker == 0.0:
         memory_bytes = estimate_memory_bytes(network, loaded, config, workers=compute.world_size)
-        if "i2m2" in methods:  # It has every encoder twice.
-            memory_bytes += int(memory_bytes - PROCESS_BYTES)
+        copies = max(find_method(name).encoder_copies for name in methods)
+        memory_bytes += (copies - 1) * int(memory_bytes - PROCESS_BYTES)
     prepare_for_training(network, config, compute)
     return memory_bytes
 

@@ -6,61 +6,32 @@ the refitted head take other times. Probes that train on other workers cost the 
 them raises the measured time per step.
 """
 
+import logging
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from gblend.config import TrainConfig
-from gblend.config.methods import BLENDS, ENSEMBLES
 from gblend.data.batches import steps_per_epoch
 from gblend.durations import LINE_EVERY_S, PROGRESS_INTERVAL_S, Rate, Report, Timer, duration_text
 from gblend.estimation.probes import Probes
-from gblend.schedule import super_epochs
+from gblend.methods import Method, find_method
+from gblend.methods.base import FORWARD_PASS
 from gblend.training.loop import EpochRange
 from gblend.training.train_state import TrainState
+
+logger = logging.getLogger(__name__)
+
 
 PROBES_STEP = 2.0
 """Time of one step of all probes, in steps of the whole network. Every encoder is trained twice: alone and in the fused
 branch."""
 
-REFIT_STEP = 1 / 3
-"""Time of one step of the refitted head, in steps of the whole network. The encoders only do a forward pass, which is
-about a third of the work."""
+REFIT_STEP = FORWARD_PASS
+"""Time of one step of the refitted head, in steps of the whole network. The encoders only do a forward pass."""
 
 BRANCH_EPOCH = "each is one network, or one branch of it in a probe, trained for one epoch"
 """Explanation of the unit, for log lines."""
-
-
-def probed_epochs(method: str, config: TrainConfig, *, start_epoch: int = 0) -> int:
-    """Count the epochs that probes train for the super-epochs from ``start_epoch`` on.
-
-    Probes are as long as their super-epoch, but not longer than ``blend.probe_epochs``. With stale weights, they are as
-    long as the previous super-epoch, and the first two super-epochs share the probes of the first.
-
-    >>> config = TrainConfig(name="doc", epochs=18)  # super-epochs of 10, 5 and 3
-    >>> [probed_epochs("online", config, start_epoch=epoch) for epoch in (0, 10, 15, 18)]
-    [18, 8, 3, 0]
-    >>> probed_epochs("equal", config)
-    0
-    >>> from dataclasses import replace
-    >>> probed_epochs("online", replace(config, blend=replace(config.blend, probe_epochs=4)))
-    11
-    >>> stale = replace(config, blend=replace(config.blend, staleness=1))
-    >>> [probed_epochs("online", stale, start_epoch=epoch) for epoch in (0, 10, 15)]
-    [15, 5, 5]
-    """
-    if method != "online":
-        return 0
-    blend = config.blend
-    lengths = super_epochs(config.epochs, blend.first_epochs, blend.next_epochs)
-    probes = [lengths[0], 0, *lengths[1:-1]] if blend.staleness and len(lengths) > 1 else list(lengths)
-    if blend.reuse == "offline":
-        probes[0] = 0
-        if blend.staleness and len(lengths) > 1:
-            probes[1] = lengths[0]
-    probes = [blend.probe_length(length) for length in probes]
-    starts = [sum(lengths[:index]) for index in range(len(lengths))]
-    return sum(length for start, length in zip(starts, probes, strict=True) if start >= start_epoch)
 
 
 def branch_epochs(method: str, config: TrainConfig, *, modalities: int, probe_share: float = 1.0) -> float:
@@ -72,10 +43,9 @@ def branch_epochs(method: str, config: TrainConfig, *, modalities: int, probe_sh
     >>> [branch_epochs(method, config, modalities=2) for method in ("naive", "online", "ensemble")]
     [12.0, 48.0, 0.0]
     """
-    if method in ENSEMBLES:
-        return 0.0
-    networks = modalities + 1 if method == "i2m2" else 1
-    return networks * config.epochs + (modalities + 1) * probe_share * probed_epochs(method, config)
+    found = find_method(method)
+    config = found.configure(config)
+    return found.count_models(modalities) * config.epochs + (modalities + 1) * probe_share * found.probe_epochs(config)
 
 
 def network_epochs(method: str, config: TrainConfig, *, modalities: int, probe_share: float = 1.0) -> float:
@@ -88,18 +58,13 @@ def network_epochs(method: str, config: TrainConfig, *, modalities: int, probe_s
     >>> [round(network_epochs(method, config, modalities=3), 2) for method in methods]
     [4.0, 12.0, 12.67, 36.67, 0.0]
     """
-    if method in ENSEMBLES:
-        return 0.0
-    if method.startswith("uni:"):
-        return config.epochs / modalities
-    refit_epochs = config.blend.refit_epochs if method in BLENDS else 0
-    # A forward pass, a backward pass, or both for every encoder.
-    extra_step = {"umt": REFIT_STEP, "mmpareto": 2 * REFIT_STEP, "i2m2": 1.0}.get(method, 0.0)
+    found = find_method(method)
+    config = found.configure(config)
     probes_step = 1.0 if config.blend.probes == "spread" else PROBES_STEP
     return (
-        config.epochs * (1 + extra_step)
-        + probes_step * probe_share * probed_epochs(method, config)
-        + REFIT_STEP * refit_epochs
+        config.epochs * found.step_time(modalities)
+        + probes_step * probe_share * found.probe_epochs(config)
+        + REFIT_STEP * (config.blend.refit_epochs if found.heads == "all" else 0)
     )
 
 
@@ -108,7 +73,7 @@ class RunStatus:
     """What a run trains until it is scored, and how far it is at one moment."""
 
     config: TrainConfig
-    method: str
+    method: Method
     branches: int
     """Number of branches of its network."""
     clips: int
@@ -149,7 +114,7 @@ class RunStatus:
         if self.refit is None:
             left += (self.config.epochs - self.train_state.epoch) * self.steps_per_epoch - self.train_state.step
         if left > 0 and self.config.blend.probes != "spread":
-            epochs = float(probed_epochs(self.method, self.config, start_epoch=self.undecided_epoch))
+            epochs = float(self.method.probe_epochs(self.config, self.undecided_epoch))
             if self.probes is not None:
                 epochs -= self.probes.epoch_range.epochs * self.probes.share_done(self.steps_of_probe_epoch)
             left += PROBES_STEP * self.steps_of_probe_epoch * epochs
@@ -175,7 +140,6 @@ class ProgressReporter:
     title: str
     whole: float
     """Work of the whole run, in steps of the whole network."""
-    say: Callable[[str], object]
     report: Report | None = None
     """Called every second with the finished share and a description. None: there is a log line now and then, with the
     time left."""
@@ -202,7 +166,7 @@ class ProgressReporter:
             self.report(1.0 - left / self.whole, text)
         else:
             time_left = self._time_text(left)
-            self.say(f"{text} ({status.steps_per_epoch} an epoch){f', {time_left} left' if time_left else ''}")
+            logger.info(f"{text} ({status.steps_per_epoch} an epoch){f', {time_left} left' if time_left else ''}")
 
     def announce_probes(self, epoch_range: EpochRange, status: RunStatus) -> None:
         """Report the cost of the probes for these epochs before they start."""
@@ -211,7 +175,7 @@ class ProgressReporter:
             duration = "on workers of their own"
         else:
             duration = self._time_text(PROBES_STEP * epoch_range.epochs * status.steps_of_probe_epoch)
-        self.say(
+        logger.info(
             f"{self.title}: probes epochs {epoch_range.start_epoch + 1} to {epoch_range.end_epoch} for weights: "
             f"{status.branches} branches, {branch_epochs:.3g} branch epochs{f', {duration}' if duration else ''}"
         )

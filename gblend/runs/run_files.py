@@ -1,44 +1,22 @@
-"""The files of a run directory, and the settings that tell one run from another.
+"""The settings that tell one run from another, and whether a directory holds this run (`gblend.schemas.run`)."""
 
-config.json      all settings of the run; written first, so that no run with other settings uses the directory
-state/           checkpoints while the run is not finished (`gblend.runs.checkpoints`)
-inputs.json      inputs and classes of the network (`gblend.data.run_dataset_info`)
-holdout.json     clip ids of V
-history.jsonl    losses of every head before training and after every epoch
-weights.jsonl    estimates of the loss weights, for methods that estimate them
-predictions.npz  outputs of every head on V and on every scored split
-losses.npz       losses of a single branch after every epoch, clip by clip: the full-length probe of its head
-checkpoint.pt    parameters and buffers
-refit.pt         parameters of the refitted fused head
-result.json      scores and cost; written last, and marks a finished run
-
-An ensemble trains nothing, so it has no history, losses or checkpoint.
-"""
-
-import io
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
-import torch
-from torch import Tensor, nn
-
 from gblend.config import TrainConfig
-from gblend.config.methods import RunSpec
+from gblend.config.code_checksum import checksum_of_code
 from gblend.config.settings import flatten_settings, setting_differences, with_defaults
 from gblend.data.run_data import RunData
+from gblend.errors import InputError
+from gblend.methods import RunSpec, find_method, is_custom
+from gblend.schemas.run import CONFIG_FILE, RESULT_FILE, RunResult, run_result
 from gblend.scoring.compared_by import as_compared
-from gblend.scoring.records import RunResult, read_result
 from gblend.storage.documents import read_object
-from gblend.storage.files import delete, exists, list_directory, read_bytes, write_bytes
+from gblend.storage.files import delete, exists, list_directory
 
 Value = TypeVar("Value")
 
-CONFIG_FILE, RESULT_FILE, HOLDOUT_FILE = "config.json", "result.json", "holdout.json"
-INPUTS_FILE = "inputs.json"
-HISTORY_FILE, WEIGHTS_FILE = "history.jsonl", "weights.jsonl"
-CHECKPOINT_FILE, REFIT_FILE, OUTPUTS_FILE = "checkpoint.pt", "refit.pt", "predictions.npz"
-STATE_DIRECTORY = "state"
 
 PREDICT_BY, MEASURE_BY = "predict_by", "measure_by"
 """Settings that do not identify a run: they only select which of the scores counts. With ``patience``, they do,
@@ -55,6 +33,9 @@ PROBES = ("probes", "probe_pass")
 """Current and earlier name of a setting of ``blend`` that does not identify a run: where probes train does not change
 the result."""
 
+METHOD_CODE = "method_code"
+"""Checksum of the code of a custom method. After an edit, a comparison must not show the runs of the former code."""
+
 HOLDOUT_LIMIT = "holdout_max_clips"
 """Setting of ``blend`` that does not identify a run: where it changes V, it also changes ``data_fingerprint``."""
 
@@ -69,7 +50,13 @@ def run_settings(spec: RunSpec, config: TrainConfig, data: RunData, data_path: s
         "data_fingerprint": data.fingerprint,
         ANNOTATIONS: data.annotations,
         ANNOTATIONS_FILE: data.annotations_file,
+        **({METHOD_CODE: _checksum_of_method(spec.method)} if is_custom(spec.method) else {}),
     }
+
+
+def _checksum_of_method(name: str) -> str:
+    find_method(name)  # Imports it.
+    return checksum_of_code(name)[:12]
 
 
 def identifying_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
@@ -109,7 +96,7 @@ class OtherRun:
     """What else can be done than to delete it; may be empty."""
 
 
-class OtherRunsError(ValueError):
+class OtherRunsError(InputError):
     """Run directories hold runs with other settings. The message names all of them."""
 
     def __init__(self, runs: Sequence[OtherRun]) -> None:
@@ -189,18 +176,6 @@ def describe_data_change(stored: Mapping[str, Any], settings: Mapping[str, Any])
     return ["the clips, annotations or features of the dataset have changed"], hint
 
 
-def save_checkpoint(module: nn.Module, path: str) -> None:
-    """Write the parameters and buffers of a module."""
-    stored = io.BytesIO()
-    torch.save(module.state_dict(), stored)
-    write_bytes(path, stored.getvalue())
-
-
-def read_checkpoint(path: str) -> Mapping[str, Tensor]:
-    """Read parameters and buffers by name. No code from the file runs."""
-    return torch.load(io.BytesIO(read_bytes(path)), weights_only=True, map_location="cpu")
-
-
 RAY_PREFIX = "ray-"
 """Start of the names of directories in which Ray Train and Ray Tune keep their own state while they run. A number
 follows."""
@@ -211,3 +186,12 @@ def delete_ray_directories(storage: str) -> None:
     for name in list_directory(storage):
         if name.startswith(RAY_PREFIX) and name.removeprefix(RAY_PREFIX).isdecimal():
             delete(f"{storage}/{name}")
+
+
+def read_result(path: str) -> RunResult:
+    """Read ``result.json``."""
+    values = read_object(path)
+    try:
+        return run_result(values)
+    except (KeyError, TypeError, AttributeError) as error:
+        raise InputError(f"{path} was not written by this version of gblend ({error}); rerun its job") from error

@@ -15,12 +15,22 @@ from typing import Literal
 
 import numpy as np
 
-from gblend.config.heads import FUSED, branch_of, head_name, heads_by_task, select_task
 from gblend.data.run_data import RunData
 from gblend.data.stored_clip_dataset import WindowDataset
 from gblend.networks import distributed
 from gblend.networks.model import BlendModel
-from gblend.runs.run_files import OUTPUTS_FILE
+from gblend.schemas.heads import FUSED, branch_of, head_name, heads_by_task, select_task
+from gblend.schemas.run import (
+    BEST_HEAD,
+    MEAN,
+    OUTPUTS_FILE,
+    EpochRecord,
+    HeadScore,
+    PredictionScores,
+    RunResult,
+    ScoresBySplit,
+    read_scores,
+)
 from gblend.scoring.compared_by import measured_by
 from gblend.scoring.head_metrics import ACCURACY
 from gblend.scoring.head_outputs import HELDOUT, HeadOutputs, join_outputs, load_outputs
@@ -32,16 +42,6 @@ from gblend.scoring.predictors import (
     score_heads,
     score_predictors,
 )
-from gblend.scoring.records import (
-    BEST_HEAD,
-    MEAN,
-    EpochRecord,
-    HeadScore,
-    PredictionScores,
-    RunResult,
-    ScoresBySplit,
-    read_scores,
-)
 from gblend.training.measure import keep_on_first_worker, measure_outputs, pieces_of
 
 
@@ -50,7 +50,7 @@ class RunScores:
     """What the heads of a run predict on every split, and how good the predictions are."""
 
     outputs: dict[str, dict[str, HeadOutputs]]
-    """Outputs of all heads, per split, V included, and task key (`gblend.config.heads`)."""
+    """Outputs of all heads, per split, V included, and task key (`gblend.schemas.heads`)."""
     scores: ScoresBySplit
     """Scores of the heads."""
     predictions: PredictionScores | None
@@ -180,7 +180,7 @@ def _load_outputs(directory: str, keys: Iterable[str]) -> dict[str, dict[str, He
     """Read the outputs of a finished run for some task keys, per split and task key.
 
     Raises:
-        ValueError: The run has no stored outputs.
+        InputError: The run has no stored outputs.
     """
     by_task = {key: load_outputs(f"{directory}/{OUTPUTS_FILE}", key) for key in keys}
     splits = next(iter(by_task.values()))
@@ -194,7 +194,7 @@ def join_runs(members: Mapping[str, str], keys: Collection[str] = ("",), metric:
     each task, and for all tasks together.
 
     Raises:
-        ValueError: A run has no stored predictions, or the runs predict different clips.
+        InputError: A run has no stored predictions, or the runs predict different clips.
     """
     outputs = {name: _load_outputs(directory, keys) for name, directory in members.items()}
     joined = {

@@ -4,6 +4,7 @@ Starting a stopped run again in the same directory resumes it from its newest sa
 """
 
 import json
+import logging
 import time
 from collections.abc import Callable, Mapping
 from contextlib import closing
@@ -13,50 +14,49 @@ from typing import Any
 import torch
 
 from gblend.config import ComputeConfig, TrainConfig
-from gblend.config.heads import FUSED, head_names
-from gblend.config.methods import BLENDS, ENSEMBLES, RunSpec, method_config, needed_runs
 from gblend.data.run_data import RunData
 from gblend.durations import Report
+from gblend.errors import InputError
 from gblend.estimation.probes import SubmitProbes
+from gblend.logs import redirect_log
+from gblend.methods import Method, RunSpec, find_method, needed_runs
 from gblend.networks import distributed
+from gblend.networks.checkpoint import save_checkpoint
 from gblend.runs.checkpoints import CheckpointManager
 from gblend.runs.loggers import open_log
 from gblend.runs.make_learner import make_learner
 from gblend.runs.progress import ProgressReporter
-from gblend.runs.run_files import (
+from gblend.runs.run_files import finished_run, identifying_settings, read_result, run_settings, settings_to_keep
+from gblend.runs.run_scores import RunScores, join_runs, score_run
+from gblend.runs.trainer import Trainer
+from gblend.schemas.heads import FUSED, head_names
+from gblend.schemas.run import (
     CHECKPOINT_FILE,
     CONFIG_FILE,
     HISTORY_FILE,
     HOLDOUT_FILE,
     INPUTS_FILE,
+    LOSSES_FILE,
+    MEAN,
     OUTPUTS_FILE,
     REFIT_FILE,
     RESULT_FILE,
     STATE_DIRECTORY,
     WEIGHTS_FILE,
-    finished_run,
-    identifying_settings,
-    run_settings,
-    save_checkpoint,
-    settings_to_keep,
-)
-from gblend.runs.run_scores import RunScores, join_runs, score_run
-from gblend.runs.trainer import Trainer
-from gblend.scoring.compared_by import as_compared, chosen_metric
-from gblend.scoring.head_outputs import save_outputs
-from gblend.scoring.records import (
-    MEAN,
     EpochRecord,
     EstimateRecord,
     RunResult,
-    read_result,
     run_result,
 )
+from gblend.scoring.compared_by import as_compared, chosen_metric
+from gblend.scoring.head_outputs import save_outputs
 from gblend.storage.documents import to_json, write_json, write_lines
 from gblend.storage.files import Store
 from gblend.training.mixed_precision import slow_bf16_warning
-from gblend.training.snapshots import LOSSES_FILE, save_snapshots
+from gblend.training.snapshots import save_snapshots
 from gblend.training.train_state import TrainState
+
+logger = logging.getLogger(__name__)
 
 
 @dataclass(kw_only=True)
@@ -75,8 +75,8 @@ class Runner:
     """How often to save, how to compute and where to log."""
     elsewhere: SubmitProbes | None = None
     """Starts ``spread`` probes on other workers; on worker 0 only."""
-    say: Callable[[str], object] = print
-    """Called on one worker with lines on the progress of a run, the cost of probes, and where a stopped run resumes."""
+    say: Callable[[str], object] | None = None
+    """Gets the lines on the progress of a run, instead of the logger ``gblend``."""
     step: Report | None = None
     """Called about once a second with the finished share of a run and a description, in place of lines on progress; on
     worker 0 only."""
@@ -95,13 +95,16 @@ class Runner:
             spec: Method and seed.
             directory: Run directory.
             needed: Directories of the finished runs that the method builds on, by branch
-                (`gblend.config.methods.needed_runs`).
+                (`gblend.methods.needed_runs`).
 
         Raises:
-            ValueError: The directory holds a run with other settings. Or it holds a stopped run that another number of
+            InputError: The directory holds a run with other settings. Or it holds a stopped run that another number of
                 workers started, and ``compute.min_workers`` does not allow a change.
         """
-        needed = needed or {}
+        with redirect_log(self.say):
+            return self._run(spec, directory, needed or {})
+
+    def _run(self, spec: RunSpec, directory: str, needed: Mapping[str, str]) -> RunResult:
         settings = run_settings(spec, self.config, self.data, self.data_path)
         finished = finished_run(directory, settings)
         settings = settings_to_keep(directory, settings)
@@ -110,7 +113,6 @@ class Runner:
             settings=identifying_settings(settings),
             device=self.device,
             other_sizes="refuse" if self.compute.min_workers is None else "allow",
-            say=self.say,
         )
         # Storage may show a result to one worker before another.
         if distributed.all_true(finished is not None, device=self.device) and finished is not None:
@@ -118,19 +120,20 @@ class Runner:
             return finished
         missing = [head for head in needed_runs(spec, self.data.modalities, self.config) if head not in needed]
         if missing:
-            raise ValueError(
+            raise InputError(
                 f"method {spec.method} builds on finished runs; give the directories of those for {', '.join(missing)} "
-                "as needed (gblend.config.methods.needed_runs names them)"
+                "as needed (gblend.methods.needed_runs names them)"
             )
         started_s = time.monotonic()
         if distributed.rank() == 0:
             Store(directory).clear_unfinished("")
             write_json(f"{directory}/{CONFIG_FILE}", settings)
         trainer, metric = None, chosen_metric(settings)
-        if spec.method in ENSEMBLES:
+        method = find_method(spec.method)
+        if method.is_ensemble:
             scores = join_runs(needed, self.data.tasks, metric) if distributed.rank() == 0 else None
         else:
-            trainer = self._trainer(spec, needed, checkpoints, started_s)
+            trainer = self._trainer(spec, method, needed, checkpoints, started_s)
             self._train(trainer, checkpoints, directory, settings)
             scores = score_run(
                 trainer.model,
@@ -151,17 +154,20 @@ class Runner:
         return result or run_result(json.loads(text))
 
     def _trainer(
-        self, spec: RunSpec, needed: Mapping[str, str], checkpoints: CheckpointManager, started_s: float
+        self, spec: RunSpec, method: Method, needed: Mapping[str, str], checkpoints: CheckpointManager, started_s: float
     ) -> Trainer:
-        config = method_config(spec.method, self.config)
-        learner, fresh_head = make_learner(spec, self.data, config, needed, compute=self.compute, device=self.device)
+        config = method.configure(self.config)
+        learner, fresh_head = make_learner(
+            method, self.data, config, needed, seed=spec.seed, compute=self.compute, device=self.device
+        )
         return Trainer(
             data=self.data,
             config=config,
             spec=spec,
+            method=method,
             train_state=TrainState(learners=[learner]),
             needed=needed,
-            fresh_head=fresh_head if spec.method in BLENDS and config.blend.refit_epochs > 0 else None,
+            fresh_head=fresh_head if method.heads == "all" and config.blend.refit_epochs > 0 else None,
             checkpoints=checkpoints,
             checkpoint_every=self.compute.checkpoint_every,
             submit_probes=self.elsewhere,
@@ -181,11 +187,11 @@ class Runner:
             trainer.train()
             return
         if state is not None:
-            self.say(f"{title} was stopped and goes on: {trainer.status}")
+            logger.info(f"{title} was stopped and goes on: {trainer.status}")
         if trainer.config.precision == "bf16" and (warning := slow_bf16_warning(self.device)):
-            self.say(warning)
-        trainer.reporter = ProgressReporter(title=title, whole=whole, say=self.say, report=self.step)
-        log = open_log(self.compute.log, directory, run=trainer.spec.name, settings=settings, say=self.say)
+            logger.info(warning)
+        trainer.reporter = ProgressReporter(title=title, whole=whole, report=self.step)
+        log = open_log(self.compute.log, directory, run=trainer.spec.name, settings=settings)
 
         def write(*records: EpochRecord | EstimateRecord) -> None:
             _write_records(directory, trainer, *records)
@@ -259,7 +265,7 @@ def _write_run(directory: str, data: RunData, scores: RunScores, trainer: Traine
     by_task = {key: {split: tasks[key] for split, tasks in scores.outputs.items()} for key in data.tasks}
     save_outputs(f"{directory}/{OUTPUTS_FILE}", by_task)
     if trainer is not None:
-        if result.method == "naive" or result.method.startswith("uni:"):  # Other runs use it as a full-length probe.
+        if trainer.method.is_probe:
             save_snapshots(f"{directory}/{LOSSES_FILE}", trainer.snapshots)
         save_checkpoint(trainer.model, f"{directory}/{CHECKPOINT_FILE}")
         if trainer.refitted is not None:

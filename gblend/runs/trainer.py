@@ -1,12 +1,13 @@
 """The training of one run: its stages, loss weights, records and saved states.
 
-Once their networks are made, methods differ only here. `gblend.training.loop` trains epochs, batches and steps. A run
+`gblend.training.loop` trains epochs, batches and steps. A run
 can stop at any moment, and another process can resume it: `Trainer.state_dict` holds everything that is done as plain
 values, and `Trainer.stage` derives the next stage from it.
 """
 
 import copy
 import json
+import math
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import asdict, dataclass, field, replace
@@ -16,26 +17,28 @@ import torch
 from torch import Tensor
 
 from gblend.config import TrainConfig
-from gblend.config.heads import FUSED, branch_of
-from gblend.config.methods import RunSpec, starts_from_single
 from gblend.config.settings import config_at, next_change
 from gblend.data.run_data import RunData
-from gblend.estimation.loss_weight_scheduler import LossWeightScheduler
+from gblend.errors import InputError
 from gblend.estimation.probes import SubmitProbes
+from gblend.estimation.weight_estimator import WeightEstimator
+from gblend.methods import Method, RunSpec, SuperEpoch
 from gblend.networks import distributed
 from gblend.networks.model import BlendModel
 from gblend.runs.checkpoints import CheckpointManager
 from gblend.runs.progress import ProgressReporter, RunStatus
 from gblend.runs.run_scores import best_epoch, score_heldout, score_split
-from gblend.scoring.compared_by import chosen_metric, measured_by
-from gblend.scoring.head_metrics import ACCURACY
-from gblend.scoring.records import (
+from gblend.schedule import super_epoch_at
+from gblend.schemas.heads import FUSED, branch_of
+from gblend.schemas.run import (
     EpochRecord,
     EstimateRecord,
     HeadScore,
     epoch_record,
     main_predictor,
 )
+from gblend.scoring.compared_by import chosen_metric, measured_by
+from gblend.scoring.head_metrics import ACCURACY
 from gblend.training.loop import EpochRange, begin_refit, continue_refit, train_networks
 from gblend.training.snapshots import LossSnapshot, snapshots_from_state, snapshots_to_state, take_snapshot
 from gblend.training.train_state import APPENDED, State, TrainState, with_prefix, without_prefix
@@ -52,6 +55,7 @@ class Trainer:
     data: RunData
     config: TrainConfig
     spec: RunSpec
+    method: Method
     train_state: TrainState
     """The network and its optimiser, with the current epoch and step."""
     needed: Mapping[str, str]
@@ -68,9 +72,9 @@ class Trainer:
     """Called with this trainer on every worker, when the end of an epoch is saved and when a run resumes from there."""
     started_s: float = field(default_factory=time.monotonic)
     """Start on the clock of this process. For a resumed run, it is earlier by the time that the run took before."""
-    weight_scheduler: LossWeightScheduler = field(init=False)
+    estimator: WeightEstimator = field(init=False)
     weights: dict[str, float] | None = None
-    """Loss weights of the current super-epoch by head. None until they are decided, empty if they are learned."""
+    """Loss weights of the current super-epoch by head. None until they are decided."""
     refit_state: TrainState | None = None
     """The network with the refitted fused head, once its training has started."""
     snapshots: list[LossSnapshot] = field(default_factory=list)
@@ -92,16 +96,17 @@ class Trainer:
     _snapshot_states: list[State] = field(default_factory=list, init=False)
 
     def __post_init__(self) -> None:
-        if self.spec.method == "uncertainty":
-            self.weights = {}
-        self.weight_scheduler = LossWeightScheduler(
+        self.estimator = WeightEstimator(
             model=self.model,
             data=self.data,
             config=self.config,
-            spec=self.spec,
+            seed=self.spec.seed,
+            run_name=self.spec.name,
             needed=self.needed,
             submit_probes=self.submit_probes,
             announce=self._announce_probes,
+            after_step=self._count_step,
+            after_epoch=self.save,
         )
 
     @property
@@ -142,7 +147,7 @@ class Trainer:
         last_epoch = self.kept_epoch if self.has_kept_parameters else None
         records = [record for record in self.history if last_epoch is None or record.epoch <= last_epoch]
         trained = {head for record in records for head, weight in record.weights.items() if weight > 0.0}
-        if starts_from_single(self.spec.method, self.config):
+        if self.method.starts_from_unimodal(self.config):
             trained |= {head for head in self.model.head_names if branch_of(head) != FUSED}
         return tuple(head for head in self.model.head_names if trained and head not in trained)
 
@@ -168,18 +173,20 @@ class Trainer:
     @property
     def super_epoch(self) -> EpochRange:
         """The current super-epoch, or the next one if none is under way."""
-        return self.weight_scheduler.super_epoch(self.train_state.epoch)
+        start, length = super_epoch_at(self.method.super_epochs(self.config), self.train_state.epoch)
+        return EpochRange(start_epoch=start, epochs=length)
 
     @property
     def estimates(self) -> list[EstimateRecord]:
         """Estimates of the loss weights so far."""
-        return self.weight_scheduler.estimates
+        return self.estimator.estimates
 
     @property
     def branch_epochs(self) -> float:
         """Branch epochs trained so far, including those of finished probes."""
-        networks = 1 + len(self.model.experts)
-        return networks * self.train_state.epoch + self.weight_scheduler.probe_epochs
+        return (
+            self.method.count_models(len(self.data.modalities)) * self.train_state.epoch + self.estimator.probe_epochs
+        )
 
     @property
     def refitted(self) -> BlendModel | None:
@@ -194,14 +201,14 @@ class Trainer:
             undecided_epoch = self.super_epoch.end_epoch
         return RunStatus(
             config=self.config,
-            method=self.spec.method,
+            method=self.method,
             branches=len(self.model.branches),
             clips=len(self.data.train),
             probe_clips=len(self.data.train if self.data.probe_part is None else self.data.probe_part),
             refit_epochs=0 if self.fresh_head is None else self.config.blend.refit_epochs,
             train_state=self.train_state,
             undecided_epoch=undecided_epoch,
-            probes=self.weight_scheduler.probes if self.weights is None else None,
+            probes=self.estimator.probes if self.weights is None else None,
             refit=self.refit_state,
         )
 
@@ -220,7 +227,7 @@ class Trainer:
             "kept": self.kept_parameters,
             APPENDED: list(self._snapshot_states),
             **with_prefix("lesson", self.train_state.state_dict()),
-            **with_prefix("weights", self.weight_scheduler.state_dict()),
+            **with_prefix("weights", self.estimator.state_dict()),
             **with_prefix("refit", {} if self.refit_state is None else self.refit_state.state_dict()),
         }
 
@@ -228,7 +235,7 @@ class Trainer:
         """Restore a saved state in a new trainer with the same settings."""
         records = json.loads(state["records"])
         self.history = [epoch_record(values) for values in records["history"]]
-        self.weights = records["weights"]
+        self.weights = records["weights"] or None  # Earlier releases saved none if they are learned.
         self.workers = [*records["workers"], *(size for size in self.workers if size != records["workers"][-1])]
         self.kept_epoch, self.kept_parameters = records["kept_epoch"], state["kept"]
         self.started_s -= records["seconds"]
@@ -237,8 +244,8 @@ class Trainer:
             for snapshot in snapshots_from_state(stored):
                 self._add_snapshot(snapshot)
         self.train_state.load_state_dict(without_prefix(state, "lesson"))
-        self.weight_scheduler.load_state_dict(without_prefix(state, "weights"))
-        if self.spec.method == "fixed" and self.train_state.step == 0:
+        self.estimator.load_state_dict(without_prefix(state, "weights"))
+        if self.config.later and not self.method.estimates_weights and self.train_state.step == 0:
             # The state may come from a run whose settings do not change the weights at this epoch.
             self.weights = None
         refit_state = without_prefix(state, "refit")
@@ -255,9 +262,25 @@ class Trainer:
     def decide_weights(self, super_epoch: EpochRange) -> dict[str, float]:
         """Return the loss weights of a super-epoch by head; this may train probes."""
         known = len(self.estimates)
-        weights = self.weight_scheduler.decide(
-            super_epoch, self.snapshots, after_step=self._count_step, after_epoch=self.save
+        self.estimator.super_epoch, self.estimator.snapshots = super_epoch, self.snapshots
+        heads = self.model.head_names
+        decided = self.method.loss_weights(
+            SuperEpoch(
+                start_epoch=super_epoch.start_epoch,
+                epochs=super_epoch.epochs,
+                heads=heads,
+                config=config_at(self.config, super_epoch.start_epoch),
+                history=tuple(self.history[: super_epoch.start_epoch + 1]),
+                estimator=self.estimator,
+            )
         )
+        weights = {head: float(decided.get(head, math.nan)) for head in heads}
+        is_valid = all(0 <= weight < math.inf for weight in weights.values()) and any(weights.values())
+        if not is_valid or len(decided) != len(heads):
+            raise InputError(
+                f"method {self.spec.method}: loss_weights must return a finite weight of at least 0 for each of "
+                f"{', '.join(heads)}, not all 0; got {dict(decided)} after epoch {super_epoch.start_epoch}"
+            )
         if self.after_record is not None:
             for record in self.estimates[known:]:
                 self.after_record(record)
@@ -265,15 +288,14 @@ class Trainer:
 
     def _train_super_epoch(self, super_epoch: EpochRange) -> None:
         (learner,) = self.train_state.learners
-        if self.weights:
-            learner = replace(learner, weights=self.weights)
-            self.train_state.learners = [learner]
+        learner = replace(learner, weights=self.weights)
+        self.train_state.learners = [learner]
 
         def after_epoch(epoch: int, learning_rate: float) -> None:
             with torch.no_grad():
                 weights = {head: float(weight) for head, weight in learner.weights_after_hooks().items()}
             self._record(epoch, weights, learning_rate)
-            if self.config.patience > 0 or self.spec.method == "early-stop":
+            if self.config.patience > 0 or self.method.keeps_best_epoch:
                 self._keep_best_epoch()
             if epoch == super_epoch.end_epoch or self.is_trained:
                 self.weights = None
@@ -328,7 +350,7 @@ class Trainer:
         self._add_snapshot(snapshot)
         heldout = {head: losses.score() for head, losses in snapshot.heldout.items()}
         metric = chosen_metric(self.config.to_json())
-        if self.spec.method == "early-stop" and metric != ACCURACY:
+        if self.method.keeps_best_epoch and metric != ACCURACY:
             # Another pass over V, which only the runs pay for whose best epoch depends on it.
             by_head = score_heldout(self.model, self.data)
             heldout = {

@@ -22,8 +22,8 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor
 
-from gblend.config.heads import FUSED, branch_of
-from gblend.scoring.records import BEST_HEAD, MEAN, STACK
+from gblend.schemas.heads import FUSED, branch_of
+from gblend.schemas.run import BEST_HEAD, MEAN, STACK
 
 Array = TypeVar("Array", np.ndarray, Tensor)
 

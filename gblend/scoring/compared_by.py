@@ -4,8 +4,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any
 
-from gblend.config.heads import FUSED, branch_of, branches_of, head_name, heads_by_task
-from gblend.scoring.records import MEAN, HeadScore, RunResult, ScoresBySplit
+from gblend.schemas.heads import FUSED, branch_of, branches_of, head_name, heads_by_task
+from gblend.schemas.run import MEAN, HeadScore, RunResult, ScoresBySplit
 
 
 def as_compared(result: RunResult, settings: Mapping[str, Any]) -> RunResult:

@@ -24,7 +24,8 @@ from dataclasses import dataclass, replace
 import numpy as np
 from jaxtyping import Bool, Float, Int
 
-from gblend.config.heads import head_name
+from gblend.errors import InputError
+from gblend.schemas.heads import head_name
 from gblend.scoring.combine_heads import log_sigmoid, logits_of, usable_outputs
 from gblend.scoring.metrics import chunks
 from gblend.storage.files import Store
@@ -142,7 +143,7 @@ def join_outputs(outputs: Mapping[str, HeadOutputs]) -> HeadOutputs:
     """Combine the heads of several networks. Their names become ``<network>/<head>``.
 
     Raises:
-        ValueError: The networks have outputs for different clips or classes.
+        InputError: The networks have outputs for different clips or classes.
 
     >>> one = HeadOutputs(
     ...     heads=("rgb",), log_probs=np.log([[[0.5, 0.5]]]), counted=np.array([[True]]), labels=np.array([1]),
@@ -151,12 +152,12 @@ def join_outputs(outputs: Mapping[str, HeadOutputs]) -> HeadOutputs:
     ('a/rgb', 'b/rgb')
     """
     if not outputs:
-        raise ValueError("there is no network to join; give at least one")
+        raise InputError("there is no network to join; give at least one")
     (first_name, first), *others = outputs.items()
     for name, other in others:
         same_clips = np.array_equal(first.labels, other.labels) and np.array_equal(first.positions, other.positions)
         if not same_clips or first.log_probs.shape[2] != other.log_probs.shape[2]:
-            raise ValueError(
+            raise InputError(
                 f"{first_name} and {name} predicted for different clips or classes; join runs of one comparison, which "
                 "share the data and the hold-out"
             )
@@ -171,7 +172,7 @@ def join_outputs(outputs: Mapping[str, HeadOutputs]) -> HeadOutputs:
 
 
 def save_outputs(path: str, tasks: Mapping[str, Mapping[str, HeadOutputs]]) -> None:
-    """Write the outputs of one network, given per task key (`gblend.config.heads`) and split."""
+    """Write the outputs of one network, given per task key (`gblend.schemas.heads`) and split."""
     arrays = {
         f"{head_name(key, split)}.{part}": getattr(outputs, part)
         for key, splits in tasks.items()
@@ -198,16 +199,16 @@ def load_outputs(path: str | os.PathLike[str], task: str = "", *, split: str | N
         split: The only split to read. None: all.
 
     Raises:
-        ValueError: The file does not exist, or it has no such task.
+        InputError: The file does not exist, or it has no such task.
     """
     try:
         file = open_file(os.fspath(path))
     except FileNotFoundError:
-        raise ValueError(f"{path} does not exist; is the directory above it a finished run of this version?") from None
+        raise InputError(f"{path} does not exist; is the directory above it a finished run of this version?") from None
     with file, np.load(file, allow_pickle=False) as arrays:
         tasks = arrays["tasks"].tolist() if "tasks" in arrays.files else [""]
         if task not in tasks:
-            raise ValueError(f"{path} has no task {task!r}; it has {', '.join(tasks) or 'one, without a name'}")
+            raise InputError(f"{path} has no task {task!r}; it has {', '.join(tasks) or 'one, without a name'}")
         heads = tuple(arrays["heads"].tolist())
         prefix, suffix = head_name(task, ""), ".labels"
         names = [name for name in arrays.files if name.startswith(prefix) and name.endswith(suffix)]

@@ -19,6 +19,8 @@ import numpy as np
 import torch
 from jaxtyping import Bool, Float, Int
 
+from gblend.errors import InputError
+
 Scores = Float[np.ndarray, "clips classes"]
 Labels = Int[np.ndarray, " clips"]
 Truth = Bool[np.ndarray, "clips classes"]
@@ -138,7 +140,7 @@ def joint_top_k_right(
     """
     _require_k(k)
     if not log_probs or len(log_probs) != len(labels):
-        raise ValueError(
+        raise InputError(
             f"got predictions to {len(log_probs)} tasks and labels of {len(labels)}; give both for every task"
         )
     clips = np.arange(len(labels[0]))
@@ -228,7 +230,7 @@ def ranks(scores: Scores, labels: Labels) -> Int[np.ndarray, " clips"]:
     """
     classes = scores.shape[1]
     if labels.size and not 0 <= labels.min() <= labels.max() < classes:
-        raise ValueError(
+        raise InputError(
             f"labels must be in 0..{classes - 1}, got {labels.min()} to {labels.max()}; leave unlabelled clips out"
         )
     label_scores = np.take_along_axis(scores, labels[:, None], axis=1)
@@ -275,4 +277,4 @@ def _mean(values: Float[np.ndarray, " values"]) -> float:
 
 def _require_k(k: int) -> None:
     if k < 1:
-        raise ValueError(f"k must be at least 1, got {k}")
+        raise InputError(f"k must be at least 1, got {k}")

@@ -27,20 +27,20 @@ import numpy as np
 import torch
 from jaxtyping import Bool, Float, Int
 
-from gblend.config.heads import FUSED, head_name
+from gblend.schemas.heads import FUSED, head_name
+from gblend.schemas.run import BEST_HEAD, REFIT, HeadScore, PredictionScores
 from gblend.scoring.combine_heads import COMBINED, MaskedLogProbs, combine_by, log_complement, logits_of
 from gblend.scoring.compared_by import measured_by
 from gblend.scoring.fit_stack import fit_stack
 from gblend.scoring.head_metrics import ACCURACY, MEAN_OF_TASKS, joint_metrics, metrics_of
 from gblend.scoring.head_outputs import HeadOutputs
 from gblend.scoring.metrics import chunks
-from gblend.scoring.records import BEST_HEAD, REFIT, HeadScore, PredictionScores
 
 LogProbs = Float[np.ndarray, "clips classes"]
 Truth = Int[np.ndarray, " clips"] | Bool[np.ndarray, "clips classes"]
 
 SplitOutputs = Mapping[str, HeadOutputs]
-"""What some heads predict on the clips of one split, by task key (`gblend.config.heads`)."""
+"""What some heads predict on the clips of one split, by task key (`gblend.schemas.heads`)."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

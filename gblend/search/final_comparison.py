@@ -12,17 +12,18 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from gblend.config import BlendConfig, ComputeConfig, TrainConfig
-from gblend.config.methods import METHODS_BY_SETTING, RunSpec
 from gblend.config.settings import parse_change
+from gblend.methods import Equal, Online, RunSpec
+from gblend.methods.planning import METHOD_SETTINGS
 from gblend.results.comparison_table import ComparisonTable, comparison_tables
-from gblend.runs.finished_runs import Run, load_run
+from gblend.runs.finished_runs import FinishedRun, read_run
 from gblend.runs.plan import Plan, make_plan
 from gblend.search.trial_config import TrialConfig
 from gblend.storage.documents import write_json
 
 FINAL_DIRECTORY = "final"
 
-WINNER, PAPER_SCHEDULE, EQUAL = "found", "online (10, 5)", "equal"
+WINNER, PAPER_SCHEDULE, EQUAL = "found", f"{Online().name} (10, 5)", Equal().name
 """Names of the rows in the final table."""
 
 PAPER_SUPER_EPOCHS: dict[str, Any] = {"blend.first_epochs": 10, "blend.next_epochs": 5}
@@ -58,8 +59,8 @@ def winner_and_baselines(winner: TrialConfig) -> dict[str, TrialConfig]:
     same_scale |= {name: value for name, value in winner.settings.items() if name == "blend.scale"}
     return {
         WINNER: winner,
-        PAPER_SCHEDULE: TrialConfig(method="online", settings={**paper, **PAPER_SUPER_EPOCHS, **optimizer}),
-        EQUAL: TrialConfig(method="equal", settings={**same_scale, **optimizer}),
+        PAPER_SCHEDULE: TrialConfig(method=Online().name, settings={**paper, **PAPER_SUPER_EPOCHS, **optimizer}),
+        EQUAL: TrialConfig(method=EQUAL, settings={**same_scale, **optimizer}),
     }
 
 
@@ -69,7 +70,7 @@ def _paper_settings() -> dict[str, Any]:
     `probes` and `start` are not among them. The former says where probes train, which does not change the estimates.
     All rows start from the same networks, so that the schedule is not credited with pre-training.
     """
-    names = [name for name in METHODS_BY_SETTING if name not in ("probes", "start")]
+    names = [name for name in METHOD_SETTINGS if name not in ("probes", "start")]
     return {f"blend.{name}": getattr(BlendConfig(), name) for name in names}
 
 
@@ -95,7 +96,7 @@ def plan_rows(
 
 def compare_rows(
     rows: Sequence[Row], recipe: TrainConfig, *, out: str
-) -> tuple[tuple[ComparisonTable, ...], list[Run]]:
+) -> tuple[tuple[ComparisonTable, ...], list[FinishedRun]]:
     """Compare the finished runs, and write the tables to ``final.json``. The runs get the names of their rows as
     methods.
     """
@@ -103,7 +104,7 @@ def compare_rows(
     for row in rows:
         for run in row.plan.runs:
             if run.spec.method == row.method:
-                loaded = load_run(run.directory, recipe.predict_by, recipe.measure_by)
+                loaded = read_run(run.directory, recipe.predict_by, recipe.measure_by)
                 runs.append(replace(loaded, result=replace(loaded.result, method=row.name)))
     tables = comparison_tables([run.result for run in runs], also_against=PAPER_SCHEDULE)
     write_json(f"{out}/final.json", [table.to_json() for table in tables])

@@ -10,6 +10,7 @@ from the start.
 """
 
 import json
+import logging
 import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -26,6 +27,9 @@ from gblend.search.trial_files import load_trials, take_over, trial_directory
 from gblend.search.trial_results import Trial
 from gblend.storage.documents import read_json, write_json
 from gblend.storage.files import exists
+
+logger = logging.getLogger(__name__)
+
 
 GENERATIONS_FILE = "generations.json"
 
@@ -64,7 +68,6 @@ def train_population(
     points: Sequence[Sample],
     *,
     train: Callable[[Mapping[int, Sample], int | None], object],
-    say: Callable[[str], object],
 ) -> None:
     """Train all generations.
 
@@ -88,7 +91,7 @@ def train_population(
                 f"{behind} trials have not reached epoch {end}; run the same command again to continue them"
             )
         if pause_epoch is not None:
-            evolve(search, generation=generation, epoch=end, say=say)
+            evolve(search, generation=generation, epoch=end)
 
 
 def _is_behind(trial: Trial | None, epoch: int) -> bool:
@@ -96,7 +99,7 @@ def _is_behind(trial: Trial | None, epoch: int) -> bool:
     return trial is None or (trial.state == "running" and (trial.last is None or trial.last.epoch < epoch))
 
 
-def evolve(search: Search, *, generation: int, epoch: int, say: Callable[[str], object]) -> None:
+def evolve(search: Search, *, generation: int, epoch: int) -> None:
     """Let the worst trials copy the best after a generation. Meanwhile, none of them is training.
 
     The decisions are written to ``generations.json`` first. After an interruption, the same decisions are carried out.
@@ -115,7 +118,7 @@ def evolve(search: Search, *, generation: int, epoch: int, say: Callable[[str], 
             trial_config=TrialConfig.from_json(copy),
         )
         if is_new:
-            say(f"trial {copy['trial']} goes on from trial {copy['from']} after epoch {epoch}")
+            logger.info(f"trial {copy['trial']} goes on from trial {copy['from']} after epoch {epoch}")
 
 
 def _decide(search: Search, generation: int, epoch: int) -> dict[str, Any]:

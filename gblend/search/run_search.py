@@ -13,7 +13,7 @@ import logging
 import math
 import os
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any, cast
 
@@ -30,8 +30,11 @@ from gblend.cluster.worker import Worker
 from gblend.cluster.worker_log import listen_to_workers, start_on_this_node
 from gblend.config import ComputeConfig
 from gblend.durations import Step
+from gblend.errors import InputError
+from gblend.global_state import environment_variables, log_levels
 from gblend.runs.plan import Plan
-from gblend.runs.run_files import RAY_PREFIX, STATE_DIRECTORY, delete_ray_directories
+from gblend.runs.run_files import RAY_PREFIX, delete_ray_directories
+from gblend.schemas.run import STATE_DIRECTORY
 from gblend.search.population_based_training import train_population
 from gblend.search.sampling import (
     Domain,
@@ -48,6 +51,9 @@ from gblend.search.trial_files import RUN_DIRECTORY, load_trials, trial_director
 from gblend.search.trial_relay import EPOCH, OBJECTIVE, TrialRelay
 from gblend.search.trial_results import Trial, write_trials
 from gblend.storage.files import delete
+
+logger = logging.getLogger(__name__)
+
 
 REDUCTION_FACTOR = 3
 """At every rung, ASHA (asynchronous successive halving) continues the best third of the trials."""
@@ -76,7 +82,7 @@ def choose_points(
         try:
             known[trial.number] = search.at(trial.point)
         except ValueError as error:
-            raise ValueError(
+            raise InputError(
                 f"{trial.directory} is of another space ({error}); choose another --out or delete it"
             ) from None
     if options.search == "optuna":
@@ -88,7 +94,7 @@ def choose_points(
         if options.scheduler == "pbt" or number >= len(points):
             continue
         if not is_same_point(points[number].point, sample.point):
-            raise ValueError(
+            raise InputError(
                 f"{trial_directory(search.out, number)} is not trial {number} of this search; choose another --out"
             )
         points[number] = sample  # A trial keeps the very values that it began with.
@@ -152,7 +158,7 @@ def max_parallel_trials(
     fitting = workers // compute.world_size
     asked = asked or compute.parallel_runs
     if asked is None and fitting < 1:
-        raise ValueError(
+        raise InputError(
             f"{explanation}: not one trial can run; use fewer --workers, or --max-concurrent where nodes are added on "
             "demand"
         )
@@ -169,11 +175,17 @@ def max_parallel_trials(
     return count, f"{trials}: {explanation}{' (as asked for)' if asked else ''}"
 
 
+TUNE_ENVIRONMENT = {
+    "TUNE_DISABLE_SIGINT_HANDLER": "1",  # With its own handler of Ctrl-C, Tune would return as if it had finished.
+    "RAY_AIR_NEW_OUTPUT": "0",  # Otherwise Tune prints tables,
+    "TUNE_DISABLE_AUTO_CALLBACK_LOGGERS": "1",  # and writes several log files for each trial.
+}
+
+
 def run_search(
     search: Search,
     options: SearchOptions,
     *,
-    say: Callable[[str], object],
     step: Step | None = None,
     workers: Sequence[Worker] | None = None,
 ) -> list[Trial]:
@@ -183,25 +195,30 @@ def run_search(
     log has lines about finished epochs. Without ``workers``, there are new ones on the cluster, one for each trial that
     runs in parallel. If some trials have not ended, that is a ``RuntimeError``.
     """
-    # With its own handler of Ctrl-C, Tune would return as if the search had finished.
-    os.environ.setdefault("TUNE_DISABLE_SIGINT_HANDLER", "1")
-    # Otherwise Tune prints tables and writes several log files for each trial.
-    os.environ.setdefault("RAY_AIR_NEW_OUTPUT", "0")
-    os.environ.setdefault("TUNE_DISABLE_AUTO_CALLBACK_LOGGERS", "1")
-    logging.getLogger("ray.tune").setLevel(logging.CRITICAL)  # `TrialCallback` reports failed trials in one line.
+    variables = {name: os.environ.get(name, value) for name, value in TUNE_ENVIRONMENT.items()}
+    # `TrialCallback` reports failed trials in one line.
+    with environment_variables(variables), log_levels({"ray.tune": logging.CRITICAL, "optuna": logging.WARNING}):
+        return _run_search(search, options, step, workers)
+
+
+def _run_search(
+    search: Search, options: SearchOptions, step: Step | None, workers: Sequence[Worker] | None
+) -> list[Trial]:
     trials = {trial.number: trial for trial in load_trials(search.out)}
     points, searcher = choose_points(search, options, list(trials.values()))
     samples = options.samples if searcher is not None else len(points)
     if samples < options.samples:
-        say(f"this space has no more than {samples} different points: {samples} trials instead of {options.samples}")
+        logger.info(
+            f"this space has no more than {samples} different points: {samples} trials instead of {options.samples}"
+        )
     ended = {number for number, trial in trials.items() if trial.state != "running"}
     if trials:
-        say(f"{len(trials)} trials have begun before, {len(ended)} of them have ended")
+        logger.info(f"{len(trials)} trials have begun before, {len(ended)} of them have ended")
     if remaining := set(range(samples)) - ended:
         relay = start_on_this_node(TrialRelay, threads=4 + 4 * options.max_concurrent)
-        callback = TrialCallback(search=search, relay=relay, say=say, step=step, samples=samples, trials=trials)
+        callback = TrialCallback(search=search, relay=relay, step=step, samples=samples, trials=trials)
         try:
-            with listen_to_workers(say, search.compute) as listener:
+            with listen_to_workers(search.compute) as listener:
                 workers = workers or make_ray_workers(
                     min(options.max_concurrent, len(remaining)),
                     compute=search.compute,
@@ -211,7 +228,7 @@ def run_search(
                 with at_work(workers, callback.queue, finish=callback.finish, fail=callback.fail):
                     run = partial(_run_tuner, search, options, callback)
                     if options.scheduler == "pbt":
-                        train_population(search, points, train=run, say=say)
+                        train_population(search, points, train=run)
                     else:
                         # Schedulers compare new trials with ended ones, so ended trials report their results again.
                         skipped = ended if options.scheduler == "none" else set()

@@ -20,6 +20,8 @@ from typing import Any, Literal, TypeVar
 
 import numpy as np
 
+from gblend.errors import InputError
+
 Scale = Literal["linear", "log"]
 
 RESAMPLE_PROBABILITY = 0.25
@@ -135,7 +137,7 @@ class Draw:
     def choice(self, name: str, values: Sequence[Value]) -> Value:
         """Return one of the values. Adjacent values should be similar."""
         if not values:
-            raise ValueError(f"{name} has no value to choose from")
+            raise InputError(f"{name} has no value to choose from")
         return self._draw(Domain(name=name, kind="choice", values=tuple(values)))
 
     def integer(self, name: str, low: int, high: int, *, scale: Scale = "linear", points: int | None = None) -> int:
@@ -149,12 +151,12 @@ class Draw:
     def _draw(self, domain: Domain) -> Any:
         name = domain.name
         if name in self.point:
-            raise ValueError(f"{name} is drawn twice")
+            raise InputError(f"{name} is drawn twice")
         if domain.kind != "choice":
             if domain.low > domain.high:
-                raise ValueError(f"{name} must have low <= high, got {domain.low} and {domain.high}")
+                raise InputError(f"{name} must have low <= high, got {domain.low} and {domain.high}")
             if domain.scale == "log" and domain.low <= 0:
-                raise ValueError(f"{name} must be positive on a log scale, got {domain.low}")
+                raise InputError(f"{name} must be positive on a log scale, got {domain.low}")
         value = self.choose(domain)
         self.point[name], self.domains[name] = value, domain
         return value
@@ -201,7 +203,7 @@ def sample_at(space: Space[Any], point: Mapping[str, Any]) -> Sample:
     """Evaluate the space at a known point.
 
     Raises:
-        ValueError: The space does not contain the point.
+        InputError: The space does not contain the point.
 
     >>> sample_at(lambda draw: draw.integer("n", 1, 4) * 2, {"n": 3}).output
     6
@@ -209,15 +211,15 @@ def sample_at(space: Space[Any], point: Mapping[str, Any]) -> Sample:
 
     def choose(domain: Domain) -> Any:
         if domain.name not in point:
-            raise ValueError(f"the point has no {domain.name}; it has {', '.join(point)}")
+            raise InputError(f"the point has no {domain.name}; it has {', '.join(point)}")
         if not domain.contains(point[domain.name]):
-            raise ValueError(f"{domain.name} cannot be {point[domain.name]!r} in this space")
+            raise InputError(f"{domain.name} cannot be {point[domain.name]!r} in this space")
         return point[domain.name]
 
     sample = sample_space(space, choose)
     unknown = [name for name in point if name not in sample.point]
     if unknown:
-        raise ValueError(f"this space does not draw {', '.join(unknown)} at this point")
+        raise InputError(f"this space does not draw {', '.join(unknown)} at this point")
     return sample
 
 

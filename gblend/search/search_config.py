@@ -9,12 +9,14 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from gblend.config import ComputeConfig, TrainConfig
-from gblend.config.methods import check_methods
+from gblend.config.custom_code import require_importable
 from gblend.config.settings import changed_settings
+from gblend.errors import InputError
+from gblend.methods import check_methods
 from gblend.schemas import Task
 from gblend.search.final_comparison import winner_and_baselines
 from gblend.search.sampling import Draw, Sample, random_points, sample_at
-from gblend.search.search_spaces import DRAWN_AROUND_RECIPE, SPACES
+from gblend.search.search_spaces import DRAWN_AROUND_RECIPE, find_space
 from gblend.search.trial_config import TrialConfig
 
 SearchAlgorithm = Literal["random", "grid", "optuna"]
@@ -36,14 +38,17 @@ class Search:
     recipe: TrainConfig
     """Configuration of every trial, except for the settings that the search space draws."""
     space: str
-    """Name of the search space (`gblend.search.search_spaces.SPACES`)."""
+    """Name of the search space (`gblend.search.search_spaces.find_space`)."""
     seed: int
     """Seed of the search and of the training of every trial. So trials differ only in what was drawn."""
     compute: ComputeConfig
 
     def draw_trial(self, draw: Draw) -> TrialConfig:
         """Draw a trial from the search space. This method is a `gblend.search.sampling.Space`."""
-        return SPACES[self.space](draw, self.recipe, self.heads)
+        trial_config = find_space(self.space)(draw, self.recipe, self.heads)
+        if not isinstance(trial_config, TrialConfig):
+            raise InputError(f"space {self.space} must return a gblend.TrialConfig, got {type(trial_config).__name__}")
+        return trial_config
 
     def at(self, point: Mapping[str, Any]) -> Sample:
         """Evaluate the search space at a known point."""
@@ -71,48 +76,49 @@ def require_usable_flags(
     config: TrainConfig,
     compute: ComputeConfig,
 ) -> None:
-    """Raise ``ValueError`` if a flag has a value that a search cannot use, alone or with the other flags."""
+    """Raise `InputError` if a flag has a value that a search cannot use, alone or with the other flags."""
     if num_samples < 1:
-        raise ValueError(f"--num-samples must be at least 1, got {num_samples}")
+        raise InputError(f"--num-samples must be at least 1, got {num_samples}")
     if max_concurrent is not None and max_concurrent < 1:
-        raise ValueError(f"--max-concurrent must be at least 1, got {max_concurrent}")
+        raise InputError(f"--max-concurrent must be at least 1, got {max_concurrent}")
     if not final_seeds or seed in final_seeds or min(final_seeds) < 0:
-        raise ValueError(
+        raise InputError(
             f"--final-seeds must be one or more seeds, none negative and none the seed of the search ({seed}), which "
             f"chose the winner; got {' '.join(map(str, final_seeds)) or 'none'}"
         )
     if config.later:
-        raise ValueError(
+        raise InputError(
             "--later is not for a search; leave it out, or let --scheduler pbt change settings during training"
         )
     if config.patience > 0:
-        raise ValueError("--patience is not for a search, whose --scheduler ends trials; leave it out")
+        raise InputError("--patience is not for a search, whose --scheduler ends trials; leave it out")
     if scheduler == "pbt" and search == "optuna":
-        raise ValueError(
+        raise InputError(
             "--scheduler pbt changes the settings itself, from the points of --search random or grid; use one of them"
         )
     if scheduler == "pbt" and num_samples < 2:
-        raise ValueError(f"--scheduler pbt needs a population of --num-samples 2 or more, got {num_samples}")
+        raise InputError(f"--scheduler pbt needs a population of --num-samples 2 or more, got {num_samples}")
     if search == "optuna" and importlib.util.find_spec("optuna") is None:
-        raise ValueError("--search optuna needs the package optuna; pip install 'gblend[tune]', or use another search")
+        raise InputError("--search optuna needs the package optuna; pip install 'gblend[tune]', or use another search")
     if compute.ingest == "ray":
-        raise ValueError("--ingest ray is not for a search: its trials leave no CPUs for reading clips; use torch")
+        raise InputError("--ingest ray is not for a search: its trials leave no CPUs for reading clips; use torch")
     if config.blend.probes == "spread":
-        raise ValueError("--blend.probes spread is not for a search: its trials share the machines already; use shared")
+        raise InputError("--blend.probes spread is not for a search: its trials share the machines already; use shared")
 
 
 def require_settings_are_used(search: Search, samples: int, tasks: Mapping[str, Task]) -> None:
-    """Raise ``ValueError`` if the recipe has a setting that some trial or baseline cannot use."""
+    """Raise `InputError` if the recipe has a setting that some trial or baseline cannot use."""
     configs: dict[str, TrainConfig] = {}
     for sample in random_points(search.draw_trial, seed=search.seed, count=samples):
         for trial_config in winner_and_baselines(sample.output).values():
             configs.setdefault(trial_config.method, trial_config.config(search.recipe))
     for method, config in configs.items():
+        require_importable(method, setting="method")
         check_methods([method], search.modalities, config, tasks)
 
 
 def require_not_drawn(search: Search, samples: int, *, recipe: TrainConfig) -> None:
-    """Raise ``ValueError`` if the user set a flag that the search space draws, because the value would be ignored.
+    """Raise `InputError` if the user set a flag that the search space draws, because the value would be ignored.
 
     The recipe of ``search`` includes the user's flags, and ``recipe`` does not.
     """
@@ -120,7 +126,7 @@ def require_not_drawn(search: Search, samples: int, *, recipe: TrainConfig) -> N
     for sample in random_points(search.draw_trial, seed=search.seed, count=samples):
         for name in sample.output.settings:
             if name in flags and name not in DRAWN_AROUND_RECIPE:
-                raise ValueError(
+                raise InputError(
                     f"--{name.replace('_', '-')} {flag_text(flags[name])} would not be used: --space {search.space} "
                     "draws it; leave it out, or search a space that does not draw it"
                 )

@@ -1,15 +1,19 @@
-"""The search spaces of `gblend tune`: `SPACES` maps their names on the command line to functions.
+"""The built-in search spaces. A custom one is a function with the same signature, `SearchSpace`.
 
 A space only draws settings that the trial reads: for example, no length of later super-epochs if there are none, and no
-settings of probes for a method without probes. A new space can call the functions below and draw some settings itself.
+settings of probes for a method without probes. A custom space can call the functions below and draw some settings
+itself.
 """
 
 from collections.abc import Callable, Sequence
 from typing import Any
 
 from gblend.config import TrainConfig
-from gblend.config.heads import branches_of, heads_by_task
+from gblend.config.custom_code import import_callable
+from gblend.methods import Fixed, Online, Tracked, find_method
 from gblend.schedule import super_epochs
+from gblend.schemas.checks import require_one_of
+from gblend.schemas.heads import branches_of, heads_by_task
 from gblend.search.sampling import Draw
 from gblend.search.trial_config import TrialConfig
 
@@ -24,10 +28,10 @@ def blends(draw: Draw, config: TrainConfig, heads: Sequence[str]) -> TrialConfig
     """Draw the method, super-epochs, probes, rules for the weights, learning rate and weight decay."""
     method, settings = schedule(draw, config.epochs)
     lengths = super_epochs(config.epochs, settings["blend.first_epochs"], settings.get("blend.next_epochs", 1))
-    if method == "online":
+    if find_method(method).reads("probes"):
         settings |= probes(draw, lengths)
     # `tracked` estimates weights from every super-epoch except the last. A probe is at most as long as its super-epoch.
-    estimated = lengths if method == "online" else lengths[:-1]
+    estimated = lengths if find_method(method).reads("probes") else lengths[:-1]
     longest = min(max(estimated), settings.get("blend.probe_epochs", max(estimated)))
     settings |= rules(draw, estimates=len(estimated), longest=longest, branches=len(branches_of(heads)))
     return TrialConfig(method=method, settings={**settings, **optimizer(draw, config)})
@@ -37,7 +41,7 @@ def schedules(draw: Draw, config: TrainConfig, heads: Sequence[str]) -> TrialCon
     """Draw only the method, super-epochs and probes: a small space for searches with few trials."""
     method, settings = schedule(draw, config.epochs)
     lengths = super_epochs(config.epochs, settings["blend.first_epochs"], settings.get("blend.next_epochs", 1))
-    if method == "online":
+    if find_method(method).reads("probes"):
         settings |= reuse(draw)
         settings |= probes(draw, lengths[1:] if settings["blend.reuse"] == "offline" else lengths)
     return TrialConfig(method=method, settings=settings)
@@ -53,11 +57,19 @@ def weights(draw: Draw, config: TrainConfig, heads: Sequence[str]) -> TrialConfi
     shares = [
         drawn[head] / sum(drawn[other] for other in task) for task in heads_by_task(heads).values() for head in task
     ]
-    return TrialConfig(method="fixed", settings={"blend.fixed_weights": tuple(shares), **settings})
+    return TrialConfig(method=Fixed().name, settings={"blend.fixed_weights": tuple(shares), **settings})
 
 
 SPACES: dict[str, SearchSpace] = {"blends": blends, "schedules": schedules, "weights": weights}
 """Search spaces by their names on the command line."""
+
+
+def find_space(name: str) -> SearchSpace:
+    """Return a search space by its name. A custom one, ``module:function``, is imported."""
+    if ":" in name:
+        return import_callable("space", name, purpose="a Draw, the configuration and the names of the heads")
+    require_one_of("--space", name, (*SPACES, "module:function"))
+    return SPACES[name]
 
 
 def schedule(draw: Draw, epochs: int) -> tuple[str, dict[str, Any]]:
@@ -65,8 +77,8 @@ def schedule(draw: Draw, epochs: int) -> tuple[str, dict[str, Any]]:
 
     `tracked` needs two super-epochs, because its weights come from the previous one.
     """
-    method = draw.choice("method", ("online", "tracked") if epochs > 1 else ("online",))
-    last = epochs if method == "online" else epochs - 1
+    method = draw.choice("method", (Online().name, Tracked().name) if epochs > 1 else (Online().name,))
+    last = epochs if find_method(method).reads("probes") else epochs - 1
     first = draw.integer("blend.first_epochs", 1, last, scale="log", points=3)
     settings: dict[str, Any] = {"blend.first_epochs": first}
     if first < epochs:

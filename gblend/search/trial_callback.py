@@ -3,7 +3,7 @@
 Ray Tune calls it when a trial starts, has a result, and ends. The threads of the workers call it when a task ends.
 """
 
-from collections.abc import Callable
+import logging
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
@@ -22,6 +22,9 @@ from gblend.search.trial_results import Trial, write_trials
 from gblend.search.trial_task import TrialTask, add_trial, epoch_result
 from gblend.storage.store_errors import FILE_ERROR
 
+logger = logging.getLogger(__name__)
+
+
 TRIALS_FILE = "trials.parquet"
 
 
@@ -32,7 +35,6 @@ class TrialCallback(tune.Callback):
     search: Search
     relay: Any
     """Handle of the `gblend.search.trial_relay.TrialRelay`."""
-    say: Callable[[str], object]
     samples: int
     step: Step | None = None
     """Called with finished epochs, epochs in total and a description. None: the log has lines about finished epochs."""
@@ -129,7 +131,7 @@ class TrialCallback(tune.Callback):
         if self.step is not None:
             self._show_progress()
         elif self.timer.is_due():
-            self.say(
+            logger.info(
                 f"trial {trial_number(trial)}: epoch {result[EPOCH]} of {self.search.recipe.epochs}, "
                 f"objective {result[OBJECTIVE]:.3f}"
             )
@@ -150,7 +152,7 @@ class TrialCallback(tune.Callback):
         number = trial_number(tune_trial)
         directory = trial_directory(self.search.out, number)
         if number in self.interrupted:
-            self.say(f"trial {number} is interrupted: {self.interrupted[number]}")
+            logger.info(f"trial {number} is interrupted: {self.interrupted[number]}")
             return
         end_trial(directory, state, reason)  # This changes nothing if its worker has ended it.
         ray.get(self.relay.end.remote(number))
@@ -160,7 +162,7 @@ class TrialCallback(tune.Callback):
             self.trials[number] = trial
             write_trials(f"{self.search.out}/{TRIALS_FILE}", list(self.trials.values()))
             ended = sum(other.state != "running" for other in self.trials.values())
-            self.say(f"[{ended}/{self.samples}] {trial_text(trial)}")
+            logger.info(f"[{ended}/{self.samples}] {trial_text(trial)}")
             self._show_progress()
 
     def _show_progress(self) -> None:

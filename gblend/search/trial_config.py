@@ -5,13 +5,14 @@ command line replace them.
 """
 
 import json
-from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, replace
 from typing import Any
 
 from gblend.config import BlendConfig, TrainConfig
-from gblend.config.methods import BLENDS, METHODS_BY_SETTING
 from gblend.config.settings import with_settings
+from gblend.errors import InputError
+from gblend.methods import MethodLike, find_method, method_name
 from gblend.storage.documents import write_json
 from gblend.storage.files import read_bytes
 
@@ -22,18 +23,21 @@ CHOICE_OF_CLIPS = ("fold", "annotations_file")
 """Settings that a schedule leaves out, because it is also for other clips than those of its search."""
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
+@dataclass(frozen=True, slots=True, init=False)
 class TrialConfig:
-    """A method and the settings that replace those of a recipe."""
+    """A method and the settings that replace those of a recipe. A search space returns one for each trial."""
 
     method: str
-    """A method that trains all heads (`gblend.config.methods`)."""
-    settings: dict[str, Any] = field(default_factory=dict)
-    """Values by dotted name, for example ``blend.first_epochs`` (`gblend.config.settings`)."""
+    """Name of a method that trains a multimodal model. It can be given as a `gblend.Method`, too."""
+    settings: dict[str, Any]
+    """Values by dotted name, for example ``blend.first_epochs``."""
 
-    def __post_init__(self) -> None:
-        if self.method not in BLENDS:
-            raise ValueError(f"the method of a schedule must be one of {', '.join(BLENDS)}, got {self.method!r}")
+    def __init__(self, *, method: MethodLike, settings: Mapping[str, Any] | None = None) -> None:
+        name = method_name(method)
+        if find_method(name).heads not in ("all", "fused"):
+            raise InputError(f"the method of a schedule must train a multimodal model, got {name!r}")
+        object.__setattr__(self, "method", name)
+        object.__setattr__(self, "settings", dict(settings or {}))
 
     def config(self, recipe: TrainConfig) -> TrainConfig:
         """Return the recipe's configuration with these settings.
@@ -44,8 +48,12 @@ class TrialConfig:
         >>> trial_config.config(TrainConfig(name="doc")).blend.first_epochs
         4
         """
-        no_probes = {} if self.method in METHODS_BY_SETTING["probes"] else {"blend.probes": BlendConfig().probes}
+        no_probes = {} if find_method(self.method).reads("probes") else {"blend.probes": BlendConfig().probes}
         return with_settings(recipe, {**no_probes, **self.settings})
+
+    def without(self, names: Collection[str]) -> "TrialConfig":
+        """Return a copy without some settings."""
+        return replace(self, settings={name: value for name, value in self.settings.items() if name not in names})
 
     def to_json(self) -> dict[str, Any]:
         """Return JSON values. Tuples become lists."""
@@ -70,8 +78,7 @@ def write_schedule(path: str, winner: TrialConfig, *, about: Mapping[str, Any]) 
 
     ``about`` tells readers where the schedule comes from. gblend does not read it.
     """
-    settings = {name: value for name, value in winner.settings.items() if name not in CHOICE_OF_CLIPS}
-    write_json(path, {"format": FORMAT, **replace(winner, settings=settings).to_json(), "about": dict(about)})
+    write_json(path, {"format": FORMAT, **winner.without(CHOICE_OF_CLIPS).to_json(), "about": dict(about)})
 
 
 def read_schedule(path: str) -> TrialConfig:
@@ -79,15 +86,15 @@ def read_schedule(path: str) -> TrialConfig:
     try:
         values = json.loads(read_bytes(path))
     except FileNotFoundError:
-        raise ValueError(f"there is no schedule {path}; `gblend tune` writes one as OUT/best.json") from None
+        raise InputError(f"there is no schedule {path}; `gblend tune` writes one as OUT/best.json") from None
     except (json.JSONDecodeError, UnicodeDecodeError) as error:
-        raise ValueError(f"{path} is no schedule ({error}); `gblend tune` writes one as OUT/best.json") from None
+        raise InputError(f"{path} is no schedule ({error}); `gblend tune` writes one as OUT/best.json") from None
     if not isinstance(values, dict) or values.get("format") != FORMAT:
         stated = values.get("format") if isinstance(values, dict) else None
-        raise ValueError(f"{path} is no schedule of format {FORMAT} (it says {stated}); `gblend tune` writes best.json")
+        raise InputError(f"{path} is no schedule of format {FORMAT} (it says {stated}); `gblend tune` writes best.json")
     try:
         return TrialConfig.from_json(values)
     except (KeyError, TypeError, AttributeError) as error:
-        raise ValueError(
+        raise InputError(
             f"{path} is no schedule (a key is missing or has a wrong value: {error}); `gblend tune` writes best.json"
         ) from None

@@ -16,16 +16,10 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Literal
 
 from gblend.config.settings import flatten_settings, setting_differences, with_defaults
+from gblend.errors import InputError
 from gblend.runs.checkpoints import copy_checkpoint
-from gblend.runs.run_files import (
-    ANNOTATIONS_FILE,
-    CHECKPOINT_FILE,
-    CONFIG_FILE,
-    HOLDOUT_LIMIT,
-    STATE_DIRECTORY,
-    describe_data_change,
-    identifying_settings,
-)
+from gblend.runs.run_files import ANNOTATIONS_FILE, HOLDOUT_LIMIT, describe_data_change, identifying_settings
+from gblend.schemas.run import CHECKPOINT_FILE, CONFIG_FILE, STATE_DIRECTORY
 from gblend.search.sampling import Point
 from gblend.search.trial_config import TrialConfig
 from gblend.search.trial_results import Trial, TrialEpoch, trial_epoch
@@ -38,7 +32,7 @@ TRIAL_FILE, REACHED_FILE, END_FILE, RUN_DIRECTORY = "trial.json", "reached.json"
 
 
 def require_same_search(out: str, settings: Mapping[str, Any]) -> None:
-    """Raise ``ValueError`` if the directory has a search with other settings.
+    """Raise `InputError` if the directory has a search with other settings.
 
     A search of an earlier version lacks newer settings; it was made with their defaults.
     """
@@ -53,7 +47,7 @@ def require_same_search(out: str, settings: Mapping[str, Any]) -> None:
         for name in ("data_fingerprint", ANNOTATIONS_FILE, f"blend.{HOLDOUT_LIMIT}"):
             settings.pop(name, None)
     if differences := [*setting_differences(stored, current), *data_change]:
-        raise ValueError(
+        raise InputError(
             f"{out} holds another search ({'; '.join(differences)}); choose another --out or delete it{hint}"
         )
 
@@ -86,7 +80,7 @@ def begin_trial(directory: str, *, number: int, point: Point, trial_config: Tria
     if stored is None:
         write_json(path, current)
     elif differences := setting_differences(stored, current):
-        raise ValueError(
+        raise InputError(
             f"{directory} holds another trial: {'; '.join(differences)}; choose another --out or delete it"
         )
 

@@ -15,6 +15,7 @@ from typing import Any, Literal
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from gblend.errors import InputError
 from gblend.search.sampling import Point
 from gblend.search.trial_config import TrialConfig
 from gblend.storage.files import write_bytes
@@ -191,7 +192,7 @@ def pareto_front(values: Sequence[float], costs: Sequence[float]) -> list[int]:
     [0, 1]
     """
     if len(values) != len(costs):
-        raise ValueError(f"every value needs a cost, got {len(values)} and {len(costs)}")
+        raise InputError(f"every value needs a cost, got {len(values)} and {len(costs)}")
     finite = [i for i in range(len(values)) if math.isfinite(values[i]) and math.isfinite(costs[i])]
     front: list[int] = []
     for i in sorted(finite, key=lambda i: (costs[i], -values[i], i)):

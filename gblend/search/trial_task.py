@@ -17,8 +17,8 @@ import ray
 from gblend.cluster.run_queue import RunQueue
 from gblend.cluster.worker import TrainRun, WorkerProcess
 from gblend.config import BlendConfig, TrainConfig
-from gblend.config.methods import RunSpec, needed_runs
 from gblend.data.run_data import SEARCH_SPLIT, load_run_data, without_test
+from gblend.methods import Online, RunSpec, needed_runs
 from gblend.networks import distributed
 from gblend.runs.plan import make_plan
 from gblend.runs.run_files import HOLDOUT_LIMIT
@@ -113,7 +113,8 @@ class TrialEvaluator:
             raise RuntimeError(f"after epoch {epoch}, the {metric_text(score.metric)} is not a number: {reason}")
         current = TrialEpoch(
             epoch=epoch,
-            super_epoch=1 + sum(end < epoch for end in itertools.accumulate(trainer.weight_scheduler.lengths)),
+            super_epoch=1
+            + sum(end < epoch for end in itertools.accumulate(trainer.method.super_epochs(trainer.config))),
             value=score.value,
             branch_epochs=trainer.branch_epochs + len(task.needed) * task.config.epochs,
             seconds=time.monotonic() - trainer.started_s,
@@ -155,7 +156,7 @@ def add_trial(
             [search.seed],
             compute=search.compute,
             directory_of=lambda spec: f"{directory}/{spec.name}",
-            later_methods=["online"],
+            later_methods=[Online().name],
             test="hidden",
         )
         for planned in plan.unfinished:

@@ -11,6 +11,7 @@ from functools import lru_cache
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from gblend.errors import InputError
 from gblend.schemas.checks import require_schema
 from gblend.schemas.indexes import DATASET_INDEX_FILE
 from gblend.schemas.layout import (
@@ -33,11 +34,11 @@ def read_dataset_info(data: str) -> DatasetInfo:
     """Read ``dataset.json``. A directory without this file is not a finished dataset."""
     path, stored = f"{data.rstrip('/')}/{DATASET_FILE}", Store(data).read(DATASET_FILE)
     if stored is None:
-        raise ValueError(f"{path} does not exist: {data} is not a finished dataset; {HINT}")
+        raise InputError(f"{path} does not exist: {data} is not a finished dataset; {HINT}")
     try:
         return DatasetInfo.loads(stored.decode(), what=path)
     except UnicodeDecodeError as error:
-        raise ValueError(f"{path} is damaged ({error}); {HINT}") from None
+        raise InputError(f"{path} is damaged ({error}); {HINT}") from None
 
 
 def find_dataset_info(data: str) -> DatasetInfo | None:
@@ -55,7 +56,7 @@ def read_done(store: Store, shard: str) -> ShardDone | None:
         return None if stored is None else ShardDone.loads(stored.decode())
     except ValueError as error:
         path = f"{store.url.rstrip('/')}/{shard}/{DONE_FILE}"
-        raise ValueError(f"{path} cannot be read ({error}); {HINT}") from None
+        raise InputError(f"{path} cannot be read ({error}); {HINT}") from None
 
 
 def find_done(store: Store, shard: str) -> ShardDone | None:
@@ -74,10 +75,10 @@ def find_done(store: Store, shard: str) -> ShardDone | None:
 
 
 def require_done(store: Store, shard: str) -> ShardDone:
-    """Read the ``done.json`` of a shard. An unfinished shard is a ``ValueError``."""
+    """Read the ``done.json`` of a shard. An unfinished shard is an `InputError`."""
     done = find_done(store, shard)
     if done is None:
-        raise ValueError(f"shard {shard} of {store.url} is not finished; run `gblend preprocess` again first")
+        raise InputError(f"shard {shard} of {store.url} is not finished; run `gblend preprocess` again first")
     return done
 
 
@@ -85,7 +86,7 @@ def read_shard_table(store: Store, name: str, file: str) -> pa.Table:
     """Read a whole Arrow file of a finished shard, such as ``clips.arrow``."""
     data = store.read(f"{name}/{file}")
     if data is None:
-        raise ValueError(f"shard {name} has a {DONE_FILE} but no {file}; delete its directory and rerun")
+        raise InputError(f"shard {name} has a {DONE_FILE} but no {file}; delete its directory and rerun")
     return pa.ipc.open_file(data).read_all()
 
 
@@ -102,7 +103,7 @@ def read_annotations_table(data: str, file: str) -> pa.Table:
     hint = f"delete {DATASET_FILE} beside it and {HINT}"  # Otherwise that job would read the table, too.
     table = _find_table(data, file, hint=hint)
     if table is None:
-        raise ValueError(f"{data.rstrip('/')}/{file} is missing; {hint}")
+        raise InputError(f"{data.rstrip('/')}/{file} is missing; {hint}")
     return table
 
 
@@ -116,7 +117,7 @@ def _find_table(data: str, file: str, *, hint: str) -> pa.Table | None:
     try:
         return None if stored is None else pq.ParquetFile(pa.BufferReader(stored)).read(use_threads=False)
     except pa.ArrowInvalid as error:
-        raise ValueError(f"{data.rstrip('/')}/{file} is not a Parquet file ({error}); {hint}") from None
+        raise InputError(f"{data.rstrip('/')}/{file} is not a Parquet file ({error}); {hint}") from None
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

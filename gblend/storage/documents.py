@@ -10,6 +10,7 @@ import math
 from collections.abc import Iterable
 from typing import Any
 
+from gblend.errors import InputError
 from gblend.storage.files import read_bytes, write_bytes
 
 DAMAGED = "restore it, or delete its directory and repeat the command that wrote it"
@@ -19,7 +20,7 @@ DAMAGED = "restore it, or delete its directory and repeat the command that wrote
 def to_json(record: Any) -> Any:
     """Convert a dataclass to JSON values. Numbers that are not finite become null.
 
-    >>> from gblend.scoring.records import HeadScore
+    >>> from gblend.schemas.run import HeadScore
     >>> to_json(HeadScore(loss_nats=float("nan"), metrics={"accuracy": 0.5}, count=2))
     {'loss_nats': None, 'metrics': {'accuracy': 0.5}, 'count': 2}
     """
@@ -37,22 +38,22 @@ def write_text(path: str, text: str) -> None:
 
 
 def read_json(path: str) -> Any:
-    """Read a JSON document. Raise a readable ``ValueError`` if it is missing or damaged."""
+    """Read a JSON document. Raise a readable `InputError` if it is missing or damaged."""
     try:
         data = read_bytes(path)
     except FileNotFoundError:
-        raise ValueError(f"{path} does not exist; is the directory above it the result of a finished job?") from None
+        raise InputError(f"{path} does not exist; is the directory above it the result of a finished job?") from None
     try:
         return json.loads(data)
     except ValueError as error:
-        raise ValueError(f"{path} is damaged: it is no JSON document ({error}); {DAMAGED}") from None
+        raise InputError(f"{path} is damaged: it is no JSON document ({error}); {DAMAGED}") from None
 
 
 def read_object(path: str) -> dict[str, Any]:
     """Read a JSON document that must be an object."""
     values = read_json(path)
     if not isinstance(values, dict):
-        raise ValueError(f"{path} is damaged: it holds {json.dumps(values)[:20]} instead of an object; {DAMAGED}")
+        raise InputError(f"{path} is damaged: it holds {json.dumps(values)[:20]} instead of an object; {DAMAGED}")
     return values
 
 

@@ -26,15 +26,9 @@ import fsspec
 import fsspec.config
 from fsspec.implementations.local import LocalFileSystem
 
+from gblend.errors import InputError, StoreError
 from gblend.storage.scratch import process_scratch
-from gblend.storage.store_errors import (
-    StoreError,
-    error_text,
-    is_object_store,
-    missing_client_text,
-    refuse_credentials,
-    retry,
-)
+from gblend.storage.store_errors import error_text, is_object_store, missing_client_text, refuse_credentials, retry
 
 Response = TypeVar("Response")
 
@@ -90,7 +84,7 @@ class Store:
         self.fs, root = open_fs(self.url)
         if is_object_store(self.fs) and not root.strip("/"):
             scheme = self.url.split("://")[0]
-            raise ValueError(f"{self.url} names no bucket; give {scheme}://BUCKET or {scheme}://BUCKET/DIRECTORY")
+            raise InputError(f"{self.url} names no bucket; give {scheme}://BUCKET or {scheme}://BUCKET/DIRECTORY")
         self.root = root.rstrip("/") or "/"
 
     @property
@@ -281,12 +275,12 @@ def delete(url: str) -> None:
 def new_directory(directory: str) -> Iterator[Store]:
     """Yield a directory to fill. Until the block succeeds, it is marked as unfinished.
 
-    What an interrupted job has left there is deleted first. Anything else is a ``ValueError``.
+    What an interrupted job has left there is deleted first. Anything else is an `InputError`.
     """
     store = Store(directory)
     names = store.entries()
     if (names and UNFINISHED not in names) or store.size("") is not None:
-        raise ValueError(f"{directory} exists already; choose another --out, or delete it")
+        raise InputError(f"{directory} exists already; choose another --out, or delete it")
     for name in names:
         if name != UNFINISHED:
             store.remove(name)

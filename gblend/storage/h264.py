@@ -15,6 +15,7 @@ import numpy as np
 from av.error import FFmpegError
 from jaxtyping import UInt8
 
+from gblend.errors import InputError
 from gblend.schemas.features import H264, key_frame_before
 
 ENCODER = "libx264"
@@ -24,9 +25,9 @@ NOMINAL_FPS = 30
 
 
 def require_encoder() -> None:
-    """Raise ``ValueError`` if PyAV cannot write H.264. Every build can read it."""
+    """Raise `InputError` if PyAV cannot write H.264. Every build can read it."""
     if ENCODER not in av.codecs_available:
-        raise ValueError(
+        raise InputError(
             f"rgb.codec h264 needs the encoder {ENCODER}, which the FFmpeg of this PyAV lacks; install PyAV's wheel "
             "with `pip install --force-reinstall --only-binary av av`, or use --rgb.codec jpeg"
         )

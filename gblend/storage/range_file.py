@@ -15,12 +15,12 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
+from gblend.errors import StoreError
 from gblend.schemas.indexes import BLOCK_BYTES, range_index_file
 from gblend.storage.files import REQUESTS_IN_FLIGHT, Store
 from gblend.storage.open_file import open_file
 from gblend.storage.range_index import block_checksums, is_index_of, make_range_index, parse_range_index
 from gblend.storage.shard_cache import CHUNK_BYTES, DOWNLOAD_ATTEMPTS, ShardCache, StoredFile
-from gblend.storage.store_errors import StoreError
 
 logger = logging.getLogger(__name__)
 

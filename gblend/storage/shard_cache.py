@@ -29,6 +29,7 @@ from dataclasses import dataclass
 
 import pyarrow as pa
 
+from gblend.errors import InputError
 from gblend.storage.open_file import open_file
 from gblend.storage.scratch import is_at, locked
 
@@ -60,11 +61,11 @@ class StoredFile:
 
     def missing_error(self) -> ValueError:
         """Return the error for the case that the file does not exist."""
-        return ValueError(f"{self.url} is missing; rerun `gblend preprocess`")
+        return InputError(f"{self.url} is missing; rerun `gblend preprocess`")
 
     def changed_error(self) -> ValueError:
         """Return the error for the case that the file has other contents."""
-        return ValueError(
+        return InputError(
             f"{self.url} is not what its shard's done.json says (SHA-256 {self.sha256[:12]}..., {self.size} bytes); "
             "it has changed or is damaged: delete its directory and rerun `gblend preprocess`"
         )
@@ -142,7 +143,7 @@ class ShardCache:
         except OSError as error:
             if error.errno != errno.ENOSPC:
                 raise
-            raise ValueError(
+            raise InputError(
                 f"no space left on the disk of the cache {self.directory}; lower --cache-gib "
                 f"({self.limit_bytes / GIB:g}) or choose another --cache-dir"
             ) from error
@@ -175,14 +176,14 @@ class ShardCache:
     def _wait_for_room(self, file: StoredFile, part: int) -> None:
         """Reserve the size of a file, as soon as enough other files are not in use."""
         if file.size > self.limit_bytes:
-            raise ValueError(
+            raise InputError(
                 f"{file.url} has {file.size / GIB:.3g} GiB, more than the cache may hold ({self.limit_bytes / GIB:.3g} "
                 "GiB); raise --cache-gib, so that it holds all files that are read at a time"
             )
         deadline_s = time.monotonic() + self._max_wait_s
         while not self._reserve(file.size, part):
             if time.monotonic() > deadline_s:
-                raise ValueError(
+                raise InputError(
                     f"the cache {self.directory} may hold {self.limit_bytes / GIB:.3g} GiB, all of it in use, and "
                     f"{file.url} takes {file.size / GIB:.3g} GiB more; raise --cache-gib"
                 )
@@ -243,7 +244,7 @@ class ShardCache:
         os.makedirs(self.directory, mode=0o700, exist_ok=True)
         owner = os.stat(self.directory, follow_symlinks=False)
         if self.directory == default_directory() and (owner.st_uid != os.getuid() or not stat.S_ISDIR(owner.st_mode)):
-            raise ValueError(f"{self.directory} belongs to somebody else; choose another --cache-dir")
+            raise InputError(f"{self.directory} belongs to somebody else; choose another --cache-dir")
 
 
 def default_directory() -> str:

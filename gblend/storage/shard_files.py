@@ -16,6 +16,7 @@ from typing import TypeVar
 
 import pyarrow as pa
 
+from gblend.errors import InputError
 from gblend.schemas.layout import DONE_FILE, DatasetInfo, ShardDone, feature_file
 from gblend.storage.dataset_files import HINT, read_dataset_index, read_done, read_shard_table
 from gblend.storage.files import REQUESTS_IN_FLIGHT, Store, is_local, open_fs
@@ -100,7 +101,7 @@ class ShardFiles:
     def open(self, shard: str, file: str, *, fields: list[int] | None = None) -> pa.RecordBatchFileReader:
         """Open an Arrow IPC file of a shard. ``fields`` are the indices of the columns to read; by default, all.
 
-        A file that is missing or damaged, or does not fit into the cache, is a ``ValueError``.
+        A file that is missing or damaged, or does not fit into the cache, is an `InputError`.
         """
         path = self.path(shard, file)
         options = pa.ipc.IpcReadOptions(included_fields=fields)
@@ -113,9 +114,9 @@ class ShardFiles:
                     return pa.ipc.open_file(pa.BufferReader(source.read_buffer()), options=options)
             return pa.ipc.open_file(pa.PythonFile(open_file(path), mode="r"), options=options)
         except FileNotFoundError:
-            raise ValueError(f"{path} is missing; {HINT}") from None
+            raise InputError(f"{path} is missing; {HINT}") from None
         except pa.ArrowInvalid as error:
-            raise ValueError(f"{path} is not a whole Arrow file ({error}); {HINT}") from None
+            raise InputError(f"{path} is not a whole Arrow file ({error}); {HINT}") from None
 
     def read_table(self, shard: str, file: str) -> pa.Table:
         """Read a whole file. A remote one takes one request."""
@@ -139,12 +140,12 @@ class ShardFiles:
             for name, sha256 in done.checksums.items():
                 self._checksums.setdefault((shard, name), (done.sizes[name], sha256))
             if file not in done.checksums:
-                raise ValueError(f"{self.path(shard, DONE_FILE)} does not name {file}; {HINT}")
+                raise InputError(f"{self.path(shard, DONE_FILE)} does not name {file}; {HINT}")
         size, sha256 = self._checksums[shard, file]
         return StoredFile(url=self.path(shard, file), sha256=sha256, size=size)
 
     def _read_done(self, shard: str) -> ShardDone:
         done = read_done(Store(self.data), shard)
         if done is None:
-            raise ValueError(f"{self.path(shard, DONE_FILE)} is missing: the shard is not finished; {HINT}")
+            raise InputError(f"{self.path(shard, DONE_FILE)} is missing: the shard is not finished; {HINT}")
         return done

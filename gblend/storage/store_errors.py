@@ -9,6 +9,8 @@ import time
 from collections.abc import Callable
 from typing import Any, TypeVar
 
+from gblend.errors import InputError, StoreError
+
 Response = TypeVar("Response")
 
 WAITS_S = (1.0, 4.0, 16.0)
@@ -63,10 +65,6 @@ FILE_ERROR = re.compile(r" cannot be used[:,]|no space left|\[Errno \d+\]", re.I
 """Finds an error of a store or disk in a message, also from another process, where its type is lost."""
 
 
-class StoreError(OSError):
-    """A path cannot be read or written, for a reason that the user can fix. The message is one readable line."""
-
-
 def retry(request: Callable[[], Response], *, url: str) -> Response:
     """Return what ``request`` returns; repeat it if a remote store fails. That a file is missing is a response."""
     for wait_s in (*WAITS_S, None):
@@ -85,9 +83,9 @@ def retry(request: Callable[[], Response], *, url: str) -> Response:
 
 
 def refuse_credentials(url: str) -> None:
-    """Raise ``ValueError`` if a URL contains credentials, which would get into logs and files. The error omits them."""
+    """Raise `InputError` if a URL contains credentials, which would get into logs and files. The error omits them."""
     if CREDENTIALS.search(url):
-        raise ValueError(
+        raise InputError(
             f"a URL must not hold credentials ({url.split('://')[0]}://...); give them in the environment "
             "(for S3: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or a role)"
         )

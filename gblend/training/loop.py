@@ -18,18 +18,18 @@ import torch
 from torch import Tensor
 
 from gblend.config import TrainConfig
-from gblend.config.heads import FUSED
 from gblend.data.batches import Batch, training_batches, training_loader
 from gblend.data.inputs import to_inputs
 from gblend.data.run_data import RunData
+from gblend.errors import InputError
 from gblend.networks import distributed
 from gblend.networks.backbones.encoder import PretrainedEncoder
 from gblend.networks.encoders import CustomEncoder
 from gblend.networks.model import BlendModel
 from gblend.schedule import learning_rate_at
+from gblend.schemas.heads import FUSED
 from gblend.training.loss import class_weights_by_task
 from gblend.training.step import ActiveLearner, head_masks, repeat_first_pass, train_step
-from gblend.training.step_hooks import LearnedWeights
 from gblend.training.train_state import RATE_FACTOR, Learner, TrainState
 
 RUN_STREAM = 0
@@ -111,7 +111,7 @@ def train_networks(
     for learner in learners:
         heads = learner.model.head_names
         if set(learner.weights) != set(heads):
-            raise ValueError(f"weights for {sorted(learner.weights)}, but the network's heads are {sorted(heads)}")
+            raise InputError(f"weights for {sorted(learner.weights)}, but the network's heads are {sorted(heads)}")
     device = next(learners[0].model.parameters()).device
     class_weights = class_weights_by_task(config.loss, data.class_counts or {}, data.tasks, device)
     networks = [_share_gradients(learner, config) for learner in learners]
@@ -187,12 +187,12 @@ def _share_gradients(learner: Learner, config: TrainConfig) -> torch.nn.Module:
 
 
 def make_optimizer(
-    model: torch.nn.Module, config: TrainConfig, learned: LearnedWeights | None = None
+    model: torch.nn.Module, config: TrainConfig, learned: torch.nn.Module | None = None
 ) -> torch.optim.Optimizer:
     """Create an optimiser for all parameters that are not frozen.
 
     Pre-trained encoders have a learning rate of their own, relative to the others' (``model.encoders``).
-    Learned loss weights get no weight decay. It would pull every log-variance towards 0, so every weight towards 1.
+    The parameters of ``learned``, such as loss weights, get no weight decay, which would pull them towards 1.
     """
     optim = config.optim
     trained = [parameter for parameter in model.parameters() if parameter.requires_grad]
@@ -202,8 +202,8 @@ def make_optimizer(
     if any(parameter in pretrained for parameter in trained):
         factor = config.model.encoders.learning_rate_factor
         groups.append({"params": [p for p in trained if p in pretrained], RATE_FACTOR: factor})
-    if learned is not None:
-        groups.append({"params": list(learned.parameters()), "weight_decay": 0.0})
+    if learned is not None and (of_hooks := [p for p in learned.parameters() if p.requires_grad]):
+        groups.append({"params": of_hooks, "weight_decay": 0.0})
     rate, decay = optim.learning_rate, optim.weight_decay
     if optim.name == "sgd":
         momentum = SGD_MOMENTUM if optim.momentum is None else optim.momentum

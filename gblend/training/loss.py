@@ -15,11 +15,12 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor
 
+from gblend.aliases import old_names
 from gblend.config import LossConfig
-from gblend.config.heads import task_key_of
-from gblend.config.settings import import_callable
+from gblend.config.custom_code import import_callable
+from gblend.errors import InputError
 from gblend.schemas import Task
-from gblend.training.step_hooks import LearnedWeights as LearnedWeights  # Programs import it from this module.
+from gblend.schemas.heads import task_key_of
 
 PLAIN_LOSS = LossConfig()
 
@@ -45,7 +46,7 @@ def blended_loss(
 
     Args:
         logits: Logits by head, float (batch, classes).
-        labels: Labels of the only task, or of each task by task key (`gblend.config.heads`): int64 (batch), or float32
+        labels: Labels of the only task, or of each task by task key (`gblend.schemas.heads`): int64 (batch), or float32
             (batch, classes) for a multi-label task.
         masks: Labelled clips that each head can predict for, bool (batch) by head.
         weights: Loss weight of each head.
@@ -162,7 +163,7 @@ def _custom_losses(logits: Tensor, label: Tensor, path: str) -> Tensor:
     losses = import_callable(name, path, purpose="logits and labels")(logits.float(), label)
     if not (isinstance(losses, Tensor) and losses.shape == label.shape[:1] and losses.is_floating_point()):
         got = f"{losses.dtype} {tuple(losses.shape)}" if isinstance(losses, Tensor) else type(losses).__name__
-        raise ValueError(f"{name} must return a float loss for every clip, of shape ({len(label)},); got {got}")
+        raise InputError(f"{name} must return a float loss for every clip, of shape ({len(label)},); got {got}")
     return losses.float()
 
 
@@ -180,7 +181,7 @@ def class_weights_by_task(
 ) -> dict[str, Tensor | None]:
     """Return `class_weights_of` every task, by task key. A list of weights fits the classes of one task only."""
     if len(tasks) > 1 and not isinstance(config.class_weights, str):
-        raise ValueError(
+        raise InputError(
             f"loss.class_weights are numbers for the classes of one task, and there are {len(tasks)} "
             f"({', '.join(task.name for task in tasks.values())}); allowed for several: equal, balanced"
         )
@@ -211,14 +212,14 @@ def class_weights_of(
     if setting == "balanced":
         if counts is None or len(counts) != len(classes) or min(counts) == 0:
             missing = [name for name, count in zip(classes, counts or [0] * len(classes), strict=False) if count == 0]
-            raise ValueError(
+            raise InputError(
                 f"loss.class_weights balanced needs clips of every class of {task.name} to train on; there are none of "
                 f"{', '.join(missing[:5]) or 'some'}; give numbers, or leave it at equal"
             )
         values = [sum(counts) / (len(counts) * count) for count in counts]
     else:
         if len(setting) != len(classes):
-            raise ValueError(
+            raise InputError(
                 f"loss.class_weights needs a number for each of {len(classes)} classes of {task.name} "
                 f"({', '.join(classes[:5])}"
                 f"{', ...' if len(classes) > 5 else ''}), got {len(setting)}"
@@ -228,3 +229,6 @@ def class_weights_of(
         mean = math.fsum(values) / len(values)
         values = [value / mean for value in values]
     return torch.tensor(values, dtype=torch.float32, device=device)
+
+
+__getattr__ = old_names(__name__)

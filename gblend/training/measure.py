@@ -20,7 +20,6 @@ import torch
 from jaxtyping import Bool, Float
 from torch import Tensor, nn
 
-from gblend.config.heads import heads_by_task, task_key_of
 from gblend.data.batches import Batch, measuring_loader
 from gblend.data.inputs import to_inputs
 from gblend.data.stored_clip_dataset import WindowDataset
@@ -28,11 +27,12 @@ from gblend.networks import distributed
 from gblend.networks.encoders import TensorEncoder
 from gblend.networks.model import BlendModel, eager
 from gblend.schemas import FeatureSpec, Task
+from gblend.schemas.heads import heads_by_task, task_key_of
+from gblend.schemas.run import HeadScore
 from gblend.scoring.combine_heads import head_mask, log_probs_of
 from gblend.scoring.head_metrics import ACCURACY, CLASSES_FOR_TOP5, TOP5, multi_label_metrics
 from gblend.scoring.head_outputs import HeadOutputs, concatenate_outputs
 from gblend.scoring.metrics import ClassRanking, label_ranking, rank_clips, summarise
-from gblend.scoring.records import HeadScore
 from gblend.training.loss import clip_losses, labelled
 
 MEASURE_BATCH = 16

@@ -23,9 +23,6 @@ from gblend.storage.files import read_bytes, write_bytes
 from gblend.training.measure import HeadLosses, measure
 from gblend.training.train_state import State
 
-LOSSES_FILE = "losses.npz"
-"""Name of the file in a run directory."""
-
 SETS = ("train", "heldout")
 PARTS = ("loss_nats", "correct", "counted")
 

@@ -18,9 +18,9 @@ import torch
 from torch import Tensor
 
 from gblend.config import TrainConfig
-from gblend.config.heads import FUSED, task_key_of
 from gblend.data.batches import Batch
 from gblend.networks import distributed
+from gblend.schemas.heads import FUSED, task_key_of
 from gblend.scoring.combine_heads import head_mask
 from gblend.training.loss import as_vector, labelled, trained_heads, weighted_losses
 from gblend.training.mixed_precision import bf16_autocast
@@ -181,6 +181,8 @@ def train_step(
             loss.backward()
 
     for hook in learner.hooks:
+        if isinstance(hook, torch.nn.Module):  # Its parameters are not part of the wrapped model.
+            distributed.average_gradients(hook)
         hook.after_backward(model, batch, active.noise)
     if config.optim.clip_norm is not None:
         trained = [parameter for group in optimizer.param_groups for parameter in group["params"]]

@@ -17,6 +17,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
+from gblend.errors import InputError
 from gblend.networks.model import BlendModel
 from gblend.training.step_hooks import StepHook
 
@@ -74,8 +75,9 @@ class TrainState:
             state[f"{index}.parameters"] = _values(learner.model.named_parameters())
             state[f"{index}.buffers"] = _values(learner.model.named_buffers())
             state[f"{index}.optimizer"] = learner.optimizer.state_dict()
-            for hook in _trained_hooks(learner):
-                state[f"{index}.learned"] = _values(hook.named_parameters())
+            for name, hook in _stateful_hooks(learner).items():
+                state[f"{index}.{name}"] = _values(hook.named_parameters())
+                state[f"{index}.{name}.buffers"] = _values(hook.named_buffers())
         return state
 
     def load_state_dict(self, state: State) -> None:
@@ -87,8 +89,9 @@ class TrainState:
             _fill(learner.model.named_buffers(), state[f"{index}.buffers"])
             learner.optimizer.load_state_dict(state[f"{index}.optimizer"])
             _match_memory_formats(learner.optimizer)
-            for hook in _trained_hooks(learner):
-                _fill(hook.named_parameters(), state[f"{index}.learned"])
+            for name, hook in _stateful_hooks(learner).items():
+                _fill(hook.named_parameters(), state[f"{index}.{name}"])
+                _fill(hook.named_buffers(), state.get(f"{index}.{name}.buffers", {}))  # Earlier releases saved none.
 
     def progress_text(self, start_epoch: int, epochs: int) -> str:
         """Describe how much of these epochs is done.
@@ -102,9 +105,10 @@ class TrainState:
         return f"{self.epoch - start_epoch} of {epochs} epochs{steps}"
 
 
-def _trained_hooks(learner: Learner) -> list[nn.Module]:
-    """Return the hooks with parameters, of which a learner has one at most: its learned weights."""
-    return [hook for hook in learner.hooks if isinstance(hook, nn.Module)]
+def _stateful_hooks(learner: Learner) -> dict[str, nn.Module]:
+    """Return the hooks that have parameters or buffers, by their name in a state."""
+    modules = [hook for hook in learner.hooks if isinstance(hook, nn.Module)]
+    return {f"learned{number or ''}": hook for number, hook in enumerate(modules)}
 
 
 def with_prefix(name: str, state: State) -> State:
@@ -181,7 +185,7 @@ def _fill(named: Any, values: Mapping[str, Tensor]) -> None:
     saved, expected = ({name: tuple(t.shape) for name, t in group.items()} for group in (values, tensors))
     if saved != expected:
         differing = sorted(dict(set(saved.items()) ^ set(expected.items())))
-        raise ValueError(
+        raise InputError(
             f"the saved state belongs to another network: {', '.join(differing[:5])} differ; if you changed the code "
             "of your network, delete the directory of the saved states to train from the start"
         )

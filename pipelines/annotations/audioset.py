@@ -10,6 +10,7 @@ from functools import partial
 
 import pyarrow as pa
 
+from gblend.errors import InputError
 from gblend.pipelines.annotations.class_names import check_classes, read_small_table
 from gblend.pipelines.annotations.columns import pc
 from gblend.pipelines.annotations.labels import multi_labels
@@ -87,7 +88,7 @@ def read_classes(text: Text, *, what: str) -> dict[str, str]:
     header, table = read_small_table(text, what=what)
     our_names(header, {name: name for name in CLASS_COLUMNS}, needed=CLASS_COLUMNS, what=what)
     if [whole_number(row["index"]) for row in table] != list(range(len(table))):
-        raise ValueError(f"{what}: the column index must count from 0; take the original file")
+        raise InputError(f"{what}: the column index must count from 0; take the original file")
     names = check_classes([row["displayname"] for row in table], what=what)
     mids = check_classes([row["mid"] for row in table], what=what)
     return dict(zip(mids, names, strict=True))
@@ -98,7 +99,7 @@ def _read_file(text: Text, *, what: str, source: int, bad: list[BadRow], notes: 
     header, declared = [], None
     for line, row in rows:
         if row[0].startswith("#") and not row[-1].strip():
-            raise ValueError(
+            raise InputError(
                 f"{what}, line {line} is padded with commas: a spreadsheet has rewritten this file, which destroys ids "
                 "that begin with '-' and scatters labels over columns; take the original file"
             )
@@ -108,7 +109,7 @@ def _read_file(text: Text, *, what: str, source: int, bad: list[BadRow], notes: 
         if not row[0].startswith("#") or "ytid" in map(plain_name, header):
             break
     if "ytid" not in map(plain_name, header):
-        raise ValueError(
+        raise InputError(
             f"{what} has no header line; it must name {', '.join(COLUMNS)}, and the first line that is no comment is: "
             f"{', '.join(header)[:80] or 'missing'}"
         )
@@ -119,7 +120,7 @@ def _read_file(text: Text, *, what: str, source: int, bad: list[BadRow], notes: 
         nonlocal line, row
         for line, row in rows:
             if "#NAME?" in row[names.index("id") :][:1]:
-                raise ValueError(
+                raise InputError(
                     f"{what}, line {line}: '#NAME?' is what a spreadsheet makes of an id that begins with '-'; "
                     "take the original file"
                 )
@@ -127,7 +128,7 @@ def _read_file(text: Text, *, what: str, source: int, bad: list[BadRow], notes: 
 
     cells = to_columns(segments(), names, what=what, source=source, bad=bad)
     if len(row) < len(header):
-        raise ValueError(f"{what}, line {line}: the file ends in the middle of a row; download it again")
+        raise InputError(f"{what}, line {line}: the file ends in the middle of a row; download it again")
     count = cells.num_rows + len(bad) - bad_before
     if declared is not None and declared != count:
         notes.append(f"{what} says it has {declared} segments and holds {count}")

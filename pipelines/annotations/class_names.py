@@ -14,6 +14,7 @@ import unicodedata
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 
+from gblend.errors import InputError
 from gblend.pipelines.annotations.text_files import (
     BadRow,
     Text,
@@ -176,7 +177,7 @@ def read_small_table(text: Text, *, what: str) -> tuple[list[str], list[dict[str
     bad: list[BadRow] = []
     table = to_columns(rows, names, what=what, source=0, bad=bad)
     if bad:
-        raise ValueError(str(bad[0]))
+        raise InputError(str(bad[0]))
     return header, table.select(range(table.num_columns - 2)).to_pylist()  # Without the file and the line.
 
 
@@ -201,10 +202,10 @@ def class_list(text: Text, *, what: str) -> tuple[str, ...]:
 def check_classes(names: Sequence[str], *, what: str) -> tuple[str, ...]:
     """Return the class names as a tuple. It is an error if there are none or if a name is repeated."""
     if not names:
-        raise ValueError(f"{what} names no class")
+        raise InputError(f"{what} names no class")
     for name, count in Counter(names).items():
         if count > 1:
-            raise ValueError(f"{what} names the class {name!r} twice; class names are unique")
+            raise InputError(f"{what} names the class {name!r} twice; class names are unique")
     return tuple(names)
 
 
@@ -225,7 +226,7 @@ def _json_names(text: str, what: str) -> list[str]:
     try:
         content = json.loads(text)
     except ValueError as error:
-        raise ValueError(f"{what} is not JSON: {error}") from None
+        raise InputError(f"{what} is not JSON: {error}") from None
     if isinstance(content, dict):
         pairs = content.items() if all(str(key).isdigit() for key in content) else ((v, k) for k, v in content.items())
         lines = [f"{index} {name}" for index, name in pairs]
@@ -233,5 +234,5 @@ def _json_names(text: str, what: str) -> list[str]:
         if names != lines:
             return names
     if not isinstance(content, list) or not all(isinstance(name, str) for name in content):
-        raise ValueError(f"{what} is neither a JSON list of names nor a map between names and indices")
+        raise InputError(f"{what} is neither a JSON list of names nor a map between names and indices")
     return content

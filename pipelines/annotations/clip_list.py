@@ -9,6 +9,7 @@ from typing import Any
 
 import pyarrow as pa
 
+from gblend.errors import InputError
 from gblend.pipelines.annotations.table import (
     FIELDS,
     OWN_PREFIX,
@@ -94,7 +95,7 @@ class ClipList:
         sources = list(dict.fromkeys(each.source for each in (*clips, *self.bad) if each.source is not None))
         left_out = check_bad_rows(self.bad, sources=sources, has_good=bool(clips), bad_rows=self._bad_rows)
         if not clips:
-            raise ValueError(f"{', '.join(sources) or 'the annotations'} list no clip")
+            raise InputError(f"{', '.join(sources) or 'the annotations'} list no clip")
         is_multi = any(len(clip.labels) > 1 for clip in clips)
         the_task = Task(name=task, kind="multi" if is_multi else "single", classes=tuple(classes))
         code_of = {name: code for code, name in enumerate(classes)}

@@ -17,6 +17,7 @@ from dataclasses import dataclass, replace
 
 import pyarrow as pa
 
+from gblend.errors import InputError
 from gblend.pipelines.annotations.columns import is_list
 from gblend.pipelines.annotations.table import OWN_PREFIX
 from gblend.pipelines.annotations.text_files import plain_name, shorten
@@ -103,7 +104,7 @@ def find_columns(
     """
     repeated = [name for name in header if name and list(header).count(name) > 1]
     if repeated:
-        raise ValueError(f"{what} has two columns {repeated[0]!r}; keep one")
+        raise InputError(f"{what} has two columns {repeated[0]!r}; keep one")
     names = [_task_column(name) for name in header]
     has_tasks = any(names)
     # Lists may be called audio or video, as columns with paths are.
@@ -120,7 +121,7 @@ def find_columns(
     tasks = {name: name.removeprefix(LABEL_PREFIX) for name in names if name.startswith(LABEL_PREFIX)}
     if "label" in names:
         if default_task in tasks.values():
-            raise ValueError(f"{what} has both 'label' and 'label.{default_task}'; keep one")
+            raise InputError(f"{what} has both 'label' and 'label.{default_task}'; keep one")
         tasks["label"] = default_task
     for column, needed in (("path", "path" in names), ("split", events or "split" in names), ("label", tasks)):
         if not needed:
@@ -139,7 +140,7 @@ def find_columns(
             if column == "path" and lists:
                 hint = f"if the clips are features ({shorten(lists)}), use --videos {what}; otherwise, {hint}"
             header_text = ", ".join(filter(None, header)) or "empty"
-            raise ValueError(f"{what} has no column {column!r}{or_task}; its header is: {header_text}; {hint}")
+            raise InputError(f"{what} has no column {column!r}{or_task}; its header is: {header_text}; {hint}")
     taken = {"", *annotations_schema(()).names}
     own = ["" if given in taken or given.startswith(LABEL_PREFIX) else OWN_PREFIX + given for given in header]
     return Columns(
@@ -161,13 +162,13 @@ def _refuse_unclear_names(header: Sequence[str], names: Sequence[str], what: str
     for name, meaning in zip(header, names, strict=True):
         meant = None if meaning or time_meaning(plain_name(name))[0] else _similar_column(name)
         if meant == "label" and meant not in names and sum(_similar_column(each) == meant for each in header) > 1:
-            raise ValueError(
+            raise InputError(
                 f"{what} has several columns such as {name!r}; write the classes of a clip in one column 'label', "
                 "separated by '|', or call each 'label.TASK' if they answer different questions"
             )
         if meant and meant not in names:
             unit = ", in seconds," if meant in ("start", "end") else ""
-            raise ValueError(
+            raise InputError(
                 f"{what} has a column {name!r}; call it {meant!r}{unit} to have it read, or rename or remove it"
             )
 
@@ -227,7 +228,7 @@ def find_table_columns(schema: pa.Schema, *, what: str) -> TableColumns:
     """
     repeated = [name for name, count in Counter(schema.names).items() if name and count > 1]
     if repeated:
-        raise ValueError(f"{what} has two columns {repeated[0]!r}; keep one")
+        raise InputError(f"{what} has two columns {repeated[0]!r}; keep one")
     lists = {name: (name,) for name in list_columns(schema)}
     is_text = all(pa.types.is_string(field.type) for field in schema)  # The cells of a text file have no type.
     flat = [field for field in schema if field.name and not pa.types.is_nested(field.type) and field.name not in lists]
@@ -236,7 +237,7 @@ def find_table_columns(schema: pa.Schema, *, what: str) -> TableColumns:
     plain = {plain_name(name): name for name in reversed([field.name for field in flat]) if name not in taken}
     keys = [plain[name] for name in f"{COMMON_NAMES['id']} {COMMON_NAMES['path']}".split() if name in plain]
     if not keys:
-        raise ValueError(f"{what} has no column 'id'; add one with the name of each clip")
+        raise InputError(f"{what} has no column 'id'; add one with the name of each clip")
     steps = [plain[name] for name in STEP_NAMES if name in plain]
     steps += [name for known, name in plain.items() if time_meaning(known)[0] == "start"]
     return TableColumns(key=keys[0], step=next((name for name in steps if name != keys[0]), ""), features=features)
@@ -293,7 +294,7 @@ def _numbered_columns(names: Sequence[str], *, what: str) -> dict[str, tuple[str
             continue
         missing = next((number for number in range(first, last) if number not in columns), None)
         if missing is not None:
-            raise ValueError(
+            raise InputError(
                 f"{what} has the columns {columns[first]!r} to {columns[last]!r}, but none with the number {missing}; "
                 "add it, or rename the columns if they are no vector"
             )

@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any, Literal
 
+from gblend.errors import InputError
 from gblend.pipelines.annotations.clip_list import Clip, ClipList
 from gblend.pipelines.annotations.match_files import media_names
 from gblend.pipelines.annotations.splits import split_from_filename, splits_of_actors
@@ -53,7 +54,7 @@ def parse(
     {'split': 'test', 'group': '1008', 'label.emotion': 5}
     """
     if (split == "ogm-ge") != bool(texts):
-        raise ValueError(
+        raise InputError(
             "the split ogm-ge needs --annotations train.csv test.csv; these lists are in data/CREMAD of the repository "
             "GeWu-Lab/OGM-GE_CVPR2022"
             if split == "ogm-ge"
@@ -61,7 +62,7 @@ def parse(
         )
     clips, defaults = ClipList(bad_rows=bad_rows), (VAL_ACTORS, TEST_ACTORS)
     if texts and (tuple(val_actors), tuple(test_actors)) != defaults:
-        raise ValueError(
+        raise InputError(
             "--val-actors and --test-actors: the lists of the split ogm-ge have all actors; leave them out"
         )
     if texts:
@@ -75,7 +76,7 @@ def parse(
             match for name, match in names.items() if match and not (name.endswith("_X") and f"{name}X" in names)
         ]
         if not matches:
-            raise ValueError("no media file below the video root is named like 1001_DFA_ANG_XX.flv")
+            raise InputError("no media file below the video root is named like 1001_DFA_ANG_XX.flv")
         actors = {int(match["actor"]) for match in matches}
         splits = splits_of_actors(val_actors, test_actors, defaults=defaults, known=actors)
         clips.clips = [_clip(match, splits.get(int(match["actor"]), "train")) for match in matches]

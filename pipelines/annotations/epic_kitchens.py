@@ -13,6 +13,7 @@ from typing import Any, Literal
 import numpy as np
 import pyarrow as pa
 
+from gblend.errors import InputError
 from gblend.pipelines.annotations.class_names import check_classes, read_small_table, spellings
 from gblend.pipelines.annotations.columns import pc, to_mask
 from gblend.pipelines.annotations.labels import single_labels
@@ -69,12 +70,12 @@ def read_classes(text: Text, *, what: str, head: Literal["verb", "noun"]) -> Cla
     elif {"id", "key"} <= names:
         edition, id_column, name_column = "100", "id", "key"
     else:
-        raise ValueError(
+        raise InputError(
             f"{what} is not a file of {head} classes; its header is: {', '.join(header) or 'empty'}; "
             f"it must have {head}_id and class_key (edition 55) or id and key (edition 100)"
         )
     if [whole_number(row[id_column]) for row in table] != list(range(len(table))):
-        raise ValueError(f"{what}: the class ids must count from 0; take the original file")
+        raise InputError(f"{what}: the class ids must count from 0; take the original file")
     return Classes(edition=edition, keys=check_classes([row[name_column] for row in table], what=what), what=what)
 
 
@@ -91,7 +92,7 @@ def read_durations(text: Text, *, what: str) -> dict[str, float]:
         video, duration = row.get("videoid") or row.get("video", ""), row["duration"]
         durations_s[video] = to_seconds(duration) or 0.0
         if not durations_s[video]:
-            raise ValueError(f"{what}: the duration of {video} must be a number of seconds above 0, got {duration!r}")
+            raise InputError(f"{what}: the duration of {video} must be a number of seconds above 0, got {duration!r}")
     return durations_s
 
 
@@ -163,14 +164,14 @@ def _read_file(text: Text, *, what: str, source: int, bad: list[BadRow], edition
     plain = set(map(plain_name, header))
     edition: Edition | None = next((each for each, name in ROW_ID.items() if plain_name(name) in plain), None)
     if edition is None:
-        raise ValueError(
+        raise InputError(
             f"{what} has neither the column uid (edition 55) nor narration_id (edition 100); "
             f"its header is: {', '.join(header) or 'empty'}"
         )
     columns = {ROW_ID[edition]: "id", **{name: name for name in (*REQUIRED_COLUMNS, *LABEL_COLUMNS)}}
     names = our_names(header, columns, needed=REQUIRED_COLUMNS, what=what)
     if ("verb_class" in names) != ("noun_class" in names):
-        raise ValueError(f"{what} must have both verb_class and noun_class, or neither; its header is: {header}")
+        raise InputError(f"{what} must have both verb_class and noun_class, or neither; its header is: {header}")
     editions[what] = edition
     return to_columns(rows, names, what=what, source=source, bad=bad)
 
@@ -179,7 +180,7 @@ def _common_edition(editions: Mapping[str, Edition], verbs: Classes, nouns: Clas
     edition_by_file = {**editions, verbs.what: verbs.edition, nouns.what: nouns.edition}
     if len(set(edition_by_file.values())) > 1:
         files = ", ".join(f"{what} ({edition})" for what, edition in edition_by_file.items())
-        raise ValueError(f"the class ids of EPIC-KITCHENS-55 and -100 differ; take files of one edition, not {files}")
+        raise InputError(f"the class ids of EPIC-KITCHENS-55 and -100 differ; take files of one edition, not {files}")
     return verbs.edition
 
 
@@ -204,7 +205,7 @@ def _labels(rows: AnnotationRows, head: str, classes: Classes) -> Labels:
     comparable = to_mask(pc.and_(pc.is_valid(named_id), pc.is_valid(labels.column)))
     if np.count_nonzero(equal) * 2 < np.count_nonzero(comparable):
         first = int(np.flatnonzero(comparable & ~equal)[0])
-        raise ValueError(
+        raise InputError(
             f"{classes.what} does not fit the annotations: {head} {rows[head][first].as_py()!r} has class "
             f"{rows[column][first].as_py()} there and {named_id[first].as_py()} here; "
             "take the class file of one edition"
@@ -269,7 +270,7 @@ def _splits(rows: AnnotationRows, participants: Any, val_participants: Sequence[
     known = set(pc.unique(participants).to_pylist())
     for name in val_participants:
         if name not in known:
-            raise ValueError(
+            raise InputError(
                 f"--val-participants: {name!r} has no segment; there are {', '.join(sorted(known - {None}))}"
             )
     selected = pc.is_in(participants, pa.array(val_participants, pa.string()))

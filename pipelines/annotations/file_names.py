@@ -12,6 +12,7 @@ from typing import Any, Literal
 
 import pyarrow as pa
 
+from gblend.errors import InputError
 from gblend.pipelines.annotations.columns import pc, release_memory, to_array
 from gblend.pipelines.annotations.files import MEDIA_EXTENSIONS, media_paths
 from gblend.pipelines.annotations.match_files import stems
@@ -73,7 +74,7 @@ def _best_template(table: pa.Table, paths: Any, templates: Sequence[str]) -> str
     }
     best = max(hits, key=lambda template: hits[template])
     if not hits[best]:
-        raise ValueError(
+        raise InputError(
             f"no media file below the video root is named like {', '.join(hits)} with an id of the annotations; "
             f"say how with --template (found, for example: {', '.join(existing.slice(0, 3).to_pylist()) or 'none'})"
         )
@@ -108,14 +109,14 @@ def _fill_template(template: str, table: pa.Table) -> Any:
         if field is None:
             continue
         if field not in fields or not re.fullmatch(r"(0?\d+)?", width or "") or "/" in literal:
-            raise ValueError(
+            raise InputError(
                 f"template {template!r} is not understood; it is a file name made of {{id}}, {{start_ms}}, {{end_ms}}, "
                 "{start_s} and {end_s}, these with a width such as {start_s:06}"
             )
         value = fields[field]()
         parts.append(pc.utf8_lpad(value, int(width), "0") if width else value)
     if not any(isinstance(part, pa.Array) for part in parts):
-        raise ValueError(f"template {template!r} names one file for all clips; it needs at least {{id}}")
+        raise InputError(f"template {template!r} names one file for all clips; it needs at least {{id}}")
     return pc.binary_join_element_wise(*parts, "")
 
 

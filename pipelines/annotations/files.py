@@ -18,6 +18,7 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
+from gblend.errors import InputError
 from gblend.pipelines.annotations.column_names import find_table_columns
 from gblend.pipelines.annotations.columns import pc, to_mask
 from gblend.pipelines.annotations.table_files import open_table, to_text
@@ -243,7 +244,7 @@ def pick_files(given: Sequence[str], names: Sequence[str]) -> list[str]:
         picked = {name: of_name or _named(name, below) for name, of_name in picked.items()}
     missing = [name for name, of_name in picked.items() if not of_name]
     if missing and (any(folders.values()) or len(missing) == len(names)):
-        raise ValueError(
+        raise InputError(
             f"--annotations: {' and '.join(missing)} cannot be found in {', '.join(given) or 'nothing'}; name the "
             f"folder that holds {', '.join(names)}, or each of these files"
         )
@@ -251,7 +252,7 @@ def pick_files(given: Sequence[str], names: Sequence[str]) -> list[str]:
     for file in dict.fromkeys(file for of_name in picked.values() for file in of_name):
         other = by_name.setdefault(file.rpartition("/")[2].lower(), file)
         if other != file:
-            raise ValueError(f"--annotations: {other} and {file} have the same name; name the files that you mean")
+            raise InputError(f"--annotations: {other} and {file} have the same name; name the files that you mean")
     return list(by_name.values())
 
 

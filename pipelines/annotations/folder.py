@@ -14,6 +14,7 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
+from gblend.errors import InputError
 from gblend.pipelines.annotations.class_names import class_names
 from gblend.pipelines.annotations.columns import pc, to_mask
 from gblend.pipelines.annotations.files import (
@@ -77,7 +78,7 @@ def from_folder(
         files = clip_paths(every_file)
     files = files.take(pc.sort_indices(files))
     if not len(files) and (others := explain_files(every_file)):
-        raise ValueError(f"the folder holds no media file but {others}")
+        raise InputError(f"the folder holds no media file but {others}")
     folders = pc.replace_substring_regex(files, r"[^/]*$", "").dictionary_encode()  # Few, even of millions of files.
     levels = find_levels(folders.dictionary.to_pylist())
     label = pa.array(levels.label, pa.string()).take(folders.indices)
@@ -88,7 +89,7 @@ def from_folder(
         if not count:
             kinds = [f"{kind}: {number}" for kind, number in count_other_files(every_file).items()]
             found_text = f"it holds other files, {shorten(kinds)}" if kinds else "it is empty"
-        raise ValueError(
+        raise InputError(
             f"the folder holds no media file as SPLIT/CLASS/FILE or CLASS/FILE ({found_text}); put the files of each "
             "class into a folder named for it, or list them in a table: gblend manifest csv"
         )
@@ -138,7 +139,7 @@ def _refuse_frames(files: Any, labels: Any) -> None:
         parent != label and parent not in splits for parent, label in zip(parents, labels.to_pylist(), strict=True)
     ]
     if are_frames(paths, in_own_folders=in_own_folders):
-        raise ValueError(
+        raise InputError(
             f"the folder holds no video but {explain_frames(files)}; if each is an image of its own, add --groups "
             "folders or --groups files"
         )
@@ -168,12 +169,12 @@ def _groups(uris: Sequence[str], folders: Sequence[str], groups: str) -> list[st
     try:
         pattern = re.compile(groups)
     except re.error as error:
-        raise ValueError(
+        raise InputError(
             f"--groups must be names, folders, files or a regular expression, got {groups!r} ({error})"
         ) from None
     matches = [pattern.search(uri) for uri in uris]
     if not any(matches):
-        raise ValueError(f"--groups {groups!r} matches no path, such as {uris[0]}")
+        raise InputError(f"--groups {groups!r} matches no path, such as {uris[0]}")
     return [match[match.lastindex or 0] if match else uri for match, uri in zip(matches, uris, strict=True)]
 
 
@@ -246,7 +247,7 @@ def find_levels(folders: Iterable[str]) -> Levels:
     if len(classes) == 1:
         _refuse_folders_in_single_class(in_class, "move them up" if level == 0 else "")
     if len(classes) > 1 and _are_kinds_of_media(classes):
-        raise ValueError(
+        raise InputError(
             f"the folders {shorten(classes)} are kinds of media and no classes; give --videos the one with the videos"
         )
     label = [path[0] if path else "" for path in paths]
@@ -269,12 +270,12 @@ def _find_split_level(paths: Sequence[Sequence[str]]) -> int | None:
     if below and len(below) == len(second) and all(len(path) != 1 for path in paths):
         return 1
     if splits:
-        raise ValueError(
+        raise InputError(
             f"some top folders name splits ({shorten(list(splits))}) and others do not ({shorten(others)}); "
             "name all of them train, val or test, or none"
         )
     if len(set(below.values())) > 1:
-        raise ValueError(
+        raise InputError(
             f"some files lie in folders of splits ({shorten(list(below))}) below their class and others do not; "
             "sort the files of all classes into splits, or none"
         )
@@ -282,13 +283,13 @@ def _find_split_level(paths: Sequence[Sequence[str]]) -> int | None:
 
 
 def _refuse_folders_in_single_class(paths: Sequence[Sequence[str]], hint: str) -> None:
-    """Raise ``ValueError`` if the only class folder holds nothing but folders, which are probably the classes."""
+    """Raise `InputError` if the only class folder holds nothing but folders, which are probably the classes."""
     way: list[str] = []
     for level in range(max(map(len, paths))):
         names = {path[level] if len(path) > level else "" for path in paths}
         if len(names) > 1 and "" not in names:
             hint = hint or f"give --videos the folder {'/'.join(way)} in it"
-            raise ValueError(
+            raise InputError(
                 f"all files would have the class {way[0]!r}; if its folders {shorten(sorted(names))} are classes, "
                 f"{hint}; otherwise list the clips in a table: gblend manifest csv"
             )

@@ -16,6 +16,7 @@ from typing import Any, Literal
 import numpy as np
 import pyarrow as pa
 
+from gblend.errors import InputError
 from gblend.pipelines.annotations.class_names import class_names, spellings
 from gblend.pipelines.annotations.columns import empty_to_null, pc, to_array, to_mask
 from gblend.pipelines.annotations.table import AnnotationRows, Labels
@@ -132,7 +133,7 @@ def _classes_of(labels: Any, task: str) -> tuple[list[str], pa.Array, pa.Array]:
     """Return the sorted classes of the labels that occur, the different labels, and the class index of each."""
     names = class_names(pc.unique(labels.drop_null()).to_pylist())
     if not names:
-        raise ValueError(f"task {task!r} has no label in any row")
+        raise InputError(f"task {task!r} has no label in any row")
     classes = _sorted_classes(set(names.values()))
     code_by_class = {name: code for code, name in enumerate(classes)}
     codes = [code_by_class[name] for name in names.values()]
@@ -175,7 +176,7 @@ def join_labels(value: Any) -> str:
     labels = [cell_text(each) for each in value]
     for label in labels:
         if LABEL_SEPARATOR in label:
-            raise ValueError(f"has the label {label!r}, and {LABEL_SEPARATOR!r} separates labels; rename the class")
+            raise InputError(f"has the label {label!r}, and {LABEL_SEPARATOR!r} separates labels; rename the class")
     return LABEL_SEPARATOR.join(sorted(labels) if isinstance(value, set) else labels) if labels else NO_CLASS
 
 
@@ -192,9 +193,9 @@ def _answer(answers: dict[str, Any]) -> Any:
     if all(isinstance(each, bool) or (others and each in (0, 1)) for each in given.values()):
         return [name for name, ticked in given.items() if ticked]
     if others:
-        raise ValueError(f"has several answers, {json.dumps(given, default=str)[:60]}; write a column for each")
+        raise InputError(f"has several answers, {json.dumps(given, default=str)[:60]}; write a column for each")
     if isinstance(value, int | float):
-        raise ValueError(f"has {json.dumps(given)[:60]}, whose class can be {name!r} or {value}; write the class alone")
+        raise InputError(f"has {json.dumps(given)[:60]}, whose class can be {name!r} or {value}; write the class alone")
     return value if isinstance(value, list) else [value]
 
 
@@ -203,7 +204,7 @@ def cell_text(value: Any) -> str:
     if value is None or (isinstance(value, float) and math.isnan(value)):
         return ""
     if not isinstance(value, str | int | float):
-        raise ValueError(f"must be text or a number, got {json.dumps(value, default=str)[:60]}")
+        raise InputError(f"must be text or a number, got {json.dumps(value, default=str)[:60]}")
     return str(value)
 
 
@@ -237,7 +238,7 @@ def read_flags(cells: Any, *, column: str) -> tuple[Any, list[str], list[str]]:
     """Replace lists that have a 1 for each class that the clip shows, and a 0 for the others, by the class numbers.
 
     Returns the cells, the classes, and the cells that are no such list. Classes are empty if the column has other
-    labels. Lists with other values for each class are a ``ValueError``. Class numbers are no such values, because no
+    labels. Lists with other values for each class are an `InputError`. Class numbers are no such values, because no
     list repeats one.
 
     >>> cells, classes, odd = read_flags(pa.chunked_array([["0|1|1", "", "0|0|0", "1|0"]]), column="label")
@@ -272,10 +273,10 @@ def read_flags(cells: Any, *, column: str) -> tuple[Any, list[str], list[str]]:
 
 
 def _refuse_amounts(lists: list[list[str]], *, column: str) -> None:
-    """Raise ``ValueError`` if a list repeats a number or has a fraction, as lists of class numbers never do."""
+    """Raise `InputError` if a list repeats a number or has a fraction, as lists of class numbers never do."""
     for each in lists:
         if len(set(each)) < len(each) or not all(float(value).is_integer() for value in each):
-            raise ValueError(
+            raise InputError(
                 f"{column} has lists of numbers such as {', '.join(each)[:60]}, which are no class numbers; write the "
                 "classes that a clip shows, or a list with 1 for these and 0 for the others"
             )

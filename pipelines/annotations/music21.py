@@ -9,6 +9,7 @@ import json
 import re
 from collections.abc import Mapping
 
+from gblend.errors import InputError
 from gblend.pipelines.annotations.clip_list import Clip, ClipList
 from gblend.pipelines.annotations.splits import draw_splits
 from gblend.pipelines.annotations.table import Annotations
@@ -30,20 +31,20 @@ def parse(
     [{'name': '-ktVpJDWu_k', 'end_s': 60.0}]
     """
     if not seconds > 0:
-        raise ValueError(f"--seconds must be above 0, got {seconds}")
+        raise InputError(f"--seconds must be above 0, got {seconds}")
     listed: list[tuple[str, str, str]] = []
     for what, text in texts.items():
         try:
             videos = json.loads("".join(lines(text, what=what)))["videos"]
             listed += [(what, instruments, video) for instruments, ids in videos.items() for video in ids]
         except (ValueError, KeyError, TypeError, AttributeError):
-            raise ValueError(
+            raise InputError(
                 f"{what} is not a list of MUSIC-21, a JSON object such as "
                 '{"videos": {"tuba": ["-ktVpJDWu_k"]}}; take the original file'
             ) from None
     wrong = [video for _, _, video in listed if not re.fullmatch(r"[\w-]{11}", str(video), re.ASCII)]
     if wrong:
-        raise ValueError(f"{wrong[0]!r} in {', '.join(texts)} is no video id of 11 letters, digits, '-' or '_'")
+        raise InputError(f"{wrong[0]!r} in {', '.join(texts)} is no video id of 11 letters, digits, '-' or '_'")
     ids = [video for _, _, video in listed]
     splits = draw_splits([instruments for _, instruments, _ in listed], ids, val=val, test=test, seed=seed)
     clips = ClipList(

@@ -9,6 +9,7 @@ import re
 from collections.abc import Sequence
 from typing import Any, Literal
 
+from gblend.errors import InputError
 from gblend.pipelines.annotations.clip_list import Clip, ClipList
 from gblend.pipelines.annotations.match_files import media_names
 from gblend.pipelines.annotations.splits import splits_of_actors
@@ -47,7 +48,7 @@ def parse(
     performances = [match for match in matches if channel == "both" or match["channel"] == CHANNELS[channel]]
     chosen = [match for match in performances if match["modality"] == "01"]
     if not chosen:
-        raise ValueError(
+        raise InputError(
             f"no file below the video root has audio and video ({channel}), as 01-01-03-01-01-01-24.mp4 has; "
             f"{len(matches)} other files of RAVDESS are there"
         )

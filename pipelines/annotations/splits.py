@@ -9,6 +9,7 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 
+from gblend.errors import InputError
 from gblend.schemas.tables import SPLITS
 
 SPLIT_ALIASES = {
@@ -79,11 +80,11 @@ def split_from_filename(name: str) -> str:
     >>> split_from_filename("vggsound.csv")
     Traceback (most recent call last):
         ...
-    ValueError: cannot tell from the name of vggsound.csv which split it holds; ...
+    gblend.errors.InputError: cannot tell from the name of vggsound.csv which split it holds; ...
     """
     if split := named_split(name):
         return split
-    raise ValueError(
+    raise InputError(
         f"cannot tell from the name of {name} which split it holds; say so with --splits (train, val or test)"
     )
 
@@ -91,13 +92,13 @@ def split_from_filename(name: str) -> str:
 def given_splits(splits: Sequence[str], *, files: int) -> list[str]:
     """Return our names of the splits that the user gives for annotation files; none if their names tell them."""
     if not files:
-        raise ValueError("no annotation file is given; name at least one with --annotations")
+        raise InputError("no annotation file is given; name at least one with --annotations")
     if splits and len(splits) != files:
-        raise ValueError(f"--splits names {len(splits)} splits for {files} annotation files; give one for each")
+        raise InputError(f"--splits names {len(splits)} splits for {files} annotation files; give one for each")
     given = [canonical_split(split) for split in splits]
     for split in given:
         if split not in SPLITS:
-            raise ValueError(f"--splits: {split!r} is unknown; allowed: {', '.join(SPLITS)}")
+            raise InputError(f"--splits: {split!r} is unknown; allowed: {', '.join(SPLITS)}")
     return given
 
 
@@ -115,26 +116,26 @@ def splits_of_actors(
     named = {split for split, default in zip(given, defaults, strict=True) if given[split] != set(default)}
     for split in sorted(named):
         if unknown := sorted(given[split] - known):
-            raise ValueError(
+            raise InputError(
                 f"--{split}-actors: there is no clip of {unknown[0]}; the actors are {min(known)} to {max(known)}"
             )
     if both := sorted(given["val"] & given["test"]):
         if len(named) != 1:
-            raise ValueError(f"--val-actors and --test-actors both have {both[0]}; give every actor one split")
+            raise InputError(f"--val-actors and --test-actors both have {both[0]}; give every actor one split")
         (other,) = given.keys() - named
         given[other] -= set(both)
         if not given[other]:
-            raise ValueError(f"all actors of {other} are in {min(named)} now; name others with --{other}-actors")
+            raise InputError(f"all actors of {other} are in {min(named)} now; name others with --{other}-actors")
     return dict.fromkeys(sorted(given["test"]), "test") | dict.fromkeys(sorted(given["val"]), "val")
 
 
 def check_shares(val: float, test: float) -> None:
-    """Raise ``ValueError`` unless these shares of the clips for val and test leave some for train."""
+    """Raise `InputError` unless these shares of the clips for val and test leave some for train."""
     for name, share in (("val", val), ("test", test)):
         if not 0 <= share < 1:
-            raise ValueError(f"the share for {name} must be at least 0 and below 1, got {share}")
+            raise InputError(f"the share for {name} must be at least 0 and below 1, got {share}")
     if not val + test < 1:
-        raise ValueError(f"the shares for val and test must leave some for train: {val} + {test} is not below 1")
+        raise InputError(f"the shares for val and test must leave some for train: {val} + {test} is not below 1")
 
 
 def draw_splits(

@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 
 import pyarrow as pa
 
+from gblend.errors import InputError
 from gblend.pipelines.annotations.class_names import class_list
 from gblend.pipelines.annotations.columns import pc
 from gblend.pipelines.annotations.labels import multi_labels
@@ -36,14 +37,14 @@ def read_classes(text: Text, *, what: str) -> tuple[str, ...]:
     >>> read_classes("/m/010dmf,isle of man tt\n/m/012v4j,hiking\n", what="sports_mids.txt")
     Traceback (most recent call last):
         ...
-    ValueError: sports_mids.txt has the classes in another order than the annotations; take labels.txt
+    gblend.errors.InputError: sports_mids.txt has the classes in another order than the annotations; take labels.txt
     """
     names = class_list(text, what=what)
     if _checksum(names[1:]) == NAMES_SHA256:  # The first line is a header.
         return names[1:]
     in_other_order = _checksum(sorted(names)) == SORTED_NAMES_SHA256 and _checksum(names) != NAMES_SHA256
     if in_other_order or all(name.startswith("/m/") for name in names):
-        raise ValueError(f"{what} has the classes in another order than the annotations; take labels.txt")
+        raise InputError(f"{what} has the classes in another order than the annotations; take labels.txt")
     return names
 
 

@@ -12,6 +12,7 @@ from typing import Any, Literal
 import numpy as np
 import pyarrow as pa
 
+from gblend.errors import InputError
 from gblend.pipelines.annotations.class_names import folded
 from gblend.pipelines.annotations.columns import fill_missing, pc, release_memory, to_array, to_mask
 from gblend.pipelines.annotations.splits import SPLIT_ALIASES, draw_splits, given_splits, split_from_filename
@@ -140,7 +141,7 @@ class AnnotationRows:
         self.good = np.ones(self.cells.num_rows, bool)
         if not self.cells.num_rows:
             first = f"; the first of {len(bad)} bad ones: {bad[0]}" if bad else ""
-            raise ValueError(f"{', '.join(sources)} has no rows{first}")
+            raise InputError(f"{', '.join(sources)} has no rows{first}")
 
     @classmethod
     def read(
@@ -226,7 +227,7 @@ class AnnotationRows:
         self.reject(unknown, reason)
 
     def check_bad_rows(self) -> tuple[BadRow, ...]:
-        """Return the bad rows in file order. Raise ``ValueError`` if they are refused, or if no row is good."""
+        """Return the bad rows in file order. Raise `InputError` if they are refused, or if no row is good."""
         return check_bad_rows(self.bad, sources=self.sources, has_good=bool(self.good.any()), bad_rows=self.bad_rows)
 
     def to_annotations(
@@ -268,10 +269,10 @@ class AnnotationRows:
 def check_bad_rows(
     bad: Sequence[BadRow], *, sources: Sequence[str], has_good: bool, bad_rows: BadRows
 ) -> tuple[BadRow, ...]:
-    """Return the bad rows in file order. Raise ``ValueError`` if they are refused, or if no row is good."""
+    """Return the bad rows in file order. Raise `InputError` if they are refused, or if no row is good."""
     bad = sorted(bad, key=lambda row: (sources.index(row.source), row.line))
     if bad and not has_good:
-        raise ValueError(f"{bad[0]}; no row can be used, all {len(bad)} are bad")
+        raise InputError(f"{bad[0]}; no row can be used, all {len(bad)} are bad")
     if bad and bad_rows == "refuse":
-        raise ValueError(f"{bad[0]}; bad rows: {len(bad)}; --bad-rows report leaves them out and lists them")
+        raise InputError(f"{bad[0]}; bad rows: {len(bad)}; --bad-rows report leaves them out and lists them")
     return tuple(bad)

@@ -14,6 +14,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from gblend.errors import InputError
 from gblend.pipelines.annotations.column_names import Columns
 from gblend.pipelines.annotations.columns import is_list, pc
 from gblend.pipelines.annotations.labels import LABEL_SEPARATOR, NO_CLASS, join_labels
@@ -57,7 +58,7 @@ def is_typed_table(path: str) -> bool:
 
 @contextmanager
 def open_table(path: str) -> Iterator[TableFile]:
-    """Open a table, given as path or fsspec URL. A damaged file, or one of another format, is a ``ValueError``."""
+    """Open a table, given as path or fsspec URL. A damaged file, or one of another format, is an `InputError`."""
     with _open_binary(path) as file:
         start = file.read(6)
         file.seek(0)
@@ -70,7 +71,7 @@ def open_table(path: str) -> Iterator[TableFile]:
                 with open_texts([path]) as texts:
                     yield _open_text(texts[path], what=path)
         except pa.ArrowInvalid as error:
-            raise ValueError(f"{path} is not a whole table ({' '.join(str(error).split())}); write it again") from None
+            raise InputError(f"{path} is not a whole table ({' '.join(str(error).split())}); write it again") from None
 
 
 @contextmanager
@@ -78,7 +79,7 @@ def _open_binary(path: str) -> Iterator[Any]:
     try:
         file = open_file(path)
     except IsADirectoryError:
-        raise ValueError(f"{path} is a directory; give one file, into which you have joined its parts") from None
+        raise InputError(f"{path} is a directory; give one file, into which you have joined its parts") from None
     with file:
         yield file
 
@@ -187,7 +188,7 @@ def json_rows(text: Text, *, what: str, bad: list[BadRow]) -> list[tuple[int, di
     if len(lists) == 1 and all(isinstance(entry, dict) for entry in lists[0]):
         return [(line, entry) for entry in lists[0]]  # The clips lie beside general information.
     if any(isinstance(value, dict) for value in only.values()) or all(isinstance(each, list) for each in only.values()):
-        raise ValueError(
+        raise InputError(
             f"{what} is a JSON object of columns; write an object per clip, as pandas does with "
             "df.to_json(FILE, orient='records', lines=True)"
         )
@@ -210,7 +211,7 @@ def _objects_in(text: str) -> Iterator[tuple[int, dict[str, Any]]]:
             return
         entry, end = decoder.raw_decode(text, at)
         if not isinstance(entry, dict):
-            raise ValueError("not an object")
+            raise InputError("not an object")
         yield text.count("\n", 0, at), entry
         at = end
 
@@ -236,7 +237,7 @@ def annotation_cells(table: TableFile, columns: Columns, *, what: str) -> pa.Tab
     ]
     rows = sum(batch.num_rows for batch in batches)
     if not rows:
-        raise ValueError(f"{what} has no rows")
+        raise InputError(f"{what} has no rows")
     cells = pa.concat_tables(batches)
     cells = pa.table({name: pc.fill_null(cells[name], "") for name in cells.column_names})
     source, line = pa.array([0] * rows, pa.int16()), pa.array(range(1, rows + 1), pa.int32())
@@ -269,4 +270,4 @@ def _list_text(column: pa.ChunkedArray, what: str) -> pa.Array:
     try:
         return pa.array([join_labels(value) for value in lists.to_pylist()], pa.string())
     except ValueError as error:
-        raise ValueError(f"{what} {error}") from None
+        raise InputError(f"{what} {error}") from None

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pyarrow as pa
 
+from gblend.errors import InputError
 from gblend.pipelines.annotations.events.text_forms import is_audacity, is_subtitles, read_subtitles
 from gblend.pipelines.annotations.files import are_hidden
 from gblend.pipelines.annotations.table import OWN_PREFIX, Annotations
@@ -30,7 +31,7 @@ REQUESTS = 16
 
 
 def read_text_beside(videos: str, uri: str) -> str | None:
-    """Return the text beside a file; None if there is none. One that cannot be read is a ``ValueError``."""
+    """Return the text beside a file; None if there is none. One that cannot be read is an `InputError`."""
     for ending in ENDINGS:
         try:
             return _read(videos, f"{uri.rpartition('.')[0]}{ending}")
@@ -75,11 +76,11 @@ def _read(videos: str, uri: str) -> str | None:
     """Return a text without the times of subtitles; None if it is blank or holds labels of Audacity."""
     with local_media(videos, uri, max_bytes=MAX_BYTES) as path:
         if Path(path).stat().st_size > MAX_BYTES:
-            raise ValueError(f"it has more than {MAX_BYTES:,} bytes")
+            raise InputError(f"it has more than {MAX_BYTES:,} bytes")
         try:
             data = Path(path).read_bytes()
         except OSError as error:
-            raise ValueError(f"it cannot be read: {error.strerror}") from error
+            raise InputError(f"it cannot be read: {error.strerror}") from error
     if not data.strip():
         return None
     text = data.decode(find_encoding(data, what=uri))

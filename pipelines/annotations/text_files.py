@@ -20,6 +20,7 @@ from typing import Any
 
 import pyarrow as pa
 
+from gblend.errors import InputError
 from gblend.pipelines.annotations.columns import pc
 from gblend.pipelines.annotations.csv_cells import unescaped
 from gblend.storage.open_file import open_file
@@ -71,7 +72,7 @@ def open_texts(paths: Sequence[str]) -> Iterator[dict[str, Text]]:
     """Open annotation files, given as paths or fsspec URLs, as text. The result maps each path to its file."""
     repeated = sorted({path for path in paths if list(paths).count(path) > 1})
     if repeated:
-        raise ValueError(f"the annotation file {repeated[0]} is given twice")
+        raise InputError(f"the annotation file {repeated[0]} is given twice")
     with ExitStack() as stack:
         texts: dict[str, Text] = {}
         for path in paths:
@@ -89,13 +90,13 @@ def find_encoding(start: bytes, *, what: str) -> str:
     ('utf-8-sig', 'utf-16-le')
     """
     if not start.strip():
-        raise ValueError(f"{what} is empty; save or download it again")
+        raise InputError(f"{what} is empty; save or download it again")
     for mark, encoding in BYTE_ORDER_MARKS:
         if start.startswith(mark):
             return encoding
     for pattern, kind in NOT_TEXT:
         if re.match(pattern, start):
-            raise ValueError(f"{what} is {kind}")
+            raise InputError(f"{what} is {kind}")
     # In UTF-16, every other byte of Latin letters, digits and separators is zero.
     even, odd = start[0::2].count(0), start[1::2].count(0)
     if max(even, odd) * 4 > len(start):
@@ -112,7 +113,7 @@ def lines(text: Text, *, what: str) -> Iterator[str]:
             number += 1
             yield line
     except UnicodeDecodeError as error:
-        raise ValueError(_undecodable_text(error, what, number)) from None
+        raise InputError(_undecodable_text(error, what, number)) from None
 
 
 def _undecodable_text(error: UnicodeDecodeError, what: str, lines_read: int) -> str:
@@ -161,7 +162,7 @@ def csv_rows(text: Text, *, what: str, widths: Sequence[int] = ()) -> Iterator[t
                 yield reader.line_num + skipped, unescaped(without_empty_end(row, widths) if widths else row)
     except csv.Error as error:
         cut = "; it ends inside a quoted cell: is the file whole?" if "unexpected end" in str(error) else ""
-        raise ValueError(f"{what}, line {reader.line_num + skipped} is not CSV: {error}{cut}") from None
+        raise InputError(f"{what}, line {reader.line_num + skipped} is not CSV: {error}{cut}") from None
 
 
 def find_separator(line: str) -> str | None:
@@ -231,11 +232,11 @@ def our_names(header: Sequence[str], columns: Mapping[str, str], *, needed: Sequ
     for name in needed:
         if name not in names:
             official = " or ".join(repr(key) for key, ours in columns.items() if ours == name)
-            raise ValueError(f"{what} has no column {official}; its header is: {', '.join(header) or 'empty'}")
+            raise InputError(f"{what} has no column {official}; its header is: {', '.join(header) or 'empty'}")
     for name in names:
         if name and names.count(name) > 1:
             both = ", ".join(given for given, ours in zip(header, names, strict=True) if ours == name)
-            raise ValueError(f"{what} has two columns that mean the same: {both}; keep one")
+            raise InputError(f"{what} has two columns that mean the same: {both}; keep one")
     return names
 
 

@@ -11,6 +11,7 @@ from typing import Any, Literal
 
 import pyarrow as pa
 
+from gblend.errors import InputError
 from gblend.pipelines.annotations.columns import empty_to_null, pc, to_mask
 from gblend.pipelines.annotations.table import AnnotationRows
 from gblend.pipelines.annotations.text_files import plain_name
@@ -73,7 +74,7 @@ def find_times(header: Sequence[str], *, what: str) -> dict[TimeRole, tuple[int,
         if unit_s is None:
             not_times.setdefault(role, header[at])
         elif role in found and found[role][0] != at:
-            raise ValueError(f"{what} has two columns for {role!r}: {header[found[role][0]]}, {header[at]}; keep one")
+            raise InputError(f"{what} has two columns for {role!r}: {header[found[role][0]]}, {header[at]}; keep one")
         else:
             found[role] = at, unit_s
 
@@ -91,14 +92,14 @@ def find_times(header: Sequence[str], *, what: str) -> dict[TimeRole, tuple[int,
         add("start", *starts[0])
     if "end" in found and "duration" in found and "start" not in found:
         end, duration = header[found["end"][0]], header[found["duration"][0]]
-        raise ValueError(
+        raise InputError(
             f"{what} has {end!r} and {duration!r} but no start; add a column 'start', or remove {duration!r}"
         )
     if "end" in found or "start" not in found:
         found.pop("duration", None)  # It says nothing new, or it is the length of a clip that starts anywhere.
     needed = [name for role, name in not_times.items() if role != "duration" and role not in found]
     if needed and "duration" not in found:
-        raise ValueError(
+        raise InputError(
             f"{what} has frame or sample numbers in {needed[0]!r}, and gblend needs seconds: divide them by the rate, "
             "and call the columns 'start' and 'end'"
         )

@@ -8,6 +8,7 @@ import re
 from collections.abc import Mapping
 from typing import Literal
 
+from gblend.errors import InputError
 from gblend.pipelines.annotations.class_names import class_list
 from gblend.pipelines.annotations.clip_list import Clip, ClipList
 from gblend.pipelines.annotations.splits import split_from_filename
@@ -48,7 +49,7 @@ def parse(
     lists = {what: text for what, text in texts.items() if "classind" not in what.lower()}
     (class_file,) = set(texts) - set(lists) or {""}
     if not class_file:
-        raise ValueError(
+        raise InputError(
             "the class list classInd.txt is missing; name it with --annotations, beside the lists of the fold"
         )
     classes = class_list(texts[class_file], what=class_file)

@@ -14,6 +14,7 @@ from typing import Any
 import pyarrow as pa
 
 from gblend.durations import duration_text
+from gblend.errors import InputError
 from gblend.pipelines.annotations.class_names import NO_VALUE
 from gblend.pipelines.annotations.column_names import Columns, find_annotation_columns, find_columns, list_columns
 from gblend.pipelines.annotations.columns import empty_to_null, pc
@@ -118,7 +119,7 @@ def parse_table(
         entries = json_rows(text, what=what, bad=bad)
         names = list(dict.fromkeys(key for _, entry in entries for key in entry))
         if not names:
-            raise ValueError(f"{what} has no rows" + (f"; the first of {len(bad)} bad ones: {bad[0]}" if bad else ""))
+            raise InputError(f"{what} has no rows" + (f"; the first of {len(bad)} bad ones: {bad[0]}" if bad else ""))
     else:
         rows = csv_rows(text, what=what)
         names = read_header(rows)
@@ -194,7 +195,7 @@ def _to_annotations(
     length_s = pc.subtract(end_s, pc.fill_null(start_s, 0.0))
     longest_s = pc.max(length_s).as_py()
     if longest_s and 0 < longest_s < SHORTEST_S:
-        raise ValueError(
+        raise InputError(
             f"{rows.sources[0]} has no clip as long as an image ({SHORTEST_S:g} s); write start and end in seconds, "
             "not in parts of a day, as spreadsheets store times"
         )

@@ -10,6 +10,7 @@ from itertools import chain
 
 import pyarrow as pa
 
+from gblend.errors import InputError
 from gblend.pipelines.annotations.class_names import HEADERS, check_classes
 from gblend.pipelines.annotations.columns import pc
 from gblend.pipelines.annotations.labels import absent_classes, single_labels
@@ -72,10 +73,10 @@ def _read_file(text: Text, *, what: str, source: int, bad: list[BadRow]) -> pa.T
     rows = csv_rows(text, what=what, widths=(4, 2))
     first = next(rows, None)
     if first is None:
-        raise ValueError(f"{what} has no rows")
+        raise InputError(f"{what} has no rows")
     names = {4: ("id", "start", "label", "split"), 2: ("file", "label")}.get(len(first[1]))
     if names is None:
-        raise ValueError(
+        raise InputError(
             f"{what}, line {first[0]}: {len(first[1])} cells; VGGSound has id,start,label,split or file,label in "
             "every line"
         )

@@ -17,6 +17,7 @@ from typing import Any, Generic, Literal, TypeVar
 
 import pyarrow as pa
 
+from gblend.errors import InputError
 from gblend.pipelines.decoding.errors import DecodeError
 from gblend.schemas.features import FeatureSpec, StoredModality
 from gblend.schemas.tables import Stage
@@ -46,7 +47,7 @@ class DecodeLimits:
         for part in fields(self):
             value = getattr(self, part.name)
             if not value > 0:
-                raise ValueError(f"limits.{part.name} must be above 0, got {value}")
+                raise InputError(f"limits.{part.name} must be above 0, got {value}")
 
     @property
     def max_file_bytes(self) -> int:

@@ -9,6 +9,7 @@ DecodeError
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from gblend.errors import JobError
 from gblend.schemas.tables import Stage
 
 
@@ -88,7 +89,7 @@ class DecoderCrashError(DecodeError):
     reason = "decoder-crash"
 
 
-class DecoderStartError(RuntimeError):
+class DecoderStartError(JobError, RuntimeError):
     """The child process cannot be started. No clip is the cause, so this is not a `DecodeError`."""
 
 

@@ -16,6 +16,7 @@ from av import VideoFrame
 from jaxtyping import UInt8
 from PIL import Image, UnidentifiedImageError
 
+from gblend.errors import InputError
 from gblend.pipelines.decoding.clip_builder import DecodedClip
 from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS, ClipFailure, ClipRequest, ClipResult, DecodeLimits
 from gblend.pipelines.decoding.errors import BadSpanError, TooLargeError, UnreadableError
@@ -145,7 +146,7 @@ def _to_rgb(image: Any) -> tuple[Pixels, tuple[str, ...]]:
 def _from_16_bits(levels: np.ndarray) -> tuple[Pixels, tuple[str, ...]]:
     """Return gray values of 16 bits as 8 bits. Pillow would clip them."""
     if not np.issubdtype(levels.dtype, np.integer) or levels.min() < 0 or levels.max() > 65_535:
-        raise ValueError("its values have no fixed range; save it with 8 or 16 bits")
+        raise InputError("its values have no fixed range; save it with 8 or 16 bits")
     gray = np.round(levels / 257).astype(np.uint8)
     is_dark = 0 < levels.max() < 2**FEW_BITS
     notes = (f"nearly black, because it uses {FEW_BITS} of 16 bits or fewer",) if is_dark else ()

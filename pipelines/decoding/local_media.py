@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
+from gblend.errors import StoreError
 from gblend.pipelines.decoding.errors import (
     DecoderStartError,
     MissingFileError,
@@ -22,7 +23,7 @@ from gblend.pipelines.decoding.errors import (
 )
 from gblend.storage.files import Store, one_line_no_space
 from gblend.storage.scratch import process_scratch
-from gblend.storage.store_errors import StoreError, error_text, is_missing, is_object_store
+from gblend.storage.store_errors import error_text, is_missing, is_object_store
 
 NO_SUCH_PATH = frozenset({errno.ENAMETOOLONG, errno.ENOTDIR, errno.ELOOP})
 """Errors of paths at which no file can exist, now or later."""

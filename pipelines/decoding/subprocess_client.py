@@ -18,6 +18,7 @@ from typing import Any
 
 import pyarrow as pa
 
+from gblend.errors import InputError
 from gblend.pipelines.decoding.clip_types import (
     ClipFailure,
     ClipResult,
@@ -152,12 +153,12 @@ class DecoderClient(ChildProcess):
             batches: dict[StoredModality, pa.RecordBatch] = {}
             for modality, size in head["batches"]:
                 if not 0 <= size <= job.limits.max_memory_gib * 2**30:
-                    raise ValueError(f"a batch of {size} bytes")
+                    raise InputError(f"a batch of {size} bytes")
                 schema = feature_schema(modality, job.features)
                 batch = pa.ipc.read_record_batch(pa.py_buffer(self.read(size, timeout_s)), schema)
                 batch.validate(full=True)
                 if batch.num_rows != 1 or batch["clip_id"][0].as_py() != clip.clip_id:
-                    raise ValueError("another clip than asked for")
+                    raise InputError("another clip than asked for")
                 batches[modality] = batch
             encoded = EncodedClip(presence=head["presence"], batches=batches, note=head["note"])
             return ClipResult(index=index, outcome=encoded)

@@ -19,6 +19,7 @@ import cv2
 import numpy as np
 from jaxtyping import Float32, UInt8
 
+from gblend.errors import InputError
 from gblend.schemas.flow import FlowSpec
 
 Frames = Sequence[UInt8[np.ndarray, "height width 3"]]
@@ -76,7 +77,7 @@ def resolve_flow_spec(spec: FlowSpec) -> FlowSpec:
     A job calls this once, before the first clip.
 
     Raises:
-        ValueError: This OpenCV lacks the algorithm, or RAFT's weights cannot be loaded.
+        InputError: This OpenCV lacks the algorithm, or RAFT's weights cannot be loaded.
     """
     if spec.algorithm == "raft":
         from gblend.pipelines.features.raft import pin_weights
@@ -133,7 +134,7 @@ def _solver(algorithm: str) -> Any:
 
 def _make_tvl1() -> Any:
     if not hasattr(cv2, "optflow"):
-        raise ValueError(
+        raise InputError(
             "flow.algorithm tvl1 needs OpenCV's contrib modules, which this OpenCV lacks; uninstall the other opencv "
             "packages and reinstall opencv-contrib-python-headless"
         )

@@ -23,6 +23,7 @@ import cv2
 import numpy as np
 from jaxtyping import Float16, Float32
 
+from gblend.errors import InputError
 from gblend.pipelines.decoding.stored_shape import stored_count
 from gblend.schemas.logmel import CONSTANTS, LogmelSpec
 
@@ -163,4 +164,4 @@ def _mel(hz: np.ndarray) -> np.ndarray:
 def _require_bins(filters: np.ndarray, spec: LogmelSpec) -> None:
     empty = int((filters.sum(axis=0) == 0).sum())
     if empty:
-        raise ValueError(f"{empty} of {spec.mels} mel bands hold no frequency bin; use fewer bands or a longer window")
+        raise InputError(f"{empty} of {spec.mels} mel bands hold no frequency bin; use fewer bands or a longer window")

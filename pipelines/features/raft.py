@@ -22,6 +22,7 @@ from jaxtyping import Float32, UInt8
 from torch.nn import Module
 from torchvision.models import optical_flow
 
+from gblend.errors import InputError
 from gblend.schemas.flow import RAFT, FlowSpec
 from gblend.storage.files import read_bytes
 
@@ -37,7 +38,7 @@ MODELS = {
 
 
 def pin_weights(spec: FlowSpec) -> FlowSpec:
-    """Return the spec with the absolute path and the checksum of its weights. Unusable weights are a ``ValueError``."""
+    """Return the spec with the absolute path and the checksum of its weights. Unusable weights are an `InputError`."""
     path = spec.raft_weights
     if path is not None and "://" not in path:
         path = os.path.abspath(path)
@@ -118,7 +119,7 @@ def _load(data: bytes, *, model: str, path: str | None, sha256: str | None) -> M
     source = f"flow.raft_weights {path}" if path is not None else "the downloaded weights"
     checksum = hashlib.sha256(data).hexdigest()
     if sha256 not in (None, checksum):
-        raise ValueError(
+        raise InputError(
             f"{source} has the checksum {checksum}, flow.raft_weights_sha256 says {sha256}; "
             "give the weights of that checksum, or leave it out to take these"
         )
@@ -126,7 +127,7 @@ def _load(data: bytes, *, model: str, path: str | None, sha256: str | None) -> M
     try:
         network.load_state_dict(torch.load(io.BytesIO(data), map_location="cpu", weights_only=True))
     except (RuntimeError, pickle.UnpicklingError, EOFError, TypeError, AttributeError) as error:
-        raise ValueError(
+        raise InputError(
             f"{source} is not a state dict of torchvision's raft_{model} ({_first_line(error)}); "
             "save one with torch.save(network.state_dict(), path), or set flow.raft_model"
         ) from None
@@ -139,7 +140,7 @@ def _read_weights(model: str, path: str | None) -> bytes:
     try:
         return read_bytes(path)
     except (OSError, ValueError, ImportError) as error:
-        raise ValueError(
+        raise InputError(
             f"flow.raft_weights {path} cannot be read ({type(error).__name__}: {_first_line(error)}); "
             "give a path or URL that every node can read"
         ) from None
@@ -157,7 +158,7 @@ def _read_torchvision_weights(model: str) -> bytes:
         with open(cached, "rb") as file:
             return file.read()
     except (OSError, RuntimeError) as error:
-        raise ValueError(
+        raise InputError(
             f"the weights of torchvision's raft_{model} cannot be downloaded from {url} ({_first_line(error)}); "
             "download them where there is a network and give their path as flow.raft_weights"
         ) from None

@@ -19,7 +19,8 @@ import numpy as np
 import pyarrow as pa
 from jaxtyping import Bool, Int
 
-from gblend.pipelines.manifest import Manifest
+from gblend.errors import InputError
+from gblend.pipelines.manifest import CheckedManifest
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.finished_shards import (
     THREADS,
@@ -50,7 +51,7 @@ from gblend.storage.dataset_files import (
 from gblend.storage.files import Store
 
 
-class ChangedDatasetError(ValueError):
+class ChangedDatasetError(InputError):
     """The output directory holds another dataset: its shards were made with other settings, or from other clips."""
 
 
@@ -59,7 +60,7 @@ class DatasetPlan:
     """The shards of a dataset after a job: those that stay, and those to write or to complete."""
 
     config: PreprocessConfig
-    manifest: Manifest
+    manifest: CheckedManifest
     store: Store
     features: FeatureSpec
     """Features of the dataset after the job: those it asks for and those that are stored already."""
@@ -79,7 +80,7 @@ class DatasetPlan:
         return [plan for plan in self.shards if plan.work != "keep"]
 
 
-def plan_dataset(manifest: Manifest, config: PreprocessConfig) -> DatasetPlan:
+def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig) -> DatasetPlan:
     """Plan the shards of a dataset around those in the output directory, without changing any."""
     store = Store(config.out)
     # The directories are listed, because a killed run has written no dataset.json.
@@ -157,7 +158,7 @@ def plan_dataset(manifest: Manifest, config: PreprocessConfig) -> DatasetPlan:
 
 def _plan_around(
     store: Store,
-    manifest: Manifest,
+    manifest: CheckedManifest,
     config: PreprocessConfig,
     features: FeatureSpec,
     finished: dict[str, FinishedShard],
@@ -207,7 +208,7 @@ def remove_outdated(dataset_plan: DatasetPlan) -> None:
             dataset_plan.store.remove(f"{plan.name}/{DONE_FILE}")
 
 
-def find_changes(store: Store, info: DatasetInfo, manifest: Manifest) -> list[str]:
+def find_changes(store: Store, info: DatasetInfo, manifest: CheckedManifest) -> list[str]:
     """Return a line for every column of the annotations that changes, and for clips that are added or left out."""
     old, old_tasks = _stored_annotations(store, info), info.tasks
     rows = pc.index_in(manifest.table["clip_id"].combine_chunks(), value_set=old["clip_id"].combine_chunks())

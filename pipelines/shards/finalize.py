@@ -10,8 +10,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from gblend.errors import InputError, JobError
 from gblend.pipelines.decoding.clip_types import ClipFailure
-from gblend.pipelines.manifest import Manifest
+from gblend.pipelines.manifest import CheckedManifest
 from gblend.pipelines.settings import PreprocessSummary
 from gblend.pipelines.shards.dataset_index import index_of_shards
 from gblend.pipelines.shards.dataset_plan import DatasetPlan
@@ -46,7 +47,7 @@ COPY = "the file is a copy of another"
 """Note on clips whose file has the same contents as that of another clip."""
 
 
-class TooManyFailuresError(RuntimeError):
+class TooManyFailuresError(JobError, RuntimeError):
     """More clips have failed than ``max_error_rate`` allows. The ledger is written, but ``dataset.json`` is not."""
 
 
@@ -180,7 +181,7 @@ def _count_clips(dataset_plan: DatasetPlan, tally: Tally, ledger: pa.Table) -> d
             counts[split] = {name: status.count(name) for name in ("ok", "failed", "skipped")}
             if not counts[split]["ok"]:
                 store.write(LEDGER_FILE, _to_parquet(ledger))
-                raise ValueError(
+                raise InputError(
                     f"none of the {len(status)} clips of split {split!r} could be stored ({reasons}); "
                     f"{first_failure(ledger)}; every clip's reason is in {store.path(LEDGER_FILE)}"
                 )
@@ -206,7 +207,7 @@ def _without_unfinished(done: dict[str, ShardDone], info: DatasetInfo | None) ->
     }
 
 
-def _join_annotations(manifest: Manifest, ledger: pa.Table) -> pa.Table:
+def _join_annotations(manifest: CheckedManifest, ledger: pa.Table) -> pa.Table:
     """Return the table of annotations. Both arguments have one row per clip, in the same order."""
     columns = [*manifest.table.columns, *(ledger[field.name] for field in LEDGER_FIELDS)]
     table = pa.table(columns, schema=annotations_schema(manifest.tasks))

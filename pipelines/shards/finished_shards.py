@@ -17,7 +17,7 @@ import pyarrow as pa
 from jaxtyping import Bool, Int
 
 from gblend.config.settings import setting_differences
-from gblend.pipelines.manifest import Manifest
+from gblend.pipelines.manifest import CheckedManifest
 from gblend.pipelines.settings import PreprocessConfig, is_table
 from gblend.schemas.features import (
     READABLE_FORMATS,
@@ -103,7 +103,7 @@ def find_differences(done: ShardDone, features: FeatureSpec) -> list[str]:
 
 
 def match_clips(
-    store: Store, manifest: Manifest, finished: dict[str, FinishedShard]
+    store: Store, manifest: CheckedManifest, finished: dict[str, FinishedShard]
 ) -> dict[str, Int[np.ndarray, " rows"]]:
     """Return for each of these shards the manifest row of each row of its ledger; -1 if the dataset does not use it.
 
@@ -128,7 +128,7 @@ def match_clips(
 
 
 def _same_clips(
-    store: Store, manifest: Manifest, shard: FinishedShard, positions: np.ndarray
+    store: Store, manifest: CheckedManifest, shard: FinishedShard, positions: np.ndarray
 ) -> Int[np.ndarray, " rows"]:
     """Return the manifest rows of a shard's ledger without those that have another file or span now."""
     if is_made_of(shard, manifest, positions):
@@ -145,7 +145,7 @@ def _same_clips(
     return np.where(same, positions, -1)
 
 
-def is_made_of(shard: FinishedShard, manifest: Manifest, positions: Int[np.ndarray, " rows"]) -> bool:
+def is_made_of(shard: FinishedShard, manifest: CheckedManifest, positions: Int[np.ndarray, " rows"]) -> bool:
     """Whether a shard was made of exactly these manifest rows, with the same annotations."""
     return bool((positions >= 0).all()) and rows_hash(manifest.table.take(positions)) == shard.done.manifest
 

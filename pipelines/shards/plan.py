@@ -26,7 +26,8 @@ import numpy as np
 import pyarrow as pa
 from jaxtyping import Int
 
-from gblend.pipelines.manifest import Manifest, repeated_rows
+from gblend.errors import InputError
+from gblend.pipelines.manifest import CheckedManifest, repeated_rows
 from gblend.pipelines.shards.finished_shards import FinishedShard
 from gblend.schemas.layout import shard_name
 from gblend.schemas.tables import SPLITS, pc
@@ -50,7 +51,7 @@ class ShardPlan:
 
 
 def plan_shards(
-    manifest: Manifest,
+    manifest: CheckedManifest,
     *,
     clips_per_shard: int | None = None,
     held: np.ndarray | None = None,
@@ -66,7 +67,7 @@ def plan_shards(
     Without ``clips_per_shard``, the sizes follow from the manifest.
     """
     if clips_per_shard is not None and clips_per_shard < 1:
-        raise ValueError(f"clips_per_shard must be at least 1, got {clips_per_shard}")
+        raise InputError(f"clips_per_shard must be at least 1, got {clips_per_shard}")
     table = manifest.table
     # Each row gets the position of the first row with the same source file, so that sorting keeps the manifest's order.
     repeats, firsts = repeated_rows(table["uri"])
@@ -103,13 +104,13 @@ def plan_shards(
     return [plan for split in SPLITS for plan in plans[split]]
 
 
-def largest_first(plans: Collection[ShardPlan], manifest: Manifest) -> list[ShardPlan]:
+def largest_first(plans: Collection[ShardPlan], manifest: CheckedManifest) -> list[ShardPlan]:
     """Sort shards by the length of their clips, so that jobs start the largest first."""
     lengths_ms = clip_lengths_ms(manifest.table)
     return sorted(plans, key=lambda plan: -int(lengths_ms[plan.positions[plan.positions >= 0]].sum()))
 
 
-def group_by_source(plans: Iterable[ShardPlan], manifest: Manifest) -> dict[str, list[ShardPlan]]:
+def group_by_source(plans: Iterable[ShardPlan], manifest: CheckedManifest) -> dict[str, list[ShardPlan]]:
     """Group shards by their first source file, the groups with the longest clips first.
 
     A source that is divided over shards is the first of each, so a group can share one download. Joining all shards

@@ -11,6 +11,7 @@ import numpy as np
 import pyarrow as pa
 
 from gblend.channel_statistics import Moments
+from gblend.errors import InputError
 from gblend.pipelines.decoding.clip_types import ClipFailure, EncodedClip
 from gblend.pipelines.decoding.errors import BadSpanError
 from gblend.pipelines.settings import PreprocessConfig, is_table
@@ -179,7 +180,7 @@ def join_tensor_specs(done: dict[str, ShardDone]) -> dict[str, TensorSpec]:
         first, form = next(iter(specs.items()))
         for shard, spec in specs.items():
             if spec["tensors"] != form["tensors"]:
-                raise ValueError(
+                raise InputError(
                     f"{name} has the shape {spec['tensors']['shape']} a step in shard {shard} and "
                     f"{form['tensors']['shape']} in {first}; the time must be the first axis, and the others the same; "
                     "correct the files of one of these shards, delete its directory and run the job again"

@@ -10,6 +10,7 @@ from typing import Any
 
 import pyarrow as pa
 
+from gblend.errors import InputError
 from gblend.pipelines.decoding.clip_types import (
     ClipFailure,
     ClipRequest,
@@ -69,7 +70,7 @@ def extend_shard(name: str, rows: pa.Table, config: PreprocessConfig) -> Finishe
     store = Store(config.out)
     done = find_done(store, name)
     if done is None:
-        raise ValueError("it was finished when the job began, and is not now; run the job again")
+        raise InputError("it was finished when the job began, and is not now; run the job again")
     stored = stored_modalities(done, config.features)
     missing: tuple[StoredModality, ...] = tuple(m for m in config.features.modalities if m not in stored)
     if missing:
@@ -81,7 +82,7 @@ def _written(store: Store, name: str, ledger: pa.Table) -> FinishedShard:
     """Return a shard that has just been written, as readers will find it."""
     done = find_done(store, name)
     if done is None:
-        raise ValueError("it was written, but its files are missing or damaged")
+        raise InputError("it was written, but its files are missing or damaged")
     return FinishedShard(name=name, done=done, ledger=ledger)
 
 

@@ -12,11 +12,15 @@ from timm.models import save_for_hf
 from torch import nn
 
 from gblend.config import BlendConfig, ComputeConfig, EncodersConfig, LossConfig, OptimConfig
-from gblend.config.methods import RunSpec
 from gblend.data.batches import measuring_loader, training_batches
 from gblend.data.inputs import to_inputs
 from gblend.estimation.estimate_weights import ProbeLosses, estimate
 from gblend.estimation.probes import Probes
+from gblend.methods import RunSpec
+from gblend.methods.mmpareto import MMPareto
+from gblend.methods.ogm_ge import OgmGe
+from gblend.methods.umt import Teachers
+from gblend.methods.uncertainty import LearnedWeights
 from gblend.networks import distributed
 from gblend.networks.batch_norm import SyncedBatchNorm
 from gblend.networks.model import make_model
@@ -28,7 +32,7 @@ from gblend.storage.documents import to_json
 from gblend.training.loop import EpochRange, make_optimizer, train, train_networks
 from gblend.training.measure import measure, measure_outputs
 from gblend.training.snapshots import snapshots_to_state
-from gblend.training.step_hooks import LearnedWeights, MMPareto, OgmGe, StepHook, Teachers
+from gblend.training.step_hooks import StepHook
 from gblend.training.train_state import Learner, TrainState
 from tests.gblend.tiny import CLASSES, EVENT, MODALITIES, TASK, VERB, MemoryClips, tiny_config, tiny_data
 

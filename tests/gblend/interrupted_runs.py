@@ -27,7 +27,7 @@ WATCHED = {
     "gblend.training.loop.train_step": "step",
     "gblend.runs.trainer.take_snapshot": "measure the run",
     "gblend.estimation.probes.take_snapshot": "measure a probe",
-    "gblend.estimation.loss_weight_scheduler.estimate": "estimate",
+    "gblend.estimation.weight_estimator.estimate": "estimate",
     "gblend.runs.run_scores.measure_outputs": "score",
     "gblend.runs.checkpoints.save_state": "save a file of a checkpoint",
     "gblend.runs.checkpoints.write_index": "complete a checkpoint",

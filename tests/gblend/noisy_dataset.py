@@ -5,8 +5,8 @@ from pathlib import Path
 import numpy as np
 
 from gblend.config import BlendConfig, InputConfig
-from gblend.config.methods import RunSpec
 from gblend.data.run_data import load_run_data
+from gblend.methods import RunSpec
 from gblend.runs.runner import Runner
 from gblend.schemas import FeatureSpec, RgbSpec, Task
 from tests.gblend.shards import Clip, write_dataset

@@ -2,8 +2,8 @@
 
 from dataclasses import replace
 
-from gblend.config.heads import head_names
 from gblend.schemas import Task
+from gblend.schemas.heads import head_names
 from tests.gblend.tiny import EVENT, MODALITIES, NOUN, VERB
 
 BRANCHES = (*MODALITIES, "fused")

@@ -4,8 +4,8 @@ import math
 from collections.abc import Sequence
 from pathlib import Path
 
-from gblend.config.heads import FUSED
-from gblend.scoring.records import EpochRecord, EstimateRecord, HeadScore, RunResult
+from gblend.schemas.heads import FUSED
+from gblend.schemas.run import EpochRecord, EstimateRecord, HeadScore, RunResult
 from gblend.storage.documents import to_json, write_json, write_lines
 
 MODALITIES = ("rgb", "flow", "logmel")

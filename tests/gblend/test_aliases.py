@@ -74,5 +74,5 @@ def test_a_users_own_folder_jobs_is_left_alone(tmp_path, init, before):
 
 def test_old_names_work_beside_a_folder_that_has_no_such_module(tmp_path):
     (tmp_path / "jobs").mkdir()
-    program = "import gblend.jobs.recipes, jobs.recipes; print(jobs.recipes.RECIPES is gblend.jobs.recipes.RECIPES)"
+    program = "import gblend.recipes, jobs.recipes; print(jobs.recipes.RECIPES is gblend.recipes.RECIPES)"
     assert run_python(program, tmp_path, ROOT) == "True"

@@ -7,18 +7,18 @@ import torch
 from torch.utils.data import DataLoader
 
 from gblend.config import BlendConfig, ComputeConfig, OptimConfig
-from gblend.config.methods import RunSpec
 from gblend.estimation.custom_network import forward_batch
-from gblend.jobs.recipes import paper_r3d50
+from gblend.inference.clip_classifier import load_network
+from gblend.methods import RunSpec
 from gblend.networks.backbones.backbone import use_patch_layers
 from gblend.networks.model import make_model
 from gblend.networks.resnet2d import resnet2d
 from gblend.networks.resnet3d import resnet3d
 from gblend.online_blend import OnlineBlend
-from gblend.runs.clip_classifier import load_network
-from gblend.runs.finished_runs import load_run
+from gblend.recipes import paper_r3d50
+from gblend.runs.finished_runs import read_run
 from gblend.runs.runner import Runner
-from gblend.scoring.records import RunResult
+from gblend.schemas.run import RunResult
 from gblend.training.loop import EpochRange, train
 from gblend.training.measure import measure
 from tests.gblend.custom_loop import HELDOUT, TRAINING, net
@@ -45,7 +45,7 @@ def train_run(directory: Path, device: torch.device, compute: ComputeConfig | No
 
 def losses_of(directory: Path) -> torch.Tensor:
     """Return the held-out losses of all heads after every epoch."""
-    history = load_run(str(directory)).history
+    history = read_run(str(directory)).history
     return torch.tensor([[score.loss_nats for score in record.heldout.values()] for record in history])
 
 

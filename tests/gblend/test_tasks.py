@@ -10,14 +10,14 @@ import torch
 import torch.nn.functional as F
 
 from gblend.config import BlendConfig, LossConfig
-from gblend.config.methods import check_methods
 from gblend.data.batches import measuring_loader, training_loader
 from gblend.data.inputs import to_inputs
+from gblend.methods import check_methods
+from gblend.methods.ogm_ge import label_scores
 from gblend.networks import distributed
 from gblend.networks.model import make_model
 from gblend.scoring.head_metrics import multi_label_metrics
 from gblend.scoring.metrics import ClassRanking, rank_clips, summarise
-from gblend.training.step_hooks import label_scores
 from gblend.training.loop import EpochRange, make_optimizer, train_networks
 from gblend.training.loss import blended_loss, class_weights_by_task, class_weights_of, clip_losses
 from gblend.training.measure import _rank_together, measure, measure_outputs

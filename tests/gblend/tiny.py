@@ -3,11 +3,11 @@
 import numpy as np
 
 from gblend.config import BlendConfig, InputConfig, ModelConfig, OptimConfig, TrainConfig
-from gblend.config.heads import tasks_by_key
 from gblend.data.run_data import RunData
 from gblend.data.split import label_value
 from gblend.data.stored_clip_dataset import Sample, WindowIndex
 from gblend.schemas import FeatureSpec, Task
+from gblend.schemas.heads import tasks_by_key
 
 MODALITIES = ("rgb", "flow", "logmel")
 CLASSES = ("a", "b", "c")

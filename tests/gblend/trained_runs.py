@@ -8,9 +8,9 @@ from pathlib import Path
 import torch
 
 from gblend.config import TrainConfig
-from gblend.config.methods import RunSpec, with_needed_runs
+from gblend.methods import RunSpec, with_needed_runs
 from gblend.runs.runner import Runner
-from gblend.scoring.records import epoch_record, estimate_record
+from gblend.schemas.run import epoch_record, estimate_record
 from gblend.storage.documents import read_json, read_lines, write_json
 from tests.gblend.tiny import MODALITIES, tiny_config, tiny_data
 

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from benchmarks.shared.processes import descendants
-from gblend.jobs.session import offline_head_environment
+from gblend.cluster.session import offline_head_environment
 from tests.paths import ROOT
 
 RAY = str(Path(sys.executable).with_name("ray"))

@@ -6,7 +6,7 @@ import pytest
 
 from gblend.config import TrainConfig
 from gblend.jobs.cli import Flat, run
-from gblend.jobs.recipes import RECIPES
+from gblend.recipes import RECIPES
 from gblend.schemas import FeatureSpec, Task
 from gblend.schemas.layout import DatasetInfo, ShardEntry
 from gblend.storage.documents import write_json

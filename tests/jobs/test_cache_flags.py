@@ -3,7 +3,7 @@ import os
 import pytest
 
 from gblend.config import ComputeConfig
-from gblend.jobs.paths import with_cache
+from gblend.storage.paths import with_cache
 
 
 def test_workers_get_the_directory_of_the_cache_as_it_is_seen_from_the_job(tmp_path, monkeypatch, capsys):

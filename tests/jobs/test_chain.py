@@ -14,10 +14,10 @@ from gblend.config import BlendConfig, ComputeConfig, InputConfig, ModelConfig, 
 from gblend.jobs.cli import main
 from gblend.jobs.compare import compare
 from gblend.jobs.manifest import manifest
-from gblend.jobs.manifest_output import SpanFlags
 from gblend.jobs.preprocess import preprocess
 from gblend.jobs.train import train
-from gblend.runs.finished_runs import load_runs
+from gblend.pipelines.sources.build import SpanFlags
+from gblend.runs.finished_runs import read_runs
 from gblend.schemas.features import FlowSpec, RgbSpec
 from tests.gblend.interrupted_runs import assert_same_files
 from tests.media import gray_level, steady, tone, write_media
@@ -108,20 +108,20 @@ def test_every_method_is_in_the_table_and_the_report(comparison):
 
 @pytest.mark.slow
 def test_every_run_has_scored_every_test_clip(comparison):
-    for run in load_runs(str(comparison)):
+    for run in read_runs(str(comparison)):
         assert all(score.count == 9 for score in run.result.scores["test"].values())
 
 
 @pytest.mark.slow
 def test_the_clip_without_audio_is_left_out_and_counted(comparison):
-    for run in load_runs(str(comparison)):
+    for run in read_runs(str(comparison)):
         assert run.result.excluded_clips == {"train": 1, "val": 0, "test": 0}
         assert run.result.train_clips + run.result.heldout_clips == 23
 
 
 @pytest.mark.slow
 def test_offline_took_its_start_and_end_losses_from_the_baselines(comparison):
-    runs = {run.result.method: run for run in load_runs(str(comparison))}
+    runs = {run.result.method: run for run in read_runs(str(comparison))}
     (estimate,) = runs["offline"].estimates
     for at, (method, head) in enumerate([("uni:rgb", "rgb"), ("uni:logmel", "logmel"), ("naive", "fused")]):
         history = runs[method].history

@@ -9,7 +9,8 @@ import pytest
 import ray
 from ray.exceptions import RayTaskError, WorkerCrashedError
 
-from gblend.jobs.cli import JOBS, Flat, JobError, Unchanged, main, run
+from gblend.errors import JobError
+from gblend.jobs.cli import JOBS, Flat, Unchanged, main, run
 
 
 def work(*, clips: int, rate: float = 0.5) -> str:

@@ -14,7 +14,7 @@ import yaml
 from ray._private.runtime_env.packaging import create_package
 from ray.autoscaler._private.util import prepare_config, validate_config
 
-from gblend.jobs.recipes import RECIPES
+from gblend.recipes import RECIPES
 from tests.commands import assert_taken, commands_in, require_fitting_data
 from tests.paths import ROOT
 

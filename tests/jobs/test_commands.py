@@ -7,12 +7,12 @@ from pathlib import Path
 import pytest
 
 from gblend.config import ComputeConfig, TrainConfig
-from gblend.config.methods import check_methods
 from gblend.config.settings import settings_to_repeat, with_settings
-from gblend.jobs.cli import Flat, run
-from gblend.jobs.commands import command_line, final_settings, next_commands, train_commands, use_command
-from gblend.jobs.recipes import RECIPES, paper_r3d50, small_cpu
-from gblend.runs.finished_runs import load_run
+from gblend.jobs.cli import Flat, command_line, run
+from gblend.methods import check_methods
+from gblend.recipes import RECIPES, paper_r3d50, small_cpu
+from gblend.report.commands import final_settings, next_commands, train_commands, use_command
+from gblend.runs.finished_runs import read_run
 from gblend.schemas import FeatureSpec, TensorSpec
 from gblend.storage.documents import write_json
 from tests.commands import assert_taken
@@ -24,7 +24,7 @@ def trained(folder: Path, method: str, seed: int, config: TrainConfig, **more):
     directory = folder / f"{method.replace(':', '-')}-s{seed}"
     settings = {**config.to_json(), "method": method, "seed": seed, "data": "s3://b/my data", **more}
     write_run(directory, result(method, seed, {"fused": 0.5}), config=settings)
-    return load_run(str(directory))
+    return read_run(str(directory))
 
 
 def test_the_command_of_runs_gives_their_configuration_methods_and_seeds_back(tmp_path):
@@ -132,7 +132,7 @@ ENCODERS = {"look": {"encoder": "timm:a", "weights_sha256": "5f", "fps": 2.0}}
     [
         ({}, "b", "gblend evaluate --run best --data data"),
         (ENCODERS, "b", "gblend predict --run best video.mp4"),
-        (ENCODERS, "none", "gblend predict --run best video.mp4 --every 0.5"),
+        (ENCODERS, "none", "gblend predict --run best video.mp4 --stride-s 0.5"),
     ],
     ids=["own features", "features of an encoder", "events"],
 )
@@ -151,7 +151,7 @@ def test_a_network_is_used_as_its_features_and_classes_allow(tmp_path, encoders,
     [
         (("a.PNG", "b.jpg"), "photo.jpg"),
         (("a.wav", "b.flac"), "audio.wav"),
-        (("a.wav", "b.mp4"), "video.mp4 --every 0.5"),
+        (("a.wav", "b.mp4"), "video.mp4 --stride-s 0.5"),
     ],
 )
 def test_the_file_to_predict_is_of_the_kind_that_the_dataset_was_made_of(tmp_path, names, use):

@@ -10,11 +10,11 @@ import numpy as np
 import pytest
 
 from gblend.config import ComputeConfig
-from gblend.jobs.commands import next_commands
 from gblend.jobs.compare import compare, conclude
-from gblend.jobs.recipes import small_cpu
-from gblend.runs.finished_runs import load_runs
-from gblend.runs.run_files import OUTPUTS_FILE
+from gblend.recipes import small_cpu
+from gblend.report.commands import next_commands
+from gblend.runs.finished_runs import read_runs
+from gblend.schemas.run import OUTPUTS_FILE
 from gblend.scoring.head_outputs import HeadOutputs, save_outputs
 from tests.gblend.synthetic import history, result, write_run
 from tests.gblend.synthetic_data import write_dataset
@@ -46,7 +46,7 @@ def concluded(tmp_path, capsys):
                 save_outputs(f"{place}/{OUTPUTS_FILE}", {"": {"test": outputs}})
         commands = partial(next_commands, data="data", out="cmp/best", compute=ComputeConfig())
         done = conclude(
-            load_runs(str(tmp_path / "cmp"), "stack"),
+            read_runs(str(tmp_path / "cmp"), "stack"),
             data=str(tmp_path / "data"),
             out=str(tmp_path / "cmp"),
             commands=commands,

@@ -7,14 +7,14 @@ import numpy as np
 import pandas as pd
 import pytest
 
+from gblend.api.tuning import open_search
 from gblend.config import ComputeConfig
 from gblend.data.run_data import load_run_data
 from gblend.jobs.cli import main
-from gblend.jobs.recipes import features, with_features
-from gblend.jobs.tune import open_search
+from gblend.recipes import features, with_features
 from gblend.report.run_report import write_report
 from gblend.results.comparison import compare_runs
-from gblend.runs.finished_runs import load_run, load_trained
+from gblend.runs.finished_runs import load_trained, read_run
 from gblend.runs.plan import make_plan
 from gblend.runs.run_files import run_settings
 from gblend.search.final_comparison import plan_rows
@@ -114,7 +114,7 @@ def corrected(tmp_path_factory):
 
 
 def test_the_report_names_the_classes_that_the_run_was_trained_on(corrected, tmp_path):
-    run = load_run(corrected[1])
+    run = read_run(corrected[1])
     write_report(compare_runs([run]), out=str(tmp_path / "report.html"), title="x")
     text = (tmp_path / "report.html").read_text()
     assert ">eel<" in text

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from gblend.jobs.recipes import RECIPES, small_cpu
 from gblend.jobs.train import default_method, note_late_changes
+from gblend.recipes import RECIPES, small_cpu
 from gblend.search.trial_config import TrialConfig, write_schedule
 from gblend.storage.documents import write_json
 

@@ -7,9 +7,9 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
+from gblend.inference.curves import Curves
 from gblend.jobs import evaluate_over_time as job
 from gblend.jobs.evaluate import evaluate as evaluate_job
-from gblend.over_time.curves import Curves
 from gblend.pipelines.annotations import SourceVideos
 from gblend.pipelines.decoding.clip_types import VideoLength
 from gblend.schemas.task import Task
@@ -104,5 +104,5 @@ def test_the_time_of_events_that_are_left_out_is_not_scored(evaluate, capsys):
 def test_steps_need_a_length_also_if_rules_were_chosen_before(evaluate):
     rows = "file,split,start,end,label\na.mp4,val,1,3,low\nb.mp4,test,1,3,low\n"
     evaluate(rows)
-    with pytest.raises(ValueError, match="every must be a positive number of seconds, got 0"):
+    with pytest.raises(ValueError, match="stride_s must be a positive number of seconds, got 0"):
         evaluate(rows, every=0.0)

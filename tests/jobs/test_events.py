@@ -49,7 +49,7 @@ def folder(tmp_path_factory):
 
 def evaluate(folder, *options):
     out = folder / "scores.json"
-    command = ["evaluate", "--run", str(folder / "run"), "--over-time", "--every", "0.5", "--out", str(out)]
+    command = ["evaluate", "--run", str(folder / "run"), "--events", "--stride-s", "0.5", "--out", str(out)]
     return main([*command, *options]), out
 
 
@@ -89,7 +89,7 @@ def test_what_counts_as_an_event_is_chosen_on_val_alone(folder, tmp_path, capsys
     assert evaluate(folder, "--annotations", str(other), "--videos", str(folder / "videos"))[0] == 0
     assert chosen.read_text() == before
     capsys.readouterr()
-    assert main(["predict", "--run", str(folder / "run"), str(folder / "new.mp4"), "--every", "0.5"]) == 0
+    assert main(["predict", "--run", str(folder / "run"), str(folder / "new.mp4"), "--stride-s", "0.5"]) == 0
     assert "of val)" in capsys.readouterr().err
 
 
@@ -97,8 +97,8 @@ def test_what_counts_as_an_event_is_chosen_on_val_alone(folder, tmp_path, capsys
 def test_what_is_missing_is_said_in_one_line(folder, capsys):
     table = str(folder / "clips.events.csv")
     for options, reason in (
-        (["--clips", "3"], "--clips changes nothing with --over-time; leave it out"),
-        ([], "--over-time needs --annotations"),
+        (["--clips", "3"], "--clips changes nothing with --events; leave it out"),
+        ([], "--events needs --annotations"),
         (["--annotations", table, "--videos", str(folder / "new")], "names no video of test below"),
     ):
         assert evaluate(folder, *options)[0] == 1
@@ -108,4 +108,4 @@ def test_what_is_missing_is_said_in_one_line(folder, capsys):
     assert evaluate(folder, "--annotations", str(folder / "truth.csv"), "--videos", str(folder / "bad"))[0] == 1
     assert "none of the 1 videos could be predicted" in capsys.readouterr().err
     assert main(["evaluate", "--run", str(folder / "run"), "--annotations", table]) == 1
-    assert "add --over-time" in capsys.readouterr().err
+    assert "add --events" in capsys.readouterr().err

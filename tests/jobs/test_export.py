@@ -13,8 +13,8 @@ from torch.utils.data import DataLoader
 
 import gblend
 from gblend.config import EncodersConfig
+from gblend.inference.onnx_export import average_pool
 from gblend.jobs.cli import main
-from gblend.runs.onnx_export import average_pool
 from gblend.schemas import TensorSpec
 from tests.gblend.data.test_tensor_column import SHAPE, tensor_of
 from tests.gblend.noisy_dataset import ACTION, CONFIG, EVENT, train_on, write_noisy

@@ -13,9 +13,9 @@ from gblend.data.run_data import load_run_data
 from gblend.jobs.compare import compare
 from gblend.jobs.evaluate import evaluate
 from gblend.jobs.manifest import manifest
-from gblend.jobs.manifest_output import SpanFlags
 from gblend.jobs.preprocess import preprocess
-from gblend.runs.finished_runs import load_runs
+from gblend.pipelines.sources.build import SpanFlags
+from gblend.runs.finished_runs import read_runs
 from gblend.schemas.features import RgbSpec
 from gblend.storage.dataset_files import read_dataset_info
 from tests.media import ordinary_clip
@@ -77,7 +77,7 @@ def test_a_comparison_over_folds(data, tmp_path, capsys):
     assert "Mean ± standard deviation over folds" in " ".join(logged.split())
     table = json.loads((tmp_path / "comparison" / "table.json").read_text())
     assert (table["folds"], table["clips"]) == (3, 30)
-    runs = load_runs(out)
+    runs = read_runs(out)
     assert {(run.result.seed, run.result.fold) for run in runs} == {(0, "fold=8"), (1, "fold=9"), (2, "fold=10")}
     for row in table["rows"]:
         own = [run.result.primary_score("test").value for run in runs if run.result.method == row["method"]]

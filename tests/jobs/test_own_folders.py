@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from gblend.runs.finished_runs import load_run
+from gblend.runs.finished_runs import read_run
 from tests.jobs.own_folders import LOSS, write_folders
 from tests.jobs.tiny_search import write_data
 from tests.paths import ROOT
@@ -64,7 +64,7 @@ def test_training_works_beside_them(packages, tmp_path):
     line = f"train small-cpu --data {write_data(tmp_path / 'data')} --out {tmp_path}/run --method naive --epochs 1"
     line += f" --modalities rgb logmel --input.frames 2 --input.crop-px 8 --input.scale-px 8 {LOSS}"
     run(packages, "-m", "gblend", *line.split(), cwd=tmp_path)
-    assert load_run(str(tmp_path / "run")).result.epochs == 1
+    assert read_run(str(tmp_path / "run")).result.epochs == 1
 
 
 def test_the_old_import_names_prediction_where_the_user_has_no_such_folder(packages, tmp_path):

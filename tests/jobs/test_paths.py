@@ -7,7 +7,7 @@ import pytest
 
 import gblend.jobs.evaluate
 import gblend.jobs.train
-from gblend.jobs.paths import absolute, require_suffix
+from gblend.storage.paths import absolute, require_suffix
 from tests.gblend.noisy_dataset import CONFIG, write_noisy
 from tests.gblend.shards import write_done
 

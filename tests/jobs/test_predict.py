@@ -13,12 +13,13 @@ import pyarrow as pa
 import pytest
 
 from gblend.data.choose_window import Views
+from gblend.inference.clip_prediction import clip_from_rows, predict as ask, required_modalities
+from gblend.inference.file_prediction import decode, decode_job
+from gblend.inference.sources import Source
 from gblend.jobs.cli import main
-from gblend.jobs.predict import Source, decode, decode_job
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.write_shard import write_shard
-from gblend.runs.clip_prediction import clip_from_rows, predict as ask, required_modalities
 from gblend.runs.evaluation import measure_views, open_evaluation
 from gblend.runs.finished_runs import load_trained
 from gblend.schemas import (
@@ -175,7 +176,7 @@ def test_a_line_begins_with_the_prediction_of_the_main_predictor_for_every_task(
 def test_events_of_every_task_go_to_a_table_and_a_broken_video_costs_only_itself(made, equal, tmp_path, capsys):
     (tmp_path / "broken.mp4").write_bytes(b"\0" * 5000)
     video, out = str(made[1] / "test-0.mkv"), tmp_path / "events.csv"
-    always = ["--every", "0.3", "--threshold", "0", "--smooth", "1"]
+    always = ["--stride-s", "0.3", "--threshold", "0", "--smooth", "1"]
     assert main(["predict", "--run", equal, *always, "--out", str(out), str(tmp_path / "broken.mp4"), video]) == 0
     assert "broken.mp4\n  error: " in capsys.readouterr().err
     with out.open(newline="") as table:
@@ -189,7 +190,7 @@ def test_events_of_every_task_go_to_a_table_and_a_broken_video_costs_only_itself
 
 
 def test_label_studio_gets_frames_at_the_rate_of_its_project(made, equal, capsys):
-    always = ["predict", "--run", equal, str(made[1] / "test-0.mkv"), "--every", "0.3", "--threshold", "0"]
+    always = ["predict", "--run", equal, str(made[1] / "test-0.mkv"), "--stride-s", "0.3", "--threshold", "0"]
     for flags, last in (([], 21), (["--frame-rate", "50"], 44)):  # The video lasts 0.88 s.
         assert main([*always, "--format", "label-studio", *flags]) == 0
         (task,) = json.loads(capsys.readouterr().out)
@@ -201,7 +202,7 @@ def test_label_studio_gets_frames_at_the_rate_of_its_project(made, equal, capsys
 
 def test_subtitles_of_several_videos_go_to_a_folder_and_text_to_the_terminal(made, equal, tmp_path, capsys):
     videos = [str(made[1] / f"test-{i}.mkv") for i in (0, 3)]
-    always = ["predict", "--run", equal, "--every", "0.5", "--threshold", "0"]
+    always = ["predict", "--run", equal, "--stride-s", "0.5", "--threshold", "0"]
     assert main([*always, "--format", "srt", "--out", str(tmp_path / "subtitles"), *videos]) == 0
     assert sorted(path.name for path in (tmp_path / "subtitles").iterdir()) == ["test-0.srt", "test-3.srt"]
     capsys.readouterr()
@@ -219,19 +220,19 @@ def test_videos_of_the_same_name_have_a_file_each(made, equal, tmp_path):
         folder.mkdir()
         videos.append(str(shutil.copy(made[1] / "test-0.mkv", folder / "cam.mkv")))
     out = tmp_path / "events"
-    assert main(["predict", "--run", equal, *videos, "--every", "1", "--format", "srt", "--out", str(out)]) == 0
+    assert main(["predict", "--run", equal, *videos, "--stride-s", "1", "--format", "srt", "--out", str(out)]) == 0
     assert len(list(out.iterdir())) == 4
 
 
 def test_one_video_has_its_file_in_the_folder_too(made, equal, tmp_path):
     video, out = str(made[1] / "test-0.mkv"), tmp_path / "events"
-    assert main(["predict", "--run", equal, video, "--every", "1", "--format", "srt", "--out", str(out)]) == 0
+    assert main(["predict", "--run", equal, video, "--stride-s", "1", "--format", "srt", "--out", str(out)]) == 0
     assert [path.name for path in out.rglob("*.srt")] == ["test-0.srt"]
 
 
 def test_events_in_a_named_format_are_printed_beside_a_page(made, equal, tmp_path, capsys):
     video, page = str(made[1] / "test-0.mkv"), tmp_path / "page.html"
-    always = ["predict", "--run", equal, video, "--every", "0.2", "--threshold", "0.3", "--page", str(page)]
+    always = ["predict", "--run", equal, video, "--stride-s", "0.2", "--threshold", "0.3", "--page", str(page)]
     assert main([*always, "--format", "csv"]) == 0
     printed = capsys.readouterr().out.splitlines()
     assert "start" in printed[0]
@@ -242,7 +243,7 @@ def test_events_in_a_named_format_are_printed_beside_a_page(made, equal, tmp_pat
 
 def test_a_page_links_the_video_and_changes_no_event(made, equal, tmp_path, capsys):
     video, page, out = str(made[1] / "test-0.mkv"), tmp_path / "page.html", tmp_path / "events.csv"
-    always = ["predict", "--run", equal, video, "--every", "0.2", "--threshold", "0.3", "--out", str(out)]
+    always = ["predict", "--run", equal, video, "--stride-s", "0.2", "--threshold", "0.3", "--out", str(out)]
     assert main(always) == 0
     events = out.read_text()
     assert main([*always, "--page", str(page)]) == 0
@@ -363,13 +364,13 @@ def test_text_begins_with_the_prediction_and_has_a_row_for_every_head_of_a_singl
     [
         ([], "name a run and at least one file: gblend predict --run RUN FILE..."),
         (["--top", "0", "x.mp4"], "top must be at least 1, got 0"),
-        (["--every", "0", "x.mp4"], "every must be a positive number of seconds, got 0"),
-        (["--every", "1", "--smooth", "2", "x.mp4"], "smooth must be an odd number of steps, got 2"),
-        (["--page", "a.html", "x.mp4"], "--page shows when the classes happen; add --every 1"),
-        (["--format", "srt", "x.mp4"], "format srt is for events; add --every 1"),
+        (["--stride-s", "0", "x.mp4"], "stride_s must be a positive number of seconds, got 0"),
+        (["--stride-s", "1", "--smooth", "2", "x.mp4"], "smooth must be an odd number of steps, got 2"),
+        (["--page", "a.html", "x.mp4"], "--page shows when the classes happen; add --stride-s 1"),
+        (["--format", "srt", "x.mp4"], "format srt is for events; add --stride-s 1"),
         (["--format", "jsonl", "--out", "a.csv", "x.mp4"], "format jsonl does not fit a.csv"),
-        (["--every", "1", "--out", "a.srt", "x.mp4", "y.mp4"], "a file of the format srt describes one video"),
-        (["--every", "1", "--out", "a.xlsx", "x.mp4"], "a.xlsx must end with .csv, .jsonl"),
+        (["--stride-s", "1", "--out", "a.srt", "x.mp4", "y.mp4"], "a file of the format srt describes one video"),
+        (["--stride-s", "1", "--out", "a.xlsx", "x.mp4"], "a.xlsx must end with .csv, .jsonl"),
         (["s3://user:secret@bucket/x.mp4"], "a URL must not hold credentials"),
     ],
 )

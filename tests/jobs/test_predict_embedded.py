@@ -62,7 +62,7 @@ def test_the_step_of_a_video_as_short_as_its_window_has_the_prediction_for_the_f
     videos = [str(made[1] / f"test-{i}.mkv") for i in (0, 1, 3)]
     assert main(["predict", "--run", run, "--clips", "1", *videos]) == 0
     predictions = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
-    always = ["--every", "1", "--threshold", "0", "--format", "jsonl"]
+    always = ["--stride-s", "1", "--threshold", "0", "--format", "jsonl"]
     assert main(["predict", "--run", run, *always, *videos]) == 0
     events = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
     for event, prediction in zip(events, predictions, strict=True):
@@ -80,9 +80,9 @@ def test_videos_on_a_cluster_have_the_same_events_in_the_same_order(ray_session,
     ]
     written = []
     for on_cluster in (False, True):
-        monkeypatch.setattr("gblend.jobs.predict_videos.is_on_cluster", lambda on_cluster=on_cluster: on_cluster)
+        monkeypatch.setattr("gblend.inference.video_workers.is_on_cluster", lambda on_cluster=on_cluster: on_cluster)
         out, page = tmp_path / f"{on_cluster}.csv", tmp_path / f"{on_cluster}.html"
-        always = ["--every", "0.2", "--threshold", "0", "--out", str(out), "--page", str(page)]
+        always = ["--stride-s", "0.2", "--threshold", "0", "--out", str(out), "--page", str(page)]
         assert main(["predict", "--run", run, *always, *videos]) == 0
         written.append((out.read_text(), page.read_text()))
     assert written[0] == written[1]

@@ -10,7 +10,7 @@ import sys
 import pytest
 
 from gblend.durations import RECENT_S, Rate
-from gblend.jobs.progress import LINE_EVERY_S, in_words, periodic_log
+from gblend.progress import LINE_EVERY_S, in_words, periodic_log
 from tests.paths import ROOT
 
 pytestmark = pytest.mark.slow
@@ -18,15 +18,15 @@ pytestmark = pytest.mark.slow
 WORK = """
 import sys, time
 from gblend.jobs.cli import run
-from gblend.jobs.progress import progress
-from gblend.jobs.terminal import Result, say
+from gblend.progress import progress
+from gblend.jobs.terminal import Result, echo
 
 def work() -> Result:
     '''Work.'''
     with progress("count", "sheep", total=4) as shown:
         for done in range(1, 5):
             time.sleep(0.15)
-            say(f"sheep {done}")
+            echo(f"sheep {done}")
             shown.step(done, 4, "all white")
     return Result(path="the meadow", data={"sheep": 4})
 

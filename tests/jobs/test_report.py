@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from gblend.jobs.cli import run
-from gblend.jobs.recipes import small_cpu
 from gblend.jobs.report import report
+from gblend.recipes import small_cpu
 from gblend.storage.documents import write_json
 from tests.gblend.synthetic import history, result, write_run
 from tests.gblend.synthetic_data import write_dataset

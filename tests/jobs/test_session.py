@@ -10,7 +10,7 @@ import pytest
 import ray
 from ray.exceptions import AuthenticationError
 
-from gblend.jobs.session import connect
+from gblend.cluster.session import connect
 from tests.paths import ROOT
 
 
@@ -93,7 +93,7 @@ def test_a_cluster_that_cannot_be_joined_is_named(init, monkeypatch, error):
 PRIVATE_CLUSTER = """
 import os, pathlib, time
 import ray
-from gblend.jobs.session import connect
+from gblend.cluster.session import connect
 
 with connect(num_cpus=1):
     print(ray.get(ray.remote(lambda: os.path.expanduser("~")).remote()))

@@ -8,15 +8,15 @@ from pathlib import Path
 import pytest
 
 from gblend.jobs.manifest import manifest
-from gblend.jobs.manifest_output import ManifestPaths
-from gblend.runs.finished_runs import load_run
+from gblend.pipelines.sources.build import ManifestPaths
+from gblend.runs.finished_runs import read_run
 from tests.jobs.own_folders import LOSS, write_folders
 from tests.media import ordinary_clip
 
 WHERE = """
 import json, os, runpy, sys, time, urllib.request, ray
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
-from gblend.jobs.session import connect
+from gblend.cluster.session import connect
 
 dashboard = sys.argv.pop(1)
 
@@ -95,7 +95,7 @@ def test_a_training_submitted_from_the_users_own_folders_has_two_workers_on_two_
     line += f" --input.frames 4 --blend.refit-epochs 0 {LOSS}"
     ended = job_server.ended(*line.split(), cwd=root / "project")
     assert ended.returncode == 0, ended.stdout + ended.stderr
-    result = load_run(f"{root}/run").result
+    result = read_run(f"{root}/run").result
     assert (result.method, result.workers, result.train_clips + result.heldout_clips) == ("equal", 2, 12)
     assert result.scores["test"]["fused"].count == 2
     assert (root / "run" / "report.html").is_file()

@@ -12,11 +12,11 @@ import fsspec
 import pytest
 
 from benchmarks.shared.processes import descendants
-from gblend.config.methods import RunSpec
 from gblend.data.run_data import load_run_data, without_test
 from gblend.jobs.cli import main
-from gblend.jobs.recipes import small_cpu
-from gblend.runs.finished_runs import load_run
+from gblend.methods import RunSpec
+from gblend.recipes import small_cpu
+from gblend.runs.finished_runs import read_run
 from gblend.runs.runner import Runner
 from gblend.search.trial_config import read_schedule
 from gblend.search.trial_files import REACHED_FILE, load_trials
@@ -127,7 +127,7 @@ def test_nothing_of_rays_own_is_left_there(search):
 
 def test_no_trial_is_scored_on_test_and_the_objective_is_what_the_run_reaches_on_val(search):
     for trial in load_trials(str(search.copy)):
-        result = load_run(str(search.copy / "trials" / f"{trial.number:04d}" / "run")).result
+        result = read_run(str(search.copy / "trials" / f"{trial.number:04d}" / "run")).result
         assert set(result.scores) == {"val"}
         assert result.primary_score("val").value == trial.objective
         assert result.branch_epochs == trial.branch_epochs

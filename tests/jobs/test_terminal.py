@@ -7,8 +7,9 @@ import sys
 
 import pytest
 
-from gblend.jobs.cli import JobError, main, run
-from gblend.jobs.terminal import Result, say, say_aside, terminal_columns, using_output_options
+from gblend.errors import JobError
+from gblend.jobs.cli import main, run
+from gblend.jobs.terminal import Result, echo, echo_stderr, terminal_columns, using_output_options
 from tests.paths import ROOT
 
 
@@ -24,9 +25,9 @@ def work(*, clips: int, rate: float = 0.5) -> Result:
             raise KeyError("the cause")
         except KeyError as error:
             raise JobError("nothing to do") from error
-    say("working")
+    echo("working")
     print("a library speaks")
-    say_aside("half of it")
+    echo_stderr("half of it")
     return Result(path="/out", text="a table", data={"clips": clips, "rate": rate})
 
 
@@ -109,7 +110,7 @@ def test_a_job_speaks_as_before_when_another_has_ended(capsys):
     with using_output_options(OutputOptions()):
         assert run(work, ["--clips", "3", "--quiet"]) == 0
         capsys.readouterr()
-        say("still here")
+        echo("still here")
     assert capsys.readouterr().out == "still here\n"
 
 

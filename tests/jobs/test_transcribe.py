@@ -126,7 +126,7 @@ def say_b(audio, rate_hz):
 def test_workers_of_ray_write_the_same_text(ray_session, data, tmp_path, monkeypatch):
     here = str(shutil.copytree(data, tmp_path / "here"))
     with monkeypatch.context() as without_cluster:
-        without_cluster.setattr("gblend.jobs.embed.is_on_cluster", lambda: False)
+        without_cluster.setattr("gblend.api.embedding.is_on_cluster", lambda: False)
         assert transcribe(here) == 0
     assert transcribe(data) == 0
     for shard in read_dataset_info(data).shards:
@@ -142,7 +142,7 @@ def test_a_video_is_predicted_by_the_speech_in_it(made, data, tmp_path, capsys):
     capsys.readouterr()
     assert main(["predict", "--run", run, "--clips", "1", *(str(made[1] / f"test-{i}.mkv") for i in range(4))]) == 0
     lines = capsys.readouterr().out
-    assert main(["predict", "--run", run, "--every", "1", str(made[1] / "test-0.mkv")]) == 1
+    assert main(["predict", "--run", run, "--stride-s", "1", str(made[1] / "test-0.mkv")]) == 1
     assert "reads 'words', the text of a whole clip, so it cannot say when" in capsys.readouterr().err
     trained, test = open_evaluation(run, data, "test", Views(windows_in_time=1))
     (outputs,) = measure_views(trained.model, test.clips, spec=trained.spec).values()

@@ -14,14 +14,14 @@ from ray.tune.schedulers import FIFOScheduler, TrialScheduler
 from benchmarks.shared.processes import descendants
 from gblend.cluster.worker import WorkerTask, process_here
 from gblend.config import EncodersConfig
-from gblend.config.heads import tasks_by_key
-from gblend.config.methods import RunSpec
 from gblend.data.run_data import load_run_data, without_test
 from gblend.durations import Report
 from gblend.jobs.cli import main
-from gblend.jobs.recipes import small_cpu
+from gblend.methods import RunSpec
+from gblend.recipes import small_cpu
 from gblend.runs.runner import Runner
 from gblend.schemas import Task
+from gblend.schemas.heads import tasks_by_key
 from gblend.search import run_search as module
 from gblend.search.final_comparison import plan_rows, winner_and_baselines
 from gblend.search.population_based_training import generation_ends

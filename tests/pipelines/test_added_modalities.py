@@ -9,7 +9,7 @@ import pytest
 
 from gblend.pipelines import dataset as dataset_module, engines
 from gblend.pipelines.dataset import ChangedDatasetError, PreprocessConfig, ShardError, preprocess, preview
-from gblend.pipelines.manifest import Manifest, read_manifest
+from gblend.pipelines.manifest import CheckedManifest, read_manifest
 from gblend.pipelines.shards.dataset_plan import DatasetPlan
 from gblend.pipelines.shards.plan import ShardPlan
 from gblend.schemas.features import MODALITIES, FeatureSpec, FlowSpec, RgbSpec
@@ -98,7 +98,7 @@ def test_network_flow_that_a_dataset_holds_is_prepared_before_a_shard_lacks_it(m
     plan = ShardPlan(name="train/00000", split="train", positions=np.arange(1))
     before = DatasetPlan(
         config=PreprocessConfig(manifest="m", videos="v", out=str(tmp_path)),
-        manifest=Manifest(table=pa.table({}), tasks=()),
+        manifest=CheckedManifest(table=pa.table({}), tasks=()),
         store=Store(str(tmp_path)),
         features=raft,
         info=None,

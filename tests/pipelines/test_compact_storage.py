@@ -83,7 +83,7 @@ def test_a_window_has_the_images_of_the_whole_clip(folder):
 def test_exported_images_are_lossless_and_have_the_size_of_a_frame(folder):
     clip, whole = next(ExportSource(str(folder / "data")).clips("train", range(1))), whole_clip(folder)
     frames, levels = (
-        np.stack([cv2.imdecode(np.frombuffer(png, np.uint8), cv2.IMREAD_UNCHANGED) for png in clip.frames(name)])
+        np.stack([cv2.imdecode(np.frombuffer(png, np.uint8), cv2.IMREAD_UNCHANGED) for png in clip.images(name)])
         for name in ("rgb", "flow")
     )
     assert (clip.codec("rgb"), clip.codec("flow")) == ("png", "png")

@@ -10,10 +10,10 @@ import pyarrow.parquet as pq
 import pytest
 
 from gblend.config import BlendConfig, InputConfig, TrainConfig
-from gblend.config.methods import RunSpec
 from gblend.data.clip_index import read_index
 from gblend.data.run_data import load_run_data
 from gblend.embedding.column import ColumnConfig, add_column
+from gblend.methods import RunSpec
 from gblend.pipelines.dataset import ChangedDatasetError, PreprocessConfig
 from gblend.pipelines.manifest import write_manifest
 from gblend.runs.run_files import finished_run, run_settings

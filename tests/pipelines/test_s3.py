@@ -8,6 +8,7 @@ import pytest
 
 from gblend.data.clip_index import read_index
 from gblend.data.shard_reader import ClipReader
+from gblend.errors import StoreError
 from gblend.pipelines.annotations import from_folder, list_files, parse_table
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.dataset import preprocess
@@ -17,7 +18,6 @@ from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.write_shard import write_shard
 from gblend.storage.dataset_files import find_done, read_dataset_info
 from gblend.storage.files import Store
-from gblend.storage.store_errors import StoreError
 from tests.pipelines.forked_decoder import FORKED
 from tests.pipelines.small_jobs import FEATURES, GOOD, contents
 from tests.s3_objects import objects, put

@@ -11,6 +11,7 @@ import torch.nn.functional as F
 from jaxtyping import Float32
 from torch import Tensor, nn
 
+from gblend.errors import InputError
 from gblend.networks.backbones.backbone import Backbone, clear_unused, no_weights, one_line, used_by
 from gblend.networks.backbones.from_transformers import (
     config_from_json,
@@ -62,7 +63,7 @@ def encode_audio(network: Any, extractor: Any, audio: Any) -> Float32[Tensor, "s
     try:
         return features_of(network(**inputs))[0]
     except (AttributeError, RuntimeError, TypeError) as error:
-        raise ValueError(
+        raise InputError(
             f"{type(network).__name__} gives no features for audio ({one_line(error)}); choose another encoder"
         ) from error
 
@@ -79,14 +80,14 @@ def load_audio_backbone(name: str, *, architecture: Mapping[str, Any] | None = N
         network = _audio_tower(transformers.AutoModel.from_config(config))
         kind = architecture["extractor"]["feature_extractor_type"]
         if kind not in PREPARATIONS:
-            raise ValueError(f"the checkpoint names an unknown feature extractor, {kind!r}; train the run again")
+            raise InputError(f"the checkpoint names an unknown feature extractor, {kind!r}; train the run again")
         extractor = getattr(transformers, kind).from_dict(dict(architecture["extractor"]))
     else:
         network, extractor = load_audio_model(name, **WITHOUT_MASKS)
         config = network.config
         if type(extractor).__name__ not in PREPARATIONS:
             encode_audio(network, extractor, np.zeros(extractor.sampling_rate, np.float32))  # What `embed` would do.
-            raise ValueError(
+            raise InputError(
                 f"model.encoders.waveform cannot be {name!r}, whose input only {type(extractor).__name__} can compute; "
                 "store its features with `gblend embed`, or choose wav2vec 2.0, HuBERT, WavLM, Whisper or AST"
             )
@@ -109,14 +110,14 @@ def load_audio_model(name: str, **settings: Any) -> tuple[Any, Any]:
     try:
         network, missing = load_model(model, lambda config: transformers.AutoModel, **settings)
     except Exception as error:
-        raise ValueError(no_weights(name, error)) from error
+        raise InputError(no_weights(name, error)) from error
     no_audio = f"{name} does not encode audio; for images, name an encoder of timm"
     try:
         extractor = transformers.AutoFeatureExtractor.from_pretrained(model, trust_remote_code=False)
     except (ValueError, OSError) as error:
-        raise ValueError(no_audio) from error
+        raise InputError(no_audio) from error
     if not hasattr(extractor, "sampling_rate"):
-        raise ValueError(no_audio)
+        raise InputError(no_audio)
     tower = _audio_tower(network)
     if missing:
         features = encode_audio(tower, extractor, np.zeros(extractor.sampling_rate, np.float32))
@@ -175,10 +176,10 @@ but for whole batches on the device of the network. ``extractor`` is the feature
 
 
 def _require_at_most(samples: int, waveforms: Waveforms, extractor: Any) -> None:
-    """Raise ``ValueError`` if the sounds are longer than what the network reads."""
+    """Raise `InputError` if the sounds are longer than what the network reads."""
     if waveforms.shape[1] > samples:
         longest_s, window_s = (count / extractor.sampling_rate for count in (samples, waveforms.shape[1]))
-        raise ValueError(
+        raise InputError(
             f"the encoder of waveform reads at most {longest_s:g} s, and the windows have {window_s:g} s; lower "
             "--input.frames or --input.frame-step, or --input.mel-frames with --input.mel-alignment exact"
         )

@@ -1,8 +1,5 @@
 """What all pre-trained networks have in common, whichever library they come from."""
 
-import ast
-import inspect
-import sys
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from hashlib import sha256
@@ -12,6 +9,9 @@ import torch
 import torch.nn.functional as F
 from jaxtyping import Float32, UInt8
 from torch import Tensor, nn
+
+from gblend.config.code_checksum import checksum_of_code
+from gblend.errors import InputError
 
 Images = UInt8[Tensor, "image 3 height width"]
 """Red, green and blue."""
@@ -97,7 +97,7 @@ def require_size(
     set_size: Callable[[int], object] = lambda _: None,
     frames: int | None = None,
 ) -> None:
-    """Raise ``ValueError`` unless a network can read images of this height and width, or videos of so many frames.
+    """Raise `InputError` unless a network can read images of this height and width, or videos of so many frames.
 
     Some networks take only multiples of 16 or 32 px, or one size. The message names sizes near this one that fit.
     ``set_size`` prepares the network for a size.
@@ -117,7 +117,7 @@ def require_size(
     if problem := problem_with(size_px):
         near = [side for side in (size_px // 32 * 32, size_px // 32 * 32 + 32) if side and not problem_with(side)]
         hint = f"choose {' or '.join(map(str, near))}" if near else "leave it out"
-        raise ValueError(f"{name} cannot read images of model.encoders.size_px {size_px} ({problem}); {hint}")
+        raise InputError(f"{name} cannot read images of model.encoders.size_px {size_px} ({problem}); {hint}")
 
 
 def used_by(features: Tensor, network: nn.Module) -> set[str]:
@@ -134,7 +134,7 @@ def used_by(features: Tensor, network: nn.Module) -> set[str]:
 
 @torch.no_grad()
 def clear_unused(network: nn.Module, missing: Collection[str], used: Collection[str], *, name: str) -> None:
-    """Set parameters that a checkpoint lacks to zero. If the features use one, they would be noise: a ``ValueError``.
+    """Set parameters that a checkpoint lacks to zero. If the features use one, they would be noise: an `InputError`.
 
     transformers fills them at random, so the same weights would have another checksum after every load. New norms stay,
     because they are always the same and only standardise.
@@ -142,7 +142,7 @@ def clear_unused(network: nn.Module, missing: Collection[str], used: Collection[
     for parameter_name, parameter in network.named_parameters():
         if parameter_name in missing and "norm" not in parameter_name:
             if parameter_name in used:
-                raise ValueError(
+                raise InputError(
                     f"{name} has no weights for {parameter_name}, which its features need; choose a model that was "
                     "fine-tuned for classification"
                 )
@@ -159,56 +159,6 @@ def checksum_of(network: object, path: str = "") -> str:
         digest.update(name.encode())
         digest.update(value.cpu().contiguous().numpy().tobytes())
     return digest.hexdigest()
-
-
-def checksum_of_code(path: str) -> str:
-    """Return the SHA-256 of your own code that a setting names as ``module:callable``; empty if it has no source.
-
-    It covers what the callable uses of its own module, without comments. Other changes of the module do not count.
-    """
-    module_name, _, name = path.partition(":")
-    function = getattr(sys.modules[module_name], name)
-    if (inspect.isfunction(function) or inspect.isclass(function)) and function.__qualname__.isidentifier():
-        module_name, name = function.__module__, function.__name__  # It may come from another module.
-    try:
-        source = inspect.getsource(sys.modules[module_name])
-        statements = ast.parse(source).body
-    except (KeyError, OSError, TypeError, SyntaxError):
-        return ""
-    defined = [_defined_names(statement) for statement in statements]
-    used, found = set[int](), {name}
-    while found:
-        new = {at for at, names in enumerate(defined) if names & found} - used
-        used |= new
-        found = {node.id for at in new for node in ast.walk(statements[at]) if isinstance(node, ast.Name)}
-    texts = _TextOfFormats(source)
-    code = "\n".join(ast.unparse(texts.visit(statements[at])) for at in sorted(used))
-    return sha256(code.encode()).hexdigest() if code else ""
-
-
-class _TextOfFormats(ast.NodeTransformer):
-    """Replaces formatted strings by their source text, because Python 3.12 writes them in another way than 3.11."""
-
-    def __init__(self, source: str) -> None:
-        self.source = source
-
-    def visit_JoinedStr(self, node: ast.JoinedStr) -> ast.Constant:
-        return ast.Constant(ast.get_source_segment(self.source, node))
-
-
-def _defined_names(statement: ast.stmt) -> set[str]:
-    """Return the names that a statement of a module defines."""
-    if isinstance(statement, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
-        return {statement.name}
-    names = set[str]()
-    for node in ast.walk(statement):
-        if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store):
-            names.add(node.id)
-        elif isinstance(node, ast.FunctionDef | ast.ClassDef):
-            names.add(node.name)
-        elif isinstance(node, ast.alias):
-            names.add((node.asname or node.name).partition(".")[0])
-    return names
 
 
 class PatchLayer(nn.Conv3d):

@@ -23,6 +23,7 @@ from torch import Tensor, nn
 from gblend.channel_statistics import RGB_MEAN, RGB_STD
 from gblend.config import EncodersConfig
 from gblend.config.model_config import Trained
+from gblend.errors import InputError
 from gblend.networks.backbones.audio_from_transformers import load_audio_backbone
 from gblend.networks.backbones.backbone import Backbone, use_patch_layers
 from gblend.networks.backbones.from_timm import load_timm
@@ -46,7 +47,7 @@ def freeze(network: nn.Module, trained: Trained, *, last_blocks: int, name: str)
     elif trained == "last-blocks":
         blocks = blocks_of(network)
         if last_blocks > len(blocks):
-            raise ValueError(
+            raise InputError(
                 f"model.encoders.last_blocks is {last_blocks}, and {name} has {len(blocks)} blocks; choose fewer, or "
                 "model.encoders.trained all"
             )
@@ -186,7 +187,7 @@ class PretrainedEncoder(nn.Module):
         """Return the output of the network after checking its shape."""
         if not isinstance(features, Tensor) or features.ndim != 2 or features.shape[1] != self.output_dim:
             shape = tuple(features.shape) if isinstance(features, Tensor) else type(features).__name__
-            raise ValueError(
+            raise InputError(
                 f"{self._name} must return (images, videos or sounds, {self.output_dim}), returned {shape}"
             )
         return features
@@ -254,7 +255,7 @@ def adapt_first_layer(network: nn.Module, channels: int, *, name: str) -> None:
     """
     first = next((m for m in network.modules() if isinstance(m, (nn.Conv2d, nn.Conv3d)) and m.in_channels == 3), None)
     if first is None or first.groups != 1:
-        raise ValueError(f"{name} cannot read {channels} channels; choose another network, or the built-in one")
+        raise InputError(f"{name} cannot read {channels} channels; choose another network, or the built-in one")
     with torch.no_grad():
         first.weight = nn.Parameter(adapt_channels(first.weight, channels).contiguous())
     first.in_channels = channels

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from importlib import import_module
 from typing import Any
 
+from gblend.errors import InputError
 from gblend.networks.backbones.backbone import Backbone, ImageFormat, no_weights, require_size
 
 HUB_PREFIX = re.compile("hf[-_]hub:", re.IGNORECASE)
@@ -18,7 +19,7 @@ def load_timm(model: str, *, architecture: Mapping[str, Any] | None = None, size
     try:
         timm: Any = import_module("timm")
     except ImportError as error:
-        raise ValueError("encoders of timm need the package timm: pip install 'gblend[backbones]'") from error
+        raise InputError("encoders of timm need the package timm: pip install 'gblend[backbones]'") from error
     if architecture is not None:
         network = timm.create_model(
             architecture["name"],
@@ -31,7 +32,7 @@ def load_timm(model: str, *, architecture: Mapping[str, Any] | None = None, size
     _, height, width = config["input_size"]
     scaled = int(height / config["crop_pct"]), int(width / config["crop_pct"])
     if config["crop_mode"] == "border":
-        raise ValueError(f"timm:{model} adds borders to its images, which gblend does not; choose another network")
+        raise InputError(f"timm:{model} adds borders to its images, which gblend does not; choose another network")
     if size_px is not None:
 
         def set_size(side_px: int) -> None:
@@ -39,7 +40,7 @@ def load_timm(model: str, *, architecture: Mapping[str, Any] | None = None, size
             if hasattr(network, "set_input_size"):
                 network.set_input_size(img_size=side_px)
             elif network.pretrained_cfg.get("fixed_input_size"):
-                raise ValueError("its size is fixed")
+                raise InputError("its size is fixed")
 
         require_size(network, size_px, name=f"timm:{model}", set_size=set_size)
         height = width = size_px
@@ -68,7 +69,7 @@ def _with_weights(timm: Any, model: str) -> tuple[Any, dict[str, Any]]:
     elif re.fullmatch(r"[\w.-]+/[\w.@-]+", hub_id) and not model.startswith("."):
         source = f"hf-hub:{hub_id}"
     elif "/" in model:
-        raise ValueError(
+        raise InputError(
             f"there is no folder {model!r} with a model of timm; give an absolute path that all machines can read"
         )
     else:
@@ -76,7 +77,7 @@ def _with_weights(timm: Any, model: str) -> tuple[Any, dict[str, Any]]:
         if not timm.is_model(model.partition(".")[0]):
             similar = timm.list_models(f"*{model.partition('.')[0]}*", pretrained=True)[:3]
             hint = f"; similar: {', '.join(similar)}" if similar else ""
-            raise ValueError(f"timm has no model {model!r}{hint}; `timm.list_models(pretrained=True)` lists all")
+            raise InputError(f"timm has no model {model!r}{hint}; `timm.list_models(pretrained=True)` lists all")
     arguments: dict[str, Any] = {}
     try:
         network = timm.create_model(source, pretrained=True, num_classes=0)
@@ -87,7 +88,7 @@ def _with_weights(timm: Any, model: str) -> tuple[Any, dict[str, Any]]:
                 arguments = json.load(file).get("model_args", {})
     except Exception as error:
         what = f"timm:{model}" if source == model or os.path.isdir(model) else f"timm:{model}, which is no folder here,"
-        raise ValueError(no_weights(what, error)) from error
+        raise InputError(no_weights(what, error)) from error
     # Where the weights came from says nothing about the network.
     config = {name: value for name, value in network.pretrained_cfg.items() if name not in ("file", "source")}
     return network, {"name": config["architecture"], "pretrained_cfg": config, "arguments": arguments}

@@ -6,6 +6,7 @@ from typing import Any
 
 from torch import nn
 
+from gblend.errors import InputError
 from gblend.networks.backbones.backbone import Backbone, ImageFormat, no_weights, require_size
 
 FIXED_FRAMES = {"mvit_v1_b": range(16, 17), "mvit_v2_s": range(16, 17)}
@@ -20,11 +21,11 @@ def load_torchvision(
 
     if model not in list_models():
         similar = [name for name in list_models() if name.startswith(model[:6])][:3]
-        raise ValueError(f"torchvision has no model {model!r}{'; similar: ' + ', '.join(similar) if similar else ''}")
+        raise InputError(f"torchvision has no model {model!r}{'; similar: ' + ', '.join(similar) if similar else ''}")
     weights = get_model_weights(model).DEFAULT  # pyright: ignore[reportAttributeAccessIssue]
     expected = weights.transforms()
     if not hasattr(expected, "crop_size"):
-        raise ValueError(f"torchvision:{model} is no network for the classification of images or videos")
+        raise InputError(f"torchvision:{model} is no network for the classification of images or videos")
     # These two standardise their input again, which torchvision sets together with the weights.
     has_sides = model in ("googlenet", "inception_v3")
     options: dict[str, Any] = {"transform_input": True, "init_weights": False} if has_sides else {}
@@ -35,7 +36,7 @@ def load_torchvision(
         try:
             network.load_state_dict(weights.get_state_dict(progress=False, weights_only=True))
         except Exception as error:
-            raise ValueError(no_weights(f"torchvision:{model}", error, folder="the folder TORCH_HOME")) from error
+            raise InputError(no_weights(f"torchvision:{model}", error, folder="the folder TORCH_HOME")) from error
     if has_sides:  # Their side classifiers are for training from scratch.
         network.aux_logits = False
         for name in {"aux1", "aux2", "AuxLogits"} & dict(network.named_children()).keys():

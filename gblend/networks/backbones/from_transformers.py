@@ -17,6 +17,7 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
+from gblend.errors import InputError
 from gblend.networks.backbones.backbone import (
     Backbone,
     ImageFormat,
@@ -56,7 +57,7 @@ def import_transformers() -> Any:
         # Type checkers would take 20 s to read this package after a plain import.
         transformers: Any = import_module("transformers")
     except ImportError as error:
-        raise ValueError("encoders of transformers need this package: pip install 'gblend[backbones]'") from error
+        raise InputError("encoders of transformers need this package: pip install 'gblend[backbones]'") from error
     transformers.logging.set_verbosity_error()
     transformers.logging.disable_progress_bar()
     return transformers
@@ -100,7 +101,7 @@ def load_transformers(
     import_transformers()  # So that its absence is not taken for that of the weights.
     class_for = partial(_class_for, model=model)
     if size_px is not None:
-        raise ValueError(
+        raise InputError(
             f"model.encoders.size_px is for networks of timm and torchvision, and transformers:{model} has a size of "
             "its own; leave it out"
         )
@@ -117,7 +118,7 @@ def load_transformers(
         except OneLineError:
             raise
         except Exception as error:
-            raise ValueError(no_weights(f"transformers:{model}", error)) from error
+            raise InputError(no_weights(f"transformers:{model}", error)) from error
         config = network.config
     try:
         with torch.device("meta"):  # There, PyTorch computes shapes only.
@@ -126,7 +127,7 @@ def load_transformers(
             time = () if features.frames is None else (features.frames,)
             output = features.eval()(torch.zeros(1, 3, *time, image_format.height_px, image_format.width_px))
     except Exception as error:
-        raise ValueError(
+        raise InputError(
             f"transformers:{model} ({config.model_type}) does not sum an image up in one vector ({one_line(error)}); "
             "choose a model for classification"
         ) from error
@@ -142,7 +143,7 @@ def load_transformers(
     )
 
 
-class OneLineError(ValueError):
+class OneLineError(InputError):
     """The model can be loaded, but not used. The message says why."""
 
 
@@ -212,7 +213,7 @@ def _format_of(processor: Any, model: str) -> ImageFormat:
         sd = 1 / (white - black)
         mean = -black * sd
         if not torch.allclose(orange, (torch.tensor(COLOURS[2]) / 255 - mean) / sd, atol=1e-3):
-            raise ValueError("it mixes or swaps colours")
+            raise InputError("it mixes or swaps colours")
     except Exception as error:
         raise OneLineError(
             f"transformers:{model} prepares its images in a way that gblend does not know ({type(processor).__name__}"

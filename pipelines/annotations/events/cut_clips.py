@@ -17,6 +17,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from gblend.errors import InputError
 from gblend.pipelines.annotations.class_names import class_names
 from gblend.pipelines.annotations.clip_list import Clip, ClipList
 from gblend.pipelines.annotations.events.videos import EventList, SourceVideos
@@ -53,7 +54,7 @@ class CutConfig:
         for name, least in (("clip_s", 0.0), ("clips_per_event", 0), ("none", -1e-9)):
             if not getattr(self, name) > least:
                 flag, bound = name.replace("_", "-"), "at least 0" if name == "none" else "above 0"
-                raise ValueError(f"--{flag} must be {bound}, got {getattr(self, name)}")
+                raise InputError(f"--{flag} must be {bound}, got {getattr(self, name)}")
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -208,10 +209,10 @@ def _cut_video(
 def _event_notes(
     events: Mapping[str, Sequence[Event]], late: Sequence[Event], missing: Sequence[Event], videos: SourceVideos
 ) -> list[str]:
-    """Report which events are left out or may be wrong. None within its video is a ``ValueError``."""
+    """Report which events are left out or may be wrong. None within its video is an `InputError`."""
     if late and not any(events.values()):
         path, video_s = late[0].file, videos.length_s(late[0].file) or 0.0
-        raise ValueError(
+        raise InputError(
             f"no event lies within its video: {late[0].label!r} begins {late[0].start_s:g} s after the start of "
             f"{path}, which lasts {video_s:.0f} s; times are seconds, so call columns in milliseconds "
             "'start_ms' and 'end_ms'"
@@ -253,7 +254,7 @@ def events_by_video(
         video_s = videos.length_s(path) or float("inf")
         event = replace(event, file=path, end_s=min(event.end_s, video_s), label=names[event.label])
         if event.end_s == float("inf"):
-            raise ValueError(f"{path} does not say how long it is, and an event without an end goes on to its end")
+            raise InputError(f"{path} does not say how long it is, and an event without an end goes on to its end")
         (by_video[path] if event.start_s < event.end_s else late).append(event)
     for of_video in by_video.values():
         of_video.sort(key=lambda event: (event.start_s, event.end_s, event.label))
@@ -271,7 +272,7 @@ def _split_videos(
     given = {path: split for name, path in paths.items() if (split := found.videos[name])}
     if given:
         if lacking := [path for path in events if path not in given]:
-            raise ValueError(
+            raise InputError(
                 f"{len(lacking)} videos have no split but others do, such as {lacking[0]}; give all or none"
             )
         return given

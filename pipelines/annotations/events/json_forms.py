@@ -8,6 +8,7 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
+from gblend.errors import InputError
 from gblend.pipelines.annotations.events.videos import LABEL_STUDIO_RATE, EventList, SourceVideos, path_of
 from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS, is_media
 from gblend.pipelines.annotations.splits import canonical_split
@@ -30,7 +31,7 @@ def read_json(content: Any, *, what: str, videos: SourceVideos) -> EventList | N
         if isinstance(content.get("metadata"), dict) and isinstance(content.get("file"), dict):
             return _read_via(content, what=what)
         if "_via_img_metadata" in content:
-            raise ValueError(f"{what} is of VIA for images; mark events in VIA 3 for video and audio")
+            raise InputError(f"{what} is of VIA for images; mark events in VIA 3 for video and audio")
         content = [content]
     if not isinstance(content, list) or not content or not all(isinstance(each, dict) for each in content):
         return None

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
+from gblend.errors import InputError
 from gblend.pipelines.annotations.events.json_forms import read_json, read_short_form
 from gblend.pipelines.annotations.events.text_forms import (
     is_audacity,
@@ -49,7 +50,7 @@ def read_events(
         names = names.filter(are_media(names, EXTENSIONS)).to_pylist()
         files = {f"{path.rstrip('/')}/{name}": name for name in names}
         if not files:
-            raise ValueError(f"{path} holds no annotations; their files end with {', '.join(EXTENSIONS)}")
+            raise InputError(f"{path} holds no annotations; their files end with {', '.join(EXTENSIONS)}")
     splits: dict[str, str] = {}
     classes: dict[str, str] = {}
     for file, name in files.items():
@@ -77,7 +78,7 @@ def read_events(
     ]
     check_bad_rows(events.bad, sources=list(files), has_good=bool(events.events), bad_rows=bad_rows)
     if not events.events:
-        raise ValueError(f"{path} has no event with a start, an end and a label")
+        raise InputError(f"{path} has no event with a start, an end and a label")
     place_segments(events, videos)
     return events
 
@@ -103,7 +104,7 @@ def _read_file(path: str, *, video: str, videos: SourceVideos, tiers: Sequence[s
                 return read_elan(root, video=video, what=path, videos=videos, tiers=tiers)
             if root.tag == "annotations":
                 return read_cvat(root, video=video, what=path, videos=videos)
-            raise ValueError(f"{path} is XML of neither ELAN nor CVAT: it begins with <{root.tag}>")
+            raise InputError(f"{path} is XML of neither ELAN nor CVAT: it begins with <{root.tag}>")
         if start in ("{", "["):
             events = read_json(_content(text), what=path, videos=videos)
             return _read_table(path, bad_rows=bad_rows) if events is None else events
@@ -120,7 +121,7 @@ def _read_file(path: str, *, video: str, videos: SourceVideos, tiers: Sequence[s
             return read_short_form(entries, what=path, videos=videos)
     except (AttributeError, IndexError, KeyError, TypeError) as error:
         missing = f"{type(error).__name__}: {error}"
-        raise ValueError(f"{path} is not as its annotation tool writes it ({missing}); export it again") from error
+        raise InputError(f"{path} is not as its annotation tool writes it ({missing}); export it again") from error
     return _read_table(path, bad_rows=bad_rows)
 
 
@@ -136,7 +137,7 @@ def _read_table(path: str, *, bad_rows: BadRows) -> EventList:
     annotations = from_csv(path, bad_rows=bad_rows, events=True)
     task, *others = annotations.tasks
     if others:
-        raise ValueError(f"{path} has several columns of labels; events have one, 'label'")
+        raise InputError(f"{path} has several columns of labels; events have one, 'label'")
     events = EventList(bad=list(annotations.bad), notes=list(annotations.notes))
     columns = ("name", "split", "start_s", "end_s", "line", task.column)
     for video, split, start_s, end_s, line, label in zip(

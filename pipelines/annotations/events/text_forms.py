@@ -20,6 +20,7 @@ from collections.abc import Iterator, Sequence
 from xml.etree.ElementTree import Element, TreeBuilder
 from xml.parsers import expat
 
+from gblend.errors import InputError
 from gblend.pipelines.annotations.events.videos import EventList, SourceVideos
 from gblend.pipelines.annotations.text_files import BadRow
 from gblend.pipelines.annotations.times import to_seconds
@@ -126,7 +127,7 @@ def read_textgrid(text: str, *, video: str, what: str, tiers: Sequence[str] = ()
                 if label.strip() and (not tiers or name in tiers):
                     events.add(video, times[0], times[-1], label, what=what)
     except (StopIteration, ValueError, RuntimeError):
-        raise ValueError(f"{what} is not a whole TextGrid; save it again in Praat as a text file") from None
+        raise InputError(f"{what} is not a whole TextGrid; save it again in Praat as a text file") from None
     require_tiers(tiers, names, what=what)
     return events
 
@@ -140,23 +141,23 @@ def _praat_tokens(text: str) -> Iterator[str]:
 
 
 def require_tiers(tiers: Sequence[str], names: Sequence[str], *, what: str) -> None:
-    """Raise ``ValueError`` if a file has none of the tiers that the user named."""
+    """Raise `InputError` if a file has none of the tiers that the user named."""
     if tiers and not set(tiers) & set(names):
-        raise ValueError(f"--tiers {' '.join(tiers)}: {what} has none of them; its tiers are: {', '.join(names)}")
+        raise InputError(f"--tiers {' '.join(tiers)}: {what} has none of them; its tiers are: {', '.join(names)}")
 
 
 def parse_xml(text: str, *, what: str) -> Element:
-    """Return the root element. A file with a document type is a ``ValueError``, as is one that is no XML.
+    """Return the root element. A file with a document type is an `InputError`, as is one that is no XML.
 
     >>> parse_xml("<!DOCTYPE a [<!ENTITY b 'c'>]><a>&b;</a>", what="x.xml")
     Traceback (most recent call last):
         ...
-    ValueError: x.xml declares a document type, which no annotation tool writes; export it again
+    gblend.errors.InputError: x.xml declares a document type, which no annotation tool writes; export it again
     """
     builder, parser = TreeBuilder(), expat.ParserCreate()
 
     def refuse(*_: object) -> None:
-        raise ValueError(f"{what} declares a document type, which no annotation tool writes; export it again")
+        raise InputError(f"{what} declares a document type, which no annotation tool writes; export it again")
 
     parser.buffer_text = True
     parser.StartElementHandler, parser.EndElementHandler = builder.start, builder.end
@@ -164,7 +165,7 @@ def parse_xml(text: str, *, what: str) -> Element:
     try:
         parser.Parse(text, True)
     except expat.ExpatError as error:
-        raise ValueError(f"{what} is not a whole XML file ({error}); export it again") from None
+        raise InputError(f"{what} is not a whole XML file ({error}); export it again") from None
     return builder.close()
 
 
@@ -197,7 +198,7 @@ def read_elan(root: Element, *, video: str, what: str, videos: SourceVideos, tie
                 name = parents[name]
             start_s, end_s = spans.get(name, (None, None))
             if start_s is None or end_s is None:
-                raise ValueError(
+                raise InputError(
                     f"{what}: the annotation {each.get('ANNOTATION_ID')} has no time; save it again in ELAN"
                 )
             label = (each.findtext("ANNOTATION_VALUE") or "").strip() or tier_name
@@ -210,7 +211,7 @@ def _time_slots(root: Element, *, what: str) -> dict[str, float]:
     slots = [(slot.get("TIME_SLOT_ID", ""), slot.get("TIME_VALUE")) for slot in root.iterfind("TIME_ORDER/TIME_SLOT")]
     for name, value in slots:
         if value and not re.fullmatch(r"\d+", value):
-            raise ValueError(
+            raise InputError(
                 f"{what}: the time slot {name} has the time {value!r}, not whole ms; save it again in ELAN"
             )
     known = [at for at, (_, value) in enumerate(slots) if value is not None]
@@ -228,7 +229,7 @@ def read_cvat(root: Element, *, video: str, what: str, videos: SourceVideos) -> 
     jobs = root.findall("meta/job")
     tasks = {task.findtext("id", ""): task for task in (*root.iterfind("meta//task"), *jobs)}
     if root.find("image") is not None or not (tasks or root.find("track") is not None):
-        raise ValueError(f"{what} has no tracks; export the task in the form 'CVAT for video 1.1'")
+        raise InputError(f"{what} has no tracks; export the task in the form 'CVAT for video 1.1'")
     names, steps, offsets = {}, {}, {}
     offset, subset = 0, None  # A project numbers the frames of each subset through all of its videos.
     for name, task in tasks.items():

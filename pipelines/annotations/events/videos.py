@@ -13,6 +13,7 @@ from dataclasses import dataclass, field, replace
 from unicodedata import normalize
 from urllib.parse import parse_qs, unquote
 
+from gblend.errors import InputError
 from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS, is_media
 from gblend.pipelines.annotations.text_files import BadRow, counted
 from gblend.pipelines.decoding.clip_types import VideoLength
@@ -108,7 +109,7 @@ class SourceVideos:
             return 25.0  # Events of a video that is missing are counted, whenever they are.
         if rate := self._length(path).frames_per_s:
             return rate
-        raise ValueError(
+        raise InputError(
             f"{path} does not say how many frames per second it has; add --frame-rate to gblend manifest events"
         )
 

@@ -11,7 +11,7 @@ from gblend.cluster.placement import (
     runs_at_once,
 )
 from gblend.config import ComputeConfig, TrainConfig
-from gblend.config.methods import RunSpec
+from gblend.methods import RunSpec
 from gblend.runs.plan import Plan, PlannedRun
 
 

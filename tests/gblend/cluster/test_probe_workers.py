@@ -14,9 +14,9 @@ from gblend.cluster.probe_service import serve_probes
 from gblend.cluster.train_runs import train_on_cluster
 from gblend.cluster.worker_log import listen_to_workers
 from gblend.config import BlendConfig, ComputeConfig, TrainConfig
-from gblend.config.methods import RunSpec
 from gblend.data.run_data import load_run_data
 from gblend.estimation.probes import PollProbes, Probes
+from gblend.methods import RunSpec
 from gblend.networks.model import make_model
 from gblend.runs.plan import make_plan
 from gblend.runs.runner import Runner

@@ -9,10 +9,10 @@ import torch
 from gblend.cluster.ray_loader import feed_from_ray
 from gblend.cluster.train_runs import train_on_cluster
 from gblend.config import ComputeConfig
-from gblend.config.methods import RunSpec
 from gblend.data.batches import Batch
 from gblend.data.run_data import load_run_data
 from gblend.data.shared_loader import LoaderSettings
+from gblend.methods import RunSpec
 from gblend.runs.plan import make_plan
 from gblend.runs.runner import Runner
 from gblend.storage.shard_cache import ShardCache

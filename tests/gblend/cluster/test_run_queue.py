@@ -9,7 +9,7 @@ from gblend.cluster.run_queue import RunQueue
 
 
 @dataclass(frozen=True, kw_only=True)
-class Run:
+class FinishedRun:
     """A task of 10 epochs."""
 
     title: str
@@ -21,8 +21,8 @@ class Run:
         """Do nothing."""
 
 
-def run(name: str, *needed: str, **values) -> Run:
-    return Run(**{"title": name, "directory": name, "needed": {other: other for other in needed}, **values})
+def run(name: str, *needed: str, **values) -> FinishedRun:
+    return FinishedRun(**{"title": name, "directory": name, "needed": {other: other for other in needed}, **values})
 
 
 def test_the_longest_chain_starts_first():

@@ -10,9 +10,9 @@ import torch.multiprocessing as mp
 
 from gblend.cluster.train_runs import train_on_cluster
 from gblend.config import ComputeConfig
-from gblend.config.methods import RunSpec
 from gblend.data.run_data import load_run_data
-from gblend.runs.finished_runs import load_run
+from gblend.methods import RunSpec
+from gblend.runs.finished_runs import read_run
 from gblend.runs.plan import make_plan
 from gblend.runs.runner import Runner
 from tests.gblend.interrupted_runs import assert_same_run, killing
@@ -57,6 +57,6 @@ def test_as_many_workers_as_there_is_room_for_give_the_bits_of_two_processes_alt
     logged = capsys.readouterr().out
     assert "failed: " in logged
     assert "online seed 0 was stopped and goes on: " in logged
-    assert load_run(str(out / ONLINE.name)).result.workers == 2
+    assert read_run(str(out / ONLINE.name)).result.workers == 2
     assert_same_run(out / ONLINE.name, alone / "run")
     assert [path.name for path in out.iterdir()] == [ONLINE.name], "Ray Train has left something"

@@ -19,8 +19,8 @@ from benchmarks.shared.processes import descendants
 from gblend.cluster.train_runs import RunsReport, raise_failures, train_here, train_on_cluster
 from gblend.cluster.worker import TrainRun
 from gblend.config import ComputeConfig
-from gblend.config.methods import RunSpec
 from gblend.data.run_data import load_run_data
+from gblend.methods import RunSpec
 from gblend.runs.plan import Plan, PlannedRun, make_plan
 from gblend.runs.runner import Runner
 from tests.gblend.interrupted_runs import assert_same_run

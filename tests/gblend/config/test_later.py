@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from gblend.config import BlendConfig, OptimConfig, TrainConfig
-from gblend.config.methods import RunSpec, check_methods
 from gblend.config.settings import config_at, parse_change
+from gblend.methods import RunSpec, check_methods
 from gblend.runs.runner import Runner
 from gblend.search.trial_config import TrialConfig
 from gblend.search.trial_files import begin_trial, load_trial, take_over, write_reached

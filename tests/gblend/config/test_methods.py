@@ -3,9 +3,9 @@
 import pytest
 
 from gblend.config import BlendConfig, ModelConfig
-from gblend.config.heads import tasks_by_key
-from gblend.config.methods import RunSpec, all_methods, check_methods, method_config, needed_runs, with_needed_runs
-from gblend.jobs.recipes import RECIPES
+from gblend.methods import RunSpec, all_methods, check_methods, method_config, needed_runs, with_needed_runs
+from gblend.recipes import RECIPES
+from gblend.schemas.heads import tasks_by_key
 from tests.gblend.tiny import EVENT, MODALITIES, NOUN, VERB, tiny_config
 
 PAIR = ("rgb", "logmel")

@@ -17,8 +17,8 @@ from gblend.config import (
 )
 from gblend.config.blend_config import PAPER, ROBUST
 from gblend.jobs.cli import Flat, run
-from gblend.jobs.recipes import RECIPES
 from gblend.networks.resnet import stage_blocks
+from gblend.recipes import RECIPES
 
 NAN = float("nan")
 

@@ -11,8 +11,8 @@ from gblend.data.choose_window import Window, choose_window
 from gblend.data.inputs import cut_window, enlargement, to_inputs, window_spec
 from gblend.data.run_data import load_run_data
 from gblend.data.stored_clip import StoredClip
-from gblend.jobs.recipes import RECIPES
 from gblend.networks.model import make_model
+from gblend.recipes import RECIPES
 from gblend.schemas import FeatureSpec, FlowSpec, RgbSpec
 from gblend.training.loop import EpochRange, train
 from tests.gblend.shards import Clip, gradient_clip, write_dataset

@@ -13,7 +13,7 @@ from gblend.data import run_clips
 from gblend.data.run_data import load_run_data
 from gblend.data.shared_loader import LoaderSettings
 from gblend.data.text_column import TextColumn
-from gblend.jobs.recipes import with_begun_holdout
+from gblend.recipes import with_begun_holdout
 from gblend.runs.run_files import describe_data_change
 from gblend.schemas import FeatureSpec, Task
 from gblend.search.trial_task import shared_config

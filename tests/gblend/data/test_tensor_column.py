@@ -9,7 +9,6 @@ import pytest
 import torch
 
 from gblend.config import EncodersConfig, ModelConfig
-from gblend.config.methods import RunSpec
 from gblend.data.batches import measuring_loader
 from gblend.data.clip_index import read_index, resolve_modalities
 from gblend.data.dataset_summary import summarize_dataset
@@ -17,6 +16,7 @@ from gblend.data.inputs import custom_input, to_inputs
 from gblend.data.run_data import load_run_data
 from gblend.data.shard_reader import ClipReader
 from gblend.inspection.inventory import take_inventory
+from gblend.methods import RunSpec
 from gblend.networks.encoders import TensorEncoder
 from gblend.networks.model import make_model
 from gblend.runs.runner import Runner

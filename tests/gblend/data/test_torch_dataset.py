@@ -9,13 +9,13 @@ import torch
 from torch.utils.data import DataLoader
 
 from gblend import ClipDataset, InputConfig
-from gblend.config.heads import tasks_by_key
 from gblend.data.batches import measuring_loader
 from gblend.data.clip_index import read_index
 from gblend.data.inputs import to_inputs, window_spec
 from gblend.data.shard_reader import ClipReader
 from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.schemas import FeatureSpec, FlowSpec, RgbSpec, Task
+from gblend.schemas.heads import tasks_by_key
 from gblend.storage.dataset_files import read_dataset_info
 from tests.gblend.data.test_tensor_column import tensor_of, with_column
 from tests.gblend.shards import gradient_clip, write_dataset, write_done

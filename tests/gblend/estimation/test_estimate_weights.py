@@ -7,7 +7,7 @@ import pytest
 
 from gblend.config import BlendConfig
 from gblend.estimation.estimate_weights import ENDS, ProbeLosses, chosen_end, probe_losses
-from gblend.scoring.records import estimate_record
+from gblend.schemas.run import estimate_record
 from gblend.storage.documents import to_json
 from gblend.training.measure import HeadLosses
 from gblend.training.snapshots import LossSnapshot

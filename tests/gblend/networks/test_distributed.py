@@ -11,7 +11,7 @@ import torch.multiprocessing as mp
 from torch import nn
 
 from gblend.networks import distributed
-from gblend.scoring.records import REFIT
+from gblend.schemas.run import REFIT
 from tests.gblend.distributed_work import (
     BY_ACCURACY,
     HEADS,

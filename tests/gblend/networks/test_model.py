@@ -7,8 +7,8 @@ import torch
 import torch.nn.functional as F
 
 from gblend.config import EncodersConfig, ModelConfig
-from gblend.jobs.recipes import paper_r3d50
 from gblend.networks.model import BlendModel, make_model
+from gblend.recipes import paper_r3d50
 from tests.gblend.tiny import CLASSES, FRAMES, MEL_FRAMES, MODALITIES, SIDE, tiny_config
 
 HEADS = (*MODALITIES, "fused")

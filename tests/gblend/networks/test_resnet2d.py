@@ -5,8 +5,8 @@ import torch
 from torch import nn
 
 from gblend.config import ModelConfig
-from gblend.jobs.recipes import paper_r3d50
 from gblend.networks.resnet2d import Shortcut, resnet2d
+from gblend.recipes import paper_r3d50
 
 pytestmark = pytest.mark.slow
 

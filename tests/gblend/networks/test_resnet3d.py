@@ -8,8 +8,8 @@ from torch import nn
 from torch.utils.flop_counter import FlopCounterMode
 
 from gblend.config import ModelConfig
-from gblend.jobs.recipes import paper_r3d50, small_cpu
 from gblend.networks.resnet3d import last_stages, resnet3d
+from gblend.recipes import paper_r3d50, small_cpu
 
 pytestmark = pytest.mark.slow
 

@@ -17,8 +17,8 @@ import pytest
 from gblend.report.run_report import write_report
 from gblend.report.search_page import write_search_page
 from gblend.results.comparison import compare_runs
-from gblend.runs.finished_runs import load_runs
-from gblend.runs.run_files import OUTPUTS_FILE
+from gblend.runs.finished_runs import read_runs
+from gblend.schemas.run import OUTPUTS_FILE
 from gblend.scoring.head_outputs import HeadOutputs, save_outputs
 from tests.gblend.report.test_run_report import SAMPLES, SUMMARY, write_comparison
 from tests.gblend.report.test_trial_figures import trials
@@ -93,7 +93,7 @@ def pages(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
         command="gblend tune small-cpu",
     )
     report = write_report(
-        compare_runs(load_runs(str(folder))),
+        compare_runs(read_runs(str(folder))),
         out=str(folder / "report.html"),
         title="Study",
         samples=SAMPLES,

@@ -7,10 +7,9 @@ import pytest
 from gblend.report.class_figure import ClassGain, ClassGains, class_figure, load_gains
 from gblend.results.advice import best_joint_method
 from gblend.results.comparison_table import comparison_table
-from gblend.runs.finished_runs import Run, load_predictions, load_run
-from gblend.runs.run_files import OUTPUTS_FILE
+from gblend.runs.finished_runs import FinishedRun, load_predictions, read_run
+from gblend.schemas.run import OUTPUTS_FILE, PredictionScores
 from gblend.scoring.head_outputs import HeadOutputs, save_outputs
-from gblend.scoring.records import PredictionScores
 from tests.gblend.synthetic import result, write_run
 
 CLASSES = ("clap", "dig", "sing")
@@ -45,7 +44,7 @@ def comparison(folder, *, seeds=1, missing=()):
             save_outputs(
                 f"{directory}/{OUTPUTS_FILE}", {"": {"test": outputs(predicted, labels, head=head, missing=only)}}
             )
-            runs.append(load_run(str(directory)))
+            runs.append(read_run(str(directory)))
     return runs, comparison_table([run.result for run in runs])
 
 
@@ -111,7 +110,7 @@ def test_an_ensemble_predicts_with_its_primary_predictor(tmp_path, predictor, ri
     )
     predictor = predictor.removeprefix("other ")
     head = f"{task}/{predictor}" if task else predictor
-    run = Run(
+    run = FinishedRun(
         name="ensemble",
         config={},
         result=replace(result("ensemble", 0, {head: 0.9}), predictions=predictions, predict_by=predictor),

@@ -12,8 +12,8 @@ from gblend.report.confusion_figure import (
     shown_classes,
 )
 from gblend.results.comparison_table import comparison_table
-from gblend.runs.finished_runs import load_run
-from gblend.runs.run_files import OUTPUTS_FILE
+from gblend.runs.finished_runs import read_run
+from gblend.schemas.run import OUTPUTS_FILE
 from gblend.scoring.head_outputs import HeadOutputs, save_outputs
 from tests.gblend.synthetic import result, write_run
 
@@ -52,7 +52,7 @@ def write_comparison(folder, *, several=False):
                 positions=np.arange(4),
             )
             save_outputs(f"{directory}/{OUTPUTS_FILE}", {"": {"test": outputs}})
-            runs.append(load_run(str(directory)))
+            runs.append(read_run(str(directory)))
     return runs, comparison_table([run.result for run in runs])
 
 

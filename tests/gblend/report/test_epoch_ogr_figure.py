@@ -7,8 +7,8 @@ import pytest
 from gblend.ogr import LossPair, blend_weights
 from gblend.report.epoch_ogr_figure import epoch_figure, epoch_ratios
 from gblend.results.method_runs import LossCurve, loss_curves
-from gblend.runs.finished_runs import Run
-from gblend.scoring.records import EpochRecord
+from gblend.runs.finished_runs import FinishedRun
+from gblend.schemas.run import EpochRecord
 from tests.gblend.synthetic import history, result, score
 
 
@@ -16,7 +16,7 @@ def curve(train: list[list[float]], heldout: list[list[float]]) -> LossCurve:
     return LossCurve(epochs=tuple(range(len(train[0]))), train=np.array(train), heldout=np.array(heldout))
 
 
-def run(method: str, losses: dict[str, tuple[list[float], list[float]]], seed: int = 0) -> Run:
+def run(method: str, losses: dict[str, tuple[list[float], list[float]]], seed: int = 0) -> FinishedRun:
     """Per head its losses on T' and on V."""
     records = tuple(
         EpochRecord(
@@ -29,7 +29,9 @@ def run(method: str, losses: dict[str, tuple[list[float], list[float]]], seed: i
         for epoch in range(len(next(iter(losses.values()))[0]))
     )
     scores = dict.fromkeys(losses, 0.5)
-    return Run(name=f"{method}-{seed}", config={}, result=result(method, seed, scores), history=records, estimates=())
+    return FinishedRun(
+        name=f"{method}-{seed}", config={}, result=result(method, seed, scores), history=records, estimates=()
+    )
 
 
 def marks(svg: str) -> tuple[int, int]:
@@ -124,14 +126,14 @@ def test_the_caption_names_the_epoch_of_every_head_trained_alone():
 
 
 def test_without_two_measured_epochs_there_is_no_panel_and_a_reason():
-    untrained = Run(
+    untrained = FinishedRun(
         name="naive",
         config={},
         result=result("naive", 0, {"fused": 0.5}),
         history=history(("fused",), {}, epochs=0),
         estimates=(),
     )
-    for runs in ([untrained], [Run(name="a", config={}, result=untrained.result, history=(), estimates=())]):
+    for runs in ([untrained], [FinishedRun(name="a", config={}, result=untrained.result, history=(), estimates=())]):
         figure = epoch_figure(runs)
         assert figure.panels == ()
         assert "two epochs" in figure.missing

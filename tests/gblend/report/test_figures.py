@@ -12,8 +12,8 @@ from gblend.report.score_figures import accuracy_figure
 from gblend.results.comparison_table import comparison_table
 from gblend.results.method_runs import estimated_super_epochs
 from gblend.results.text_format import ogr_text
-from gblend.runs.finished_runs import Run
-from gblend.scoring.records import EpochRecord
+from gblend.runs.finished_runs import FinishedRun
+from gblend.schemas.run import EpochRecord
 from tests.gblend.synthetic import estimate, history, result, score
 
 HEADS = ("rgb", "flow", "fused")
@@ -22,10 +22,10 @@ HEADS = ("rgb", "flow", "fused")
 def make_run(method: str, seed: int = 0, *, heads=HEADS, estimates=(), records: tuple[EpochRecord, ...] | None = None):
     records = history(heads, {}, seed=seed) if records is None else records
     run = result(method, seed, dict.fromkeys(heads, 0.5))
-    return Run(name=f"{method}-{seed}", config={}, result=run, history=records, estimates=tuple(estimates))
+    return FinishedRun(name=f"{method}-{seed}", config={}, result=run, history=records, estimates=tuple(estimates))
 
 
-def offline(seed: int = 0, o=(0.2, 0.6, 0.4), g=(0.4, 0.4, 0.5), w=(0.6, 0.1, 0.3), **kwargs) -> Run:
+def offline(seed: int = 0, o=(0.2, 0.6, 0.4), g=(0.4, 0.4, 0.5), w=(0.6, 0.1, 0.3), **kwargs) -> FinishedRun:
     return make_run("offline", seed, estimates=[estimate(HEADS, o, g, w, **kwargs)])
 
 
@@ -33,7 +33,7 @@ def texts(svg: str) -> list[str]:
     return [element.text or "" for element in ET.fromstring(svg).iter() if element.tag.endswith("text")]
 
 
-def every_figure(runs: list[Run]):
+def every_figure(runs: list[FinishedRun]):
     table = comparison_table([run.result for run in runs])
     return [accuracy_figure(table), loss_figure(runs), ogr_figure(runs), weights_figure(runs)]
 

@@ -11,9 +11,9 @@ from gblend.report.page import settings
 from gblend.report.run_report import write_report
 from gblend.report.sample_clips import SampleClip
 from gblend.results.comparison import compare_runs
-from gblend.runs.finished_runs import load_runs
+from gblend.runs.finished_runs import read_runs
 from gblend.schemas import Task
-from gblend.scoring.records import PredictionScores
+from gblend.schemas.run import PredictionScores
 from tests.gblend.synthetic import estimate, history, result, score, write_run
 
 HEADS = ("rgb", "logmel", "fused")
@@ -144,7 +144,7 @@ def text(tmp_path_factory: pytest.TempPathFactory) -> str:
     write_comparison(tmp_path)
     out = str(tmp_path / "site" / "report.html")
     written = write_report(
-        compare_runs(load_runs(str(tmp_path))),
+        compare_runs(read_runs(str(tmp_path))),
         out=out,
         title="Study <1>",
         samples=SAMPLES,
@@ -176,7 +176,7 @@ def test_sections_come_in_order(text):
 
 def test_predictors_have_a_section(tmp_path):
     write_comparison(tmp_path)
-    runs = load_runs(str(tmp_path))
+    runs = read_runs(str(tmp_path))
     scores = {"test": {"fused": score(0.5), "stack": score(0.62)}}
     predictions = PredictionScores(scores=scores, ranking=("fused",), stack_weights={"fused": 1.0}, stack_clips=60)
     chosen = [
@@ -191,7 +191,7 @@ def test_predictors_have_a_section(tmp_path):
 @pytest.mark.parametrize(("read", "has_flow"), [(["rgb", "logmel"], False), (["look", "sound"], True)])
 def test_clips_are_shown_without_modalities_that_no_run_reads_unless_all_read_features(tmp_path, read, has_flow):
     write_comparison(tmp_path)
-    runs = [replace(run, config={**run.config, "modalities": read}) for run in load_runs(str(tmp_path))]
+    runs = [replace(run, config={**run.config, "modalities": read}) for run in read_runs(str(tmp_path))]
     page = write_report(compare_runs(runs), out=str(tmp_path / "r.html"), title="t", samples=SAMPLES)
     text = Path(page).read_text("utf-8")
     assert ("rgb of clip2" in text, "flow of " in text, "Optical flow: the hue" in text) == (True, has_flow, has_flow)
@@ -296,7 +296,7 @@ def test_without_a_ledgers_reasons_the_data_section_says_whether_clips_are_missi
     write_run(tmp_path / "run", result("naive", 3, {"fused": 0.25}), history(("fused",), {}))
     summary = replace(SUMMARY, missing=(), counts={"train": {"ok": 90, "failed": failed, "skipped": 0}})
     out = write_report(
-        compare_runs(load_runs(str(tmp_path / "run"))), out=str(tmp_path / "r.html"), title="", dataset_summary=summary
+        compare_runs(read_runs(str(tmp_path / "run"))), out=str(tmp_path / "r.html"), title="", dataset_summary=summary
     )
     assert text in Page(Path(out).read_text(encoding="utf-8")).sections["data"]
 
@@ -308,7 +308,7 @@ def test_the_glossary_names_the_splits_for_choices_and_scores(tmp_path, split, t
     both = result("naive", 0, {"fused": 0.25}, val={"fused": 0.5})
     run = replace(both, scores={name: heads for name, heads in both.scores.items() if name in ("val", split)})
     write_run(tmp_path / "run", run, history(("fused",), {}))
-    out = write_report(compare_runs(load_runs(str(tmp_path / "run"))), out=str(tmp_path / "r.html"), title="")
+    out = write_report(compare_runs(read_runs(str(tmp_path / "run"))), out=str(tmp_path / "r.html"), title="")
     (entry,) = [line for line in Path(out).read_text(encoding="utf-8").splitlines() if "Methods are chosen on" in line]
     assert entry.removesuffix("</dd>").endswith(text)
 
@@ -337,7 +337,7 @@ def test_both_colour_schemes_phones_and_paper_are_provided_for(text):
 
 def test_one_run_alone_makes_a_whole_page(tmp_path: Path):
     write_run(tmp_path / "run", result("naive", 3, {"fused": 0.25}), history(("fused",), {}))
-    out = write_report(compare_runs(load_runs(str(tmp_path / "run"))), out=str(tmp_path / "r.html"), title="One run")
+    out = write_report(compare_runs(read_runs(str(tmp_path / "run"))), out=str(tmp_path / "r.html"), title="One run")
     text = Path(out).read_text(encoding="utf-8")
     page = Page(text)
     assert list(page.sections) == [
@@ -378,7 +378,7 @@ def test_every_colour_is_declared_for_light_and_dark_pages(tmp_path):
         ),
     )
     write_run(tmp_path / "runs" / "equal-s0", run, history(HEADS, dict.fromkeys(HEADS, 1 / 3)))
-    write_report(compare_runs(load_runs(str(tmp_path))), out=str(tmp_path / "report.html"), title="Stacked")
+    write_report(compare_runs(read_runs(str(tmp_path))), out=str(tmp_path / "report.html"), title="Stacked")
     text = (tmp_path / "report.html").read_text()
     used = set(re.findall(r"var\(--head-(\d+)", text))
     declared = re.findall(r"--head-(\d+):", text)

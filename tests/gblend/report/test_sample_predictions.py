@@ -5,9 +5,9 @@ import pytest
 
 from gblend.report.sample_clips import load_predictions, load_samples, predicting_run
 from gblend.results.comparison import compare_runs
-from gblend.runs.finished_runs import load_run
-from gblend.runs.run_files import HOLDOUT_FILE, OUTPUTS_FILE
+from gblend.runs.finished_runs import read_run
 from gblend.schemas import FeatureSpec, RgbSpec, Task
+from gblend.schemas.run import HOLDOUT_FILE, OUTPUTS_FILE
 from gblend.scoring.head_outputs import HELDOUT, HeadOutputs, save_outputs
 from gblend.storage.documents import write_json
 from tests.gblend.shards import gradient_clip, write_dataset as write_shards
@@ -41,7 +41,7 @@ def run(tmp_path):
     write_json(f"{directory}/{HOLDOUT_FILE}", ["train-1"])
     kept = {HELDOUT: outputs([1], [1]), "test": outputs([0, 2, 2], [0, 1, 2])}
     save_outputs(f"{directory}/{OUTPUTS_FILE}", {"": kept})
-    loaded = load_run(str(directory))
+    loaded = read_run(str(directory))
     return replace(loaded, result=replace(loaded.result, heads=("rgb",)))
 
 
@@ -87,7 +87,7 @@ def alarms(tmp_path):
         positions=np.arange(3),
     )
     save_outputs(f"{directory}/{OUTPUTS_FILE}", {"": {HELDOUT: heldout}})
-    return load_run(str(directory))
+    return read_run(str(directory))
 
 
 def test_a_clip_without_classes_is_answered_rightly_if_none_is_likely_and_a_split_may_lack_labels(alarms, tmp_path):
@@ -106,7 +106,7 @@ def test_the_run_is_the_first_seed_of_the_recommended_network(tmp_path, best_sin
         for seed in (1, 0):
             directory = tmp_path / f"{method.replace(':', '-')}-s{seed}"
             write_run(directory, result(method, seed, {head: 0.5}, val={head: val}))
-            runs.append(load_run(str(directory)))
+            runs.append(read_run(str(directory)))
     chosen = predicting_run(compare_runs(runs))
     assert chosen is not None
     assert (chosen.result.method, chosen.result.seed) == (answering, 0)

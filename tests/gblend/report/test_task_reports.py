@@ -14,11 +14,10 @@ from gblend.results.comparison import compare_runs
 from gblend.results.comparison_table import comparison_table, comparison_tables
 from gblend.results.predictor_scores import predictor_rows
 from gblend.results.table_columns import comparison_columns, table_to_text
-from gblend.runs.finished_runs import Run, load_run
-from gblend.runs.run_files import OUTPUTS_FILE
+from gblend.runs.finished_runs import FinishedRun, read_run
+from gblend.schemas.run import OUTPUTS_FILE, HeadScore, PredictionScores, run_result
 from gblend.scoring.head_outputs import HeadOutputs, save_outputs
 from gblend.scoring.predictors import fit_and_score, score_heads
-from gblend.scoring.records import HeadScore, PredictionScores, run_result
 from gblend.storage.documents import to_json
 from tests.gblend.synthetic import estimate, history, result, write_run
 
@@ -150,7 +149,7 @@ def test_predictor_scores_and_table_json_have_every_task():
         scores={"val": scores, "test": scores}, ranking=("verb/fused",), stack_weights={}, stack_clips=60
     )
     runs = [*RUNS[:2], replace(RUNS[2], predictions=predictions)]
-    comparison = compare_runs([Run(name="", config={}, result=run, history=(), estimates=()) for run in runs])
+    comparison = compare_runs([FinishedRun(name="", config={}, result=run, history=(), estimates=()) for run in runs])
     (noun,) = comparison.predictors[2]
     assert noun.scores["mean"].mean == 0.44
     assert noun.over_best_single["mean"].mean == pytest.approx(0.14)
@@ -172,7 +171,7 @@ def written(folder, runs):
             if run.method == "offline"
         ]
         write_run(directory, run, records, estimates)
-        loaded.append(load_run(str(directory)))
+        loaded.append(read_run(str(directory)))
     return loaded
 
 
@@ -220,7 +219,7 @@ def test_all_tasks_show_the_method_that_is_recommended(tmp_path, monkeypatch):
 def test_a_multi_label_report_does_not_mention_accuracy(tmp_path):
     for run in MULTI:
         write_run(tmp_path / f"{run.method[:3]}-s{run.seed}", run)
-    runs = [load_run(str(tmp_path / f"{run.method[:3]}-s{run.seed}")) for run in MULTI]
+    runs = [read_run(str(tmp_path / f"{run.method[:3]}-s{run.seed}")) for run in MULTI]
     write_report(compare_runs(runs), out=str(tmp_path / "report.html"), title="Several labels")
     text = (tmp_path / "report.html").read_text()
     assert ">test mAP</th>" in text
@@ -253,7 +252,7 @@ def test_multi_label_gains_are_differences_of_average_precision(tmp_path):
             positions=np.arange(4),
         )
         save_outputs(f"{directory}/{OUTPUTS_FILE}", {"": {"test": outputs}})
-    runs = [load_run(str(tmp_path / name)) for name in ("uni", "nai")]
+    runs = [read_run(str(tmp_path / name)) for name in ("uni", "nai")]
     gains = load_gains(runs, comparison_table([run.result for run in runs]), ("low", "high"), joint="naive")
     assert gains.metric == "average precision"
     # Ranked last, two clips of four have the precision 1/2 (ties count together); ranked first, 1.

@@ -8,7 +8,7 @@ import pytest
 from gblend.results.advice import advise
 from gblend.results.comparison_table import ComparisonTable, comparison_table
 from gblend.results.noise import Guess, Spread
-from gblend.scoring.records import HeadScore, RunResult
+from gblend.schemas.run import HeadScore, RunResult
 from tests.gblend.synthetic import result, score
 
 

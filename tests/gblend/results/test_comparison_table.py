@@ -10,9 +10,9 @@ import scipy.stats
 from gblend.results import comparison_table as tables
 from gblend.results.noise import Spread
 from gblend.results.table_columns import table_to_text
-from gblend.runs.finished_runs import load_run, load_runs, unfinished_runs
+from gblend.runs.finished_runs import read_run, read_runs, unfinished_runs
+from gblend.schemas.run import PredictionScores
 from gblend.scoring.compared_by import with_predictor
-from gblend.scoring.records import PredictionScores
 from gblend.storage.documents import to_json, write_json
 from tests.gblend.synthetic import estimate, history, result, score, write_run
 
@@ -219,7 +219,7 @@ def test_a_run_directory_reads_back_what_was_written(tmp_path: Path):
     records = history(("rgb", "fused"), {"rgb": 0.3, "fused": 0.7})
     estimates = [estimate(("rgb", "fused"), (0.2, 0.0), (0.4, 0.0), (1.0, 0.0), reason="G = 0")]
     write_run(tmp_path / "offline-1", run, records, estimates, {"method": "offline", "optim": {"lr": 0.01}})
-    loaded = load_run(str(tmp_path / "offline-1"))
+    loaded = read_run(str(tmp_path / "offline-1"))
     assert (loaded.name, loaded.result, loaded.history) == ("offline-1", run, records)
     assert loaded.config["optim"]["lr"] == 0.01
     assert loaded.estimates[0].ogr[0] == 0.5
@@ -230,7 +230,7 @@ def test_a_comparison_directory_gives_its_runs_by_name_and_names_the_unfinished(
     write_run(tmp_path / "runs" / "naive-1", result("naive", 1, {"fused": 0.5}))
     write_run(tmp_path / "runs" / "naive-0", result("naive", 0, {"fused": 0.5}))
     write_json(str(tmp_path / "runs" / "online-0" / "config.json"), {})
-    assert [run.name for run in load_runs(str(tmp_path))] == ["naive-0", "naive-1"]
+    assert [run.name for run in read_runs(str(tmp_path))] == ["naive-0", "naive-1"]
     assert unfinished_runs(str(tmp_path)) == ("online-0",)
 
 
@@ -248,6 +248,6 @@ def test_missing_and_foreign_files_are_one_clear_line(tmp_path: Path):
         "cut": "not written by this version",
     }.items():
         with pytest.raises(ValueError, match=message) as caught:
-            load_runs(str(tmp_path / name))
+            read_runs(str(tmp_path / name))
         assert str(tmp_path / name) in str(caught.value)
         assert "\n" not in str(caught.value)

@@ -5,7 +5,7 @@ import pytest
 from gblend.results.comparison_table import comparison_table
 from gblend.results.predictor_scores import left_without, predictor_rows
 from gblend.results.table_columns import predictor_columns
-from gblend.scoring.records import PredictionScores
+from gblend.schemas.run import PredictionScores
 from tests.gblend.synthetic import result, score
 
 

@@ -6,17 +6,19 @@ from dataclasses import replace
 import pytest
 
 from gblend.config import OptimConfig
-from gblend.jobs.recipes import small_cpu
+from gblend.recipes import small_cpu
 from gblend.results.comparison import compare_runs
 from gblend.results.run_notes import divergence, has_diverged, name_by_settings, notes_on, require_useful
-from gblend.runs.finished_runs import Run
-from gblend.scoring.records import PredictionScores
+from gblend.runs.finished_runs import FinishedRun
+from gblend.schemas.run import PredictionScores
 from tests.gblend.synthetic import history, result, score
 
 
-def run(method: str = "equal", *, seed: int = 0, accuracy: float = 0.5, place: str = "/runs/a", **settings) -> Run:
+def run(
+    method: str = "equal", *, seed: int = 0, accuracy: float = 0.5, place: str = "/runs/a", **settings
+) -> FinishedRun:
     config = replace(small_cpu(), **settings).to_json() | {"method": method, "seed": seed}
-    return Run(
+    return FinishedRun(
         name=place.rpartition("/")[2],
         config=config,
         result=result(method, seed, {"rgb": accuracy, "fused": accuracy}),
@@ -26,7 +28,7 @@ def run(method: str = "equal", *, seed: int = 0, accuracy: float = 0.5, place: s
     )
 
 
-def diverged(*heads: str, since: int = 3) -> Run:
+def diverged(*heads: str, since: int = 3) -> FinishedRun:
     whole = run(optim=OptimConfig(learning_rate=1e9))
     records = [
         replace(record, train=record.train | {head: score(0.0, math.nan) for head in heads if record.epoch >= since})
@@ -87,11 +89,11 @@ def test_two_learning_rates_are_two_rows(seeds):
 
 
 def test_runs_on_two_datasets_are_two_rows_unless_one_was_moved():
-    def on(data: str, fingerprint: str, seed: int) -> Run:
+    def on(data: str, fingerprint: str, seed: int) -> FinishedRun:
         trained = run(seed=seed, place=f"{data}/run-{seed}")
         return replace(trained, config=trained.config | {"data": data, "data_fingerprint": fingerprint})
 
-    def names(*runs: Run) -> set[str]:
+    def names(*runs: FinishedRun) -> set[str]:
         return {each.result.method for each in name_by_settings(runs)}
 
     assert names(on("/a", "1", 0), on("/b", "2", 1)) == {"equal (data a)", "equal (data b)"}

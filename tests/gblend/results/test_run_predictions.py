@@ -8,10 +8,9 @@ import pytest
 
 from gblend.results.comparison import compare_runs, guess_of
 from gblend.results.comparison_table import comparison_table
-from gblend.runs.finished_runs import load_run
-from gblend.runs.run_files import OUTPUTS_FILE
+from gblend.runs.finished_runs import read_run
+from gblend.schemas.run import OUTPUTS_FILE, HeadScore
 from gblend.scoring.head_outputs import HeadOutputs, save_outputs
-from gblend.scoring.records import HeadScore
 from tests.gblend.synthetic import result, write_run
 
 
@@ -36,7 +35,7 @@ def test_guessing_several_tasks_names_their_most_frequent_combination(tmp_path):
             for task, labels in (("verb", verbs), ("noun", nouns))
         },
     )
-    run = load_run(str(tmp_path))
+    run = read_run(str(tmp_path))
     guesses = [guess_of([run], comparison_table([run.result], task)) for task in ("", "verb", "noun")]
     assert [guess and guess.score for guess in guesses] == pytest.approx([2 / 5, 3 / 5, 1 / 2])
 
@@ -57,7 +56,7 @@ def events_run(place, truth, *, fold: str = "", method: str = "equal"):
         positions=np.arange(len(labels)),
     )
     save_outputs(f"{place}/{OUTPUTS_FILE}", {"": {"test": outputs}})
-    return load_run(str(place))
+    return read_run(str(place))
 
 
 NOTHING, SOME = [[False, False]] * 4, [[True, False], [False, False], [True, False], [False, False]]

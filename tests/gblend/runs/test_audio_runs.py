@@ -12,14 +12,14 @@ from transformers import Wav2Vec2Model
 
 import gblend
 from gblend.config import ComputeConfig, EncodersConfig
-from gblend.config.methods import RunSpec
 from gblend.data.choose_window import Views
 from gblend.data.run_data import load_run_data
 from gblend.jobs.cli import main
+from gblend.methods import RunSpec
 from gblend.runs.evaluation import evaluate, open_evaluation
-from gblend.runs.run_files import OUTPUTS_FILE
 from gblend.runs.runner import Runner
 from gblend.schemas import FeatureSpec, RgbSpec
+from gblend.schemas.run import OUTPUTS_FILE
 from tests.gblend.audio_models import write_wav2vec2
 from tests.gblend.interrupted_runs import assert_same_run, stop_repeatedly
 from tests.gblend.noisy_dataset import ACTION, CONFIG, train_on

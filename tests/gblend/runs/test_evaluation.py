@@ -19,7 +19,7 @@ from gblend.data.shard_reader import ClipReader
 from gblend.data.shared_loader import LoaderSettings
 from gblend.durations import Timer
 from gblend.runs.evaluation import evaluate, measure_views, open_evaluation, shared_order
-from gblend.runs.finished_runs import load_run, load_trained
+from gblend.runs.finished_runs import load_trained, read_run
 from gblend.schemas import Task
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.shard_cache import ShardCache
@@ -42,7 +42,7 @@ def equal(data, tmp_path_factory) -> str:
 
 
 def assert_its_own_scores(run: str, data: str) -> None:
-    result = load_run(run).result
+    result = read_run(run).result
     for split in ("val", "test"):
         evaluation = evaluate(*open_evaluation(run, data, split, ONE))
         assert evaluation.heads == result.scores[split]
@@ -79,7 +79,7 @@ def test_what_is_left_without_a_modality_is_what_the_network_predicts_without_it
             right[name] += int(
                 bool(predictions[name][0].argmax() == clip["label"]) and not predictions[name].isnan().any()
             )
-    left = load_run(run).result.without["logmel"]["test"]
+    left = read_run(run).result.without["logmel"]["test"]
     assert {name: round(left[name].value * left[name].count) if name in left else 0 for name in right} == right
     assert ("fused" in left) == (missing == "zero" or share > 0)
     evaluation = evaluate(*open_evaluation(run, data, "test", ONE), without=("logmel",))

@@ -9,10 +9,10 @@ import pytest
 
 from gblend.networks.model import make_model
 from gblend.runs import run_scores
-from gblend.runs.finished_runs import keep_choices, load_run
+from gblend.runs.finished_runs import keep_choices, read_run
+from gblend.schemas.run import RunResult
 from gblend.scoring.compared_by import as_compared
 from gblend.scoring.head_outputs import HeadOutputs, save_outputs
-from gblend.scoring.records import RunResult
 from tests.gblend.synthetic import result, write_run
 from tests.gblend.tiny import tiny_config, tiny_data
 
@@ -28,12 +28,12 @@ def make_comparison(root: Path, *, finished: tuple[str, ...], unfinished: tuple[
 def test_message_for_a_comparison_names_one_of_its_runs_with_a_network(tmp_path):
     comparison = make_comparison(tmp_path, finished=("ensemble-s0", "equal-s0"), unfinished=("dropout-s0",))
     with pytest.raises(ValueError, match=rf"holds no result\.json; .*such as {comparison}/runs/equal-s0$"):
-        load_run(f"{comparison}/")
+        read_run(f"{comparison}/")
 
 
 def test_message_for_an_unfinished_comparison_says_so(tmp_path):
     with pytest.raises(ValueError, match="a comparison of which no run has finished"):
-        load_run(make_comparison(tmp_path, finished=(), unfinished=("equal-s0",)))
+        read_run(make_comparison(tmp_path, finished=(), unfinished=("equal-s0",)))
 
 
 @pytest.mark.parametrize("missing", ["drop", "zero"])
@@ -62,12 +62,12 @@ def test_a_finished_run_has_the_best_head_by_the_metric_that_it_is_now_compared_
 
     write_run(tmp_path, trained("accuracy"), config=tiny_config(missing=missing).to_json())
     save_outputs(f"{tmp_path}/predictions.npz", {"": {"heldout": outputs, "test": outputs}})
-    again, expected = load_run(str(tmp_path), "best-head", "balanced-accuracy"), trained("balanced_accuracy")
+    again, expected = read_run(str(tmp_path), "best-head", "balanced-accuracy"), trained("balanced_accuracy")
     assert again.result.predictions == expected.predictions
     assert again.result.primary_score("test") == expected.primary_score("test")
-    assert load_run(str(tmp_path)).result == trained("accuracy")
+    assert read_run(str(tmp_path)).result == trained("accuracy")
     score = again.result.primary_score("test", without="rgb")
     assert score == (expected.primary_score("test", without="rgb") if missing == "drop" else None)
     keep_choices(again, "balanced-accuracy")
     (tmp_path / "predictions.npz").unlink()
-    assert load_run(str(tmp_path)).result == again.result
+    assert read_run(str(tmp_path)).result == again.result

@@ -10,7 +10,7 @@ import pytest
 from tensorboard.backend.event_processing.event_accumulator import EventAccumulator
 
 from gblend.config import ComputeConfig
-from gblend.config.methods import RunSpec
+from gblend.methods import RunSpec
 from gblend.runs import loggers
 from gblend.runs.loggers import RECORD_CURVE, RunLog, curve_points, open_log, require_packages
 from gblend.runs.runner import Runner
@@ -302,11 +302,11 @@ def test_fakes_have_the_signatures_of_the_real_packages(name):
         pairs += [(real.MlflowClient.get_metric_history, FakeMLflow.get_metric_history)]
     else:
         pairs = [
-            (getattr(real.Run, function), getattr(FakeWandbRun, function))
+            (getattr(real.FinishedRun, function), getattr(FakeWandbRun, function))
             for function in ("log", "define_metric", "finish")
         ]
         assert arguments_of(FakeWandb.init) < arguments_of(real.init)
-        assert isinstance(real.Run.step, property)
+        assert isinstance(real.FinishedRun.step, property)
     for real_function, fake_function in pairs:
         assert arguments_of(real_function) == arguments_of(fake_function)
 

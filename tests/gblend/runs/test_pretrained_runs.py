@@ -13,8 +13,8 @@ from timm.models import save_for_hf
 
 import gblend
 from gblend.config import BlendConfig, ComputeConfig, EncodersConfig
-from gblend.config.methods import RunSpec
 from gblend.jobs.cli import main
+from gblend.methods import RunSpec
 from gblend.networks.backbones import from_timm
 from gblend.networks.backbones.encoder import PretrainedEncoder
 from gblend.networks.model import make_model

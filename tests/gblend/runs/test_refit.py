@@ -7,10 +7,10 @@ import pytest
 import torch
 
 from gblend.config import BlendConfig, OptimConfig
-from gblend.config.heads import FUSED
-from gblend.config.methods import RunSpec
+from gblend.methods import RunSpec
 from gblend.networks.model import make_model
 from gblend.runs.runner import Runner
+from gblend.schemas.heads import FUSED
 from gblend.training.loop import refit
 from gblend.training.measure import measure
 from tests.gblend.tiny import CLASSES, MODALITIES, tiny_config, tiny_data

@@ -13,8 +13,8 @@ import pytest
 import torch
 
 from gblend.config import BlendConfig, ComputeConfig, OptimConfig, TrainConfig
-from gblend.config.methods import RunSpec, needed_runs
 from gblend.data.run_data import RunData
+from gblend.methods import RunSpec, needed_runs
 from gblend.runs import checkpoints, runner
 from gblend.runs.checkpoints import CheckpointManager
 from gblend.runs.runner import Runner

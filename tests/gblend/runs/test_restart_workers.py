@@ -13,13 +13,13 @@ import torch.distributed as dist
 import torch.multiprocessing as mp
 
 from gblend.config import BlendConfig, ComputeConfig
-from gblend.config.methods import RunSpec
 from gblend.data.batches import training_batches
+from gblend.methods import RunSpec
 from gblend.networks import distributed
 from gblend.runs import trainer
 from gblend.runs.checkpoints import CheckpointManager
 from gblend.runs.runner import Runner
-from gblend.scoring.records import RunResult
+from gblend.schemas.run import RunResult
 from gblend.training.train_state import State
 from tests.gblend.interrupted_runs import ON_WORKER_0, assert_same_run, stop_before, stop_repeatedly
 from tests.gblend.tiny import tiny_config, tiny_data

@@ -7,13 +7,13 @@ import pytest
 
 from gblend.cluster.train_runs import result_text
 from gblend.config import LossConfig, OptimConfig
+from gblend.networks.checkpoint import read_checkpoint
 from gblend.networks.model import make_model
 from gblend.results.text_format import decimal
-from gblend.runs.finished_runs import load_run
-from gblend.runs.run_files import read_checkpoint
+from gblend.runs.finished_runs import read_run
+from gblend.schemas.run import epoch_record, run_result
 from gblend.scoring.head_outputs import join_outputs, load_outputs
 from gblend.scoring.predictors import score_predictions
-from gblend.scoring.records import epoch_record, run_result
 from gblend.storage.documents import read_json, read_lines, to_json, write_json
 from gblend.training.measure import measure
 from tests.gblend.tiny import CLASSES, MODALITIES, NOUN, VERB, tiny_config, tiny_data
@@ -119,7 +119,7 @@ def test_finished_run_is_read_back_with_another_predictor_and_not_trained_again(
     assert again.primary == "stack"
     fresh = train_run(tmp_path / "fresh", method, config=tiny_config(predict_by="stack"), needed=probes)
     assert again == replace(fresh, seconds=again.seconds)
-    assert load_run(str(tmp_path / "run"), "stack").result == again
+    assert read_run(str(tmp_path / "run"), "stack").result == again
 
 
 def test_finished_run_of_an_earlier_version_without_predict_by_is_read_back(tmp_path):
@@ -190,7 +190,7 @@ def test_a_network_can_learn_from_all_clips_with_nothing_to_score(tmp_path):
     result = train_run(tmp_path / "run", "equal", config=tiny_config(predict_by="stack"), data=data)
     assert (result.scores, result.predictions.scores) == ({}, {})
     assert result_text(result).startswith("equal seed 0: not scored, ")
-    assert load_run(str(tmp_path / "run")).result == result
+    assert read_run(str(tmp_path / "run")).result == result
 
 
 def test_runs_are_compared_by_the_metric_that_the_settings_choose(tmp_path):
@@ -201,6 +201,6 @@ def test_runs_are_compared_by_the_metric_that_the_settings_choose(tmp_path):
     assert result.primary_score("test").metric == "balanced_accuracy"
     assert "balanced accuracy val" in result_text(result)
     metrics = {
-        by: load_run(str(tmp_path / "run"), None, by).result.primary_score("test").metric for by in ("f1", "accuracy")
+        by: read_run(str(tmp_path / "run"), None, by).result.primary_score("test").metric for by in ("f1", "accuracy")
     }
     assert metrics == {"f1": "f1", "accuracy": "accuracy"}

@@ -8,7 +8,7 @@ from gblend.config import BlendConfig, OptimConfig
 from gblend.estimation import probes as probes_module
 from gblend.runs.progress import branch_epochs
 from gblend.runs.trainer import Trainer
-from gblend.scoring.records import estimate_record
+from gblend.schemas.run import estimate_record
 from gblend.storage.documents import read_lines
 from tests.gblend.tiny import MODALITIES, tiny_config, tiny_data
 from tests.gblend.trained_runs import (

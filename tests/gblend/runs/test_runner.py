@@ -9,16 +9,16 @@ import pytest
 import torch
 
 from gblend.config import BlendConfig, OptimConfig
-from gblend.config.methods import RunSpec, check_methods
 from gblend.data.inputs import to_inputs
+from gblend.methods import RunSpec, check_methods
+from gblend.networks.checkpoint import read_checkpoint
 from gblend.networks.model import make_model
 from gblend.runs.progress import branch_epochs as predicted
-from gblend.runs.run_files import read_checkpoint
 from gblend.runs.run_scores import best_epoch
 from gblend.runs.runner import Runner
 from gblend.runs.trainer import Trainer
+from gblend.schemas.run import EpochRecord, HeadScore, epoch_record, estimate_record
 from gblend.scoring.head_outputs import load_outputs
-from gblend.scoring.records import EpochRecord, HeadScore, epoch_record, estimate_record
 from gblend.storage.documents import read_lines
 from gblend.training.measure import measure, measure_outputs
 from tests.gblend.tiny import CLASSES, MODALITIES, tiny_config, tiny_data

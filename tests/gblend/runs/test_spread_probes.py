@@ -9,8 +9,8 @@ import pytest
 import torch
 
 from gblend.config import BlendConfig, ComputeConfig, TrainConfig
-from gblend.config.methods import RunSpec
 from gblend.data.run_data import RunData
+from gblend.methods import RunSpec
 from gblend.runs.runner import Runner
 from tests.gblend.interrupted_runs import SAVED, assert_same_files, stop_before, stop_repeatedly
 from tests.gblend.local_probes import LocalProbes

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from gblend.config import BlendConfig, ComputeConfig, TrainConfig
-from gblend.config.methods import RunSpec, check_methods
 from gblend.data.run_data import RunData
+from gblend.methods import RunSpec, check_methods
 from gblend.runs.runner import Runner
-from gblend.scoring.records import EstimateRecord, RunResult, estimate_record
+from gblend.schemas.run import EstimateRecord, RunResult, estimate_record
 from gblend.storage.documents import read_json, to_json
 from tests.gblend.interrupted_runs import assert_same_files, stop_repeatedly
 from tests.gblend.local_probes import LocalProbes

@@ -9,11 +9,11 @@ import pytest
 import sklearn.metrics
 
 from gblend.config import BlendConfig
-from gblend.config.heads import heads_by_task
-from gblend.config.methods import RunSpec, needed_runs, with_needed_runs
+from gblend.methods import RunSpec, needed_runs, with_needed_runs
 from gblend.runs.runner import Runner
+from gblend.schemas.heads import heads_by_task
+from gblend.schemas.run import epoch_record
 from gblend.scoring.head_outputs import load_outputs
-from gblend.scoring.records import epoch_record
 from gblend.storage.documents import read_lines
 from tests.gblend.several_tasks import BRANCHES, HEADS, SOME, SOME_EVENTS, TWO
 from tests.gblend.tiny import EVENT, MODALITIES, VERB, tiny_config, tiny_data

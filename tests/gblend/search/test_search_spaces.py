@@ -7,8 +7,8 @@ from dataclasses import replace
 
 import pytest
 
-from gblend.config.methods import check_methods
-from gblend.jobs.recipes import RECIPES, small_cpu
+from gblend.methods import check_methods
+from gblend.recipes import RECIPES, small_cpu
 from gblend.schedule import super_epochs
 from gblend.search import search_spaces
 from gblend.search.sampling import grid_points, random_points

@@ -5,13 +5,13 @@ from typing import Any
 
 import pytest
 
-from gblend.config.methods import RunSpec
+from gblend.errors import StoreError
+from gblend.methods import RunSpec
 from gblend.search import trial_callback as module
 from gblend.search.trial_callback import TrialCallback
 from gblend.search.trial_config import TrialConfig
 from gblend.search.trial_files import begin_trial, load_trial, trial_directory
 from gblend.search.trial_task import TrialTask
-from gblend.storage.store_errors import StoreError
 from tests.jobs.tiny_search import CONFIG, make_search
 
 

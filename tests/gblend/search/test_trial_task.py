@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from gblend.cluster.run_queue import RunQueue
-from gblend.scoring.records import HeadScore
+from gblend.schemas.run import HeadScore
 from gblend.search.search_config import Search
 from gblend.search.trial_config import TrialConfig
 from gblend.search.trial_task import TrialEvaluator, add_trial, shared_config, shared_runs_id

@@ -10,10 +10,10 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
+from gblend.errors import StoreError
 from gblend.pipelines.decoding.errors import UnavailableError
 from gblend.pipelines.decoding.local_media import local_media
 from gblend.storage.files import Store
-from gblend.storage.store_errors import StoreError
 from tests.s3_objects import objects, put
 
 pytestmark = pytest.mark.slow

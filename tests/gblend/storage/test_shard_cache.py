@@ -16,9 +16,9 @@ import pytest
 from fsspec.implementations.memory import MemoryFileSystem
 
 from gblend.config import ComputeConfig
+from gblend.errors import StoreError
 from gblend.storage import shard_cache
 from gblend.storage.shard_cache import SPARE_FRACTION, ShardCache, StoredFile
-from gblend.storage.store_errors import StoreError
 from tests.gblend.small_cache import SIZE, content, make_cache, name, names, put, wait_for
 
 FORK = multiprocessing.get_context("fork")

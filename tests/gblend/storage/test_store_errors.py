@@ -10,18 +10,18 @@ import pytest
 from fsspec.implementations.memory import MemoryFileSystem
 
 from gblend.data.shard_reader import ClipReader
+from gblend.errors import StoreError
 from gblend.pipelines.decoding.local_media import local_media
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.runs.checkpoints import CheckpointManager
 from gblend.runs.run_files import finished_run
 from gblend.schemas import FeatureSpec, RgbSpec
+from gblend.schemas.run import HeadScore
 from gblend.scoring.head_outputs import HeadOutputs, load_outputs, save_outputs
-from gblend.scoring.records import HeadScore
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import read_json, read_lines, write_json, write_lines, write_text
 from gblend.storage.files import Store, exists, list_directory, read_bytes, with_retries, write_bytes
 from gblend.storage.shard_files import ShardFiles
-from gblend.storage.store_errors import StoreError
 from tests.gblend.flaky_store import SECRET, ClientError
 from tests.gblend.shards import gradient_clip, write_dataset, write_done
 

@@ -13,9 +13,9 @@ from torch.utils._python_dispatch import TorchDispatchMode
 
 from gblend.config import ComputeConfig
 from gblend.data.batches import Batch
-from gblend.jobs.recipes import small_cpu
 from gblend.networks.model import make_model
 from gblend.networks.prepare import prepare_for_training
+from gblend.recipes import small_cpu
 from gblend.training import mixed_precision
 from gblend.training.loop import make_optimizer
 from gblend.training.mixed_precision import bf16_autocast, is_right_in_bf16, slow_bf16_warning

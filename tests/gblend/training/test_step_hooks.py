@@ -10,21 +10,15 @@ import torch
 from torch import nn
 
 from gblend.config import EncodersConfig, OptimConfig
-from gblend.config.heads import FUSED
 from gblend.data.batches import Batch, training_loader
 from gblend.data.inputs import to_inputs
+from gblend.methods.mmpareto import MMPareto, pareto_gradient
+from gblend.methods.ogm_ge import OgmGe, label_scores, modulation_factors
+from gblend.methods.umt import Teachers, feature_distance
 from gblend.networks.model import make_model
+from gblend.schemas.heads import FUSED
 from gblend.training.loop import EpochRange, make_optimizer, train_networks
-from gblend.training.step_hooks import (
-    MMPareto,
-    OgmGe,
-    StepHook,
-    Teachers,
-    feature_distance,
-    label_scores,
-    modulation_factors,
-    pareto_gradient,
-)
+from gblend.training.step_hooks import StepHook
 from gblend.training.train_state import Learner, TrainState
 from tests.gblend.tiny import CLASSES, MODALITIES, tiny_config, tiny_data
 

@@ -1,9 +1,9 @@
 import pytest
 
-from gblend.jobs.manifest import events_csv
 from gblend.pipelines.annotations import CutConfig, SourceVideos, cut_clips, read_events
 from gblend.pipelines.annotations.events.videos import EventList
 from gblend.pipelines.decoding.clip_types import VideoLength
+from gblend.pipelines.sources.user_sources import events_csv
 from gblend.schemas.task import Event
 
 

@@ -89,7 +89,7 @@ def test_audio_after_the_end_of_the_frame_is_a_clip(tmp_path):
     assert isinstance(clip, EncodedClip)
     assert not clip.presence["has_rgb"]
     assert row(clip, "logmel")["n_frames"] == 100
-    assert "after the frame's end" in clip.note
+    assert "after the video's end" in clip.note
 
 
 def test_a_span_after_the_end_of_both_is_a_failed_row(tmp_path):

@@ -9,7 +9,7 @@ from gblend.data.clip_index import read_index
 from gblend.data.fingerprints import fingerprint
 from gblend.pipelines.annotations import parse_table
 from gblend.pipelines.build_manifest import build_manifest
-from gblend.pipelines.manifest import Manifest
+from gblend.pipelines.manifest import CheckedManifest
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.dataset_plan import ChangedDatasetError, plan_dataset
 from gblend.pipelines.shards.plan import plan_shards
@@ -32,7 +32,7 @@ def manifest(tmp_path):
     names = [ordinary_clip(tmp_path / "videos" / f"{i}.mp4", seconds=0.4).name for i in range(2)]
     text = "path,split,label\n" + "".join(f"{name},train,x\n" for name in names)
     table = build_manifest(parse_table(text, what="x"), files=names)[0]
-    return Manifest(table=table, tasks=decode_tasks(table.schema.metadata, what="x"))
+    return CheckedManifest(table=table, tasks=decode_tasks(table.schema.metadata, what="x"))
 
 
 def config(folder, features, **changes):

@@ -1,0 +1,159 @@
+"""`Comparison`: finished runs side by side."""
+
+import html
+import os
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import pyarrow as pa
+
+from gblend.api.run import Run
+from gblend.api.tabular import Tabular
+from gblend.errors import InputError
+from gblend.report.comparison_report import CLIPS_PER_SPLIT, TITLE, report_on
+from gblend.report.page import standalone
+from gblend.report.score_figures import advice_figure
+from gblend.results.comparison import ComparisonResult, compare_runs
+from gblend.results.run_notes import name_by_settings
+from gblend.results.table_columns import table_cells
+from gblend.runs.finished_runs import FinishedRun, read_runs, unfinished_runs
+from gblend.schemas.checks import require_one_of
+from gblend.schemas.heads import FUSED
+from gblend.schemas.run import BEST_HEAD, MEAN, REPORT_FILE, STACK
+from gblend.storage.documents import write_json, write_text
+from gblend.storage.paths import PathLike, absolute, require_suffix
+
+TABLE_FILE, FIGURE_FILE = "table.json", "comparison.svg"
+
+
+class Comparison(Tabular):
+    """Finished runs with their scores and a recommendation, from `compare` or `load_comparison`.
+
+    ``print`` shows it as the command does. In a notebook, it shows its figure and table.
+    """
+
+    def __init__(
+        self,
+        result: ComparisonResult,
+        *,
+        path: str,
+        data: str = "",
+        commands: Callable[[FinishedRun], list[str]] | None = None,
+        unfinished: Sequence[str] = (),
+    ) -> None:
+        self.path = path
+        """The comparison directory; of several, the first."""
+        self.unfinished = tuple(unfinished)
+        """Names of the runs in it that have not finished, and are left out."""
+        self._result, self._data = result, data
+        self._best = result.run_of(result.advice.method)
+        self._next_steps = None if commands is None else [] if self._best is None else commands(self._best)
+
+    @property
+    def runs(self) -> list[Run]:
+        """All runs."""
+        return [Run(run) for run in self._result.runs]
+
+    @property
+    def recommended(self) -> Run | None:
+        """The first run of the method that is recommended, by the scores on val. None if no model has learned."""
+        return None if self._best is None else Run(self._best)
+
+    @property
+    def advice(self) -> list[str]:
+        """The recommendation and its reasons, in sentences."""
+        return self._result.advice.sentences
+
+    @property
+    def table(self) -> pa.Table:
+        """A row per method: mean and standard deviation of its score on val and on test, and its cost."""
+        table = self._result.table
+        rows: list[dict[str, Any]] = []
+        for row in table.rows:
+            values = {"method": row.method, "metric": table.metric_label, "runs": len(row.seeds)}
+            for split in ("val", "test"):
+                score = row.scores(split).get(row.primary)
+                values |= {split: score and score.mean, f"{split}_sd": score and score.sd}
+            rows.append({**values, "branch_epochs": row.branch_epochs, "seconds": row.seconds})
+        return pa.Table.from_pylist(rows)
+
+    def to_arrow(self) -> pa.Table:
+        """Return `table`."""
+        return self.table
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the contents of ``table.json``, with the scores of every head, seed and task."""
+        return self._result.to_json()
+
+    def to_text(self, *, columns: int | None = None, program: str = "gblend") -> str:
+        """Return the text that `gblend compare` prints, wrapped at a width. Its commands start with ``program``."""
+        commands = [f"{program}{line.removeprefix('gblend')}" for line in self._next_steps or ()]
+        return self._result.to_text(columns=columns, next_steps=commands)
+
+    def save(self, out: PathLike) -> None:
+        """Write ``table.json``, ``comparison.svg`` and ``report.html`` into a directory. `compare` has done that."""
+        out = absolute(out)
+        write_json(f"{out}/{TABLE_FILE}", self.to_json())
+        if figure := self._figure():
+            write_text(f"{out}/{FIGURE_FILE}", figure)
+        self.write_report(f"{out}/{REPORT_FILE}")
+
+    def write_report(
+        self, out: PathLike, *, title: str = TITLE, data: PathLike = "", clips_per_split: int = CLIPS_PER_SPLIT
+    ) -> str:
+        """Write one self-contained HTML page, and return its path.
+
+        Args:
+            out: The file.
+            title: Title of the page.
+            data: Dataset for the sample clips and the data section. Default: that of the runs.
+            clips_per_split: Number of sample clips per split.
+        """
+        require_suffix(os.fspath(out), ".html", ".htm", holds="an HTML page")
+        return report_on(
+            self._result,
+            out=absolute(out),
+            title=title,
+            data=absolute(data) if data else self._data,
+            clips_per_split=clips_per_split,
+            notes=[f"Not finished, so not on this page: {', '.join(self.unfinished)}."] if self.unfinished else [],
+            next_steps=self._next_steps,
+        )
+
+    def _figure(self) -> str:
+        advice = self._result.advice
+        return standalone(advice_figure(advice, self._result.table)) if advice.scores else ""
+
+    def __repr__(self) -> str:
+        return self.to_text(columns=120)
+
+    def _repr_html_(self) -> str:
+        titles, *lines = table_cells(self._result.table)
+
+        def row(tag: str, cells: Sequence[str]) -> str:
+            return f"<tr>{''.join(f'<{tag}>{html.escape(cell)}</{tag}>' for cell in cells)}</tr>"
+
+        first, *reasons = map(html.escape, [*self.advice, *self._result.notes])
+        return (
+            f'<p><b>{first}</b></p><div style="max-width: 32em">{self._figure()}</div>'
+            f"<table><thead>{row('th', titles)}</thead>"
+            f"<tbody>{''.join(row('td', line) for line in lines)}</tbody></table>"
+            f"<ul>{''.join(f'<li>{reason}</li>' for reason in reasons)}</ul>"
+        )
+
+
+def load_comparison(*paths: PathLike, predict_by: str | None = None, measure_by: str | None = None) -> Comparison:
+    """Compare the finished runs of one or more comparison directories and run directories.
+
+    Args:
+        paths: The directories.
+        predict_by: Predictor of models with several heads: fused, best-head, mean or stack. Default: that of the runs.
+        measure_by: Metric, if clips have one label: accuracy, balanced-accuracy or f1. Default: that of the runs.
+    """
+    if not paths:
+        raise InputError("no run given; name at least one run directory or comparison directory")
+    require_one_of("predict_by", predict_by or FUSED, (FUSED, BEST_HEAD, MEAN, STACK))
+    directories = [absolute(path) for path in paths]
+    runs = [run for directory in directories for run in read_runs(directory, predict_by, measure_by)]
+    unfinished = [name for directory in directories for name in unfinished_runs(directory)]
+    return Comparison(compare_runs(name_by_settings(runs)), path=directories[0], unfinished=unfinished)

@@ -1,0 +1,256 @@
+"""`Dataset`: a directory of Arrow shards.
+
+Its methods import what they need when they are called, because PyTorch takes seconds to load, and `preprocess` needs
+none of it.
+"""
+
+import logging
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict
+from typing import TYPE_CHECKING, Any, Literal
+
+import pyarrow as pa
+
+from gblend.config.custom_code import name_of
+from gblend.errors import InputError
+from gblend.progress import progress
+from gblend.schemas import Task
+from gblend.schemas.checks import require_one_of
+from gblend.storage.dataset_files import read_dataset_info, read_ledger
+from gblend.storage.paths import PathLike, absolute
+
+if TYPE_CHECKING:
+    import ray.data
+
+    from gblend.embedding.extractor import Extractor
+    from gblend.inspection.inventory import Inventory
+
+logger = logging.getLogger(__name__)
+
+Device = Literal["auto", "cpu", "cuda"]
+OnChange = Literal["refuse", "redo"]
+
+
+class Dataset:
+    """A finished dataset at a path or URL, as `preprocess` writes it. It can be passed wherever a path can.
+
+    Methods that add a modality write it into the same directory and return the dataset. If one is stopped, the same
+    call finishes it. They use Ray Data if a cluster is connected.
+    """
+
+    def __init__(self, path: PathLike, *, counts: Mapping[str, Any] | None = None) -> None:
+        self.path = absolute(path)
+        """The directory."""
+        self.counts = dict(counts or {})
+        """What the call that returned this object has done: numbers of clips and shards, as ``--json`` prints them."""
+        read_dataset_info(self.path)  # A wrong path fails here.
+
+    @property
+    def modalities(self) -> tuple[str, ...]:
+        """Names of the stored modalities, then of the added ones."""
+        info = read_dataset_info(self.path)
+        return (*info.features.modalities, *sorted(info.columns))
+
+    @property
+    def tasks(self) -> tuple[Task, ...]:
+        """The tasks, each with its kind and its class names."""
+        return read_dataset_info(self.path).tasks
+
+    @property
+    def splits(self) -> dict[str, int]:
+        """Number of stored clips in each split."""
+        info = read_dataset_info(self.path)
+        return {split: info.counts[split].get("ok", 0) for split in info.splits}
+
+    def ledger(self) -> pa.Table:
+        """Return a row for every clip of the manifest: whether it was stored, and if not, why."""
+        ledger = read_ledger(self.path)
+        if ledger is None:
+            raise InputError(f"{self.path} has no ledger.parquet; run `gblend preprocess` again, which writes it")
+        return ledger
+
+    def summary(self) -> "DatasetSummary":
+        """Count splits, classes, failed clips and storage, and compare the splits, as ``gblend inspect`` does."""
+        from gblend.inspection.inventory import take_inventory
+
+        return DatasetSummary(take_inventory(self.path))
+
+    def write_contact_sheet(self, out: PathLike, *, clips: Sequence[str] = ()) -> str:
+        """Draw a clip of every class, or the clips with these ids, into a PNG file. Return its path."""
+        from gblend.inspection.contact_sheet import write_contact_sheet
+
+        write_contact_sheet(absolute(out), self.path, clips=tuple(clips))
+        return absolute(out)
+
+    def embed(
+        self,
+        encoder: Any,
+        *,
+        name: str,
+        text: str = "",
+        fps: float = 2.0,
+        batch_size: int = 32,
+        device: Device = "auto",
+        on_change: OnChange = "refuse",
+    ) -> "Dataset":
+        """Add the embeddings of a frozen, pre-trained encoder as a modality.
+
+        Args:
+            encoder: ``timm:NAME`` or ``torchvision:NAME`` for frames, ``transformers:NAME`` or ``torchaudio:BUNDLE``
+                for audio, ``transformers:NAME`` for text; or a custom callable, or its name as ``module:callable``.
+            name: Name of the modality: letters, digits and underscores.
+            text: Column of text to encode, instead of frames or audio.
+            fps: Feature vectors per second.
+            batch_size: Images or texts per batch.
+            device: ``auto`` takes all GPUs of this machine or of the cluster.
+            on_change: What to do if the dataset has a modality of this name from another encoder.
+        """
+        from gblend.api.embedding import embed
+        from gblend.embedding.embed_dataset import EmbedConfig
+
+        config = EmbedConfig(
+            data=self.path,
+            encoder=name_of(encoder, setting="encoder"),
+            name=name,
+            text=text,
+            fps=fps,
+            batch_size=batch_size,
+            on_change=on_change,
+        )
+        return Dataset(self.path, counts=embed(config, device))
+
+    def extract(
+        self,
+        extractor: "Extractor | type[Extractor] | str",
+        *,
+        name: str,
+        device: Device = "auto",
+        on_change: OnChange = "refuse",
+    ) -> "Dataset":
+        """Add what a custom `Extractor` computes from every clip as a modality.
+
+        Args:
+            extractor: An instance, a class, or its name as ``module:Class``.
+            name: Name of the modality: letters, digits and underscores.
+            device: ``auto`` takes all GPUs of this machine or of the cluster.
+            on_change: What to do if the dataset has a modality of this name from other code.
+        """
+        from gblend.embedding.extractor import import_extractor
+
+        path = name_of(extractor, setting="extractor")
+        import_extractor(path)  # `embed` would take any other callable for an image encoder.
+        return self.embed(path, name=name, device=device, on_change=on_change)
+
+    def transcribe(
+        self,
+        *,
+        name: str = "said",
+        model: Any = "transformers:openai/whisper-small",
+        language: str = "",
+        batch_size: int = 8,
+        device: Device = "auto",
+        on_change: OnChange = "refuse",
+    ) -> "Dataset":
+        """Add a column with the transcript of every clip, which `embed` can encode. The dataset needs ``waveform``.
+
+        Args:
+            name: Name of the column.
+            model: ``transformers:NAME`` of a Whisper, or a custom callable from samples and their rate in Hz to a list
+                of (start_s, end_s, text).
+            language: Language of the clips, such as ``en``. By default, the model detects it.
+            batch_size: Clips per batch.
+            device: ``auto`` takes all GPUs of this machine or of the cluster.
+            on_change: What to do if the dataset has a text of this name from another model.
+        """
+        from gblend.api.embedding import transcribe
+        from gblend.embedding.transcribe_dataset import TranscribeConfig
+
+        config = TranscribeConfig(
+            data=self.path,
+            name=name,
+            model=name_of(model, setting="model"),
+            language=language,
+            batch_size=batch_size,
+            on_change=on_change,
+        )
+        return Dataset(self.path, counts=transcribe(config, device))
+
+    def add_column(self, values: PathLike, *, name: str, on_change: OnChange = "refuse") -> "Dataset":
+        """Add precomputed tensors as a modality, from a Parquet file with the columns ``clip_id`` and ``name``."""
+        from gblend.embedding.column import ColumnConfig, add_column
+
+        require_one_of("on_change", on_change, ("refuse", "redo"))
+        summary = add_column(ColumnConfig(data=self.path, name=name, values=absolute(values), on_change=on_change))
+        shape = list(summary.spec.shape)
+        logger.info(f"{summary.present} of {summary.clips} clips have {name}, shape {'x'.join(map(str, shape))}")
+        logger.info(
+            f"{summary.shards} shards ({summary.kept_shards} kept); {summary.elsewhere} rows are for other clips"
+        )
+        counts = {key: value for key, value in asdict(summary).items() if key != "spec"}
+        return Dataset(self.path, counts={"modality": name, "shape": shape, **counts})
+
+    def to_ray(self, split: str | None = None, *, modalities: Sequence[str] = ()) -> "ray.data.Dataset":
+        """Return the decoded clips as a dataset of Ray Data, which reads the shards in parallel.
+
+        A row has ``clip_id``, ``split``, ``group``, the class index in ``label`` (with several tasks,
+        ``label_<task>``), and for every modality its array, as in `Clip`, and ``has_<modality>``. A missing modality
+        has an array of length 0. Connect first with ``ray.init()``.
+
+        Args:
+            split: ``train``, ``val`` or ``test``. Default: all.
+            modalities: Those to decode. Default: all.
+        """
+        from gblend.cluster.ray_dataset import read_clips
+
+        return read_clips(self.path, split, tuple(modalities))
+
+    def export(
+        self, format: Literal["webdataset", "huggingface", "lance"], out: PathLike, *, modalities: Sequence[str] = ()
+    ) -> dict[str, Any]:
+        """Write the clips into a new directory, for other tools. Return their number by split.
+
+        Each format needs the extra of the same name.
+        """
+        from gblend.data.export_formats import export_huggingface, export_lance, export_webdataset
+        from gblend.data.export_source import ExportSource
+
+        writers = {"webdataset": export_webdataset, "huggingface": export_huggingface, "lance": export_lance}
+        require_one_of("format", format, tuple(writers))
+        source = ExportSource(self.path, tuple(modalities))
+        clips = {split: len(index) for split, index in source.splits.items()}
+        with progress("export", "clips") as bar:
+            source.after_clip = lambda done: bar.step(done, sum(clips.values()), "")
+            writers[format](source, absolute(out))
+        logger.info(", ".join(f"{count} clips of {split}" for split, count in clips.items()))
+        if divided := source.divided_groups():
+            logger.info(f"groups with clips in several splits, as in the dataset: {divided}")
+        return {"clips": clips, "divided_groups": divided}
+
+    def __fspath__(self) -> str:
+        return self.path
+
+    def __len__(self) -> int:
+        return sum(self.splits.values())
+
+    def __repr__(self) -> str:
+        splits = ", ".join(f"{count} {split}" for split, count in self.splits.items())
+        tasks = ", ".join(f"{task.name}: {len(task.classes)} classes" for task in self.tasks)
+        return f"Dataset({self.path!r}: {splits}; {', '.join(self.modalities)}; {tasks})"
+
+
+class DatasetSummary:
+    """What ``gblend inspect`` reports. ``print`` shows it."""
+
+    def __init__(self, inventory: "Inventory") -> None:
+        from gblend.inspection.inventory_text import findings, to_text
+
+        self.findings = list(findings(inventory))
+        """Problems of the dataset, in sentences."""
+        self._inventory, self._text = inventory, to_text(inventory)
+
+    def to_json(self) -> dict[str, Any]:
+        """Return all counts and measurements."""
+        return {**self._inventory.to_json(), "findings": self.findings}
+
+    def __repr__(self) -> str:
+        return self._text

@@ -1,0 +1,82 @@
+"""Add embeddings, extracted features or transcripts to a dataset, on the devices of this machine or of a cluster."""
+
+import logging
+import os
+from collections.abc import Callable
+from dataclasses import asdict, replace
+from functools import partial
+from typing import Any, Literal, TypeVar, get_args
+
+import torch
+
+from gblend.cluster.session import connect
+from gblend.data.clip_texts import have_texts_changed
+from gblend.data.embedding_source import read_embedding_sources
+from gblend.embedding.embed_dataset import EmbedConfig, embed_dataset
+from gblend.embedding.transcribe_dataset import TranscribeConfig, transcribe_dataset
+from gblend.errors import InputError
+from gblend.global_state import compute_threads
+from gblend.progress import progress
+from gblend.schemas.checks import require_one_of
+from gblend.storage.dataset_files import read_dataset_info
+from gblend.storage.machine_limits import count_cores, is_on_cluster
+from gblend.storage.paths import absolute
+
+logger = logging.getLogger(__name__)
+
+Device = Literal["auto", "cpu", "cuda"]
+
+Summary = TypeVar("Summary")
+
+
+def embed(config: EmbedConfig, device: Device) -> dict[str, Any]:
+    """Add a modality, and return its counts."""
+    summary = on_devices(
+        embed_dataset, replace(config, encoder=with_absolute_folder(config.encoder)), device, title="embed"
+    )
+    logger.info(f"{summary.present} of {summary.clips} clips have {config.name}, {summary.channels} channels")
+    logger.info(f"{summary.shards} shards ({summary.kept_shards} kept)")
+    return {"modality": config.name, **asdict(summary)}
+
+
+def transcribe(config: TranscribeConfig, device: Device) -> dict[str, Any]:
+    """Add a column of transcripts, and return its counts."""
+    config = replace(config, model=with_absolute_folder(config.model))
+    summary, name = on_devices(transcribe_dataset, config, device, title="transcribe"), config.name
+    logger.info(f"somebody speaks in {summary.with_speech} of {summary.clips} clips; {summary.with_audio} have audio")
+    for text in summary.examples:
+        logger.info(f"  {text[:100]}")
+    logger.info(f"{summary.shards} shards ({summary.kept_shards} kept)")
+    info = read_dataset_info(config.data)
+    for modality, source in read_embedding_sources(config.data, info).items():
+        if source.column == name and have_texts_changed(config.data, info, name, modality=modality):
+            command = source.embed_command(data=config.data, name=modality)
+            logger.info(f"clips with a new {name} lack {modality}: run `{command}`")
+    return {"text": name, **asdict(summary)}
+
+
+def with_absolute_folder(model: str) -> str:
+    """Make the path of a model absolute, because workers and `gblend predict` may run in other directories."""
+    library, _, path = model.partition(":")
+    return f"{library}:{absolute(path)}" if library in ("timm", "transformers") and os.path.isdir(path) else model
+
+
+def on_devices(work: Callable[..., Summary], config: Any, device: Device, *, title: str) -> Summary:
+    """Embed or transcribe a dataset on this machine or, on the cluster or several GPUs, in workers of Ray."""
+    require_one_of("device", device, get_args(Device))
+    require_one_of("on_change", config.on_change, ("refuse", "redo"))
+    with progress(title, "clips") as bar:
+        if is_on_cluster() or (device != "cpu" and torch.cuda.device_count() > 1):
+            from gblend.cluster.embed_workers import embed_on_cluster  # Only here, because Ray takes a second to load.
+
+            with connect():
+                return work(config, step=bar.step, embed_shards=partial(embed_on_cluster, device=device))
+        if device == "cuda" and not torch.cuda.is_available():
+            raise InputError("device cuda: there is no such GPU here; leave --device out")
+        threads = count_cores()
+        if device != "cpu" and torch.cuda.is_available():
+            config = replace(config, device="cuda")
+            if isinstance(config, EmbedConfig):  # A GPU is faster than one core can decode, so every core decodes.
+                config, threads = replace(config, threads=threads), 1
+        with compute_threads(torch_threads=threads):
+            return work(config, step=bar.step)

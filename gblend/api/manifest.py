@@ -1,0 +1,201 @@
+"""`Manifest`: the list of clips with their labels and splits."""
+
+import inspect
+import logging
+import os
+import tempfile
+from collections import Counter
+from dataclasses import fields
+from pathlib import Path
+from typing import Any, Literal, get_args, get_origin
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from gblend.api.tabular import Tabular
+from gblend.errors import InputError
+from gblend.pipelines.build_manifest import ManifestReport, report_path, write_report
+from gblend.pipelines.manifest import read_manifest, write_manifest
+from gblend.pipelines.sources import SOURCES
+from gblend.schemas import SPLITS, Task, decode_tasks
+from gblend.schemas.checks import require, require_choices
+from gblend.storage.files import write_bytes
+from gblend.storage.paths import PathLike, absolute, require_suffix
+
+logger = logging.getLogger(__name__)
+
+
+class Manifest(Tabular):
+    """Clips with their labels and splits, and the root of their media files. `preprocess` decodes them."""
+
+    def __init__(
+        self, table: pa.Table, *, videos: PathLike, report: ManifestReport | None = None, events: str = ""
+    ) -> None:
+        self.table = table
+        """A row per clip: ``clip_id``, ``uri``, ``start_s``, ``end_s``, ``split``, ``group``, and the labels."""
+        self.videos = absolute(videos)
+        """Root directory of the media files."""
+        self.report = report
+        """Which annotated clips were found, and which files have no annotation. None for a manifest that was loaded."""
+        self.path: str | None = None
+        """The Parquet file, if it was saved or loaded."""
+        self.events_path: str | None = None
+        """The table of annotated events beside it, for `Run.evaluate_events`, if the clips were cut from events."""
+        self._events = events
+
+    @classmethod
+    def from_folder(
+        cls,
+        videos: PathLike,
+        *,
+        out: PathLike | None = None,
+        task: str = "label",
+        val: float = 0.1,
+        test: float = 0.1,
+        seed: int = 0,
+        groups: str = "names",
+    ) -> "Manifest":
+        """List a tree SPLIT/CLASS/FILE or CLASS/SPLIT/FILE, or CLASS/FILE with a random split.
+
+        Args:
+            videos: Root directory of the videos, audio files or images.
+            out: Parquet file to write. With it, clips keep their split when you add files and repeat the call.
+            task: Name of the task.
+            val: Fraction of each class for validation, if the tree has no folder for it.
+            test: Fraction of each class for testing, if the tree has no splits.
+            seed: Seed of the random split.
+            groups: Which clips stay in one split: parts of one video, by their names (``names``), clips in one folder
+                below the class (``folders``), clips in whose paths a regular expression finds the same text, or none
+                (``files``).
+        """
+        return cls.from_dataset("folder", videos, out=out, task=task, val=val, test=test, seed=seed, groups=groups)
+
+    @classmethod
+    def from_table(cls, table: Any, *, videos: PathLike, out: PathLike | None = None, **options: Any) -> "Manifest":
+        """Read a table with the columns path, split and label, and optionally start and end (seconds), id and group.
+
+        Args:
+            table: A pandas DataFrame, an Arrow table, or a file: CSV, JSON lines, Parquet or Arrow.
+            videos: Root directory of the media files, or a table of features.
+            out: Parquet file to write.
+            options: Other flags of ``gblend manifest csv``, such as ``task`` and ``bad_rows``.
+        """
+        if isinstance(table, str | os.PathLike):
+            return cls.from_dataset("csv", videos, out=out, annotations=table, **options)
+        with tempfile.TemporaryDirectory(prefix="gblend-") as directory:
+            file = Path(directory, "table.parquet")
+            pq.write_table(_as_arrow(table), file)
+            try:
+                return cls.from_dataset("csv", videos, out=out, annotations=file, **options)
+            except InputError as error:
+                raise InputError(str(error).replace(str(file), "the table")) from error
+
+    @classmethod
+    def from_dataset(cls, name: str, videos: PathLike, *, out: PathLike | None = None, **options: Any) -> "Manifest":
+        """Read the annotations of a public dataset, or events from an annotation tool.
+
+        Args:
+            name: A subcommand of ``gblend manifest``, such as ``kinetics``, ``audioset``, ``epic-kitchens`` or
+                ``events``.
+            videos: Root directory of the media files.
+            out: Parquet file to write.
+            options: The flags of that subcommand, such as ``annotations=["train.csv", "val.csv"]``.
+        """
+        if name not in SOURCES:
+            raise InputError(f"there is no source of annotations {name!r}; choose from {', '.join(SOURCES)}")
+        out = os.fspath(out or "")
+        require_suffix(out, ".parquet", holds="a Parquet table")
+        built = SOURCES[name](**_arguments(name, {"videos": videos, "out": out, **options}))
+        manifest = cls(built.table, videos=videos, report=built.report, events=built.events)
+        if out:
+            manifest.save(out)
+        for line in built.report.lines():
+            logger.info(line)
+        if manifest.events_path:
+            logger.info(f"events of all videos, for gblend evaluate --events: {manifest.events_path}")
+        return manifest
+
+    @classmethod
+    def load(cls, path: PathLike, *, videos: PathLike) -> "Manifest":
+        """Read a Parquet file that `save` or ``gblend manifest`` has written."""
+        checked = read_manifest(absolute(path), videos=absolute(videos))
+        table = checked.table
+        for name in checked.columns.column_names:
+            table = table.append_column(name, checked.columns[name])
+        manifest = cls(table, videos=videos)
+        manifest.path = absolute(path)
+        return manifest
+
+    def save(self, out: PathLike) -> None:
+        """Write the Parquet file, and the report beside it."""
+        require_suffix(os.fspath(out), ".parquet", holds="a Parquet table")
+        path = absolute(out)
+        write_manifest(self.table, path)
+        self.path = path
+        if self.report is not None:
+            write_report(self.report, report_path(path))
+        if self._events:
+            self.events_path = f"{path.removesuffix('.parquet')}.events.csv"
+            write_bytes(self.events_path, self._events.encode())
+
+    @property
+    def tasks(self) -> tuple[Task, ...]:
+        """The tasks, each with its kind and its class names. Labels are positions in these."""
+        return decode_tasks(self.table.schema.metadata, what="the manifest")
+
+    def to_arrow(self) -> pa.Table:
+        """Return `table`."""
+        return self.table
+
+    def __len__(self) -> int:
+        return self.table.num_rows
+
+    def __repr__(self) -> str:
+        counts = Counter(self.table["split"].to_pylist())
+        splits = ", ".join(f"{counts[split]} {split}" for split in SPLITS if counts[split])
+        tasks = ", ".join(f"{task.name}: {len(task.classes)} classes" for task in self.tasks)
+        return f"Manifest({len(self)} clips in {self.videos!r}: {splits}; {tasks})"
+
+
+def _as_arrow(table: Any) -> pa.Table:
+    """Convert a DataFrame or another table. Paths become text."""
+    if hasattr(table, "iloc"):  # Of pandas, whose index is no column.
+        table = table.reset_index(drop=not any(table.index.names))
+        for name in table.columns[table.dtypes == "object"]:
+            table[name] = table[name].map(_as_text)
+    try:
+        return pa.table(table)
+    except (TypeError, pa.ArrowException) as error:
+        raise InputError(f"table must be a path, a DataFrame or an Arrow table with typed columns ({error})") from error
+
+
+def _as_text(value: Any) -> Any:
+    return os.fspath(value) if isinstance(value, os.PathLike) else value
+
+
+def _arguments(name: str, options: dict[str, Any]) -> dict[str, Any]:
+    """Sort options into the arguments of a source, some of which are configurations with several of them."""
+    arguments, known = {}, []
+    options = {
+        key: tuple(map(_as_text, v)) if isinstance(v, list | tuple) else _as_text(v) for key, v in options.items()
+    }
+    for key, parameter in inspect.signature(SOURCES[name]).parameters.items():
+        kind = parameter.annotation
+        if key in options:
+            value = options.pop(key)
+            arguments[key] = (value,) if kind == tuple[str, ...] and isinstance(value, str) else value
+        elif hasattr(kind, "__dataclass_fields__"):
+            known += [item.name for item in fields(kind)]
+            arguments[key] = kind(
+                **{item.name: options.pop(item.name) for item in fields(kind) if item.name in options}
+            )
+            require_choices(arguments[key], "")
+            continue
+        elif parameter.default is parameter.empty:
+            raise InputError(f"{name} needs {key}=; `gblend manifest {name} --help` explains it")
+        if get_origin(kind) is Literal and key in arguments:
+            require(arguments[key] in get_args(kind), key, f"one of {get_args(kind)}", repr(arguments[key]))
+        known.append(key)
+    if options:
+        raise InputError(f"{name} has no option {next(iter(options))!r}; it has {', '.join(known)}")
+    return arguments

@@ -1,0 +1,361 @@
+"""`Run`: a trained model with its settings and scores.
+
+Methods that decode media import the decoder when they are called, so that training starts without it.
+"""
+
+import logging
+import os
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import fields, replace
+from typing import TYPE_CHECKING, Any, Literal
+
+import pyarrow as pa
+import torch
+
+from gblend.api.evaluation import Evaluation
+from gblend.api.settings import resolve_compute
+from gblend.cluster.evaluate_run import EvaluationTask, evaluate_split
+from gblend.cluster.train_runs import result_text
+from gblend.config import ComputeConfig, TrainConfig
+from gblend.data.choose_window import Crops, Views
+from gblend.errors import InputError, JobError
+from gblend.inference.clip_classifier import ClipClassifier, load_network
+from gblend.methods import method_of_row
+from gblend.pipelines.decoding.clip_types import DecodeJob, DecodeLimits
+from gblend.report.commands import use_command
+from gblend.results.run_notes import require_useful
+from gblend.runs.finished_runs import FinishedRun, TrainedNetwork, load_trained, read_run
+from gblend.schemas.checks import require, require_one_of
+from gblend.storage.dataset_files import read_dataset_info
+from gblend.storage.documents import to_json, write_json
+from gblend.storage.files import write_bytes
+from gblend.storage.machine_limits import is_on_cluster
+from gblend.storage.paths import PathLike, absolute, require_suffix
+
+if TYPE_CHECKING:
+    from gblend.api.predictions import Detections, Predictions
+    from gblend.inference.event_detection import Detection
+    from gblend.inference.event_evaluation import EventEvaluation
+    from gblend.inference.file_prediction import Prediction
+
+logger = logging.getLogger(__name__)
+
+LIMITS = DecodeLimits()
+
+Files = PathLike | Iterable[Any]
+"""A media file or a folder, or several of them."""
+
+
+class Run:
+    """A finished run, from `fit`, `load_run` or a `Comparison`. It can be passed wherever a path can."""
+
+    def __init__(self, finished: FinishedRun) -> None:
+        self.path = finished.directory
+        """The run directory."""
+        self.method = finished.result.method
+        """Name of its method."""
+        self.seed = finished.result.seed
+        """Its seed."""
+        self._finished = finished
+
+    @property
+    def config(self) -> TrainConfig:
+        """The settings that it was trained with."""
+        stored, known = self._finished.config, {item.name for item in fields(TrainConfig)}
+        # In 0.1.0, `blend.probes` had another name.
+        blend = {name: value for name, value in stored.get("blend", {}).items() if name != "probe_pass"}
+        return TrainConfig(name="").with_settings({**{n: v for n, v in stored.items() if n in known}, "blend": blend})
+
+    @property
+    def scores(self) -> dict[str, float]:
+        """The score by which runs are compared, such as the accuracy, on ``val`` and ``test``."""
+        result = self._finished.result
+        return {split: score.value for split in result.scores if (score := result.primary_score(split)) is not None}
+
+    @property
+    def history(self) -> pa.Table:
+        """A row for every epoch and head: its loss weight, and its losses on training and held-out clips."""
+        return pa.Table.from_pylist(
+            [
+                {
+                    "epoch": record.epoch,
+                    "head": head,
+                    "weight": record.weights.get(head),
+                    "train_loss_nats": record.train[head].loss_nats,
+                    "holdout_loss_nats": score.loss_nats,
+                    "holdout_score": score.value,
+                }
+                for record in self._finished.history
+                for head, score in record.heldout.items()
+            ]
+        )
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the main scores and the cost. ``result.json`` has the scores of every head."""
+        result = self._finished.result
+        scores = {split: score for split in result.scores if (score := result.primary_score(split)) is not None}
+        return {
+            "method": result.method,
+            "seed": result.seed,
+            "predict_by": result.primary,
+            "scores": {split: to_json(score) for split, score in scores.items()},
+            "branch_epochs": result.branch_epochs,
+            "seconds": result.seconds,
+        }
+
+    def evaluate(
+        self,
+        data: PathLike | None = None,
+        *,
+        split: Literal["train", "val", "test"] = "test",
+        views: int = 10,
+        crops: Crops = "centre",
+        missing: Literal["auto", "drop", "zero"] = "auto",
+        without: Sequence[str] = (),
+        out: PathLike | None = None,
+        compute: ComputeConfig | None = None,
+    ) -> Evaluation:
+        """Score every head and predictor on a split, averaged over several windows of each clip.
+
+        Args:
+            data: A dataset with the same features; classes are matched by name. Default: the one it was trained on.
+            split: The split to score.
+            views: Windows per clip, spread evenly in time. 1 is the central window, as in training.
+            crops: Crops per window: ``centre``, or ``three`` along the longer side of the frame.
+            missing: Clips that lack a modality: ``drop`` leaves them out, and ``zero`` scores each head on those that
+                it can predict. ``auto`` does what training did.
+            without: Modalities to hide from the model.
+            out: JSON file to write. Default: in ``evaluation/`` of the run directory.
+            compute: Workers and their resources.
+        """
+        require_suffix(os.fspath(out or ""), ".json", holds="JSON")
+        require_one_of("missing", missing, ("auto", "drop", "zero"))
+        require_useful(self._finished)
+        trained_on = str(self._finished.config.get("data", ""))
+        if not (data or trained_on):
+            raise InputError(f"{self.path} does not say which dataset it was trained on; name one with --data")
+        data, windows = absolute(data or trained_on), Views(windows_in_time=views, crops=crops)
+        without = (without,) if isinstance(without, str) else tuple(without)
+        is_other = not trained_on or data != absolute(trained_on)
+        prefix, hidden = f"{data.rpartition('/')[2]}-" if is_other else "", "".join(f"-without-{m}" for m in without)
+        out = absolute(out) if out else f"{self.path}/evaluation/{prefix}{split}-{windows.name}{hidden}.json"
+        if is_other and (others := [name for name in read_dataset_info(data).splits if name != split]):
+            logger.info(f"{data} has clips in {' and '.join(others)}, too; --split chooses them")
+        task = EvaluationTask(run=self.path, data=data, split=split, views=windows, missing=missing, without=without)
+        scores = evaluate_split(task, resolve_compute(compute, data), storage=out.rpartition("/")[0])
+        write_json(out, to_json(scores))
+        return Evaluation(scores, path=out)
+
+    def predict(self, files: Files, **options: Any) -> "Predictions":
+        """Classify media files, and those in folders. A file that fails is logged, and has an ``error``.
+
+        ``options`` are those of `iter_predictions`. It is a `JobError` if no file can be predicted.
+        """
+        from gblend.api.predictions import Predictions
+
+        return Predictions(_with_logged_errors(self.iter_predictions(files, **options)))
+
+    def iter_predictions(
+        self,
+        files: Files,
+        *,
+        views: int = 10,
+        crops: Crops = "centre",
+        device: Literal["cpu", "cuda"] = "cpu",
+        data: PathLike | None = None,
+        limits: DecodeLimits = LIMITS,
+        raft_weights: PathLike | None = None,
+    ) -> Iterator["Prediction"]:
+        """Yield the prediction for each file as soon as it is there.
+
+        Args:
+            files: Media files or folders, as paths or URLs. An iterator is read one file at a time.
+            views: Windows per file, spread evenly in time.
+            crops: Crops per window: ``centre``, or ``three`` along the longer side of the frame.
+            device: Device of the model.
+            data: The dataset of the run. Only runs of release 0.1.0 may need it.
+            limits: Limits for one file. A file that exceeds one fails.
+            raft_weights: RAFT's weights, for a run on RAFT flow if this machine cannot download them.
+        """
+        from gblend.inference.file_prediction import predict_files
+        from gblend.inference.sources import find_sources
+
+        windows, (sources, total) = Views(windows_in_time=views, crops=crops), find_sources(files)
+        _require_device(device, may_be_remote=False)
+        trained, job = self._load(data, limits, raft_weights)
+        return predict_files(sources, trained, job, total=total, views=windows, device=device)
+
+    def detect_events(self, files: Files, **options: Any) -> "Detections":
+        """Find when the classes happen in videos. A video that fails is logged, and has an ``error``.
+
+        ``options`` are those of `iter_detections`. It is a `JobError` if no video can be predicted.
+        """
+        from gblend.api.predictions import Detections
+
+        return Detections(_with_logged_errors(self.iter_detections(files, **options)))
+
+    def iter_detections(
+        self,
+        files: Files,
+        *,
+        stride_s: float = 1.0,
+        threshold: float | None = None,
+        smooth: int | None = None,
+        min_duration_s: float | None = None,
+        page: PathLike | None = None,
+        device: Literal["cpu", "cuda"] = "cpu",
+        data: PathLike | None = None,
+        limits: DecodeLimits = LIMITS,
+        raft_weights: PathLike | None = None,
+    ) -> Iterator["Detection"]:
+        """Slide a window over each video, and yield its events. On a cluster, videos are predicted in parallel.
+
+        Args:
+            files: Videos or folders, as paths or URLs.
+            stride_s: Distance between two windows.
+            threshold: Smallest probability of an event. The default of this argument and the next two is what
+                `evaluate_events` has chosen on val, or else 0.5, 3 and 0.
+            smooth: Number of windows over which probabilities are averaged.
+            min_duration_s: Shorter events are left out.
+            page: HTML page to write after the last video, with frames, audio and a curve for each class.
+            device: Device of the model.
+            data: As for `iter_predictions`.
+            limits: As for `iter_predictions`.
+            raft_weights: As for `iter_predictions`.
+        """
+        from gblend.inference.curves import window_s
+        from gblend.inference.event_detection import detect_events
+        from gblend.inference.find_events import rules_for
+        from gblend.inference.sources import find_sources
+        from gblend.inference.video_workers import VideoPredictor
+
+        require(0 < stride_s < float("inf"), "stride_s", "a positive number of seconds", stride_s)
+        require_suffix(os.fspath(page or ""), ".html", ".htm", holds="a page")
+        _require_device(device, may_be_remote=True)
+        sources, total = find_sources(files)
+        trained, job = self._load(data, limits, raft_weights)
+        window_s(trained)  # Rejects runs that read whole texts, before any encoder is loaded.
+        rules, text = rules_for(
+            self.path, every_s=stride_s, threshold=threshold, smooth=smooth, shortest_s=min_duration_s
+        )
+        logger.info(text)
+        predictor = VideoPredictor(trained=trained, job=job, every_s=stride_s, device=device)
+        return detect_events(sources, predictor, total=total, rules=rules, page=absolute(page) if page else "")
+
+    def evaluate_events(
+        self,
+        annotations: PathLike,
+        *,
+        videos: PathLike,
+        split: str = "test",
+        stride_s: float = 1.0,
+        threshold: float | None = None,
+        smooth: int | None = None,
+        min_duration_s: float | None = None,
+        bad_rows: Literal["refuse", "report"] = "refuse",
+        device: Literal["cpu", "cuda"] = "cpu",
+        out: PathLike | None = None,
+    ) -> "EventEvaluation":
+        """Detect events in the annotated videos of a split, and score them by average precision.
+
+        Without ``threshold``, ``smooth`` and ``min_duration_s`` (`iter_detections`), all three are chosen on the videos
+        of val, and stored with the run.
+
+        Args:
+            annotations: `Manifest.events_path`, or any other file that ``gblend manifest events`` reads.
+            videos: Root directory of the videos.
+            split: The split to score.
+            stride_s: Distance between two windows.
+            threshold: Smallest probability of an event.
+            smooth: Number of windows over which probabilities are averaged.
+            min_duration_s: Shorter events are left out.
+            bad_rows: Reject annotations with unusable events, or leave these events and their time out.
+            device: Device of the model.
+            out: JSON file to write. Default: in ``evaluation/`` of the run directory.
+        """
+        from gblend.inference.event_evaluation import evaluate_events
+
+        require_suffix(os.fspath(out or ""), ".json", holds="JSON")
+        require_useful(self._finished)
+        return evaluate_events(
+            run=self.path,
+            annotations=os.fspath(annotations),
+            videos=os.fspath(videos),
+            bad_rows=bad_rows,
+            split=split,
+            stride_s=stride_s,
+            threshold=threshold,
+            smooth=smooth,
+            min_duration_s=min_duration_s,
+            device=device,
+            out=absolute(out) if out else "",
+        )
+
+    def load_model(self) -> ClipClassifier:
+        """Return the model with its preprocessing as a ``torch.nn.Module`` in eval mode."""
+        return load_network(self.path)
+
+    def export_onnx(self, out: PathLike) -> dict[str, Any]:
+        """Write `load_model` as an ONNX file, and return the description of its inputs and outputs.
+
+        It needs the extra ``onnx``.
+        """
+        from gblend.inference.onnx_export import describe, export_onnx
+
+        model = self.load_model()
+        description = describe(model)
+        write_bytes(absolute(out), export_onnx(model))
+        return description
+
+    def use_command(self, *, directory: PathLike | None = None, data: PathLike | None = None) -> str:
+        """Return a command that tries the model, with these spellings of the paths. Empty for an ensemble."""
+        if method_of_row(self.method).is_ensemble:
+            return ""
+        data = os.fspath(data or self._finished.config.get("data", "data"))
+        return use_command(self._finished, directory=os.fspath(directory or self.path), data=data)
+
+    def _load(
+        self, data: PathLike | None, limits: DecodeLimits, raft_weights: PathLike | None
+    ) -> tuple[TrainedNetwork, DecodeJob]:
+        """Return the model, and how to decode files for it."""
+        from gblend.inference.file_prediction import decode_job
+
+        trained = load_trained(self.path, info=read_dataset_info(absolute(data)) if data else None)
+        if data and not trained.inputs.encoders:
+            trained = replace(trained, inputs=trained.inputs.with_encoders(absolute(data)))
+        require_useful(self._finished)
+        return trained, decode_job(
+            trained, limits=limits, raft_weights=os.fspath(raft_weights) if raft_weights else None
+        )
+
+    def __fspath__(self) -> str:
+        return self.path
+
+    def __repr__(self) -> str:
+        return f"Run({self.path!r}, {result_text(self._finished.result)})"
+
+
+def load_run(path: PathLike) -> Run:
+    """Open a finished run.
+
+    Using it imports the custom code that it names, such as a method, a fusion or an extractor. So use only runs that
+    you trust.
+    """
+    return Run(read_run(absolute(path)))
+
+
+def _require_device(device: str, *, may_be_remote: bool) -> None:
+    require_one_of("device", device, ("cpu", "cuda"))
+    if device == "cuda" and not (torch.cuda.is_available() or (may_be_remote and is_on_cluster())):
+        raise InputError("device cuda: there is no such GPU here; leave --device out")
+
+
+def _with_logged_errors(results: Iterable[Any]) -> list[Any]:
+    """Return the results of all files. Those that failed are logged, and at least one must have succeeded."""
+    listed = list(results)
+    errors = [f"{result.file}: {result.error}" for result in listed if result.error is not None]
+    if errors and len(errors) == len(listed):
+        raise JobError(f"none of the {len(errors)} files could be predicted; {errors[0]}")
+    for error in errors:
+        logger.warning(error)
+    return listed

@@ -1,0 +1,93 @@
+"""The settings that runs really train with: a recipe, the size of the dataset, a schedule, and the user's changes.
+
+Each of these replaces the ones before it. Work that has started keeps the settings that it started with.
+"""
+
+import logging
+import os
+from dataclasses import replace
+from typing import Any
+
+from gblend.config import BlendConfig, ComputeConfig, TrainConfig
+from gblend.config.settings import flatten_settings, settings_to_repeat
+from gblend.config.train_config import Auto
+from gblend.errors import InputError
+from gblend.recipes import features, for_dataset, recipe_of
+from gblend.runs.run_files import HOLDOUT_LIMIT
+from gblend.schedule import last_estimate, late_changes
+from gblend.schemas.run import CONFIG_FILE
+from gblend.search.trial_config import TrialConfig, read_schedule
+from gblend.search.trial_files import SEARCH_FILE
+from gblend.storage.dataset_files import read_dataset_info
+from gblend.storage.documents import read_object
+from gblend.storage.files import exists, is_local, list_directory
+from gblend.storage.paths import PathLike, absolute
+
+logger = logging.getLogger(__name__)
+
+Schedule = PathLike | TrialConfig
+"""``best.json`` of a search, or its contents."""
+
+
+def load_schedule(schedule: Schedule | None) -> TrialConfig | None:
+    """Read a schedule, if it is a file."""
+    if isinstance(schedule, TrialConfig):
+        return schedule
+    return read_schedule(os.fspath(schedule)) if schedule else None
+
+
+def resolve_config(config: TrainConfig, *, data: str, out: str, schedule: TrialConfig | None = None) -> TrainConfig:
+    """Return the settings for the work in ``out`` on a dataset."""
+    if schedule is not None:
+        recipe = recipe_of(config)
+        config = schedule.config(recipe).with_settings(settings_to_repeat(recipe, config))
+    info, started = read_dataset_info(data), _started_settings(out)
+    clips = sum(shard.clips for shard in info.shards)
+    if isinstance(config.batch_size, Auto) and "batch_size" in started:
+        config = replace(config, batch_size=started["batch_size"])
+    config = for_dataset(config, clips=clips)
+    if config.name == features().name and not config.modalities:
+        if not info.columns:
+            raise InputError(
+                f"the recipe features needs feature vectors, which {data} lacks; add some with `gblend embed`"
+            )
+        config = replace(config, modalities=tuple(sorted(info.columns)))
+    # Earlier releases had no limit on V. One that the user has chosen stays, so that the run directories reject it.
+    is_limited = config.blend.holdout_max_clips == BlendConfig().holdout_max_clips and config.blend.holdout_limit(clips)
+    if is_limited and started and not started.get(f"blend.{HOLDOUT_LIMIT}"):
+        config = replace(config, blend=replace(config.blend, holdout_max_clips=0))
+    return config
+
+
+def _started_settings(out: str) -> dict[str, Any]:
+    """Return the settings, by dotted name, of the run, comparison or search that has started in a directory, if any."""
+    base = out.rstrip("/")
+    folders = (f"{base}/runs", f"{base}/probes")  # A run begins with those that it builds on.
+    runs = (f"{folder}/{name}/{CONFIG_FILE}" for folder in folders for name in list_directory(folder))
+    started = next(filter(exists, (f"{base}/{CONFIG_FILE}", f"{base}/{SEARCH_FILE}", *runs)), None)
+    return {} if started is None else flatten_settings(read_object(started))
+
+
+def resolve_compute(compute: ComputeConfig | None, data: str) -> ComputeConfig:
+    """Make the cache directory absolute, and tell the user if cache flags have no effect because the data are local."""
+    compute = compute or ComputeConfig()
+    flags = [] if compute.cache_dir is None else [f"--cache-dir {compute.cache_dir}"]
+    if compute.cache_gib != ComputeConfig().cache_gib:
+        flags.append(f"--cache-gib {compute.cache_gib:g}")
+    if flags and is_local(data):
+        unused = f"{' and '.join(flags)} {'is' if len(flags) == 1 else 'are'} not used"
+        logger.info(f"{unused}: {data} is a path, which is read in place")
+    return compute if compute.cache_dir is None else replace(compute, cache_dir=absolute(compute.cache_dir))
+
+
+def warn_of_late_changes(config: TrainConfig, schedule: TrialConfig | None) -> None:
+    """Warn if the user changes a rule of the loss weights after they are estimated for the last time.
+
+    What a search has written into a schedule needs no warning.
+    """
+    scheduled = () if schedule is None else schedule.settings.get("later", ())
+    last = last_estimate(config)
+    for change in late_changes(config):
+        if str(change) not in scheduled:
+            why = f"last estimated after epoch {last}" if last else "estimated once, at the start"
+            logger.warning(f"note: --later {str(change)!r} changes nothing, because loss weights are {why}")

@@ -1,0 +1,199 @@
+"""`fit` trains one model, and `compare` several methods with several seeds."""
+
+import logging
+import os
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+
+from gblend.api.comparison import Comparison
+from gblend.api.run import Run
+from gblend.api.settings import Schedule, load_schedule, resolve_compute, resolve_config, warn_of_late_changes
+from gblend.cluster.train_runs import result_text, train_plans
+from gblend.config import ComputeConfig, TrainConfig
+from gblend.data.annotations import read_folds, with_annotations
+from gblend.data.clip_index import resolve_modalities
+from gblend.errors import InputError, JobError
+from gblend.methods import MethodLike, Online, method_name
+from gblend.methods.planning import asks_for_online, default_method, default_methods, repeated_methods
+from gblend.recipes import RECIPES, Recipe, load_recipe, recipe_of
+from gblend.report.commands import next_commands
+from gblend.report.comparison_report import report_on
+from gblend.results.comparison import compare_runs
+from gblend.results.run_notes import divergence, has_diverged, require_useful
+from gblend.results.text_format import join_words
+from gblend.runs.finished_runs import keep_choices, read_run, run_names
+from gblend.runs.plan import Plan, make_plan
+from gblend.runs.run_files import join_refusals
+from gblend.schemas.run import CONFIG_FILE, REPORT_FILE
+from gblend.search.trial_config import TrialConfig
+from gblend.storage.dataset_files import read_dataset_info
+from gblend.storage.documents import read_json
+from gblend.storage.files import exists
+from gblend.storage.paths import PathLike, absolute
+
+logger = logging.getLogger(__name__)
+
+SEEDS = (0, 1, 2)
+
+
+def fit(
+    data: PathLike,
+    config: Recipe,
+    *,
+    out: PathLike,
+    method: MethodLike | None = None,
+    seed: int = 0,
+    schedule: Schedule | None = None,
+    compute: ComputeConfig | None = None,
+) -> Run:
+    """Train one model and write its run directory. The same call resumes a stopped run, and reads a finished one.
+
+    Args:
+        data: A `Dataset`, or its directory.
+        config: A recipe, such as ``gblend.recipes.small_cpu()`` or its name.
+        out: Run directory. Runs that the method builds on go to ``probes/`` in it. All nodes must share this storage.
+        method: A name, such as ``"offline"``, or a custom `Method`. Default: the method of the schedule, or of the run
+            that has started in ``out``, or the one that does best on average.
+        seed: Seed of the initialization, batches, windows and dropout.
+        schedule: ``best.json`` of a search. It replaces the settings in which ``config`` equals its recipe.
+        compute: Workers and their resources. Default: one process on the CPU.
+    """
+    data, out, schedule = absolute(data), absolute(out), load_schedule(schedule)
+    compute = resolve_compute(compute, data)
+    config = resolve_config(load_recipe(config), data=data, out=out, schedule=schedule)
+    name = method_name(method) if method else _default_method(data, out, config, schedule)
+    plan = make_plan(
+        data,
+        config,
+        [name],
+        [seed],
+        compute=compute,
+        directory_of=lambda run: out if run.method == name else f"{out}/probes/{run.name}",
+    )
+    if not exists(f"{out}/{CONFIG_FILE}"):
+        warn_of_late_changes(config, schedule)
+    train_plans([plan], compute, storage=out)
+    finished = read_run(out, config.predict_by, config.measure_by)
+    if not plan.pending:  # Otherwise the workers have logged it.
+        keep_choices(finished, config.measure_by)
+        logger.info(result_text(finished.result))
+    comparison = compare_runs([finished])
+    report_on(comparison, out=f"{out}/{REPORT_FILE}", title=f"{name} on {data}", data=data, next_steps=[])
+    require_useful(finished)
+    for note in comparison.notes:
+        if not plan.pending or note not in plan.notes:
+            logger.info(note)
+    return Run(finished)
+
+
+def _default_method(data: str, out: str, config: TrainConfig, schedule: TrialConfig | None) -> str:
+    if schedule is not None:
+        return schedule.method
+    stored = read_json(f"{out}/{CONFIG_FILE}") if exists(f"{out}/{CONFIG_FILE}") else None
+    if isinstance(stored, dict) and "method" in stored:
+        return str(stored["method"])
+    return default_method(resolve_modalities(read_dataset_info(data), config.modalities), config, _usual(config))
+
+
+def _usual(config: TrainConfig) -> TrainConfig:
+    """Return the settings against which a change counts as the user's wish for estimated weights."""
+    return recipe_of(config) if config.name in RECIPES else TrainConfig(name=config.name)
+
+
+def compare(
+    data: PathLike,
+    config: Recipe,
+    *,
+    out: PathLike,
+    methods: Sequence[MethodLike] = (),
+    seeds: Sequence[int] = SEEDS,
+    folds: str = "",
+    schedule: Schedule | None = None,
+    compute: ComputeConfig | None = None,
+) -> Comparison:
+    """Train every method with every seed, and compare them. The same call keeps finished runs and resumes the others.
+
+    Args:
+        data: A `Dataset`, or its directory.
+        config: A recipe, such as ``gblend.recipes.small_cpu()`` or its name.
+        out: Comparison directory, for ``report.html``, ``table.json`` and ``runs/``. All nodes must share this storage.
+        methods: Names, such as ``"offline"``, and custom methods. Runs that they build on are added. Default: the
+            unimodal methods, the usual baselines and offline Gradient-Blending, and the method of the schedule.
+        seeds: Each method is trained once with each seed.
+        folds: Column of the dataset with folds, for cross-validation instead of seeds. Each fold is the test split
+            once; the next fold is val, and the others train.
+        schedule: ``best.json`` of a search. It replaces the settings in which ``config`` equals its recipe.
+        compute: Workers and their resources. Default: one process on the CPU for each run, on all cores.
+    """
+    # The commands to continue with have the paths as the user gave them.
+    as_given = {"data": os.fspath(data), "out": f"{os.fspath(out).rstrip('/')}/best"}
+    commands = partial(next_commands, **as_given, compute=compute or ComputeConfig())
+    data, out, schedule, seeds = absolute(data), absolute(out), load_schedule(schedule), tuple(map(int, seeds))
+    compute = resolve_compute(compute, data)
+    config = resolve_config(load_recipe(config), data=data, out=out, schedule=schedule)
+    names = _choose_methods([methods] if isinstance(methods, str) else methods, data, out, config, schedule)
+    plan_fold = partial(
+        make_plan, data, methods=names, compute=compute, directory_of=lambda run: f"{out}/runs/{run.name}"
+    )
+    each_fold = _fold_configs(data, config, folds, seeds) if folds else [(config, seeds)]
+    plans = join_refusals(partial(plan_fold, of_fold, seeds=its_seeds) for of_fold, its_seeds in each_fold)
+    if not all(plan.splits for plan in plans):
+        raise InputError(f"no clip of val or test in {data} has a label to compare by; `gblend train` needs none")
+    if not run_names(out):
+        warn_of_late_changes(config, schedule)
+    logger.info(f"comparing {_planned(plans, names, seeds=seeds, folds=folds)}")
+    train_plans(plans, compute, storage=out)
+    runs = [read_run(run.directory, config.predict_by, config.measure_by) for plan in plans for run in plan.runs]
+    comparison = Comparison(compare_runs(runs), path=out, data=data, commands=commands)
+    comparison.save(out)
+    trained = [run for run in runs if run.history]
+    if trained and all(map(has_diverged, trained)):
+        raise JobError(f"no network is of any use: {divergence(trained[0])}")
+    return comparison
+
+
+def _choose_methods(
+    methods: Sequence[MethodLike], data: str, out: str, config: TrainConfig, schedule: TrialConfig | None
+) -> tuple[str, ...]:
+    """Return the names of the methods to compare."""
+    modalities = resolve_modalities(read_dataset_info(data), config.modalities)
+    names = [*map(method_name, methods)] or [*default_methods(modalities), *([schedule.method] if schedule else [])]
+    if not methods and len(modalities) > 1:
+        # In 0.1.0, it was one of the default methods. A custom recipe may have super-epochs of any length.
+        has_started = any(name.startswith(f"{Online().name}-") for name in run_names(out))
+        if has_started or asks_for_online(config, _usual(config), names, lengths=config.name in RECIPES):
+            names.append(Online().name)
+    repeated = repeated_methods(names, modalities, config)
+    for name, reason in repeated.items():
+        logger.info(f"{name} is left out: {reason}")
+    return tuple(name for name in dict.fromkeys(names) if name not in repeated)
+
+
+def _fold_configs(
+    data: str, config: TrainConfig, column: str, seeds: tuple[int, ...]
+) -> list[tuple[TrainConfig, tuple[int, ...]]]:
+    """Return the settings and the seed of every fold, and log how many clips the folds have."""
+    if seeds != SEEDS or config.fold:
+        other = "--fold" if config.fold else "--seeds"
+        raise InputError(f"--folds trains once on every fold, with a seed for each; leave {other} out")
+    info = read_dataset_info(data)
+    folds = read_folds(data, with_annotations(data, info, config.annotations_file or info.annotations), column)
+    logger.info(f"clips by {column}: {', '.join(f'{name} {count}' for name, count in folds.clips.items())}")
+    if folds.left_out:
+        logger.info(f"clips without {column}, which are left out: {folds.left_out}")
+    if folds.divided:
+        logger.info(
+            f"warning: groups with clips in several folds: {len(folds.divided)}, such as {folds.divided[0]}; their "
+            "test clips are not unseen data"
+        )
+    return [(replace(config, fold=f"{column}={name}"), (seed,)) for seed, name in enumerate(folds.clips)]
+
+
+def _planned(plans: Sequence[Plan], chosen: Sequence[str], *, seeds: Sequence[int], folds: str) -> str:
+    runs = [run.spec for plan in plans for run in plan.runs]
+    repeated = f"on {len(plans)} folds of {folds}" if folds else f"with seeds {', '.join(map(str, seeds))}"
+    added = list(dict.fromkeys(run.method for run in runs if run.method not in chosen))
+    needed = f", and {join_words(added)}, which they build on" if added else ""
+    finished = len(runs) - sum(plan.pending for plan in plans)
+    return f"{', '.join(chosen)} {repeated}{needed}: {len(runs)} runs, {finished} of them finished"

@@ -1,0 +1,131 @@
+"""Connect a job to a Ray cluster: the one in ``RAY_ADDRESS``, or a private one that ends with the job.
+
+A plain ``ray.init()`` would join any cluster on the machine, write an authentication token into the home directory,
+send requests to cloud metadata addresses, and print much. So its defaults are set here.
+"""
+
+import json
+import logging
+import os
+import site
+import sys
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import gblend
+from gblend.errors import ClusterError
+from gblend.global_state import environment_variables, log_levels
+from gblend.storage.machine_limits import CLUSTER_CONFIG_FILE
+from gblend.storage.scratch import Scratch, make_scratch
+
+JOB_CONFIG = "RAY_JOB_CONFIG_JSON_ENV_VAR"
+"""Environment variable with the settings of a submitted job, as JSON."""
+
+ACCELERATOR_OVERRIDE = "RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO"
+"""Without a value for this variable, Ray warns at its start."""
+
+SCRATCH_PREFIX = "gb-"
+"""Prefix of the directories of private clusters."""
+
+CHECKOUT = Path(gblend.__file__ or "").resolve().parents[1]
+"""The directory that holds ``gblend/``. For an installed gblend, this is ``site-packages``."""
+
+
+@contextmanager
+def connect(*, num_cpus: int | None = None) -> Iterator[None]:
+    """Connect to a cluster for the time of a ``with`` block, unless this process is connected already.
+
+    ``num_cpus`` limits a private cluster. Every process of the job computes with one thread, because Ray assigns the
+    cores.
+    """
+    import ray  # Only here, because it takes a second, and few jobs on a single machine need it.
+
+    if ray.is_initialized():
+        yield
+        return
+    # Ray Data would warn that its progress bars are off.
+    levels = dict.fromkeys(("ray.data", "ray.train", "ray.tune"), logging.WARNING)
+    variables = {ACCELERATOR_OVERRIDE: os.environ.get(ACCELERATOR_OVERRIDE, "0")}
+    if not os.environ.get("RAY_ADDRESS"):
+        variables["RAY_AUTH_MODE"] = "disabled"  # Ray versions differ in whether a local cluster wants a token.
+    with environment_variables(variables), log_levels({**levels, "ray.data._internal.progress": logging.ERROR}):
+        scratch = _start(num_cpus)
+        try:
+            yield
+        finally:
+            ray.shutdown()
+            if scratch is not None:
+                scratch.remove()
+
+
+def _start(num_cpus: int | None) -> Scratch | None:
+    """Join the cluster, or start a private one and return its directory."""
+    import ray
+
+    address = os.environ.get("RAY_ADDRESS")
+    environment = {"OMP_NUM_THREADS": "1"}
+    quiet: dict[str, Any] = {"logging_level": logging.WARNING, "log_to_driver": False}
+    if address:
+        if _sets_threads():
+            environment.clear()  # Ray refuses variables that the submitted job sets too.
+        with _connection_errors(f"cannot join the Ray cluster at {address} (from RAY_ADDRESS)"):
+            ray.init(address=address, runtime_env={"env_vars": environment}, **quiet)
+        scratch = None
+    else:
+        environment["PYTHONPATH"] = os.pathsep.join(_import_paths())
+        # Ray puts sockets below this directory, and a socket path may have 107 bytes.
+        scratch = make_scratch(SCRATCH_PREFIX, root="/tmp" if os.path.isdir("/tmp") else tempfile.gettempdir())
+        environment |= offline_head_environment(scratch.path)
+        # Workers need the user's credentials and cached models.
+        of_workers = {"HOME": os.path.expanduser("~")}
+        with _connection_errors("cannot start a private Ray cluster"), environment_variables(environment):
+            ray.init(
+                address="local",
+                include_dashboard=False,
+                num_cpus=num_cpus,
+                runtime_env={"env_vars": of_workers},
+                _temp_dir=scratch.path,
+                # Without a dashboard nobody reads metrics, and their thread has crashed a driver of Ray 2.60.
+                _system_config={"enable_metrics_collection": False},
+                **quiet,
+            )
+    return scratch
+
+
+def _import_paths() -> list[str]:
+    """Return where this process finds gblend and the user's modules. Those of a cluster start in other directories."""
+    installed = tuple(os.path.join(os.path.abspath(prefix), "lib") for prefix in (sys.prefix, sys.base_prefix))
+    paths = [*os.environ.get("PYTHONPATH", "").split(os.pathsep), *map(os.path.abspath, sys.path), str(CHECKOUT)]
+    return [path for path in dict.fromkeys(paths) if os.path.isdir(path) and not path.startswith(installed)]
+
+
+def offline_head_environment(directory: str | os.PathLike[str]) -> dict[str, str]:
+    """Return environment variables with which a Ray head sends nothing to other hosts. Its home is in ``directory``.
+
+    Even with usage statistics off, the head of Ray 2.60 asks the metadata addresses of three clouds where it runs,
+    unless its home directory has the configuration file of a cluster. An empty one is enough.
+    """
+    home = Path(directory, "home")
+    home.mkdir()
+    (home / CLUSTER_CONFIG_FILE).write_text("{}")
+    # Python looks for the packages of `pip install --user` in the home directory.
+    return {"HOME": str(home), "PYTHONUSERBASE": site.getuserbase(), "RAY_USAGE_STATS_ENABLED": "0"}
+
+
+def _sets_threads() -> bool:
+    """Tell whether the environment or the submitted job sets the number of threads."""
+    submitted = json.loads(os.environ.get(JOB_CONFIG) or "{}")
+    variables = (submitted.get("runtime_env") or {}).get("env_vars") or {}
+    return "OMP_NUM_THREADS" in os.environ or "OMP_NUM_THREADS" in variables
+
+
+@contextmanager
+def _connection_errors(what: str) -> Iterator[None]:
+    """Raise any error while connecting as a `ClusterError`, which a job shows as one line."""
+    try:
+        yield
+    except Exception as error:  # Ray raises a plain ``Exception`` if a node does not start in time.
+        raise ClusterError(f"{what}: {error}") from error

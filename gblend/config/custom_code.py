@@ -1,0 +1,131 @@
+"""Custom code by name: ``module:name``, or ``module:Class(field=value)`` with Python literals as values.
+
+Settings, datasets and runs store such a name, and every process that needs the code imports it. No code is pickled, so
+a run can be resumed and loaded by any later process that has the module.
+"""
+
+import ast
+import importlib
+import inspect
+import sys
+from collections.abc import Callable
+from dataclasses import MISSING, fields, is_dataclass
+from typing import Any, TypeVar
+
+from gblend.errors import InputError
+
+Base = TypeVar("Base")
+
+MOVE_TO_MODULE = "define it at the top level of a module, such as my_lab.py (in a notebook: %%writefile my_lab.py)"
+
+
+def name_of(code: object, *, setting: str) -> str:
+    """Return the name of a function, a class or an instance. A name stays as it is. ``setting`` is for errors.
+
+    >>> from gblend.config import OptimConfig
+    >>> name_of(OptimConfig(milestones=(2, 3), schedule="step"), setting="example")
+    "gblend.config.train_config:OptimConfig(schedule='step',milestones=(2,3))"
+    """
+    if isinstance(code, str):
+        return code
+    if inspect.isclass(code) or inspect.isfunction(code):
+        if not code.__qualname__.isidentifier():
+            raise InputError(f"{setting}: workers cannot import {code.__qualname__}; {MOVE_TO_MODULE}")
+        return f"{code.__module__}:{code.__qualname__}"
+    name = name_of(type(code), setting=setting)
+    if is_dataclass(code):
+        arguments = [
+            f"{item.name}={_literal(getattr(code, item.name), f'{setting} {name}: {item.name}')}"
+            for item in fields(code)
+            if item.init and (item.default is MISSING or getattr(code, item.name) != item.default)
+        ]
+        return f"{name}({','.join(arguments)})" if arguments else name
+    if not getattr(code, "__dict__", None):
+        return name
+    module = type(code).__module__
+    variable = next((key for key, value in vars(sys.modules[module]).items() if value is code), None)
+    if variable is None:
+        raise InputError(
+            f"{setting}: workers cannot recreate this instance of {name}; make the class a dataclass, whose fields "
+            "become part of the name, or pass the class itself"
+        )
+    return f"{module}:{variable}"
+
+
+def _literal(value: Any, setting: str) -> str:
+    """Format a value as a Python literal. It has no spaces outside of strings, so a command line needs few quotes."""
+    if isinstance(value, tuple | list):
+        items = ",".join(_literal(item, setting) for item in value)
+        return f"[{items}]" if isinstance(value, list) else f"({items}{',' * (len(value) == 1)})"
+    value = value.item() if hasattr(value, "item") and getattr(value, "ndim", None) == 0 else value  # Of NumPy.
+    try:
+        ast.literal_eval(repr(value))
+    except (ValueError, SyntaxError):
+        raise InputError(
+            f"{setting} must be a number, text, a boolean, None or a tuple of them, got {value!r}"
+        ) from None
+    return repr(value)
+
+
+def require_importable(name: str, *, setting: str) -> None:
+    """Raise `InputError` if other processes cannot import the code, because a script or a notebook defines it."""
+    module_name, _, attribute = name.partition(":")
+    module = sys.modules.get(module_name)
+    if module_name == "__main__" or (module is not None and getattr(module, "__spec__", None) is None):
+        raise InputError(
+            f"{setting}: workers cannot import {attribute} from the running script or notebook; {MOVE_TO_MODULE}"
+        )
+
+
+def import_object(setting: str, name: str) -> Any:
+    """Import what ``module:name`` names. ``setting`` is for errors."""
+    module_name, _, attribute = name.partition(":")
+    if not (all(part.isidentifier() for part in module_name.split(".")) and attribute.isidentifier()):
+        raise InputError(f"{setting} must be module:name, such as my_lab:make, got {name!r}")
+    try:
+        module = importlib.import_module(module_name)
+    except ImportError as error:
+        raise InputError(
+            f"{setting}: {module_name} cannot be imported ({error}); it must be installed, or lie in the current "
+            "directory, which a cluster gets with `ray job submit --working-dir .`"
+        ) from error
+    value = getattr(module, attribute, None)
+    if value is None:
+        raise InputError(f"{setting}: module {module_name} has no {attribute}")
+    return value
+
+
+def import_callable(setting: str, name: str, *, purpose: str) -> Callable[..., Any]:
+    """Import a function or a class. ``purpose`` names the arguments that it must take, for errors.
+
+    >>> import_callable("loss.callable", "math:sqrt", purpose="a number")(4.0)
+    2.0
+    """
+    function = import_object(setting, name)
+    if not callable(function):
+        raise InputError(
+            f"{setting}: {name.partition(':')[2]} must be callable with {purpose}, is {type(function).__name__}"
+        )
+    return function
+
+
+def import_instance(setting: str, name: str, base: type[Base]) -> Base:
+    """Import an instance of ``base``, or a subclass, which is then instantiated. Nothing else is ever called."""
+    path, parenthesis, arguments = name.partition("(")
+    value = import_object(setting, path)
+    if isinstance(value, base) and not parenthesis:
+        return value
+    if not (inspect.isclass(value) and issubclass(value, base)):
+        raise InputError(f"{setting}: {path} must be a subclass of gblend.{base.__name__}")
+    try:
+        return value(**_keywords(arguments) if parenthesis else {})
+    except (SyntaxError, TypeError, ValueError) as error:
+        raise InputError(f"{setting}: cannot create {name}: {error}; the form is module:Class(field=0.5)") from error
+
+
+def _keywords(arguments: str) -> dict[str, Any]:
+    """Parse keyword arguments with literal values, up to and including the closing parenthesis."""
+    call = ast.parse(f"create({arguments}", mode="eval").body
+    if not isinstance(call, ast.Call) or not isinstance(call.func, ast.Name) or call.args:
+        raise ValueError("its arguments need names")
+    return {str(keyword.arg): ast.literal_eval(keyword.value) for keyword in call.keywords}

@@ -1,0 +1,78 @@
+"""`Extractor`: custom code that computes a modality from the stored clips."""
+
+from abc import ABC, abstractmethod
+from hashlib import sha256
+from typing import Any, ClassVar
+
+import numpy as np
+import torch
+
+from gblend.config.code_checksum import checksum_of_code
+from gblend.config.custom_code import import_instance, import_object, require_importable
+from gblend.data.decoded_clip import Clip
+from gblend.errors import InputError
+from gblend.schemas.checks import require_one_of
+from gblend.schemas.features import STORED_MODALITIES, StoredModality
+
+LIBRARIES = ("timm", "torchvision", "transformers", "torchaudio")
+"""Prefixes of the names of pre-trained encoders."""
+
+
+class Extractor(ABC):
+    """Computes a tensor from one stored modality of a clip. `Dataset.extract` stores the tensors as a new modality.
+
+    A run on that modality calls the extractor again for the files that it predicts. Hyperparameters are the fields of a
+    dataclass. They and the code identify the modality, so a change of either is noticed.
+    """
+
+    reads: ClassVar[StoredModality]
+    """The modality that it needs: ``rgb``, ``flow``, ``logmel`` or ``waveform``. Clips without it are skipped."""
+
+    def setup(self, device: torch.device) -> None:  # noqa: B027 - Most extractors need none.
+        """Load models. Every process calls this once, before its first clip."""
+
+    @abstractmethod
+    def __call__(self, clip: Clip) -> Any:
+        """Return an array or a tensor: (channels), or (time, channels) with any length. None: the clip lacks it."""
+
+
+def is_extractor(name: str) -> bool:
+    """Return whether the name of an encoder is that of an `Extractor`. Custom code is imported."""
+    library, _, attribute = name.partition(":")
+    if library in LIBRARIES or not attribute:
+        return False
+    value = import_object("encoder", name.partition("(")[0])
+    return isinstance(value, Extractor) or (isinstance(value, type) and issubclass(value, Extractor))
+
+
+def import_extractor(name: str) -> Extractor:
+    """Import an extractor by its name, ``module:Class``."""
+    require_importable(name, setting="extractor")
+    extractor = import_instance("extractor", name, Extractor)
+    require_one_of(f"extractor {name}: reads", getattr(extractor, "reads", None), STORED_MODALITIES)
+    return extractor
+
+
+def checksum_of_extractor(name: str) -> str:
+    """Return the SHA-256 of the code of an imported extractor, and of its arguments."""
+    return sha256(f"{checksum_of_code(name)}{name.partition(':')[2]}".encode()).hexdigest()
+
+
+def extract(extractor: Extractor, clip: Clip, *, name: str) -> np.ndarray | None:
+    """Call an extractor, and check its result. ``name`` is for errors."""
+    if getattr(clip, extractor.reads) is None:
+        return None
+    with torch.no_grad():
+        values = extractor(clip)
+    if values is None:
+        return None
+    try:
+        array = np.array(values.float().cpu().numpy() if isinstance(values, torch.Tensor) else values, np.float32)
+    except (TypeError, ValueError):
+        raise InputError(f"extractor {name} must return an array of numbers, got {type(values).__name__}") from None
+    if array.ndim == 0 or array.size == 0 or not np.isfinite(array).all():
+        raise InputError(
+            f"extractor {name} must return finite numbers of the shape (channels) or (time, channels), or None; got "
+            f"{np.count_nonzero(np.isfinite(array))} finite ones in the shape {array.shape}"
+        )
+    return array

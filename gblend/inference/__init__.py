@@ -1,0 +1,17 @@
+"""Inference with a finished run: classify media files, detect events in videos, or use the model in other programs.
+
+sources.py            the files that the user names, also in folders
+file_prediction.py    decodes a file, and has clip_prediction.py predict it by every head and predictor
+prediction_files.py   predictions as JSON lines, CSV and text
+clip_classifier.py    the model with its preprocessing, as a ``torch.nn.Module``; onnx_export.py writes it
+
+Temporal event detection:
+
+event_detection.py    from files to events, with video_workers.py for several videos at once
+video_parts.py        decodes a video part by part, in one pass, and cuts a window for every step
+curves.py             a probability per class and step
+find_events.py        curves to events (`gblend.schemas.task`)
+event_files.py        events as tables, subtitles and labels; event_writer.py chooses the files
+timeline_page.py      events beside the frames and the audio of their video
+event_evaluation.py   detected events against annotated ones
+"""

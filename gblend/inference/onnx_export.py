@@ -1,0 +1,136 @@
+"""A trained network as an ONNX file, for programs without PyTorch.
+
+The graph is that of `gblend.inference.clip_classifier.ClipClassifier`, preprocessing included. Its inputs are the
+modalities and one mask for each, and its outputs are the probabilities by head and by predictor. The metadata of the
+file are JSON texts that describe them.
+"""
+
+import json
+import warnings
+from collections.abc import Sequence
+from dataclasses import asdict
+from typing import Any
+
+import torch
+import torch.nn.functional as F
+from torch import Tensor
+from torch.overrides import TorchFunctionMode
+
+from gblend.data.torch_dataset import single_or_dict
+from gblend.errors import InputError
+from gblend.inference.clip_classifier import ClipClassifier
+
+OUTPUT_PREFIX = "probabilities/"
+"""Prefix of the outputs' names, because a head has the name of the modality that it reads."""
+
+MASK_PREFIX = "has_"
+"""Prefix of the masks' names."""
+
+AXES = {
+    "rgb": "(batch, time, 3, height, width), uint8, red, green and blue from 0 to 255",
+    "flow": "(batch, time, 2, height, width), float32, horizontal and vertical displacement in pixels of this frame",
+    "logmel": "(batch, time, mel), float32, natural logarithm by the recipe in 'features'",
+    "waveform": "(batch, sample), float32, mono audio from -1 to 1 at the rate in 'features'",
+}
+"""Description of each built-in modality."""
+
+
+def export_onnx(network: ClipClassifier) -> bytes:
+    """Return the contents of an ONNX file that takes batches of any size."""
+    try:
+        import onnxscript  # noqa: F401  # PyTorch's exporter needs it.
+    except ImportError as error:
+        raise InputError(f'export onnx needs the package {error.name}: pip install "gblend[onnx]"') from error
+    shapes = network.input_shapes
+    inputs = {
+        name: torch.zeros(2, *shape, dtype=torch.uint8 if name == "rgb" else torch.float32)
+        for name, shape in shapes.items()
+    }
+    present = {name: torch.ones(2, dtype=torch.bool) for name in shapes}
+    batch = torch.export.Dim("batch", min=1)
+    any_batch = {name: {0: batch} for name in shapes}
+    with warnings.catch_warnings(), torch.no_grad():
+        warnings.simplefilter("ignore")  # They are about names of axes and about PyTorch's own code.
+        try:
+            with _PoolByProducts():
+                graph = torch.export.export(
+                    network,
+                    (),
+                    {"inputs": inputs, "present": present},
+                    dynamic_shapes={"inputs": any_batch, "present": any_batch},
+                    strict=False,
+                )
+            program = torch.onnx.export(
+                graph,
+                input_names=[*shapes, *(f"{MASK_PREFIX}{name}" for name in shapes)],
+                output_names=[f"{OUTPUT_PREFIX}{name}" for name in network.output_names],
+                dynamo=True,
+                verbose=False,
+            )
+        except (RuntimeError, torch.onnx.OnnxExporterError) as error:
+            cause = " ".join(str(error.__cause__ or error).split())[:200]
+            raise InputError(
+                f"the network cannot be written as ONNX ({cause}); use gblend.load_network in Python instead"
+            ) from error
+    assert program is not None
+    model = program.model_proto
+    for node in (*model.graph.node, *(node for function in model.functions for node in function.node)):
+        node.ClearField("metadata_props")  # PyTorch notes lines and paths of the source code there.
+    for key, value in describe(network).items():
+        model.metadata_props.add(key=key, value=json.dumps(value))
+    return model.SerializeToString()
+
+
+def describe(network: ClipClassifier) -> dict[str, Any]:
+    """Return the metadata of the file: what the outputs mean, and how to make the inputs.
+
+    With several tasks, ``classes`` and ``predict_by``, the name of the main output, are dicts by task.
+    """
+    features = network.features
+    texts = {
+        name: AXES.get(name, f"(batch, {', '.join(map(str, shape))}), float32, your own values")
+        for name, shape in network.input_shapes.items()
+    }
+    masks = {f"{MASK_PREFIX}{name}": f"(batch), bool, whether the clip has {name}" for name in texts}
+    main = network.predict_by
+    by_task = {"": main} if isinstance(main, str) else main
+    return {
+        "classes": network.classes,
+        "predict_by": single_or_dict({key: f"{OUTPUT_PREFIX}{name}" for key, name in by_task.items()}),
+        "inputs": texts | masks,
+        "window": asdict(network.window),
+        "features": {name: features.describe(name) for name in features.modalities if name in texts},
+    }
+
+
+class _PoolByProducts(TorchFunctionMode):
+    """Lets networks pool with `average_pool`: ONNX has no adaptive pooling in three dimensions."""
+
+    def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        return (self._pool if func is F.adaptive_avg_pool3d else func)(*args, **(kwargs or {}))
+
+    def _pool(self, input: Tensor, output_size: Any) -> Tensor:
+        cells = [output_size] * 3 if isinstance(output_size, int) else output_size
+        steps = input.shape[-3:]
+        return average_pool(input, [step if cell is None else cell for cell, step in zip(cells, steps, strict=True)])
+
+
+def average_pool(x: Tensor, cells: Sequence[int]) -> Tensor:
+    """Average the last axes over a grid with this number of cells per axis, as PyTorch's adaptive pooling does."""
+    for axis, count in zip(range(-len(cells), 0), cells, strict=True):
+        matrix = pooling_matrix(x.shape[axis], count).to(x)
+        x = (x.movedim(axis, -1) @ matrix).movedim(-1, axis)
+    return x
+
+
+def pooling_matrix(steps: int, cells: int) -> Tensor:
+    """Return the matrix (steps, cells) that averages the positions of every cell along one axis.
+
+    >>> pooling_matrix(3, 2).tolist()
+    [[0.5, 0.0], [0.5, 0.5], [0.0, 0.5]]
+    """
+    matrix = torch.zeros(steps, cells)
+    for cell in range(cells):
+        first, end = cell * steps // cells, -(-(cell + 1) * steps // cells)
+        matrix[first:end, cell] = 1.0 / (end - first)
+    return matrix

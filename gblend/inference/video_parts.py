@@ -1,0 +1,277 @@
+"""Decode a video in consecutive parts, so that a long video takes no more memory than a short one, and cut windows from
+them, each as a clip that the network could have been trained on.
+
+The window of a step is centred on it. A part has all frames that the windows of its steps need, so parts overlap. The
+decoder reads the video once and gives every frame to all parts that need it.
+
+    steps     |  0  |  1  |  2  |  3  |  4  |  5  |
+    windows  |--0--|     |--2--|
+                   |--1--|     |--3--|
+    parts    |===== 0 to 2 =====|
+                          |====== 3 to 5 =======|
+"""
+
+import math
+import os
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+import numpy as np
+
+from gblend.config import InputConfig
+from gblend.data.choose_window import CENTRAL
+from gblend.data.clip_memory import decode_once
+from gblend.data.decoded_clip import decode_clip
+from gblend.data.stored_clip import Encoded, StoredClip
+from gblend.embedding.clip_encoder import ClipEncoder
+from gblend.pipelines.decoding.clip_types import (
+    ClipFailure,
+    ClipRequest,
+    ClipResult,
+    DecodeJob,
+    EncodedClip,
+    SourceRequest,
+)
+from gblend.pipelines.decoding.errors import DecoderCrashError, OutOfMemoryError, TooSlowError
+from gblend.pipelines.decoding.local_media import local_media
+from gblend.pipelines.decoding.subprocess_client import DecoderClient, shared_decoder
+from gblend.pipelines.read_ahead import read_ahead
+from gblend.runs.finished_runs import TrainedNetwork
+from gblend.schemas import FeatureSpec
+from gblend.schemas.features import STORED_MODALITIES
+from gblend.storage.flac import to_flac, to_waveform
+from gblend.windows import start_count
+
+PART_S = 10.0
+"""Length of a part. The network waits for the first part, and the decoder has nothing to do during the last one. Longer
+parts overlap less."""
+
+WINDOWS_PER_PART = 4
+"""A part has at least the length of so many windows."""
+
+MAX_PARTS = 3000
+"""Parts that are requested together. The length that a video states may be wrong."""
+
+DECODER_THREADS = 4
+"""Threads that decode the frames of a video, because one process decodes it all. The number is the same on all
+machines, because what decoders make of a damaged video may depend on it."""
+
+COSTLY = frozenset({DecoderCrashError.reason, OutOfMemoryError.reason, TooSlowError.reason})
+"""Failures after which the decoder starts again. The rest of a video is not tried after `MAX_COSTLY` of them."""
+
+MAX_COSTLY = 3
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class SlidingWindow:
+    """The window that slides over a video, centred on every step."""
+
+    every_s: float
+    """Length of a step."""
+    length_s: float
+    reads: Sequence[int] | None = None
+    """Frames that the network reads, counted from the first of the window. None: perhaps all, and those around it."""
+
+    def starts_s(self, steps: Iterable[int], *, part_s: float, end_s: float = math.inf) -> list[float]:
+        """Return where the windows of some steps begin, from the start of a part at ``part_s``.
+
+        They stay within the video, which may end in this part, at ``end_s`` from its start.
+
+        >>> SlidingWindow(every_s=1.0, length_s=2.0).starts_s(range(4), part_s=0.0, end_s=4.0)
+        [0.0, 0.5, 1.5, 2.0]
+        """
+        last_s = max(0.0, end_s - self.length_s)
+        centres_s = ((step + 0.5) * self.every_s - part_s for step in steps)
+        return [min(max(0.0, centre_s - self.length_s / 2), last_s) for centre_s in centres_s]
+
+
+def first_frame(start_s: float, fps: float) -> int:
+    """Return the number of the frame on screen at a time, which may be rounded."""
+    return int(start_s * fps + 1e-6)
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class VideoPart:
+    """A part of a video."""
+
+    steps: range
+    """Steps whose windows lie in the part. The video may end before the last ones."""
+    start_s: float
+    """Where the part starts in the video."""
+    outcome: EncodedClip | ClipFailure
+    """Its data, or why there is none. A part after the end of the video is a failure."""
+    video_s: float | None
+    """Length that the video states, if it does. It may be wrong."""
+
+
+def decode_video(uri: str, job: DecodeJob, window: SlidingWindow) -> Iterator[VideoPart]:
+    """Yield the parts of a video, each while the next one is decoded. A remote video is downloaded once.
+
+    Frames that no window reads are empty, except one for every second, which the page of a video shows.
+
+    Raises:
+        DecodeError: There is no such file, or it cannot be fetched.
+    """
+    with local_media(job.videos, uri, max_bytes=job.limits.max_file_bytes) as path:
+        folder, name = os.path.split(path)
+        parts = _decode_local(shared_decoder(), name, replace(job, videos=folder), window)
+        yield from read_ahead(parts)
+
+
+def _decode_local(decoder: DecoderClient, uri: str, job: DecodeJob, window: SlidingWindow) -> Iterator[VideoPart]:
+    video_s, seen_s, longest_s = decoder.measure(uri, job.videos).length_s, 0.0, job.limits.max_duration_s
+    if window.every_s > longest_s and (video_s is None or video_s < window.every_s / 2):
+        # The video may end before the first window, and no part is long enough to tell. Shorter steps show about where.
+        for part in _decode_local(decoder, uri, job, replace(window, every_s=longest_s / 2)):
+            if isinstance(part.outcome, EncodedClip):
+                video_s = seen_s = part.start_s + part.outcome.presence["duration_s"]
+    steps = max(1, round(max(PART_S, WINDOWS_PER_PART * window.length_s) / window.every_s))
+    count = min(MAX_PARTS, max(1, math.ceil((video_s or 0.0) / (steps * window.every_s))))
+    first, more, costly, goes_on = 0, 1, 0, True
+    while goes_on:
+        parts = [range(at * steps, (at + 1) * steps) for at in range(first, first + count)]
+        clips = tuple(_request(part, job, window, video_s=video_s, seen_s=seen_s) for part in parts)
+        request = SourceRequest(uri=uri, clips=clips, modalities=job.features.modalities, threads=DECODER_THREADS)
+        goes_on = False
+        for result in decoder.clips(request, job):
+            clip, outcome = clips[result.index], result.outcome
+            yield VideoPart(steps=parts[result.index], start_s=clip.start_s or 0.0, outcome=outcome, video_s=video_s)
+            costly += isinstance(outcome, ClipFailure) and outcome.reason in COSTLY
+            if costly == MAX_COSTLY:
+                return
+            if result.index == count - 1:  # The video may be longer than it states, by a little or a lot.
+                goes_on = _is_whole(result, clip, fps=job.features.rgb.fps)
+        first, count, more = first + count, more, min(2 * more, MAX_PARTS)
+
+
+def _request(
+    steps: range, job: DecodeJob, window: SlidingWindow, *, video_s: float | None, seen_s: float
+) -> ClipRequest:
+    """Return the span of a part. It begins earlier than its first window, which moves if the video ends in it.
+
+    It begins at a whole second, so that the stored frames of all parts show the same moments. The video does not end
+    before ``seen_s``.
+    """
+    fps = job.features.rgb.fps
+    first_s, last_s = (steps[0] + 0.5) * window.every_s, (steps[-1] + 0.5) * window.every_s
+    start_s = max(0.0, float(math.floor(first_s - window.length_s)))
+    if steps[0] == 0 and (video_s is None or video_s < first_s):
+        # The video may be much shorter than a step, and still has one.
+        start_s = max(0.0, float(math.floor(seen_s - window.length_s)))
+    end_s = last_s + window.length_s / 2 + (1 + job.features.flow.stride) / fps  # The last frames have no flow.
+    if seen_s:
+        end_s = min(end_s, start_s + job.limits.max_duration_s)
+    frames = None
+    if window.reads is not None:
+        firsts = (first_frame(window_s, fps) for window_s in window.starts_s(steps, part_s=start_s))
+        frames = {first + at for first in firsts for at in window.reads}
+    return ClipRequest(
+        clip_id=f"{start_s:.3f}",
+        start_s=start_s,
+        end_s=end_s,
+        frames=None if frames is None else sorted(frames),
+        stills=[round(second * fps) for second in range(math.ceil(end_s - start_s) + 1)],
+    )
+
+
+def _is_whole(result: ClipResult[EncodedClip], clip: ClipRequest, *, fps: float) -> bool:
+    """Tell whether a part does not end before its span, so that the video goes on."""
+    if isinstance(result.outcome, ClipFailure) or clip.end_s is None:
+        return False
+    return result.outcome.presence["duration_s"] > clip.end_s - (clip.start_s or 0.0) - 1 / fps
+
+
+class Slice(Sequence[Encoded]):
+    """Some of the images of a clip. Each is decoded once for all windows, when one needs it."""
+
+    def __init__(self, images: Sequence[Encoded], span: range) -> None:
+        self._images, self._span = images, span
+
+    def __len__(self) -> int:
+        return len(self._span)
+
+    def __getitem__(self, at: int) -> Encoded:  # pyright: ignore[reportIncompatibleMethodOverride]
+        return self._images[self._span[at]]
+
+
+def count_frames(length_s: float, fps: float) -> int:
+    """Return the number of frames in a window."""
+    return max(1, round(length_s * fps))
+
+
+def frames_read(length_s: float, config: InputConfig, fps: float) -> range:
+    """Return which frames the network reads of a window of this length, counted from its first."""
+    starts = start_count(count_frames(length_s, fps), frames=config.frames, step=config.frame_step)
+    (central,) = CENTRAL.windows(starts=starts, height=0, width=0)
+    return range(central.start_frame, central.start_frame + config.frames * config.frame_step, config.frame_step)
+
+
+def cut_windows(
+    clip: StoredClip,
+    starts_s: Sequence[float],
+    length_s: float,
+    trained: TrainedNetwork,
+    encoders: Mapping[str, ClipEncoder],
+) -> list[StoredClip]:
+    """Return a clip for every window, with raw frames and the features that the network reads.
+
+    Features of frames are computed once for all windows. Those of audio depend on what lies before and after, so
+    every window is encoded alone, as a clip of the dataset was.
+    """
+    features = trained.inputs.features
+    modalities = (*trained.model.modalities, *(encoder.reads for encoder in encoders.values()))
+    decoded = decode_once(clip, modalities, trained.config.input, features)
+    windows = [cut_window(decoded, start_s, length_s, features) for start_s in starts_s]
+    for name, encoder in encoders.items():
+        if encoder.reads in ("waveform", "logmel"):
+            vectors = list(encoder.encode(windows))
+        elif encoder.extract is not None:
+            others = dict.fromkeys(set(STORED_MODALITIES) - {encoder.reads})
+            part, fps = decode_clip(replace(clip, **others), features), features.rgb.fps
+            images: Any = getattr(part, encoder.reads)
+            spans = [
+                range(0 if images is None else len(images))[first_frame(s, fps) :][: count_frames(length_s, fps)]
+                for s in starts_s
+            ]
+            vectors = [
+                encoder.extract(replace(part, **{encoder.reads: images[span]})) if span else None for span in spans
+            ]
+        else:
+            (whole,) = encoder.encode([clip])
+            fps = min(trained.inputs.encoders[name].fps, features.rgb.fps)
+            spans = [(first_frame(start_s, fps), count_frames(length_s, fps)) for start_s in starts_s]
+            vectors = [None if whole is None else whole[first : first + count] for first, count in spans]
+        for window, values in zip(windows, vectors, strict=True):
+            if values is not None and len(values):
+                window.columns[name] = values
+    return windows
+
+
+def cut_window(clip: StoredClip, start_s: float, length_s: float, features: FeatureSpec) -> StoredClip:
+    """Return a part of a clip that `decode_once` has decoded."""
+    fps = features.rgb.fps
+    first, count = first_frame(start_s, fps), count_frames(length_s, fps)
+    start_s = first / fps  # Audio begins with the first frame.
+    parts: dict = {"columns": {}}
+    for name in ("rgb", "flow"):
+        images = getattr(clip, name)
+        span = range(len(images or ()))[first : first + count]
+        parts[name] = Slice(images, span) if images is not None and span else None
+    if parts["rgb"] is None and parts["flow"] is None:
+        parts |= {"height": 0, "width": 0}
+    has_audio = clip.audio_start_s < start_s + length_s and clip.audio_end_s > start_s
+    parts |= {"logmel": None, "waveform": None, "levels": None, "audio_start_s": 0.0, "audio_end_s": 0.0}
+    if has_audio:
+        parts |= {
+            "audio_start_s": clip.audio_start_s - start_s,
+            "audio_end_s": min(clip.audio_end_s - start_s, length_s),
+        }
+        if clip.logmel is not None:
+            hops = (round(start_s / features.logmel.hop_s), round((start_s + length_s) / features.logmel.hop_s) + 2)
+            parts["logmel"] = clip.logmel[slice(*hops)]
+        if clip.levels is not None:
+            rate_hz = features.waveform.sample_rate_hz
+            samples = clip.levels[round(start_s * rate_hz) : round((start_s + length_s) * rate_hz)]
+            parts["waveform"] = to_flac(to_waveform(np.asarray(samples)), rate_hz)
+    return replace(clip, **parts)

@@ -1,0 +1,191 @@
+"""Probabilities over time of several videos at once.
+
+Videos are predicted on this machine, or on the Ray cluster in ``RAY_ADDRESS``. Results come in the order of the videos,
+and do not depend on where or when each was predicted.
+"""
+
+import pickle
+import threading
+from collections import deque
+from collections.abc import Callable, Generator, Iterable, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from dataclasses import dataclass, replace
+from functools import cached_property, partial
+from typing import Any, Literal
+
+import cv2
+import torch
+
+from gblend.cluster.session import connect
+from gblend.durations import Step
+from gblend.embedding.clip_encoder import ClipEncoder
+from gblend.global_state import compute_threads
+from gblend.inference.clip_prediction import load_encoders
+from gblend.inference.curves import Curves, predict_curves
+from gblend.inference.event_files import clock
+from gblend.inference.sources import EMPTY_FOLDER, Source
+from gblend.inference.timeline_page import Timeline
+from gblend.pipelines.decoding.clip_types import ClipFailure, DecodeJob
+from gblend.pipelines.decoding.errors import DecoderCrashError
+from gblend.pipelines.decoding.subprocess_client import DecoderClient, shared_decoder
+from gblend.runs.finished_runs import TrainedNetwork
+from gblend.storage.machine_limits import count_cores, is_on_cluster
+from gblend.storage.paths import absolute
+
+MAX_AT_ONCE = 4
+"""Videos that are predicted at once on one machine. Each takes about half a gigabyte, and more than one core."""
+
+MAX_WAITING = 32
+"""Predictions that wait for that of an earlier video."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class VideoPrediction:
+    """The prediction of a run for a video."""
+
+    curves: Curves | ClipFailure
+    """Its probabilities over time, or why there are none."""
+    timeline: Timeline | None
+    """Its frames and audio, if a page shows them."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class VideoPredictor:
+    """Predicts videos by a run. It can be sent to other processes, which load the encoders themselves."""
+
+    trained: TrainedNetwork
+    """The run, on the CPU."""
+    job: DecodeJob
+    """How to decode videos (`gblend.inference.file_prediction.decode_job`)."""
+    every_s: float
+    device: Literal["cpu", "cuda"] = "cpu"
+    for_page: bool = False
+    """Whether a page will show the videos."""
+
+    @cached_property
+    def encoders(self) -> dict[str, ClipEncoder]:
+        """The encoders that the network needs. With them, the network moves to its device."""
+        self.trained.to(torch.device(self.device))
+        return load_encoders(self.trained, device=self.device)
+
+    def predict(
+        self, source: Source, report: Callable[[float, float | None], object] = lambda *_: None
+    ) -> VideoPrediction:
+        """Predict one video. ``report`` is that of `predict_curves`."""
+        timeline = Timeline(features=self.job.features) if self.for_page else None
+        if not source.uri:
+            return VideoPrediction(curves=EMPTY_FOLDER, timeline=timeline)
+        curves = predict_curves(
+            source.uri,
+            self.trained,
+            replace(self.job, videos=source.root),
+            self.encoders,
+            every_s=self.every_s,
+            name=source.name,
+            report=report,
+            watch=None if timeline is None else timeline.add,
+        )
+        return VideoPrediction(curves=curves, timeline=timeline)
+
+
+def predict_videos(
+    sources: Iterable[Source], predictor: VideoPredictor, *, total: int | None, step: Step
+) -> Generator[tuple[Source, VideoPrediction], None, None]:
+    """Yield each video with its prediction, in the order of ``sources``.
+
+    ``total`` is the number of videos. If it is unknown, each is predicted before the next is asked for. ``step``
+    receives the number of finished videos, with parts of videos, and a note on the latest.
+    """
+    if not is_on_cluster():
+        # The decoders need cores, too. Threads of a network that wait for a busy core take ten times as long.
+        with compute_threads(torch_threads=max(1, count_cores() // 2)):
+            yield from _predict_here(sources, predictor, total=total, step=step)
+        return
+    with connect():
+        yield from _predict_on_cluster(list(sources), predictor, step=step)
+
+
+def _predict_here(
+    sources: Iterable[Source], predictor: VideoPredictor, *, total: int | None, step: Step
+) -> Generator[tuple[Source, VideoPrediction], None, None]:
+    """Predict videos in threads, each with a decoder."""
+    predictor.encoders  # noqa: B018 - Loaded before the threads start.
+    decoders, lock, shares = list[DecoderClient](), threading.Lock(), dict[int, float]()
+
+    def report(at: int, name: str, done_s: float, video_s: float | None) -> None:
+        with lock:
+            shares[at] = min(done_s / video_s, 1.0) if video_s else 0.0
+            step(sum(shares.values()), total, f"{clock(done_s, '.')[:8]} of {name}")
+
+    def predict(at: int, source: Source) -> VideoPrediction:
+        prediction = predictor.predict(source, partial(report, at, source.name))
+        with lock:
+            shares[at] = 1.0
+            step(sum(shares.values()), total, "")
+        return prediction
+
+    at_once = 1 if total is None else max(1, min(total, count_cores(), MAX_AT_ONCE))
+    most = 1 if total is None else MAX_WAITING
+    waiting = deque[tuple[Source, Future[VideoPrediction]]]()
+    pool = ThreadPoolExecutor(at_once, initializer=lambda: decoders.append(shared_decoder()))
+    try:
+        for at, source in enumerate(sources):
+            waiting.append((source, pool.submit(predict, at, source)))
+            while len(waiting) >= most or (waiting and waiting[0][1].done()):
+                first, prediction = waiting.popleft()
+                yield first, prediction.result()
+        for source, prediction in waiting:
+            yield source, prediction.result()
+    finally:
+        for decoder in decoders:
+            decoder.stop()
+        pool.shutdown(cancel_futures=True)
+        for decoder in decoders:
+            decoder.close()
+
+
+def _predict_on_cluster(
+    sources: Sequence[Source], predictor: VideoPredictor, *, step: Step
+) -> Generator[tuple[Source, VideoPrediction], None, None]:
+    """Predict videos in the actors of a cluster, which must be able to read them."""
+    from gblend.cluster.embed_workers import spread_rows
+
+    rows = [
+        {"at": at, "name": each.name, "root": absolute(each.root), "uri": each.uri} for at, each in enumerate(sources)
+    ]
+    results = spread_rows(
+        rows,
+        PredictVideo,
+        lambda device, attempts: (replace(predictor, device=device), attempts),
+        device=predictor.device,
+    )
+    waiting, following = dict[int, VideoPrediction](), 0
+    for done, row in enumerate(results, start=1):
+        waiting[row["at"]] = pickle.loads(row["prediction"])
+        step(done, len(sources), "")
+        while following in waiting:
+            yield sources[following], waiting.pop(following)
+            following += 1
+
+
+class PredictVideo:
+    """Predicts videos in an actor of a cluster, which loads the encoders with its first video."""
+
+    def __init__(self, predictor: VideoPredictor, attempts: Any) -> None:
+        self.predictor, self.attempts = predictor, attempts
+        cv2.setNumThreads(1)  # Ray assigns the cores.
+
+    def __call__(self, row: dict[str, Any]) -> dict[str, Any]:
+        """Predict one video."""
+        from gblend.pipelines.ray_rows import begin_row
+
+        if problem := begin_row(self.attempts, str(row["at"])):
+            failure = ClipFailure(stage="open", reason=DecoderCrashError.reason, message=problem)
+            prediction = VideoPrediction(curves=failure, timeline=None)
+        else:
+            try:
+                prediction = self.predictor.predict(Source(name=row["name"], root=row["root"], uri=row["uri"]))
+            except (RuntimeError, ValueError) as error:  # Such as an encoder that this machine lacks.
+                failure = ClipFailure(stage="encode", reason="internal-error", message=str(error))
+                prediction = VideoPrediction(curves=failure, timeline=None)
+        return {"at": row["at"], "prediction": pickle.dumps(prediction)}

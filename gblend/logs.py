@@ -1,0 +1,48 @@
+"""The log of gblend: the logger ``gblend`` and its children.
+
+The library prints nothing. ``logging.basicConfig(level=logging.INFO)`` shows the lines that the commands print.
+"""
+
+import logging
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+
+LOGGER = logging.getLogger("gblend")
+
+PROGRESS = "gblend.progress"
+"""Name of the logger for lines on the progress of work. The commands print them to standard error."""
+
+
+class CallbackHandler(logging.Handler):
+    """Passes every record to a function. Unlike in other handlers, an error of that function is raised."""
+
+    def __init__(self, callback: Callable[[logging.LogRecord], object]) -> None:
+        super().__init__()
+        self._callback = callback
+
+    def emit(self, record: logging.LogRecord) -> None:
+        """Call the function."""
+        self._callback(record)
+
+
+@contextmanager
+def handle_log(callback: Callable[[logging.LogRecord], object], *, level: int = logging.INFO) -> Iterator[None]:
+    """Pass the log to a function, and to no other handler, during a ``with`` block."""
+    handlers, former_level, propagate = LOGGER.handlers, LOGGER.level, LOGGER.propagate
+    LOGGER.handlers, LOGGER.propagate = [CallbackHandler(callback)], False
+    LOGGER.setLevel(level)
+    try:
+        yield
+    finally:
+        LOGGER.handlers, LOGGER.propagate = handlers, propagate
+        LOGGER.setLevel(former_level)
+
+
+def redirect_log(write: Callable[[str], object] | None) -> AbstractContextManager[None]:
+    """Pass every line of the log to a function during a ``with`` block. None changes nothing.
+
+    >>> with redirect_log(print):
+    ...     logging.getLogger("gblend.runs").info("one line")
+    one line
+    """
+    return nullcontext() if write is None else handle_log(lambda record: write(record.getMessage()))

@@ -1,0 +1,167 @@
+"""Before training: which methods to train by default, whether they suit the settings, and which runs they need."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import fields
+
+from gblend.config import BlendConfig, TrainConfig
+from gblend.config.blend_config import ROBUST
+from gblend.config.settings import change_epochs, changes_of, check_later, config_at
+from gblend.errors import InputError
+from gblend.methods.base import Method, Unimodal, unimodal_methods
+from gblend.methods.baselines import Dropout, Ensemble, EnsembleWithNaive, Equal, Naive, Pretrain, PretrainEqual
+from gblend.methods.gradient_blending import Offline, Online
+from gblend.methods.names import BUILT_IN, RunSpec, all_methods, find_method, is_custom, method_of_row
+from gblend.schemas import Task
+
+PREFERRED = (PretrainEqual().name, Pretrain().name, Equal().name)
+"""Methods to recommend where val cannot tell, the first one that was trained. The first has the best mean accuracy of
+all models over the datasets of ``docs/method.md``, and is ahead after few epochs. With few seeds and clips, the best
+model on val is often not the best one elsewhere."""
+
+METHOD_SETTINGS = tuple(
+    item.name for item in fields(BlendConfig) if any(method.reads(item.name) for method in BUILT_IN.values())
+)
+"""Settings of ``blend`` that only some methods read."""
+
+RECIPE_VALUES = {item.name: (item.default, ROBUST.get(item.name)) for item in fields(BlendConfig)}
+"""Values that come from a recipe, not from the user. They are accepted even if no chosen method reads the setting."""
+
+ONE_TASK: Mapping[str, Task] = {}
+
+
+def default_methods(modalities: Sequence[str]) -> tuple[str, ...]:
+    """Return the methods to compare if the user names none.
+
+    `online` is left out: it would take a third of the time, and did not beat `equal` by more than chance on any of our
+    datasets.
+    """
+    joint = (Naive(), Equal(), PretrainEqual(), Offline(), Ensemble(), EnsembleWithNaive())
+    return tuple(method.name for method in (*unimodal_methods(modalities).values(), *joint * (len(modalities) > 1)))
+
+
+def default_method(modalities: Sequence[str], config: TrainConfig, recipe: TrainConfig) -> str:
+    """Return the method to train if the user names none. ``recipe`` is the configuration before the user's changes."""
+    if len(modalities) == 1:
+        return Unimodal(modalities[0]).name
+    return Online().name if asks_for_online(config, recipe, PREFERRED[:1]) else PREFERRED[0]
+
+
+def asks_for_online(config: TrainConfig, recipe: TrainConfig, methods: Sequence[str], *, lengths: bool = True) -> bool:
+    """Return whether the configuration changes a setting that `online` reads and none of ``methods`` reads.
+
+    That chooses `online`, the default of earlier releases, if the user names no method. ``lengths`` is whether the
+    lengths of super-epochs count, too.
+    """
+    chosen = [find_method(name) for name in methods]
+    names = [name for name in Online.settings if not any(method.reads(name) for method in chosen)]
+    if lengths and not any(method.estimates_weights and method.has_super_epochs for method in chosen):
+        names += ["first_epochs", "next_epochs"]
+    changes_later = any(Online().name in readers for readers in unread_settings(methods, config).values())
+    return changes_later or any(getattr(config.blend, name) != getattr(recipe.blend, name) for name in names)
+
+
+def repeated_methods(methods: Sequence[str], modalities: Sequence[str], config: TrainConfig) -> dict[str, str]:
+    """Return the methods that would train the same model as another one of these, each with the reason."""
+    runs = with_needed_runs([RunSpec(method=name, seed=0) for name in methods], modalities, config)
+    dropout, naive = Dropout().name, Naive().name
+    if config.model.fused_dropout == 0.0 or not {naive, dropout} <= {run.method for run in runs}:
+        return {}
+    return {dropout: f"with model.fused_dropout {config.model.fused_dropout:g}, {naive} is the same network"}
+
+
+def check_methods(
+    methods: Sequence[str], modalities: tuple[str, ...], config: TrainConfig, tasks: Mapping[str, Task] = ONE_TASK
+) -> None:
+    """Raise `InputError` if a method is not possible, or if no chosen method reads a setting.
+
+    An unread setting is rejected because two rows of a comparison would otherwise be the same training under two names.
+    One method that reads it is enough, because a comparison has one configuration for all its methods. Without
+    ``tasks`` (by task key, `gblend.schemas.heads`), clips have one label.
+    """
+    allowed = all_methods(modalities)
+    if len(modalities) == 1:
+        if joint := [name for name in methods if name in BUILT_IN or is_custom(name)]:
+            raise InputError(
+                f"method {joint[0]} joins modalities, and there is only {modalities[0]}; train it alone with "
+                f"{allowed[0]}, or add another modality to the dataset"
+            )
+        allowed = allowed[:1]
+    for name in methods:
+        if name not in allowed and not is_custom(name):
+            raise InputError(f"unknown method {name!r}; allowed here: {', '.join(allowed)}")
+    for name, readers in unread_settings(methods, config).items():
+        raise InputError(f"{name} is read by {', '.join(readers)} only, not by {', '.join(methods)}; leave it out")
+    if config.modality_dropout > 0 and not has_fused_head(methods):
+        raise InputError(f"modality_dropout is for the fused head, which {', '.join(methods)} lack; leave it out")
+    is_multilabel = any(task.kind == "multi" for task in tasks.values())
+    metrics = ("auto",) if is_multilabel else ("auto", "accuracy") if len(tasks) > 1 else None
+    if metrics and config.measure_by not in metrics:
+        raise InputError(f"measure_by {config.measure_by} needs a single task with one label per clip; leave it out")
+    check_later(config)
+    for epoch in (0, *change_epochs(config)):
+        config_at(config, epoch).blend.check_heads(len(modalities) + 1)
+    for name in methods:
+        method = find_method(name)
+        method.check(config, modalities, tasks)
+        _check_interface(name, method, method.configure(config))
+
+
+def _check_interface(name: str, method: Method, config: TrainConfig) -> None:
+    """Find mistakes in a custom method before any run starts."""
+    if is_custom(name) and method.heads not in ("all", "fused"):
+        raise InputError(f"method {name}: heads must be 'all' or 'fused', got {method.heads!r}")
+    lengths = list(method.super_epochs(config))
+    if sum(lengths) != config.epochs or min(lengths) < 1:
+        raise InputError(
+            f"method {name}: super_epochs must return positive lengths whose sum is {config.epochs}, got {lengths}"
+        )
+
+
+def has_fused_head(methods: Sequence[str]) -> bool:
+    """Return whether one of these methods, or of the runs that they build on, trains a fused head."""
+    return any(
+        method.heads in ("all", "fused") or isinstance(method, EnsembleWithNaive)
+        for method in map(method_of_row, methods)
+    )
+
+
+def unread_settings(methods: Sequence[str], config: TrainConfig) -> dict[str, tuple[str, ...]]:
+    """Return the settings that the user has set and none of the methods reads, each with the built-in ones that do.
+
+    >>> config = TrainConfig(name="doc", blend=BlendConfig(staleness=1), later=("1 blend.smoothing 0.5",))
+    >>> unread_settings(["equal"], config)
+    {'blend.staleness': ('online',), 'blend.smoothing': ('tracked', 'online')}
+    """
+    set_names = [name for name in METHOD_SETTINGS if getattr(config.blend, name) not in RECIPE_VALUES[name]]
+    is_scheduled = {f"blend.{name}": False for name in set_names} | {each.name: True for each in changes_of(config)}
+
+    def reads(method: Method, name: str) -> bool:
+        if not name.startswith("blend."):
+            return method.heads == "all"
+        return method.reads(name.removeprefix("blend.")) and (method.has_super_epochs or not is_scheduled[name])
+
+    return {
+        name: tuple(reader for reader, method in BUILT_IN.items() if reads(method, name))
+        for name in is_scheduled
+        if not any(reads(method_of_row(method), name) for method in methods)
+    }
+
+
+def needed_runs(run: RunSpec, modalities: Sequence[str], config: TrainConfig) -> dict[str, RunSpec]:
+    """Return the runs that must finish before this one, because it reads their results. They are keyed by branch.
+
+    >>> needed = needed_runs(RunSpec(method="offline", seed=0), ("rgb", "logmel"), TrainConfig(name="doc"))
+    >>> {branch: run.method for branch, run in needed.items()}
+    {'rgb': 'uni:rgb', 'logmel': 'uni:logmel', 'fused': 'naive'}
+    """
+    prerequisites = find_method(run.method).prerequisites(modalities, config)
+    return {key: RunSpec(method=method.name, seed=run.seed) for key, method in prerequisites.items()}
+
+
+def with_needed_runs(runs: Sequence[RunSpec], modalities: Sequence[str], config: TrainConfig) -> list[RunSpec]:
+    """Add the runs that the given ones need. Each run is listed once, after those that it needs."""
+    ordered: dict[RunSpec, None] = {}
+    for run in runs:
+        needed = with_needed_runs([*needed_runs(run, modalities, config).values()], modalities, config)
+        ordered |= dict.fromkeys([*needed, run])
+    return list(ordered)

@@ -1,0 +1,93 @@
+"""UMT, unimodal teachers: distillation from the unimodal runs (Du et al., ICML 2023)."""
+
+import copy
+from collections.abc import Mapping, Sequence
+from functools import partial
+
+import torch
+from torch import Tensor, nn
+
+from gblend.config import TrainConfig
+from gblend.data.batches import Batch
+from gblend.methods.base import FORWARD_PASS, JOINT, Method, load_unimodal, unimodal_methods
+from gblend.networks import distributed
+from gblend.networks.model import BlendModel
+from gblend.training.step_hooks import StepHook
+
+
+class Umt(Method, name="umt"):
+    """Train the fused head, and let the features follow those of the unimodal runs (`Teachers`)."""
+
+    label = "UMT"
+    description = f"{JOINT}, and its encoders also learn from the unimodal models"
+    heads = "fused"
+    settings = ("teacher_strength",)
+
+    def prerequisites(self, modalities: Sequence[str], config: TrainConfig) -> dict[str, Method]:
+        """Return the teachers."""
+        return unimodal_methods(modalities)
+
+    def step_hooks(self, model: BlendModel, config: TrainConfig, runs: Mapping[str, str]) -> Sequence[StepHook]:
+        """Load the teachers."""
+        teacher = copy.deepcopy(model)
+        load_unimodal(teacher, runs)
+        return [Teachers(dict(teacher.encoders.items()), strength=config.blend.teacher_strength)]
+
+    def step_time(self, modalities: int) -> float:
+        """Add the forward pass of the teachers."""
+        return 1 + FORWARD_PASS
+
+
+class Teachers(StepHook):
+    """UMT: encoders learn the features of finished single-modality networks (Du et al., ICML 2023).
+
+    The fused head is trained alone. Its loss gets one more term for each modality: ``strength`` times the mean squared
+    distance between the features of the encoder and those of the single-modality network's encoder, its *teacher*.
+    Teachers stay as they are.
+    """
+
+    def __init__(self, encoders: Mapping[str, nn.Module], *, strength: float) -> None:
+        """Freeze the teachers: trained encoders by modality, on the device of the network that learns from them."""
+        self._encoders = {name: encoder.eval().requires_grad_(False) for name, encoder in encoders.items()}
+        self._strength = strength
+        self._counts: dict[str, Tensor] = {}
+        self._calls: list[tuple[str, Tensor, Tensor]] = []  # modality, input and features
+        self._hooks: list[torch.utils.hooks.RemovableHandle] = []
+
+    def before_forward(self, model: BlendModel, batch: Batch) -> None:
+        """Count the clips that have each modality, and note inputs and features of the encoders from now on."""
+        device = next(model.parameters()).device
+        counts = torch.stack([batch.present[name].sum() for name in model.modalities]).float().to(device)
+        shares = distributed.all_reduce_sum(counts).clamp(min=1.0) / distributed.world_size()
+        self._counts = dict(zip(model.modalities, shares.unbind(), strict=True))
+        self._calls = []
+        self._hooks = [
+            encoder.register_forward_hook(partial(self._note, name)) for name, encoder in model.encoders.items()
+        ]
+
+    def before_backward(self, losses: Mapping[str, Tensor], *, is_last: bool) -> Tensor | float:
+        """Return the weighted distance between the features of this pass and those of the teachers."""
+        distance: Tensor | float = 0.0
+        for name, inputs, features in self._calls:
+            with torch.no_grad():
+                wanted = self._encoders[name](inputs)
+            distance = distance + self._strength * feature_distance(features, wanted) / self._counts[name]
+        self._calls = []
+        return distance
+
+    def after_backward(self, model: BlendModel, batch: Batch, noise: torch.Generator) -> None:
+        """Stop noting."""
+        for hook in self._hooks:
+            hook.remove()
+
+    def _note(self, name: str, _encoder: nn.Module, arguments: tuple[Tensor, ...], features: Tensor) -> None:
+        self._calls.append((name, arguments[0], features))
+
+
+def feature_distance(features: Tensor, wanted: Tensor) -> Tensor:
+    """Return the sum over clips of the mean squared difference of their features.
+
+    >>> feature_distance(torch.tensor([[1.0, 2.0], [0.0, 1.0]]), torch.tensor([[0.0, 2.0], [2.0, 1.0]]))
+    tensor(2.5000)
+    """
+    return (features.float() - wanted.float()).square().flatten(1).mean(dim=1).sum()

@@ -1,0 +1,145 @@
+"""Recipes: functions that return a named configuration. A variant calls another recipe and changes some settings."""
+
+from collections.abc import Callable
+from dataclasses import replace
+
+from gblend.config import BlendConfig, InputConfig, ModelConfig, OptimConfig, TrainConfig
+from gblend.config.blend_config import ROBUST
+from gblend.config.custom_code import import_object
+from gblend.config.train_config import Auto
+from gblend.errors import InputError
+
+
+def small_cpu() -> TrainConfig:
+    """Train narrow networks on small frames, in minutes on two CPU cores.
+
+    Unlike in the paper, rules limit the effect of noise on the weights, and all heads together make the prediction.
+    """
+    return TrainConfig(
+        name="small-cpu",
+        epochs=10,
+        batch_size=16,
+        input=InputConfig(frames=8, frame_step=2, crop_px=32, scale_px=36, mel_frames=100),
+        model=ModelConfig(visual_grid=4),
+        optim=OptimConfig(name="adamw", learning_rate=3e-3, weight_decay=1e-2, schedule="cosine"),
+        blend=BlendConfig(holdout_share=0.2, first_epochs=4, next_epochs=3, **ROBUST),
+        predict_by="stack",
+    )
+
+
+def demo() -> TrainConfig:
+    """Train `small_cpu` without random crops, because positions on an Atari screen tell the action."""
+    base = small_cpu()
+    return replace(base, name="demo", input=replace(base.input, scale_px=32))
+
+
+UNTIL_LEARNED = {"epochs": 40, "patience": 8}
+"""Settings with which `small_cpu` and `demo` train a network to use. Their own epochs are for comparisons in minutes,
+and more of them gain much (docs/method.md)."""
+
+
+def features() -> TrainConfig:
+    """Train small networks on feature vectors, such as those of `gblend embed`, in a minute or two.
+
+    Without ``--modalities`` it uses all features of the dataset, and neither frames nor log-mel.
+    """
+    base = small_cpu()
+    return replace(
+        base,
+        name="features",
+        epochs=20,
+        batch_size=Auto(32),
+        model=ModelConfig(fused_dropout=0.5),
+        optim=replace(base.optim, learning_rate=1e-3, weight_decay=0.1),
+    )
+
+
+def paper_r3d50() -> TrainConfig:
+    """Train as in the paper's ablations on Kinetics: R3D-50 and ResNet-50, 16 frames of 224 px, SGD, 45 epochs.
+
+    Learning rate, weight decay, warm-up and milestones follow the code that the authors released, because the paper
+    does not state them. A clip takes about 3 GiB of memory in each 3D trunk, so few clips fit on a GPU.
+    """
+    return TrainConfig(
+        name="paper-r3d50",
+        epochs=45,
+        batch_size=192,  # 24 for each of 8 GPUs
+        input=InputConfig(
+            frames=16,
+            frame_step=1,
+            crop_px=224,
+            scale_px=256,
+            jitter_px=(256, 320),  # The released code draws one of 128 and 160 for crops of 112.
+            mel_frames=100,
+            flip="horizontal",
+        ),
+        model=ModelConfig(
+            visual_block="r3d",
+            visual_depth=50,
+            visual_width=64,
+            audio_stem="authors",
+            audio_depth=50,
+            audio_width=64,
+            fused_hidden=2048,
+        ),
+        optim=OptimConfig(
+            name="sgd",
+            learning_rate=0.08,  # 0.01 for each of 8 workers
+            weight_decay=1e-4,
+            schedule="step",
+            milestones=(20, 30, 40),
+            warmup_epochs=10.0,
+        ),
+        blend=BlendConfig(holdout_share=0.08, first_epochs=10, next_epochs=5),
+    )
+
+
+MIN_STEPS, MAX_BATCH = 200, 128
+"""Limits for larger batches of `features`: steps that all clips of the dataset make, and clips per step. Accuracy was
+not measured with more clips per step."""
+
+
+def for_dataset(config: TrainConfig, *, clips: int) -> TrainConfig:
+    """Replace the numbers of a recipe that nobody has chosen (`Auto`) by those for a dataset of this size.
+
+    Half as many steps take about half of the time, and score the same if there are enough of them
+    (docs/benchmarks.md).
+
+    >>> [for_dataset(features(), clips=clips).batch_size for clips in (1_000, 20_000, 300_000)]
+    [32, 64, 128]
+    """
+    batch_size = int(config.batch_size)
+    while isinstance(config.batch_size, Auto) and batch_size < MAX_BATCH and clips >= 2 * batch_size * MIN_STEPS:
+        batch_size *= 2
+    return replace(config, batch_size=batch_size)
+
+
+RECIPES: dict[str, Callable[[], TrainConfig]] = {
+    "small-cpu": small_cpu,
+    "features": features,
+    "paper-r3d50": paper_r3d50,
+    "demo": demo,
+}
+"""Recipes by their names on the command line."""
+
+
+Recipe = TrainConfig | str | Callable[[], TrainConfig]
+"""A configuration, a function that returns one, or the name of such a function: built in, or ``module:function``."""
+
+
+def load_recipe(recipe: Recipe) -> TrainConfig:
+    """Return the configuration of a recipe."""
+    loaded: object = recipe
+    if isinstance(recipe, str):
+        if recipe not in RECIPES and ":" not in recipe:
+            raise InputError(f"there is no recipe {recipe!r}; recipes: {', '.join(RECIPES)}, or module:function")
+        loaded = RECIPES[recipe] if recipe in RECIPES else import_object("recipe", recipe)
+    config = loaded() if callable(loaded) else loaded
+    if not isinstance(config, TrainConfig):
+        raise InputError(f"a recipe must be a gblend.TrainConfig or return one, got {type(config).__name__}")
+    return config
+
+
+def recipe_of(config: TrainConfig) -> TrainConfig:
+    """Return the built-in recipe that a configuration was made from, by its name; otherwise the configuration."""
+    return RECIPES[config.name]() if config.name in RECIPES else config

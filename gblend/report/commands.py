@@ -1,0 +1,189 @@
+"""Commands shown to users: those that train given runs again, and those to continue with."""
+
+import math
+import shlex
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict
+from typing import Any
+
+from gblend.config import ComputeConfig, TrainConfig
+from gblend.config.settings import changed_settings, parse_change, to_flags, with_defaults, with_settings
+from gblend.data.clip_index import resolve_modalities
+from gblend.data.split import open_split, strata
+from gblend.estimation.estimate_weights import MIN_CLIPS
+from gblend.holdout import hold_out
+from gblend.invocation import current_invocation
+from gblend.methods import method_of_row, modality_of_row, name_in_row
+from gblend.methods.planning import METHOD_SETTINGS, has_fused_head, unread_settings
+from gblend.recipes import RECIPES, UNTIL_LEARNED, small_cpu
+from gblend.runs.finished_runs import FinishedRun, stored_inputs
+from gblend.runs.run_files import ANNOTATIONS, ANNOTATIONS_FILE, METHOD_CODE, PREDICT_BY
+from gblend.schedule import late_changes
+from gblend.schemas.layout import CLIPS_FILE
+from gblend.schemas.task import NO_EVENT
+from gblend.storage.dataset_files import find_dataset_info, read_dataset_info, read_shard_table
+from gblend.storage.files import Store
+
+ABOUT_THE_RUN = ("name", "method", "seed", "data", "data_fingerprint", ANNOTATIONS, METHOD_CODE)
+"""Keys of ``config.json`` that are no settings of `TrainConfig`."""
+
+
+def train_commands(runs: Sequence[FinishedRun]) -> list[str]:
+    """Return a command for each group of runs that differ only in method and seed.
+
+    Runs of a recipe of the user's own have no command.
+    """
+    groups: dict[tuple[str, str, tuple[str, ...], tuple[str, ...]], list[FinishedRun]] = {}
+    for run in runs:
+        flags = changed_flags(run.config)
+        if flags is not None and run.config.get("data"):
+            workers = () if run.result.workers == ComputeConfig().world_size else ("--workers", str(run.result.workers))
+            groups.setdefault((run.config["name"], run.config["data"], tuple(flags), workers), []).append(run)
+    lines = []
+    for (recipe, data, _, workers), group in groups.items():
+        methods = list(dict.fromkeys(name_in_row(run.result.method) for run in group))
+        seeds = sorted({run.result.seed for run in group})
+        given = ["--data", data, "--out", "OUT", "--methods", *methods, "--seeds", *map(str, seeds)]
+        flags = changed_flags(group[0].config, methods) or ()
+        lines.append(shlex.join(["gblend", "compare", recipe, *given, *flags, *workers]))
+    return lines
+
+
+def changed_flags(config: Mapping[str, Any], methods: Sequence[str] = ()) -> list[str] | None:
+    """Return flags for the settings that differ from the recipe, or None if flags cannot express them.
+
+    With ``methods``, settings that none of them reads are left out, because a command with them is refused.
+
+    >>> from gblend.recipes import small_cpu
+    >>> changed_flags({**small_cpu().to_json(), "epochs": 15, "method": "equal"})
+    ['--epochs', '15']
+    """
+    if config.get("name") not in RECIPES:
+        return None
+    changed = changed_settings(RECIPES[config["name"]]().to_json(), with_defaults(config))
+    changed = {name: value for name, value in changed.items() if name not in ABOUT_THE_RUN}
+    if config["name"] == "features":  # Its batch size depends on the number of clips.
+        changed["batch_size"] = with_defaults(config)["batch_size"]
+    if any(name.startswith("model.encoders.other.") for name in changed):
+        return None
+    return to_flags(_read_by(methods, changed, with_defaults(config)) if methods else changed)
+
+
+def _read_by(methods: Sequence[str], changed: dict[str, Any], config: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the changed settings of a run, by dotted name, without those that none of the methods reads."""
+    unread = {f"blend.{name}" for name in METHOD_SETTINGS if not any(method_of_row(m).reads(name) for m in methods)}
+    if not has_fused_head(methods):
+        unread.add("modality_dropout")
+    lengths = {f"blend.{name}": config["blend"][name] for name in ("first_epochs", "next_epochs")}
+    run = with_settings(TrainConfig(name=""), {"epochs": config["epochs"], "later": config["later"], **lengths})
+    unread_changes, late = unread_settings(methods, run), late_changes(run)
+    changes = [(text, parse_change(text)) for text in run.later]
+    later = [text for text, change in changes if change.name not in unread_changes and change not in late]
+    read = {name: value for name, value in changed.items() if name not in (*unread, "later")}
+    return {**read, **({"later": later} if later else {})}
+
+
+SMALL_SHARE = 0.05
+"""Share of the training clips that is enough to join heads."""
+
+
+EXAMPLE_IMAGE = "photo.jpg"
+"""Name of an image in commands for users."""
+
+EVERY = ("--stride-s", "0.5")
+"""Flags for networks that know when nothing happens. People want to know when something does."""
+
+
+def next_commands(run: FinishedRun, *, data: str, out: str, compute: ComputeConfig) -> list[str]:
+    """Return the command that trains the network of a run on more clips, and the one that uses the new network.
+
+    Without a command to train it, because the recipe is the user's own, the run itself is used. ``out`` is the
+    directory of the new network.
+    """
+    method = name_in_row(run.result.method)
+    flags = changed_flags(final_settings(run, data), [method])
+    if flags is None:
+        return [use_command(run, directory=run.directory, data=data)]
+    train = ["gblend", "train", run.config["name"], "--data", data, "--out", out, "--method", method]
+    return [
+        shlex.join([*train, *flags, *compute_flags(compute)]),
+        use_command(run, directory=out, data=data),
+    ]
+
+
+def final_settings(run: FinishedRun, data: str) -> dict[str, Any]:
+    """Return the settings for the network to use: those of a run of the comparison, but with a smaller V if possible.
+
+    Networks on images train until val stops improving, if the comparison had the epochs of its recipe. Only methods
+    that estimate loss weights, and early stopping, need a large V. The others just join their heads on it.
+    The new network learns from today's annotations, in the splits of the dataset instead of folds, and predicts with
+    the predictor that was compared.
+    """
+    settings = {**with_defaults(run.config), ANNOTATIONS_FILE: "", PREDICT_BY: run.result.predict_by, "fold": ""}
+    info = find_dataset_info(data)
+    if settings["patience"] and info is not None and "val" not in info.splits:  # Only the folds had a val.
+        epochs = run.result.kept_epoch or run.result.epochs
+        later = [change for change in settings["later"] if parse_change(change).epoch < epochs]
+        settings |= {"patience": 0, "epochs": epochs, "later": later}
+    alone, method = modality_of_row(name_in_row(run.result.method)), method_of_row(run.result.method)
+    if alone and settings["model"].get("encoders", {}) == TrainConfig(name="").to_json()["model"]["encoders"]:
+        settings["modalities"] = [alone]  # So clips that lack another one count, too.
+    if method.estimates_weights or method.keeps_best_epoch:
+        return settings
+    has_val = info is not None and "val" in info.splits and "val" in run.result.scores
+    is_short = settings["epochs"] == small_cpu().epochs and not settings["patience"] and not settings["later"]
+    if is_short and settings["name"] in ("small-cpu", "demo") and has_val:
+        settings |= UNTIL_LEARNED
+    try:
+        data_set, blend = read_dataset_info(data), settings["blend"]
+        modalities = resolve_modalities(data_set, tuple(settings["modalities"]))
+        index = open_split(data, data_set, "train", modalities, missing=settings["missing"]).clips  # Those of V, too.
+        share = max(SMALL_SHARE, math.ceil(100 * MIN_CLIPS / max(1, len(index.groups))) / 100)
+        if share < blend["holdout_share"]:
+            hold_out(strata(index), index.groups, share, seed=blend["holdout_seed"])
+            settings["blend"] = {**blend, "holdout_share": share}
+    except (ValueError, OSError):  # The dataset is not there, or has no groups that are small enough.
+        pass
+    return settings
+
+
+def use_command(run: FinishedRun, *, directory: str, data: str) -> str:
+    """Return the command that classifies a file with a network like that of a run, which lies in ``directory``.
+
+    A network on the user's own features, or on texts of a table, finds neither in a video, so it is scored on the data
+    set.
+    """
+    from gblend.pipelines.annotations.text_beside import COLUMN  # Only here, because other jobs start faster without.
+
+    inputs = stored_inputs(run.directory)
+    texts = [] if inputs is None else [each.column for each in inputs.encoders.values() if each.reads == "text"]
+    if inputs is None or not (inputs.not_in_videos or any(column != COLUMN for column in texts)):
+        file = current_invocation().example_file or example_file(data)
+        knows_no_event = inputs is not None and any(NO_EVENT in task.classes for task in inputs.tasks)
+        over_time = EVERY if knows_no_event and file != EXAMPLE_IMAGE else ()
+        return shlex.join(["gblend", "predict", "--run", directory, file, *over_time])
+    split = [] if "test" in run.result.scores else ["--split", next(iter(run.result.scores), "train")]
+    return shlex.join(["gblend", "evaluate", "--run", directory, "--data", data, *split])
+
+
+def example_file(data: str) -> str:
+    """Return a name for a file of the kind that a dataset was made of. If it cannot be read, that is a video."""
+    from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS  # Only here, as above.
+    from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS
+
+    info = find_dataset_info(data)
+    shard = next((shard.name for shard in info.shards if shard.clips), "") if info is not None else ""
+    uris = read_shard_table(Store(data), shard, CLIPS_FILE)["uri"].to_pylist() if shard else []
+    for name, extensions in ((EXAMPLE_IMAGE, IMAGE_EXTENSIONS), ("audio.wav", AUDIO_EXTENSIONS)):
+        if uris and all(uri.lower().endswith(extensions) for uri in uris):
+            return name
+    return "video.mp4"
+
+
+def compute_flags(compute: ComputeConfig) -> list[str]:
+    """Return flags for the settings that differ from their defaults.
+
+    >>> compute_flags(ComputeConfig(workers=2, gpus_per_worker=1.0))
+    ['--workers', '2', '--gpus-per-worker', '1.0']
+    """
+    return to_flags(changed_settings(asdict(ComputeConfig()), asdict(compute)))

@@ -1,0 +1,117 @@
+"""What all manifests have in common: their flags, a list of the videos, and a report on the clips that were found."""
+
+import json
+import logging
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass
+from typing import Any
+
+import pyarrow as pa
+
+from gblend.pipelines.annotations import Annotations, BadRows, SourceVideos, find_copies, list_files
+from gblend.pipelines.annotations.files import clip_paths
+from gblend.pipelines.build_manifest import ManifestReport, SharedVideos, build_manifest
+from gblend.pipelines.decoding.clip_types import VideoLength
+from gblend.pipelines.decoding.subprocess_client import shared_decoder
+from gblend.pipelines.manifest import DRAWN_KEY, earlier_splits
+from gblend.progress import progress
+from gblend.storage.files import Store
+from gblend.storage.paths import absolute
+
+logger = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class ManifestPaths:
+    """Where the videos are, and where the manifest goes."""
+
+    videos: str
+    """Root directory of the media files, which may lie in any folders below it. Path or fsspec URL."""
+    out: str
+    """Manifest to write (Parquet)."""
+
+    def earlier_splits(self, drawn: Mapping[str, Any]) -> dict[str, str]:
+        """Return the split of every group in ``out``, if the same settings have drawn it."""
+        return earlier_splits(absolute(self.out), drawn) if self.out else {}
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class ListFlags(ManifestPaths):
+    """Flags of datasets with annotation files."""
+
+    bad_rows: BadRows = "refuse"
+    """Refuse annotations with unusable rows, or leave these rows out and list them in the report."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class SpanFlags(ListFlags):
+    """Flags of datasets with clips of several source videos, whose lengths are known."""
+
+    shared_videos: SharedVideos = "report"
+    """What to do with source videos that have clips in several splits."""
+    window_s: float = 1.0
+    """Length of a training window. The report counts shorter clips."""
+
+
+CHECKS = ("bad_rows", "shared_videos", "window_s")
+"""Flags that `build_manifest` takes."""
+
+
+def list_videos(videos: str) -> pa.Array:
+    """List the files below the video root, with a progress bar."""
+    with progress(f"list {videos}", "files") as bar:
+        notes: list[str] = []
+        files = list_files(videos, note=notes.append)
+        bar.step(len(files), None, "")
+    for note in notes:
+        logger.info(f"note: {note}")
+    return files
+
+
+def measured_videos(videos: str, files: list[str], *, frame_rate: float | None = None) -> SourceVideos:
+    """Return the videos below a video root. Remote ones are not measured, because each would have to be downloaded."""
+    root = absolute(videos)
+    if not Store(root).is_local:
+        return SourceVideos(files, frames_per_s=frame_rate)
+
+    def measure(path: str) -> VideoLength:
+        return shared_decoder().measure(path, root)
+
+    return SourceVideos(files, measure=measure, frames_per_s=frame_rate)
+
+
+def look_for_copies(videos: str, files: pa.Array) -> dict[str, str]:
+    """Find media files with the same contents, with a progress bar."""
+    with progress(f"look for copies among {len(files)} files", "files"):
+        return find_copies(videos, clip_paths(files).to_pylist())
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class BuiltManifest:
+    """A manifest that is not written yet."""
+
+    table: pa.Table
+    report: ManifestReport
+    events: str = ""
+    """The annotated events as CSV, if the clips were cut from them."""
+
+
+def build(
+    annotations: Annotations,
+    flags: ManifestPaths,
+    *,
+    files: pa.Array | None = None,
+    copies: dict[str, str] | None = None,
+    drawn: Mapping[str, Any] | None = None,
+) -> BuiltManifest:
+    """Match annotations with the files, and report what is missing.
+
+    ``files`` are those below the video root, if known. ``drawn`` are the settings of a random split.
+    """
+    files = list_videos(flags.videos) if files is None else files
+    checks = {name: value for name, value in asdict(flags).items() if name in CHECKS}
+    with progress(f"find {annotations.table.num_rows} clips", "clips"):
+        table, report = build_manifest(annotations, files=files, copies=copies, **checks)
+    if drawn is not None:
+        table = table.replace_schema_metadata({**table.schema.metadata, DRAWN_KEY: json.dumps(drawn).encode()})
+    return BuiltManifest(table=table, report=report)

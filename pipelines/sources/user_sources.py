@@ -1,0 +1,130 @@
+"""Manifests of the user's own data: a folder for each class, a table of clips, or annotated events."""
+
+from dataclasses import replace
+
+from gblend.pipelines.annotations import CutConfig, CutVideos, cut_clips, from_csv, from_folder, read_events
+from gblend.pipelines.annotations.csv_cells import format_csv
+from gblend.pipelines.annotations.text_beside import add_texts_beside
+from gblend.pipelines.sources.build import (
+    BuiltManifest,
+    ManifestPaths,
+    SpanFlags,
+    build,
+    list_videos,
+    look_for_copies,
+    measured_videos,
+)
+from gblend.progress import progress
+from gblend.schemas.task import UNCLEAR_EVENT
+
+CUT = CutConfig()
+
+
+def _csv(*, annotations: str, flags: SpanFlags, task: str = "label") -> BuiltManifest:
+    """Make a manifest from your own table: CSV with a header, JSON lines, Parquet or Arrow (Feather).
+
+    Columns: path, split, label, and optionally start and end (in seconds), id and group. For several tasks, use a
+    column label.TASK for each. Separate several labels in a cell by "|", or use a list.
+
+    Args:
+        annotations: The table, path or fsspec URL.
+        flags: Paths and checks. The videos may be a table of features instead.
+        task: Name of the task of the column "label".
+    """
+    clips = from_csv(annotations, default_task=task, bad_rows=flags.bad_rows, videos=flags.videos)
+    files = list_videos(flags.videos)
+    return build(clips, flags, files=files, copies=look_for_copies(flags.videos, files))
+
+
+def _folder(
+    *,
+    flags: ManifestPaths,
+    task: str = "label",
+    val: float = 0.1,
+    test: float = 0.1,
+    seed: int = 0,
+    groups: str = "names",
+) -> BuiltManifest:
+    """Make a manifest from a tree SPLIT/CLASS/FILE or CLASS/SPLIT/FILE, or from CLASS/FILE with a random split.
+
+    The files are videos or, if there are none, images. Texts beside them, such as a.txt beside a.jpg, become the
+    column "text".
+
+    Args:
+        flags: Paths. The videos are the root directory of the tree.
+        task: Name of the task.
+        val: Share of each class for validation, if the tree has no folder for it. If you repeat the command, clips keep
+            their split.
+        test: Share of each class for testing, if the tree has no splits.
+        seed: Seed of the random split.
+        groups: Which clips stay in one split: parts of one video, as their names tell ("names"), clips in one folder
+            below the class ("folders"), clips in whose paths a regular expression finds the same text, or none
+            ("files").
+    """
+    files = list_videos(flags.videos)
+    copies = look_for_copies(flags.videos, files)
+    drawn = {"val": val, "test": test, "seed": seed, "groups": groups}
+    known = flags.earlier_splits(drawn)
+    clips = from_folder(files, task=task, shares=(val, test), seed=seed, groups=groups, copies=copies, known=known)
+    with progress("read the texts beside the files", "files"):
+        clips = add_texts_beside(clips, videos=flags.videos, files=files)
+    return build(clips, flags, files=files, copies=copies, drawn=drawn)
+
+
+def _events(
+    *,
+    annotations: str,
+    flags: SpanFlags,
+    cut: CutConfig = CUT,
+    tiers: tuple[str, ...] = (),
+    frame_rate: float | None = None,
+    task: str = "event",
+) -> BuiltManifest:
+    """Make a manifest of events in videos, and of what lies between them, which has the class "none".
+
+    Reads exports of Label Studio, CVAT for video, VIA, ELAN, Praat, Audacity, ActivityNet and AudioSet (strong labels),
+    subtitles, and any table with the columns file, start, end and label. If events overlap, clips have several labels.
+
+    Args:
+        annotations: File, or a folder with a file for each video, which has the same name. Path or fsspec URL.
+        flags: Paths and checks. No clip is shorter than a training window.
+        cut: How videos become clips.
+        tiers: Tiers of ELAN or Praat to read. Default: all.
+        frame_rate: Frames per second, where annotations count frames. Default: 24 for Label Studio, as it has itself;
+            for CVAT, the rate of each video.
+        task: Name of the task.
+    """
+    files = list_videos(flags.videos)
+    videos = measured_videos(flags.videos, files.to_pylist(), frame_rate=frame_rate)
+    found = read_events(annotations, videos=videos, tiers=tiers, bad_rows=flags.bad_rows)
+    copies = look_for_copies(flags.videos, files)
+    with progress(f"measure {len(found.videos)} videos", "videos") as bar:
+        for at, name in enumerate(found.videos, start=1):
+            if path := videos.find(name):
+                videos.length_s(path)
+            bar.step(at, len(found.videos), "")
+    drawn = None if any(found.videos.values()) else {"val": cut.val, "test": cut.test, "seed": cut.seed}
+    known = flags.earlier_splits(drawn) if drawn else {}
+    videos_cut = cut_clips(found, videos, config=cut, window_s=flags.window_s, task=task, copies=copies, known=known)
+    return replace(
+        build(videos_cut.clips, flags, files=files, copies=copies, drawn=drawn), events=events_csv(videos_cut)
+    )
+
+
+def events_csv(videos: CutVideos) -> str:
+    """Return a table with a row for each event, and one without times for a video in which nothing happens.
+
+    The time of events that are left out has rows, too, so that nobody takes it for time between events.
+    """
+    table = [("file", "split", "start", "end", "label")]
+    for path, events in videos.events.items():
+        unclear = [replace(each, label=UNCLEAR_EVENT) for each in videos.unclear[path]]
+        rows = [
+            (f"{each.start_s:.3f}", "" if each.end_s == float("inf") else f"{each.end_s:.3f}", each.label)
+            for each in sorted([*events, *unclear], key=lambda each: each.start_s)
+        ] or [("", "", "")]
+        table += [(path, videos.splits[path], *row) for row in rows]
+    return format_csv(table)
+
+
+USER_SOURCES = {"folder": _folder, "csv": _csv, "events": _events}
