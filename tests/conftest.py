@@ -138,6 +138,16 @@ def one_thread() -> Iterator[None]:
         sys.modules["torch"].set_num_threads(1)
 
 
+@pytest.fixture
+def lines() -> Iterator[list[str]]:
+    """The lines that the library logs during a test."""
+    from gblend.logs import redirect_log
+
+    logged: list[str] = []
+    with redirect_log(logged.append):
+        yield logged
+
+
 @pytest.fixture(scope="session", autouse=True)
 def no_syncing() -> Iterator[None]:
     """Do not wait for the disk: no power failure is to be expected, and every tiny run would wait thirty times."""

@@ -1,4 +1,4 @@
-"""Every example runs as its docstring says, without Ray and without the command line."""
+"""Every example of a custom training loop runs as its docstring says, without Ray and without the command line."""
 
 import os
 import subprocess
@@ -21,7 +21,7 @@ def without_ray(tmp_path_factory) -> Path:
     return folder
 
 
-@pytest.mark.parametrize("example", sorted((ROOT / "examples").glob("*.py")), ids=lambda path: path.stem)
+@pytest.mark.parametrize("example", sorted((ROOT / "examples").glob("own_*.py")), ids=lambda path: path.stem)
 def test_every_example_prints_weights_and_a_comparison_of_methods(example, without_ray, tmp_path):
     done = subprocess.run(
         [sys.executable, str(example)],

@@ -30,6 +30,7 @@ from torch import Tensor
 
 from benchmarks.shared.table import table
 from benchmarks.speed.turns import AfterStep, in_turns
+from gblend.api.settings import resolve_config
 from gblend.config import TrainConfig
 from gblend.data.batches import Batch, measuring_loader
 from gblend.data.run_data import RunData, load_run_data
@@ -41,7 +42,7 @@ from gblend.pipelines.annotations import from_csv, list_files
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.dataset import PreprocessConfig, preprocess
 from gblend.pipelines.manifest import write_manifest
-from gblend.recipes import features, with_features
+from gblend.recipes import features
 from gblend.runs.runner import Runner
 from gblend.schemas.heads import FUSED
 
@@ -69,7 +70,7 @@ def write_features(folder: Path, clips: int) -> str:
     path, manifest, data = (str(folder / name) for name in ("features.parquet", "clips.parquet", "data"))
     pq.write_table(pa.table(columns), path)
     write_manifest(build_manifest(from_csv(path, videos=path), files=list_files(path))[0], manifest)
-    preprocess(PreprocessConfig(manifest=manifest, videos=path, out=data, clips_per_shard=1000), say=lambda _: None)
+    preprocess(PreprocessConfig(manifest=manifest, videos=path, out=data, clips_per_shard=1000))
     return data
 
 
@@ -135,7 +136,7 @@ def main() -> int:
     args = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
         path = args.data or write_features(Path(folder), args.clips)
-        config = replace(with_features(features(), path), epochs=args.epochs)
+        config = replace(resolve_config(features(), data=path, out=path), epochs=args.epochs)
         started_s = time.process_time()
         data = load_run_data(path, config, LoaderSettings())
         all_clips(data.train, [0])

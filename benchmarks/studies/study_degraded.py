@@ -138,7 +138,7 @@ def add_levels(source: str, out: Path, modality: str, folds: str, levels: Sequen
         name, path = f"{modality}_{level}", str(out / "values.parquet")
         column = pa.array(degrade(values, level, parts).tolist())
         pq.write_table(pa.table({"clip_id": clips["clip_id"].filter(pa.array(has)), name: column}), path)
-        add_column(ColumnConfig(data=str(data), name=name, values=path, on_change="redo"), say=lambda _: None)
+        add_column(ColumnConfig(data=str(data), name=name, values=path, on_change="redo"))
         Path(path).unlink()
     return str(data)
 
@@ -199,7 +199,7 @@ def train_level(job: Job) -> None:
     torch.set_num_threads(1)
     config = job.config()
     data = load_run_data(job.of.data, config)
-    runner = partial(Runner, data=data, data_path=job.of.data, say=lambda _: None)
+    runner = partial(Runner, data=data, data_path=job.of.data)
     needed = needed_runs(RunSpec(method="offline", seed=job.repeat), data.modalities, config)
     directories = {head: str(job.directory(run.method)) for head, run in needed.items()}
     for run in needed.values():

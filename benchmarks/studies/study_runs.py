@@ -9,11 +9,12 @@ from typing import Any
 
 import torch
 
+from gblend.api.settings import resolve_config
 from gblend.config import EncodersConfig, TrainConfig
 from gblend.data.annotations import read_folds, with_annotations
 from gblend.data.run_data import load_run_data
 from gblend.methods import RunSpec, needed_runs
-from gblend.recipes import features, small_cpu, with_features, with_larger_batches
+from gblend.recipes import features, small_cpu
 from gblend.runs.runner import Runner
 from gblend.storage.dataset_files import read_dataset_info
 
@@ -110,7 +111,7 @@ class StudySet:
             model = replace(base.model, encoders=EncodersConfig(rgb=ENCODER, size_px=112))
             base = replace(base, modalities=("rgb", "logmel"), input=window, model=model)
         else:
-            base = with_features(with_larger_batches(features(), self.data, out=self.data), self.data)
+            base = resolve_config(features(), data=self.data, out=self.data)
         if self.recipe.endswith(SGD):
             base = replace(base, optim=replace(base.optim, name="sgd", weight_decay=1e-4))
         return replace(
@@ -213,7 +214,7 @@ def train_runs(job: Job) -> None:
             continue
         shutil.rmtree(directory, ignore_errors=True)  # A stopped run starts again, because its CPU time is unknown.
         started_s = time.process_time()
-        runner = Runner(data=run_data, config=config, data_path=job.of.data, say=lambda _: None)
+        runner = Runner(data=run_data, config=config, data_path=job.of.data)
         runner.run(spec, str(directory), needed)
         cpu_s = time.process_time() - started_s
         (directory / CPU_FILE).write_text(json.dumps(cpu_s))

@@ -164,7 +164,6 @@ class Runner:
             data=self.data,
             config=config,
             spec=spec,
-            method=method,
             train_state=TrainState(learners=[learner]),
             needed=needed,
             fresh_head=fresh_head if method.heads == "all" and config.blend.refit_epochs > 0 else None,

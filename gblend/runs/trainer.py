@@ -22,7 +22,7 @@ from gblend.data.run_data import RunData
 from gblend.errors import InputError
 from gblend.estimation.probes import SubmitProbes
 from gblend.estimation.weight_estimator import WeightEstimator
-from gblend.methods import Method, RunSpec, SuperEpoch
+from gblend.methods import Method, RunSpec, SuperEpoch, find_method
 from gblend.networks import distributed
 from gblend.networks.model import BlendModel
 from gblend.runs.checkpoints import CheckpointManager
@@ -55,7 +55,6 @@ class Trainer:
     data: RunData
     config: TrainConfig
     spec: RunSpec
-    method: Method
     train_state: TrainState
     """The network and its optimiser, with the current epoch and step."""
     needed: Mapping[str, str]
@@ -72,6 +71,7 @@ class Trainer:
     """Called with this trainer on every worker, when the end of an epoch is saved and when a run resumes from there."""
     started_s: float = field(default_factory=time.monotonic)
     """Start on the clock of this process. For a resumed run, it is earlier by the time that the run took before."""
+    method: Method = field(init=False)
     estimator: WeightEstimator = field(init=False)
     weights: dict[str, float] | None = None
     """Loss weights of the current super-epoch by head. None until they are decided."""
@@ -96,6 +96,7 @@ class Trainer:
     _snapshot_states: list[State] = field(default_factory=list, init=False)
 
     def __post_init__(self) -> None:
+        self.method = find_method(self.spec.method)
         self.estimator = WeightEstimator(
             model=self.model,
             data=self.data,

@@ -1,9 +1,11 @@
 """The batch size of the recipe `features`, which follows from the number of clips."""
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
+from gblend.api.settings import resolve_config
 from gblend.config import TrainConfig
 from gblend.jobs.cli import Flat, run
 from gblend.recipes import RECIPES
@@ -22,7 +24,7 @@ def batch_size(folder: Path, *flags: str, clips: int = 20_000, recipe: str = "fe
     sizes = []
 
     def job(*, config: Flat[TrainConfig], data: str, out: str) -> None:
-        sizes.append(config.batch_size)
+        sizes.append(resolve_config(replace(config, modalities=("rgb",)), data=data, out=out).batch_size)
 
     assert run(job, [recipe, "--data", f"{folder}/data", "--out", f"{folder}/out", *flags], recipes=RECIPES) == 0
     return sizes[0]
@@ -46,5 +48,4 @@ def test_flags_and_other_recipes_keep_their_own(tmp_path):
 def test_what_has_begun_with_smaller_batches_keeps_them(tmp_path, file):
     write_json(f"{tmp_path}/out/{file}", {"batch_size": 32})
     assert batch_size(tmp_path) == 32
-    write_json(f"{tmp_path}/out/{file}", {"batch_size": 48})
-    assert batch_size(tmp_path) == 64, "the job will say that the run there has other settings"
+    assert batch_size(tmp_path, "--batch-size", "48") == 48, "the job will report that the run has other settings"

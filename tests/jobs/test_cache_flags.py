@@ -13,7 +13,7 @@ def test_workers_get_the_directory_of_the_cache_as_it_is_seen_from_the_job(tmp_p
 
 
 @pytest.mark.parametrize(
-    ("given", "said"),
+    ("given", "message"),
     [
         ({"cache_dir": "/copies"}, "--cache-dir /copies is not used: "),
         ({"cache_gib": 2.5}, "--cache-gib 2.5 is not used: "),
@@ -21,10 +21,10 @@ def test_workers_get_the_directory_of_the_cache_as_it_is_seen_from_the_job(tmp_p
         ({}, ""),
     ],
 )
-def test_a_cache_that_is_asked_for_and_has_no_use_is_told_of(tmp_path, capsys, given, logged):
+def test_a_cache_that_is_asked_for_and_has_no_use_is_told_of(tmp_path, capsys, given, message):
     assert with_cache(ComputeConfig(**given), str(tmp_path)) == ComputeConfig(**given)
     line = f"{logged}{tmp_path} is a path, which is read in place\n"
-    assert capsys.readouterr().out == (line if logged else "")
+    assert capsys.readouterr().out == (line if message else "")
 
 
 def test_the_size_of_a_cache_that_is_used_is_not_told_of(capsys):

@@ -60,7 +60,7 @@ def data(tmp_path_factory, ray_session) -> str:
                 write_media(
                     path,
                     pts_s=steady(0.6),
-                    figure=lambda i, level=level: gray_level(level + i, height=32, width=32),
+                    image=lambda i, level=level: gray_level(level + i, height=32, width=32),
                     waveform=None if silent else tone(300.0 * 3**place, seconds=0.6),
                 )
                 rows.append((path.name, label, split))

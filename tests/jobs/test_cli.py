@@ -120,12 +120,12 @@ def test_the_console_script_tells_its_version(capsys):
 
 
 @pytest.mark.parametrize(
-    ("arguments", "said"),
+    ("arguments", "message"),
     [(["predict"], "predict: loading PyTorch\n"), (["predict", "--quiet"], ""), (["manifest"], "")],
 )
-def test_a_job_that_starts_slowly_says_so_at_once(arguments, logged, capsys, monkeypatch):
+def test_a_job_that_starts_slowly_says_so_at_once(arguments, message, capsys, monkeypatch):
     def load(name: str) -> SimpleNamespace:
-        assert capsys.readouterr() == ("", logged)
+        assert capsys.readouterr() == ("", message)
         return SimpleNamespace(**{arguments[0]: lambda: "done"})
 
     monkeypatch.delitem(sys.modules, "torch", raising=False)

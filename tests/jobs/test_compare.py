@@ -9,10 +9,12 @@ from functools import partial
 import numpy as np
 import pytest
 
+from gblend import Comparison
 from gblend.config import ComputeConfig
-from gblend.jobs.compare import compare, conclude
+from gblend.jobs.compare import compare
 from gblend.recipes import small_cpu
 from gblend.report.commands import next_commands
+from gblend.results.comparison import compare_runs
 from gblend.runs.finished_runs import read_runs
 from gblend.schemas.run import OUTPUTS_FILE
 from gblend.scoring.head_outputs import HeadOutputs, save_outputs
@@ -24,7 +26,7 @@ SCORES = {"uni:rgb": 0.4, "naive": 0.45, "equal": 0.8}
 
 
 @pytest.fixture
-def concluded(tmp_path, capsys):
+def concluded(tmp_path):
     """Conclude a comparison whose test clips have the most frequent class in this share. Returns result and output."""
 
     def conclude_with(share: float):
@@ -45,25 +47,22 @@ def concluded(tmp_path, capsys):
                 )
                 save_outputs(f"{place}/{OUTPUTS_FILE}", {"": {"test": outputs}})
         commands = partial(next_commands, data="data", out="cmp/best", compute=ComputeConfig())
-        done = conclude(
-            read_runs(str(tmp_path / "cmp"), "stack"),
-            data=str(tmp_path / "data"),
-            out=str(tmp_path / "cmp"),
-            commands=commands,
-        )
-        return done, capsys.readouterr().out
+        result_of_runs = compare_runs(read_runs(str(tmp_path / "cmp"), "stack"))
+        done = Comparison(result_of_runs, path=str(tmp_path / "cmp"), data=str(tmp_path / "data"), commands=commands)
+        done.save(done.path)
+        return done, done.to_text()
 
     return conclude_with
 
 
 def test_terminal_report_document_and_commands_name_the_same_method(concluded, tmp_path):
     done, printed = concluded(0.5)
-    sentence = done.numbers["advice"][0]
+    sentence = done.advice[0]
     assert sentence.startswith("Use equal weights: .805 accuracy on 200 test clips, clearly above")
     assert printed.lstrip().startswith(sentence)
     page = (tmp_path / "cmp" / "report.html").read_text()
     assert page.count(sentence) == 1
-    assert done.numbers["advised_run"].endswith("/runs/equal-s0")
+    assert done.recommended.path.endswith("/runs/equal-s0")
     (train,) = re.findall(r"\S*gblend train .*", printed)
     assert shlex.split(train)[1:] == shlex.split("train small-cpu --data data --out cmp/best --method equal")
     assert "gblend train small-cpu --data data --out cmp/best --method equal" in page
@@ -83,7 +82,7 @@ def test_if_nothing_was_learned_no_method_is_recommended(concluded, tmp_path):
     assert printed.lstrip().startswith("No network learned anything that 200 test clips can show")
     assert "gblend train" not in printed
     assert "gblend train" not in (tmp_path / "cmp" / "report.html").read_text()
-    assert done.numbers["advised_run"] is None
+    assert done.recommended is None
 
 
 @pytest.mark.slow

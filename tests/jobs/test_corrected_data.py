@@ -7,11 +7,12 @@ import numpy as np
 import pandas as pd
 import pytest
 
+from gblend.api.settings import resolve_config
 from gblend.api.tuning import open_search
 from gblend.config import ComputeConfig
 from gblend.data.run_data import load_run_data
 from gblend.jobs.cli import main
-from gblend.recipes import features, with_features
+from gblend.recipes import features
 from gblend.report.run_report import write_report
 from gblend.results.comparison import compare_runs
 from gblend.runs.finished_runs import load_trained, read_run
@@ -36,7 +37,7 @@ def test_a_correction_does_not_reach_runs_that_are_planned(tmp_path):
         {"id": [f"c{i}" for i in range(40)], "label": ["cat", "dog"] * 20, "x_0": range(40), "x_1": 1.0}
     )
     data = make_data(tmp_path, table.assign(split=["train"] * 30 + ["val"] * 10))
-    config = with_features(features(), data)
+    config = resolve_config(features(), data=data, out=data)
     plan = make_plan(
         data, config, ["uni:x"], [0], compute=ComputeConfig(), directory_of=lambda run: f"{data}/{run.name}"
     )
@@ -51,7 +52,7 @@ def test_a_correction_does_not_reach_the_trials_of_a_search_that_has_begun(tmp_p
     table = pd.DataFrame({f"{name}_{i}": range(80) for name in "xy" for i in range(2)}).assign(split=split)
     table = table.assign(id=[f"c{i}" for i in range(80)], label=["cat", "dog"] * 40)
     data, compute = make_data(tmp_path, table), ComputeConfig(workers=1)
-    config = with_features(features(), data)
+    config = resolve_config(features(), data=data, out=data)
     search, *_ = open_search(data, str(tmp_path / "out"), config, compute, space="blends", seed=0, samples=2)
     make_data(tmp_path, table.assign(label=["cat", "dog", "eel", "ant"] * 20))
     assert load_run_data(search.data, config).classes == {"": 4}
@@ -67,7 +68,7 @@ def test_one_refusal_names_all_runs_that_were_trained_on_other_data(tmp_path):
     table = pd.DataFrame({"id": [f"c{i}" for i in range(40)], "x_0": label, "x_1": 1.0, "y_0": label, "y_1": 2.0})
     table = table.assign(split=["train"] * 30 + ["val"] * 10, label=np.array(["cat", "dog"])[label])
     data, out = make_data(tmp_path, table), str(tmp_path / "out")
-    config = with_features(features(), data)
+    config = resolve_config(features(), data=data, out=data)
 
     def plan(directory_of):
         return make_plan(data, config, ["pretrain+equal"], [0], compute=ComputeConfig(), directory_of=directory_of)

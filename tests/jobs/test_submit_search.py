@@ -151,7 +151,7 @@ def test_the_report_shows_every_trial_and_asks_nothing_of_the_network(search):
 
 
 def test_a_schedule_that_was_found_is_trained_with_by_name_and_flags_come_last(search, monkeypatch):
-    import gblend.jobs.train
+    import gblend.api.training
 
     seen = {}
 
@@ -159,7 +159,7 @@ def test_a_schedule_that_was_found_is_trained_with_by_name_and_flags_come_last(s
         seen.update(config=config, methods=methods)
         raise ValueError("seen")
 
-    monkeypatch.setattr(gblend.jobs.train, "make_plan", plan)
+    monkeypatch.setattr(gblend.api.training, "make_plan", plan)
     line = f"train small-cpu --data d --out o --schedule {search.out}/best.json --optim.learning-rate 0.5"
     assert main(line.split()) == 1
     found = read_schedule(f"{search.out}/best.json")

@@ -47,7 +47,7 @@ class WorkerHere:
         """Start at once."""
 
     def run(self, task: WorkerTask, report: Report) -> Any:
-        return task.work(process_here(COMPUTE, sharers=1, say=print))
+        return task.work(process_here(COMPUTE, sharers=1))
 
     def stop(self) -> None:
         """End at once."""
@@ -62,7 +62,7 @@ def test_the_worse_trial_of_a_population_copies_the_better_one_and_both_can_be_t
     out = tmp_path / "population"
     search = make_search(out, data=data, recipe=config, space="weights")
     options = SearchOptions(search="random", scheduler="pbt", samples=2, max_concurrent=2)
-    trials = run_search(search, options, say=[].append, workers=[WorkerHere()])
+    trials = run_search(search, options, workers=[WorkerHere()])
     assert [trial.state for trial in trials] == ["finished", "finished"]
     (generation,) = json.loads((out / "generations.json").read_text())
     (copy,) = generation["taken_over"]
@@ -90,7 +90,7 @@ def test_a_group_of_workers_goes_on_with_the_next_trial_when_one_is_stopped(data
     fingerprint = load_run_data(data, config).fingerprint
     search = make_search(tmp_path, data=data, fingerprint=fingerprint, recipe=config, space="weights", compute=compute)
     options = SearchOptions(search="random", scheduler="asha", samples=2, max_concurrent=1)
-    for trial in run_search(search, options, say=[].append):
+    for trial in run_search(search, options):
         assert trial.state == "stopped"
         assert len(trial.reached) == 1
         assert not (Path(trial.directory) / "run" / "state").exists()

@@ -83,7 +83,7 @@ def test_a_clip_that_fails_when_flow_is_added_later_fails_as_in_one_step_unless_
 def test_only_what_shards_lack_is_estimated(one_process, videos, tmp_path):
     run(config(videos, tmp_path, GOOD, features=replace(FEATURES, modalities=("rgb", "flow"))))
     before = contents(tmp_path / "data")
-    estimate, _ = preview(config(videos, tmp_path, GOOD), say=lambda line: None)
+    estimate, _ = preview(config(videos, tmp_path, GOOD))
     assert estimate.clips == len(GOOD)
     assert contents(tmp_path / "data") == before
     run(config(videos, tmp_path, GOOD))

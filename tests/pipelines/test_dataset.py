@@ -108,14 +108,14 @@ def test_settings_out_of_range_are_refused(name, value):
 
 def test_a_preview_tells_what_will_be_stored_and_writes_nothing(one_process, videos, tmp_path):
     settings = config(videos, tmp_path, [*GOOD, "missing.mp4"], max_error_rate=0.5)
-    estimate, cores = preview(settings, say=lambda line: None)
+    estimate, cores = preview(settings)
     assert not (tmp_path / "data").exists()
     assert cores >= 1
     assert (estimate.clips, estimate.tried) == (9, 8)
     run(settings)
     stored = sum(path.stat().st_size for path in (tmp_path / "data").rglob("*/*.arrow"))
     assert estimate.size_bytes.low * 0.5 < stored < estimate.size_bytes.high * 1.5
-    assert preview(settings, say=lambda line: None)[0] is None
+    assert preview(settings)[0] is None
 
 
 def test_a_long_job_says_what_it_will_take_before_it_starts(one_process, videos, tmp_path, monkeypatch):

@@ -72,7 +72,7 @@ def config(path, **changes):
 
 
 def run(settings):
-    return preprocess(settings, say=lambda line: None)
+    return preprocess(settings)
 
 
 def read(data, modality):

@@ -67,7 +67,7 @@ values["features"] = FeatureSpec.from_json(values["features"])
 count = 0
 for name in ("replace", "rename", "unlink"):
     setattr(os, name, killed_at(int(sys.argv[2]), name))
-preprocess(PreprocessConfig(**values), say=lambda line: None)
+preprocess(PreprocessConfig(**values))
 """
 """A job without Ray that kills itself at the nth change of a file name."""
 

@@ -49,7 +49,7 @@ def config(root, manifest, out, **changes):
 
 
 def quietly(settings):
-    return preprocess(settings, say=lambda line: None)
+    return preprocess(settings)
 
 
 @pytest.fixture

@@ -49,7 +49,7 @@ def config(root, names, **changes):
 
 
 def run(settings):
-    return preprocess(settings, say=lambda line: None)
+    return preprocess(settings)
 
 
 def test_every_tensor_arrives_whatever_its_length(one_process, features):

@@ -77,11 +77,10 @@ class BusyWorker(FakeWorker):
         raise RuntimeError("it was stopped")
 
 
-def make_service(say: Callable[[str], object] = print) -> ProbeService:
+def make_service() -> ProbeService:
     return ProbeService(
         data="",
         compute=ComputeConfig(cpus_per_worker=0.5),
-        say=say,
         client=ProbeClient(requests=LocalQueue(), results=LocalQueue()),
         make_worker=FakeWorker,
     )
@@ -89,7 +88,7 @@ def make_service(say: Callable[[str], object] = print) -> ProbeService:
 
 @pytest.fixture
 def service(monkeypatch) -> Iterator[ProbeService]:
-    """Responses requests on a cluster of 8 cores."""
+    """Serves requests on a cluster of 8 cores."""
     monkeypatch.setattr("gblend.cluster.probe_service.cluster_nodes", lambda: [{"CPU": 8.0}])
     monkeypatch.setattr("gblend.cluster.probe_service.ray.put", lambda task: task)
     service = make_service()
@@ -165,9 +164,9 @@ def test_probes_of_an_earlier_task_end(service):
     assert all(worker.stopped.is_set() for worker in busy)
 
 
-def test_progress_is_reported_now_and_then():
-    now_s, lines = [0.0], []
-    service = make_service(lines.append)
+def test_progress_is_reported_now_and_then(lines):
+    now_s = [0.0]
+    service = make_service()
     service.timer = Timer(every_s=LINE_EVERY_S, clock=lambda: now_s[0])
     service.states = {(TASK.key, "rgb"): None, (TASK.key, "fused"): None}
     queue = RunQueue(TrainProbe(title=branch, probes=None, branch=branch, data="") for branch in BRANCHES)
@@ -187,10 +186,9 @@ def test_progress_is_reported_now_and_then():
         (0.0, "wait for other machines: there is room for 0 groups of 2 workers beside the run's own"),
     ],
 )
-def test_lack_of_room_for_all_probes_is_reported_once(monkeypatch, cpus, message):
+def test_lack_of_room_for_all_probes_is_reported_once(monkeypatch, cpus, message, lines):
     monkeypatch.setattr("gblend.cluster.probe_service.cluster_nodes", lambda: [{"CPU": cpus}])
-    lines: list[str] = []
-    task, service = replace(TASK, workers=2), make_service(lines.append)
+    task, service = replace(TASK, workers=2), make_service()
     service.report_wait(task, 2)
     service.report_wait(task, 2)
     assert lines == ([] if message is None else [f"2 probes of run {message}"])

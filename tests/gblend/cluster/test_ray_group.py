@@ -207,7 +207,7 @@ def require_recovery(worker: Worker) -> None:
 
 @pytest.mark.slow
 def test_a_task_that_breaks_the_device_does_not_fail_the_next_one_of_a_local_worker():
-    require_recovery(LocalWorker(0, sharers=1, compute=ComputeConfig(restarts=0), say=print))
+    require_recovery(LocalWorker(0, sharers=1, compute=ComputeConfig(restarts=0)))
 
 
 def test_a_task_that_breaks_the_device_does_not_fail_the_next_one_of_an_actor(ray_session):

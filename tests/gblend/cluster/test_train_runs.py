@@ -47,7 +47,7 @@ def alone(data, tmp_path_factory) -> Path:
     """Runs that were trained in this process, one after another."""
     out = tmp_path_factory.mktemp("alone")
     plan = plan_runs(data, out)
-    runner = Runner(data=load_run_data(data, SETTINGS), config=SETTINGS, data_path=data, say=lambda _: None)
+    runner = Runner(data=load_run_data(data, SETTINGS), config=SETTINGS, data_path=data)
     for run in plan.runs:
         runner.run(run.spec, run.directory, run.needed)
     return out
@@ -58,7 +58,7 @@ def test_more_runs_at_once_than_gpus_are_refused(data, tmp_path, monkeypatch):
     monkeypatch.setattr("gblend.cluster.train_runs.this_machine", lambda: machine)
     compute = ComputeConfig(gpus_per_worker=1.0, parallel_runs=3)
     with pytest.raises(ValueError, match=r"3 runs at the same time with 1 GPUs each need more than the 2 GPUs"):
-        train_here([plan_runs(data, tmp_path)], compute, say=print, report=lambda *_: None)
+        train_here([plan_runs(data, tmp_path)], compute, report=lambda *_: None)
 
 
 def assert_same_runs(out: Path, expected: Path) -> None:
@@ -82,9 +82,9 @@ def once_saved(out: Path, act: Callable[[], object]) -> threading.Thread:
 
 
 @pytest.mark.slow
-def test_runs_side_by_side_give_the_bits_of_runs_one_after_another(data, alone, tmp_path):
-    lines, reports = [], []
-    train_here([plan_runs(data, tmp_path)], TWO, say=lines.append, report=lambda *report: reports.append(report))
+def test_runs_side_by_side_give_the_bits_of_runs_one_after_another(data, alone, tmp_path, lines):
+    reports = []
+    train_here([plan_runs(data, tmp_path)], TWO, report=lambda *report: reports.append(report))
     assert_same_runs(tmp_path, alone)
     finished = [line for line in lines if line.startswith("[")]
     assert [line.partition(" ")[0] for line in finished] == [
@@ -95,14 +95,13 @@ def test_runs_side_by_side_give_the_bits_of_runs_one_after_another(data, alone, 
 
 
 @pytest.mark.slow
-def test_killed_workers_cost_no_bit(data, alone, tmp_path):
+def test_killed_workers_cost_no_bit(data, alone, tmp_path, lines):
     def kill() -> None:
         for process in multiprocessing.active_children():  # One of them may wait for the runs of the other.
             os.kill(process.pid, signal.SIGKILL)
 
-    lines: list[str] = []
     killing = once_saved(tmp_path, kill)
-    train_here([plan_runs(data, tmp_path)], TWO, say=lines.append, report=lambda *_: None)
+    train_here([plan_runs(data, tmp_path)], TWO, report=lambda *_: None)
     killing.join(1.0)
     assert any("its process was killed" in line and "it continues in a new process" in line for line in lines), lines
     assert_same_runs(tmp_path, alone)
@@ -112,7 +111,7 @@ def test_killed_workers_cost_no_bit(data, alone, tmp_path):
 def test_a_killed_driver_takes_its_workers_along_and_the_same_command_continues(data, alone, tmp_path):
     code = (
         "import pickle, sys; from gblend.cluster.train_runs import train_here;"
-        "plan, compute = pickle.load(sys.stdin.buffer); train_here([plan], compute, say=print, report=print)"
+        "plan, compute = pickle.load(sys.stdin.buffer); train_here([plan], compute, report=print)"
     )
     with tempfile.TemporaryFile() as file:
         pickle.dump((plan_runs(data, tmp_path), TWO), file)
@@ -130,23 +129,22 @@ def test_a_killed_driver_takes_its_workers_along_and_the_same_command_continues(
     while any(Path(f"/proc/{pid}").exists() for pid in workers):
         assert time.monotonic() < deadline
         time.sleep(0.05)
-    train_here([plan_runs(data, tmp_path)], TWO, say=lambda _: None, report=lambda *_: None)
+    train_here([plan_runs(data, tmp_path)], TWO, report=lambda *_: None)
     assert_same_runs(tmp_path, alone)
 
 
 @pytest.mark.slow
-def test_a_failing_run_costs_itself_and_what_builds_on_it(data, alone, tmp_path):
+def test_a_failing_run_costs_itself_and_what_builds_on_it(data, alone, tmp_path, lines):
     plan = plan_runs(data, tmp_path)
     (tmp_path / "uni-rgb-s0").write_text("no directory")
-    lines: list[str] = []
     message = r"3 of 6 runs \(uni:rgb seed 0: .*; pretrain seed 0: needs uni:rgb seed 0; ensemble seed 0: needs uni:rgb"
     with pytest.raises(RuntimeError, match=message):
-        train_here([plan], TWO, say=lines.append, report=lambda *_: None)
+        train_here([plan], TWO, report=lambda *_: None)
     assert any(line.startswith("uni:rgb seed 0 failed: ") for line in lines)
     for name in ("naive-s0", "online-s0"):
         assert_same_run(tmp_path / name, alone / name)
     (tmp_path / "uni-rgb-s0").unlink()
-    train_here([plan_runs(data, tmp_path)], TWO, say=lines.append, report=lambda *_: None)
+    train_here([plan_runs(data, tmp_path)], TWO, report=lambda *_: None)
     assert_same_runs(tmp_path, alone)
 
 
@@ -154,11 +152,13 @@ def test_a_failing_run_costs_itself_and_what_builds_on_it(data, alone, tmp_path)
 def test_what_the_machine_has_no_room_for_is_refused(data, tmp_path):
     compute = ComputeConfig(cpus_per_worker=1000.0)
     with pytest.raises(ValueError, match="1 workers of 1000 CPU each do not fit"):
-        train_here([plan_runs(data, tmp_path, compute)], compute, say=print, report=print)
+        train_here([plan_runs(data, tmp_path, compute)], compute, report=print)
 
 
 @pytest.mark.slow
-def test_runs_of_one_worker_give_the_same_bits_on_a_cluster_also_after_a_kill(data, alone, tmp_path, ray_session):
+def test_runs_of_one_worker_give_the_same_bits_on_a_cluster_also_after_a_kill(
+    data, alone, tmp_path, ray_session, lines
+):
     compute = ComputeConfig(restarts=1, checkpoint_every=1)
     killed = []
 
@@ -167,9 +167,8 @@ def test_runs_of_one_worker_give_the_same_bits_on_a_cluster_also_after_a_kill(da
         os.kill(worker.pid, signal.SIGKILL)
         killed.append(worker.pid)
 
-    lines: list[str] = []
     killing = once_saved(tmp_path, kill)
-    train_on_cluster([plan_runs(data, tmp_path, compute)], compute, storage=str(tmp_path), say=lines.append)
+    train_on_cluster([plan_runs(data, tmp_path, compute)], compute, storage=str(tmp_path))
     killing.join(1.0)
     assert killed
     assert any("its process was lost" in line and "it continues on a new worker" in line for line in lines), lines
@@ -181,7 +180,7 @@ def test_runs_whose_clips_ray_data_reads_give_the_same_bits_as_without_ray(data,
     """One run reads a single modality, and the other one reads all clips, also for probes."""
     compute = ComputeConfig(ingest="ray")
     plan = plan_runs(data, tmp_path, compute, methods=("uni:rgb", "online"))
-    train_on_cluster([plan], compute, storage=str(tmp_path), say=lambda _: None)
+    train_on_cluster([plan], compute, storage=str(tmp_path))
     assert [path.name for path in sorted(tmp_path.iterdir())] == ["online-s0", "uni-rgb-s0"]
     for directory in tmp_path.iterdir():
         assert_same_run(directory, alone / directory.name)
@@ -203,13 +202,8 @@ def reports() -> list:
 
 
 @pytest.fixture
-def lines() -> list[str]:
-    return []
-
-
-@pytest.fixture
 def report(reports, lines) -> RunsReport:
-    return RunsReport(runs=RUNS, say=lines.append, report=lambda *report: reports.append(report))
+    return RunsReport(runs=RUNS, report=lambda *report: reports.append(report))
 
 
 def test_progress_counts_every_run_by_the_size_of_its_network(report, reports):

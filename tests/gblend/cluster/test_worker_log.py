@@ -21,11 +21,6 @@ class Clock:
 
 
 @pytest.fixture
-def lines() -> list[str]:
-    return []
-
-
-@pytest.fixture
 def clock() -> Clock:
     return Clock()
 
@@ -33,7 +28,7 @@ def clock() -> Clock:
 @pytest.fixture
 def listener(lines, clock) -> Listener:
     log = WorkerLog.__new__(WorkerLog)  # No test here sends anything.
-    return Listener(say=lines.append, waits="no workers yet", log=log, clock=clock)
+    return Listener(waits="no workers yet", log=log, clock=clock)
 
 
 def pass_time(listener: Listener, clock: Clock, intervals: float) -> None:

@@ -36,7 +36,7 @@ def train_run(method: str, directory: Path, *later: str, until: int | None = Non
 
     data = replace(tiny_data(train=18, heldout=6), modalities=MODALITIES)
     config = config_of(method, *later)
-    run = Runner(data=data, config=config, data_path="memory", say=[].append, after_epoch=after_epoch)
+    run = Runner(data=data, config=config, data_path="memory", after_epoch=after_epoch)
     run.run(RunSpec(method=method, seed=0), str(directory))
 
 

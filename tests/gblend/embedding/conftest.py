@@ -42,7 +42,7 @@ def made(tmp_path_factory):
     )
     with pytest.MonkeyPatch.context() as patch:
         write_in_one_process(patch)
-        preprocess(config, say=lambda line: None)
+        preprocess(config)
     return folder / "data"
 
 

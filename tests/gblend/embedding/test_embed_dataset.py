@@ -188,7 +188,7 @@ def test_features_of_two_encoders_never_mix(made, data, encoder, monkeypatch):
     features = FeatureSpec(modalities=("rgb",), rgb=RGB)
     with monkeypatch.context() as patch:
         write_in_one_process(patch)
-        preprocess(PreprocessConfig(**paths, features=features, clips_per_shard=2), say=lambda line: None)
+        preprocess(PreprocessConfig(**paths, features=features, clips_per_shard=2))
     assert "look" not in read_dataset_info(str(data)).columns
     assert embed_dataset(other, step=lambda *_: None).kept_shards == 1
 

@@ -61,7 +61,7 @@ def test_a_stopped_run_continues_with_the_same_bits(data, folder, tmp_path, meth
 
     def run(name: str) -> None:
         compute = ComputeConfig(checkpoint_every=1)
-        runner = Runner(data=load_run_data(data, config), config=config, data_path=data, compute=compute, say=[].append)
+        runner = Runner(data=load_run_data(data, config), config=config, data_path=data, compute=compute)
         runner.run(RunSpec(method=method, seed=0), str(tmp_path / name))
 
     run("whole")

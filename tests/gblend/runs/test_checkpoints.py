@@ -6,16 +6,16 @@ from pathlib import Path
 import pytest
 import torch
 
+from gblend.logs import redirect_log
 from gblend.runs.checkpoints import CheckpointManager, require_workers, saved_by
 
 SETTINGS = {"epochs": 3, "rate": 0.1}
 
 
-def make_manager(directory: Path, settings=None, lines: list[str] | None = None) -> CheckpointManager:
+def make_manager(directory: Path, settings=None) -> CheckpointManager:
     return CheckpointManager(
         directory=str(directory / "state"),
         settings=SETTINGS if settings is None else settings,
-        say=[].append if lines is None else lines.append,
     )
 
 
@@ -33,7 +33,8 @@ def save(directory: Path, *numbers: int) -> None:
 def newest(directory: Path, **more) -> tuple[int | None, list[str]]:
     """Load the newest usable checkpoint. Return its number, which all parts of its state hold, and the messages."""
     lines: list[str] = []
-    state = make_manager(directory, lines=lines, **more).newest()
+    with redirect_log(lines.append):
+        state = make_manager(directory, **more).newest()
     if state is None:
         return None, lines
     assert state.keys() == make_state(0).keys()
@@ -141,24 +142,22 @@ def test_code_in_a_checkpoint_is_not_run(tmp_path, monkeypatch):
         make_manager(tmp_path).newest()
 
 
-def test_checkpoints_can_be_on_any_file_system_of_fsspec():
-    lines: list[str] = []
+def test_checkpoints_can_be_on_any_file_system_of_fsspec(lines):
     directory = "memory://restart/run/state"
-    manager = CheckpointManager(directory=directory, settings=SETTINGS, say=lines.append)
+    manager = CheckpointManager(directory=directory, settings=SETTINGS)
     for number in (1, 2, 3):
         manager.write(make_state(number), at="somewhere")
-    again = CheckpointManager(directory=directory, settings=SETTINGS, say=lines.append)
+    again = CheckpointManager(directory=directory, settings=SETTINGS)
     assert again.newest()["records"] == "3"
     assert (again.number, again.usable, again.obsolete) == (3, [3], [2])
     again.delete()
-    assert CheckpointManager(directory=directory, settings=SETTINGS, say=lines.append).newest() is None
+    assert CheckpointManager(directory=directory, settings=SETTINGS).newest() is None
     assert lines == []
 
 
-def test_checkpoints_can_be_on_s3(s3_bucket, s3_client):
-    lines: list[str] = []
+def test_checkpoints_can_be_on_s3(s3_bucket, s3_client, lines):
     directory = f"s3://{s3_bucket}/run/state"
-    manager = CheckpointManager(directory=directory, settings=SETTINGS, say=lines.append)
+    manager = CheckpointManager(directory=directory, settings=SETTINGS)
     for number in (1, 2, 3):
         manager.write(make_state(number), at="somewhere")
     names = [item["Key"] for item in s3_client.list_objects_v2(Bucket=s3_bucket)["Contents"]]
@@ -168,7 +167,7 @@ def test_checkpoints_can_be_on_s3(s3_bucket, s3_client):
         for name in ("shared.pt", "whole.json", "worker-0.pt")
     ]
     s3_client.delete_object(Bucket=s3_bucket, Key="run/state/000003/worker-0.pt")
-    again = CheckpointManager(directory=directory, settings=SETTINGS, say=lines.append)
+    again = CheckpointManager(directory=directory, settings=SETTINGS)
     assert again.newest()["records"] == "2"
     assert lines == [f"{directory}/000003 is not used: it has no worker-0.pt"]
     again.delete()

@@ -174,9 +174,8 @@ def service(request, monkeypatch):
     return request.param, fake
 
 
-def make_log(directory: Path, name: str, lines: list[str] | None = None) -> RunLog:
-    say = [].append if lines is None else lines.append
-    return open_log((name,), str(directory), run="online-s0", settings=SETTINGS, say=say)
+def make_log(directory: Path, name: str) -> RunLog:
+    return open_log((name,), str(directory), run="online-s0", settings=SETTINGS)
 
 
 def expected_points() -> list[tuple[str, int, float]]:
@@ -203,10 +202,10 @@ def test_service_gets_the_settings_of_the_run(service, tmp_path):
         assert list(fake.configs.values()) == [SETTINGS]
 
 
-def test_record_that_a_service_refuses_is_reported_and_sent_later(monkeypatch, tmp_path):
-    fake, lines = FakeMLflow(), []
+def test_record_that_a_service_refuses_is_reported_and_sent_later(monkeypatch, tmp_path, lines):
+    fake = FakeMLflow()
     monkeypatch.setitem(sys.modules, "mlflow", fake)
-    log = make_log(tmp_path, "mlflow", lines)
+    log = make_log(tmp_path, "mlflow")
     for at, record in enumerate(records()):
         fake.down = at in (1, 2)
         log.write(record)
@@ -218,12 +217,12 @@ def test_record_that_a_service_refuses_is_reported_and_sent_later(monkeypatch, t
     assert fake.runs["id0"].status == "FINISHED"
 
 
-def test_service_that_cannot_be_opened_is_reported_and_gets_all_records_later(service, tmp_path, monkeypatch):
+def test_service_that_cannot_be_opened_is_reported_and_gets_all_records_later(service, tmp_path, monkeypatch, lines):
     name, fake = service
-    lines, opens = [], "start_run" if name == "mlflow" else "init"
+    opens = "start_run" if name == "mlflow" else "init"
     with monkeypatch.context() as down:
         down.setattr(fake, opens, raise_no_response)
-        log = make_log(tmp_path, name, lines)
+        log = make_log(tmp_path, name)
         log.write(records()[0])
     assert lines == [f"log {name} cannot be opened, which is tried again later: no response"]
     log.write(*records()[1:])
@@ -232,24 +231,22 @@ def test_service_that_cannot_be_opened_is_reported_and_gets_all_records_later(se
     assert len(lines) == 1
 
 
-def test_service_that_never_responses_raises_no_error(service, tmp_path, monkeypatch):
+def test_service_that_never_responses_raises_no_error(service, tmp_path, monkeypatch, lines):
     name, fake = service
     monkeypatch.setattr(fake, "start_run" if name == "mlflow" else "init", raise_no_response)
-    lines = []
-    log = make_log(tmp_path, name, lines)
+    log = make_log(tmp_path, name)
     log.write(records()[0])
     log.close()
     assert lines == [f"log {name} cannot be opened, which is tried again later: no response"] * 2
 
 
 @pytest.mark.slow
-def test_mlflow_itself_keeps_every_point_once_in_its_default_store(tmp_path, monkeypatch):
+def test_mlflow_itself_keeps_every_point_once_in_its_default_store(tmp_path, monkeypatch, lines):
     mlflow = pytest.importorskip("mlflow")
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("MLFLOW_TRACKING_URI", raising=False)
-    lines: list[str] = []
-    make_log(tmp_path, "mlflow", lines).write(*records()[:3])
-    resumed = make_log(tmp_path, "mlflow", lines)
+    make_log(tmp_path, "mlflow").write(*records()[:3])
+    resumed = make_log(tmp_path, "mlflow")
     resumed.write(*records())
     resumed.close()
     assert lines == []
@@ -274,7 +271,7 @@ def test_slow_failures_pause_a_service(tmp_path, monkeypatch):
         raise ConnectionError("no response")
 
     monkeypatch.setattr(loggers.time, "monotonic", lambda: now[0])
-    log = RunLog(open_service={"wandb": hangs}, say=lambda _: None)
+    log = RunLog(open_service={"wandb": hangs})
     for record in records():
         log.write(record)
         now[0] += 200.0

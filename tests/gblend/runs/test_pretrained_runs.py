@@ -93,7 +93,7 @@ def test_probes_on_other_workers_give_the_same_bits_and_load_no_weights(folder, 
 def test_a_stopped_run_continues_with_the_same_bits(folder, tmp_path, method):
     def run(name: str) -> None:
         compute = ComputeConfig(checkpoint_every=1)
-        runner = Runner(data=data(), config=config_with(folder), data_path="memory", compute=compute, say=[].append)
+        runner = Runner(data=data(), config=config_with(folder), data_path="memory", compute=compute)
         runner.run(RunSpec(method=method, seed=0), str(tmp_path / name))
 
     run("whole")

@@ -14,6 +14,7 @@ import torch.multiprocessing as mp
 
 from gblend.config import BlendConfig, ComputeConfig
 from gblend.data.batches import training_batches
+from gblend.logs import redirect_log
 from gblend.methods import RunSpec
 from gblend.networks import distributed
 from gblend.runs import trainer
@@ -48,14 +49,15 @@ def make_state(number: int) -> State:
 def load_with_missing_file(directory: Path) -> dict:
     """Load a checkpoint when the newest one lacks the file of worker 1."""
     lines: list[str] = []
-    checkpoints = CheckpointManager(directory=str(directory), settings={}, say=lines.append)
+    checkpoints = CheckpointManager(directory=str(directory), settings={})
     for number in (1, 2):
         checkpoints.write(make_state(number), at="somewhere")
     distributed.barrier()
     if distributed.rank() == 0:
         (directory / "000002" / "worker-1.pt").unlink()
     distributed.barrier()
-    state = CheckpointManager(directory=str(directory), settings={}, say=lines.append).newest()
+    with redirect_log(lines.append):
+        state = CheckpointManager(directory=str(directory), settings={}).newest()
     return {"state": state, "lines": lines}
 
 
@@ -116,7 +118,7 @@ def test_all_workers_use_the_older_checkpoint_if_one_misses_a_file(reports):
 
 
 def test_another_number_of_workers_is_refused(directory):
-    checkpoints = CheckpointManager(directory=str(directory / "files"), settings={}, say=print)
+    checkpoints = CheckpointManager(directory=str(directory / "files"), settings={})
     with pytest.raises(ValueError, match=r"saved by 3 workers, and this run has 1; .*use --workers 3, allow"):
         checkpoints.newest()
 

@@ -108,7 +108,7 @@ def test_no_trial_copies_another_before_all_have_finished_the_generation(tmp_pat
     points = random_points(search.draw_trial, seed=0, count=2)
     begin_trials(search, points, epochs=[2, 1])
     with pytest.raises(RuntimeError, match="1 trials have not reached epoch 2; run the same command again"):
-        train_population(search, points, train=train_nothing, say=[].append)
+        train_population(search, points, train=train_nothing)
     assert not (tmp_path / "generations.json").exists()
 
 
@@ -119,5 +119,5 @@ def test_a_restarted_population_skips_finished_generations(tmp_path, monkeypatch
     generations: list[int] = []
     monkeypatch.setattr(module, "evolve", lambda *_, generation, **__: generations.append(generation))
     with pytest.raises(RuntimeError, match="1 trials have not reached epoch 4"):
-        train_population(search, points, train=train_nothing, say=[].append)
+        train_population(search, points, train=train_nothing)
     assert generations == [0]

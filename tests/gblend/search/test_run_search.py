@@ -51,11 +51,10 @@ class FakeWorker:
 
 
 @pytest.mark.slow
-def test_asha_stops_a_bad_trial_and_a_failed_trial_does_not_end_the_search(tmp_path, ray_session):
-    lines: list[str] = []
+def test_asha_stops_a_bad_trial_and_a_failed_trial_does_not_end_the_search(tmp_path, ray_session, lines):
     options = SearchOptions(search="random", scheduler="asha", samples=3, max_concurrent=1)
     workers = [FakeWorker(0.9, None, 0.2)]
-    trials = run_search(make_search(tmp_path), options, say=lines.append, workers=workers)
+    trials = run_search(make_search(tmp_path), options, workers=workers)
     assert [trial.state for trial in trials] == ["finished", "failed", "stopped"]
     assert [trial.last.epoch for trial in trials] == [EPOCHS, 1, 1]
     assert trials[1].reason == "out of memory"
@@ -65,17 +64,16 @@ def test_asha_stops_a_bad_trial_and_a_failed_trial_does_not_end_the_search(tmp_p
 
 
 @pytest.mark.slow
-def test_a_trial_whose_store_was_away_is_continued_by_the_same_command(tmp_path, ray_session):
-    lines: list[str] = []
+def test_a_trial_whose_store_was_away_is_continued_by_the_same_command(tmp_path, ray_session, lines):
     search, options = (
         make_search(tmp_path),
         SearchOptions(search="random", scheduler="none", samples=2, max_concurrent=1),
     )
     away = "reading failed: s3://b/data cannot be used, 4 attempts failed: EndpointConnectionError"
     with pytest.raises(RuntimeError, match="1 of 2 trials have not ended; run the same command again to continue them"):
-        run_search(search, options, say=lines.append, workers=[FakeWorker(None, 0.5, failure=away)])
+        run_search(search, options, workers=[FakeWorker(None, 0.5, failure=away)])
     assert any(line.startswith("trial 0 is interrupted: reading failed: s3://b/data") for line in lines)
-    trials = run_search(search, options, say=lines.append, workers=[FakeWorker(0.9, None)])
+    trials = run_search(search, options, workers=[FakeWorker(0.9, None)])
     assert [(trial.state, trial.objective) for trial in trials] == [("finished", 0.9), ("finished", 0.5)]
 
 
@@ -86,7 +84,7 @@ def test_optuna_continues_a_search_whose_first_trial_was_interrupted(tmp_path, r
     first = random_point(search.draw_trial, seed=0, number=7)
     begin_trial(trial_directory(search.out, 0), number=0, point=first.point, trial_config=first.output, seed=0)
     options = SearchOptions(search="optuna", scheduler="none", samples=2, max_concurrent=1)
-    trials = run_search(search, options, say=[].append, workers=[FakeWorker(0.9, 0.8)])
+    trials = run_search(search, options, workers=[FakeWorker(0.9, 0.8)])
     assert [(trial.state, trial.last.epoch) for trial in trials] == [("finished", EPOCHS)] * 2
     assert trials[0].point == first.point != trials[1].point
 
@@ -99,7 +97,7 @@ def test_a_search_whose_trials_have_all_ended_starts_nothing(tmp_path, monkeypat
         end_trial(directory, "finished")
     monkeypatch.setattr(ray, "remote", None)
     options = SearchOptions(search="random", scheduler="asha", samples=2, max_concurrent=1)
-    trials = run_search(search, options, say=[].append)
+    trials = run_search(search, options)
     assert trials == load_trials(str(tmp_path))
     assert pq.read_table(tmp_path / "trials.parquet")["trial"].to_pylist() == [0, 1]
 
@@ -119,7 +117,7 @@ def test_trials_of_another_search_are_refused(tmp_path, algorithm, message):
     begin_trial(trial_directory(str(tmp_path), 0), number=0, point=point, trial_config=trial_config, seed=0)
     options = SearchOptions(search=algorithm, scheduler="none", samples=2, max_concurrent=1)
     with pytest.raises(ValueError, match=message):
-        run_search(search, options, say=[].append)
+        run_search(search, options)
 
 
 def test_a_search_continues_on_a_processor_whose_last_digits_differ(tmp_path):

@@ -28,7 +28,7 @@ def test_a_trial_that_a_store_or_disk_interrupts_has_not_ended(tmp_path, monkeyp
     monkeypatch.setattr(module.ray, "get", lambda prediction: prediction)
     calls: list[tuple] = []
     relay: Any = SimpleNamespace(end=SimpleNamespace(remote=lambda *values: calls.append(values)))
-    callback = TrialCallback(search=make_search(tmp_path), relay=relay, say=[].append, samples=1)
+    callback = TrialCallback(search=make_search(tmp_path), relay=relay, samples=1)
     directory, point = trial_directory(str(tmp_path), 0), {"method": "equal"}
     begin_trial(directory, number=0, point=point, trial_config=TrialConfig(method="equal"), seed=0)
     run: dict[str, Any] = {"run": RunSpec(method="equal", seed=0), "needed": {}, "pause_epoch": None}

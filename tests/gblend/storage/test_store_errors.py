@@ -36,10 +36,10 @@ OUTPUTS = HeadOutputs(
 
 
 def save_state(path: str) -> str:
-    files = CheckpointManager(directory=path, settings={}, say=print)
+    files = CheckpointManager(directory=path, settings={})
     files.newest()
     files.write({"records": "7", "0.parameters": {}}, at="here")
-    return CheckpointManager(directory=path, settings={}, say=print).newest()["records"]
+    return CheckpointManager(directory=path, settings={}).newest()["records"]
 
 
 WRITTEN_AND_READ = {

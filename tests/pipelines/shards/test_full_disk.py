@@ -42,7 +42,7 @@ def test_a_full_disk_is_one_line_and_the_rerun_with_room_completes(one_process, 
             features=FeatureSpec(rgb=RgbSpec(fps=10.0, fixed_size_px=(48, 64))),
             clips_per_shard=2,
         )
-        preprocess(settings, say=lambda line: None)
+        preprocess(settings)
 
     def contents(folder):
         return {str(p.relative_to(folder)): p.read_bytes() for p in folder.rglob("*") if p.is_file()}

@@ -3,7 +3,7 @@
 import pytest
 
 from gblend.config import BlendConfig, ModelConfig
-from gblend.methods import RunSpec, all_methods, check_methods, method_config, needed_runs, with_needed_runs
+from gblend.methods import RunSpec, all_methods, check_methods, find_method, needed_runs, with_needed_runs
 from gblend.recipes import RECIPES
 from gblend.schemas.heads import tasks_by_key
 from tests.gblend.tiny import EVENT, MODALITIES, NOUN, VERB, tiny_config
@@ -107,5 +107,5 @@ def test_online_needs_the_full_length_probes_only_when_it_reuses_them(reuse, nee
 @pytest.mark.parametrize(("given", "used"), [(0.0, 0.5), (0.3, 0.3)])
 def test_the_dropout_baseline_drops_half_unless_the_configuration_says_how_much(given, used):
     config = tiny_config(model=ModelConfig(fused_dropout=given))
-    assert method_config("dropout", config).model.fused_dropout == used
-    assert method_config("naive", config) == config
+    assert find_method("dropout").configure(config).model.fused_dropout == used
+    assert find_method("naive").configure(config) == config

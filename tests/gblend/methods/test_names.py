@@ -1,0 +1,28 @@
+"""Only `gblend.methods` knows the names of the methods."""
+
+import ast
+
+from gblend.methods.names import BUILT_IN
+from tests.paths import ROOT
+
+OTHER_MEANINGS = {
+    "gblend/config/blend_config.py": {"offline"},  # A value of blend.reuse.
+    "gblend/search/search_spaces.py": {"offline"},
+    "gblend/config/train_config.py": {"equal"},  # A value of loss.class_weights.
+    "gblend/scoring/compared_by.py": {"equal"},
+    "gblend/training/loss.py": {"equal"},
+    "gblend/report/confusion_figure.py": {"equal"},  # The aspect ratio.
+    "pipelines/annotations/crema_d.py": {"ogm-ge"},  # The split of that paper.
+    "jobs/demo.py": {*BUILT_IN, "uni:rgb", "uni:flow", "uni:logmel"},  # It names its methods, as a user would.
+}
+
+
+def test_no_other_module_has_the_name_of_a_method():
+    found = {}
+    for path in (path for folder in ("gblend", "jobs", "pipelines") for path in (ROOT / folder).rglob("*.py")):
+        name = path.resolve().relative_to(ROOT.resolve()).as_posix()
+        if not name.startswith(("gblend/methods/", "gblend/aliases/")):
+            texts = {node.value for node in ast.walk(ast.parse(path.read_text())) if isinstance(node, ast.Constant)}
+            names = {text for text in texts if text in BUILT_IN or str(text).startswith("uni:")}
+            found[name] = names - OTHER_MEANINGS.get(name, set())
+    assert {name: names for name, names in found.items() if names} == {}
