@@ -39,7 +39,7 @@ def inspect(
     opened = gblend.Dataset(directory)
     sheet = opened.write_contact_sheet(contact_sheet, clips=clips) if contact_sheet else ""
     summary = opened.summary()
-    return Result(path=sheet, text=str(summary), data=summary.to_json())
+    return Result(path=sheet, text=str(summary), data={**summary.counts, "findings": list(summary.findings)})
 
 
 if __name__ == "__main__":

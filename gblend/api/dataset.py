@@ -6,11 +6,12 @@ none of it.
 
 import logging
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict
+from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING, Any, Literal
 
 import pyarrow as pa
 
+import gblend
 from gblend.config.custom_code import name_of
 from gblend.errors import InputError
 from gblend.progress import progress
@@ -21,9 +22,6 @@ from gblend.storage.paths import PathLike, absolute
 
 if TYPE_CHECKING:
     import ray.data
-
-    from gblend.embedding.extractor import Extractor
-    from gblend.inspection.inventory import Inventory
 
 logger = logging.getLogger(__name__)
 
@@ -72,8 +70,10 @@ class Dataset:
     def summary(self) -> "DatasetSummary":
         """Count splits, classes, failed clips and storage, and compare the splits, as ``gblend inspect`` does."""
         from gblend.inspection.inventory import take_inventory
+        from gblend.inspection.inventory_text import findings, to_text
 
-        return DatasetSummary(take_inventory(self.path))
+        inventory = take_inventory(self.path)
+        return DatasetSummary(findings=findings(inventory), counts=inventory.to_json(), text=to_text(inventory))
 
     def write_contact_sheet(self, out: PathLike, *, clips: Sequence[str] = ()) -> str:
         """Draw a clip of every class, or the clips with these ids, into a PNG file. Return its path."""
@@ -121,7 +121,7 @@ class Dataset:
 
     def extract(
         self,
-        extractor: "Extractor | type[Extractor] | str",
+        extractor: "gblend.Extractor | type[gblend.Extractor] | str",
         *,
         name: str,
         device: Device = "auto",
@@ -238,19 +238,15 @@ class Dataset:
         return f"Dataset({self.path!r}: {splits}; {', '.join(self.modalities)}; {tasks})"
 
 
+@dataclass(frozen=True, kw_only=True, slots=True, repr=False)
 class DatasetSummary:
     """What ``gblend inspect`` reports. ``print`` shows it."""
 
-    def __init__(self, inventory: "Inventory") -> None:
-        from gblend.inspection.inventory_text import findings, to_text
-
-        self.findings = list(findings(inventory))
-        """Problems of the dataset, in sentences."""
-        self._inventory, self._text = inventory, to_text(inventory)
-
-    def to_json(self) -> dict[str, Any]:
-        """Return all counts and measurements."""
-        return {**self._inventory.to_json(), "findings": self.findings}
+    findings: tuple[str, ...]
+    """Problems of the dataset, in sentences."""
+    counts: dict[str, Any]
+    """All counts and measurements, as JSON values."""
+    text: str
 
     def __repr__(self) -> str:
-        return self._text
+        return self.text

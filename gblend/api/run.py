@@ -1,18 +1,16 @@
-"""`Run`: a trained model with its settings and scores.
-
-Methods that decode media import the decoder when they are called, so that training starts without it.
-"""
+"""`Run`: a trained model with its settings and scores."""
 
 import logging
 import os
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import fields, replace
-from typing import TYPE_CHECKING, Any, Literal
+from typing import Any, Literal
 
 import pyarrow as pa
 import torch
 
 from gblend.api.evaluation import Evaluation
+from gblend.api.predictions import Detections, Predictions
 from gblend.api.settings import resolve_compute
 from gblend.cluster.evaluate_run import EvaluationTask, evaluate_split
 from gblend.cluster.train_runs import result_text
@@ -20,6 +18,14 @@ from gblend.config import ComputeConfig, TrainConfig
 from gblend.data.choose_window import Crops, Views
 from gblend.errors import InputError, JobError
 from gblend.inference.clip_classifier import ClipClassifier, load_network
+from gblend.inference.curves import window_s
+from gblend.inference.event_detection import Detection, detect_events
+from gblend.inference.event_evaluation import EventEvaluation, evaluate_events
+from gblend.inference.file_prediction import Prediction, decode_job, predict_files
+from gblend.inference.find_events import rules_for
+from gblend.inference.onnx_export import describe, export_onnx
+from gblend.inference.sources import find_sources
+from gblend.inference.video_workers import VideoPredictor
 from gblend.methods import method_of_row
 from gblend.pipelines.decoding.clip_types import DecodeJob, DecodeLimits
 from gblend.report.commands import use_command
@@ -31,12 +37,6 @@ from gblend.storage.documents import to_json, write_json
 from gblend.storage.files import write_bytes
 from gblend.storage.machine_limits import is_on_cluster
 from gblend.storage.paths import PathLike, absolute, require_suffix
-
-if TYPE_CHECKING:
-    from gblend.api.predictions import Detections, Predictions
-    from gblend.inference.event_detection import Detection
-    from gblend.inference.event_evaluation import EventEvaluation
-    from gblend.inference.file_prediction import Prediction
 
 logger = logging.getLogger(__name__)
 
@@ -146,13 +146,11 @@ class Run:
         write_json(out, to_json(scores))
         return Evaluation(scores, path=out)
 
-    def predict(self, files: Files, **options: Any) -> "Predictions":
+    def predict(self, files: Files, **options: Any) -> Predictions:
         """Classify media files, and those in folders. A file that fails is logged, and has an ``error``.
 
         ``options`` are those of `iter_predictions`. It is a `JobError` if no file can be predicted.
         """
-        from gblend.api.predictions import Predictions
-
         return Predictions(_with_logged_errors(self.iter_predictions(files, **options)))
 
     def iter_predictions(
@@ -165,7 +163,7 @@ class Run:
         data: PathLike | None = None,
         limits: DecodeLimits = LIMITS,
         raft_weights: PathLike | None = None,
-    ) -> Iterator["Prediction"]:
+    ) -> Iterator[Prediction]:
         """Yield the prediction for each file as soon as it is there.
 
         Args:
@@ -177,21 +175,16 @@ class Run:
             limits: Limits for one file. A file that exceeds one fails.
             raft_weights: RAFT's weights, for a run on RAFT flow if this machine cannot download them.
         """
-        from gblend.inference.file_prediction import predict_files
-        from gblend.inference.sources import find_sources
-
         windows, (sources, total) = Views(windows_in_time=views, crops=crops), find_sources(files)
         _require_device(device, may_be_remote=False)
         trained, job = self._load(data, limits, raft_weights)
         return predict_files(sources, trained, job, total=total, views=windows, device=device)
 
-    def detect_events(self, files: Files, **options: Any) -> "Detections":
+    def detect_events(self, files: Files, **options: Any) -> Detections:
         """Find when the classes happen in videos. A video that fails is logged, and has an ``error``.
 
         ``options`` are those of `iter_detections`. It is a `JobError` if no video can be predicted.
         """
-        from gblend.api.predictions import Detections
-
         return Detections(_with_logged_errors(self.iter_detections(files, **options)))
 
     def iter_detections(
@@ -207,7 +200,7 @@ class Run:
         data: PathLike | None = None,
         limits: DecodeLimits = LIMITS,
         raft_weights: PathLike | None = None,
-    ) -> Iterator["Detection"]:
+    ) -> Iterator[Detection]:
         """Slide a window over each video, and yield its events. On a cluster, videos are predicted in parallel.
 
         Args:
@@ -223,12 +216,6 @@ class Run:
             limits: As for `iter_predictions`.
             raft_weights: As for `iter_predictions`.
         """
-        from gblend.inference.curves import window_s
-        from gblend.inference.event_detection import detect_events
-        from gblend.inference.find_events import rules_for
-        from gblend.inference.sources import find_sources
-        from gblend.inference.video_workers import VideoPredictor
-
         require(0 < stride_s < float("inf"), "stride_s", "a positive number of seconds", stride_s)
         require_suffix(os.fspath(page or ""), ".html", ".htm", holds="a page")
         _require_device(device, may_be_remote=True)
@@ -255,7 +242,7 @@ class Run:
         bad_rows: Literal["refuse", "report"] = "refuse",
         device: Literal["cpu", "cuda"] = "cpu",
         out: PathLike | None = None,
-    ) -> "EventEvaluation":
+    ) -> EventEvaluation:
         """Detect events in the annotated videos of a split, and score them by average precision.
 
         Without ``threshold``, ``smooth`` and ``min_duration_s`` (`iter_detections`), all three are chosen on the videos
@@ -273,8 +260,6 @@ class Run:
             device: Device of the model.
             out: JSON file to write. Default: in ``evaluation/`` of the run directory.
         """
-        from gblend.inference.event_evaluation import evaluate_events
-
         require_suffix(os.fspath(out or ""), ".json", holds="JSON")
         require_useful(self._finished)
         return evaluate_events(
@@ -300,8 +285,6 @@ class Run:
 
         It needs the extra ``onnx``.
         """
-        from gblend.inference.onnx_export import describe, export_onnx
-
         model = self.load_model()
         description = describe(model)
         write_bytes(absolute(out), export_onnx(model))
@@ -318,8 +301,6 @@ class Run:
         self, data: PathLike | None, limits: DecodeLimits, raft_weights: PathLike | None
     ) -> tuple[TrainedNetwork, DecodeJob]:
         """Return the model, and how to decode files for it."""
-        from gblend.inference.file_prediction import decode_job
-
         trained = load_trained(self.path, info=read_dataset_info(absolute(data)) if data else None)
         if data and not trained.inputs.encoders:
             trained = replace(trained, inputs=trained.inputs.with_encoders(absolute(data)))

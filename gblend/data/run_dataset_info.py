@@ -4,6 +4,7 @@ A dataset can only be scored with the run if it has the same tasks and features.
 computed with the settings in this file. Runs of earlier versions do not have it.
 """
 
+import statistics
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any
@@ -14,8 +15,10 @@ from gblend.data.embedding_source import EmbeddingSource, read_embedding_sources
 from gblend.errors import InputError
 from gblend.schemas import DatasetInfo, FeatureSpec, Task, TensorSpec
 from gblend.schemas.heads import tasks_by_key
+from gblend.schemas.layout import CLIPS_FILE
 from gblend.schemas.task import tasks_from_json
-from gblend.storage.dataset_files import read_dataset_info
+from gblend.storage.dataset_files import read_dataset_info, read_shard_table
+from gblend.storage.files import Store
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -32,6 +35,8 @@ class RunDatasetInfo:
     """Custom modalities of the run, with the mean and standard deviation over the training clips."""
     encoders: Mapping[str, EmbeddingSource] = field(default_factory=dict)
     """Per custom modality that `gblend embed` made, how to make it from a video."""
+    clip_s: float = 0.0
+    """Usual length of a clip, if an extractor has made a modality: its tensors do not tell their length in time."""
 
     @classmethod
     def of(cls, info: DatasetInfo, modalities: tuple[str, ...]) -> "RunDatasetInfo":
@@ -43,8 +48,13 @@ class RunDatasetInfo:
         """Add the encoders that made the modalities of the run, as the dataset directory names them."""
         if all(spec.sha256 for spec in self.columns.values()):
             return self
-        sources = read_embedding_sources(data, read_dataset_info(data))
-        return replace(self, encoders={name: source for name, source in sources.items() if name in self.columns})
+        info = read_dataset_info(data)
+        encoders = {name: source for name, source in read_embedding_sources(data, info).items() if name in self.columns}
+        clip_s = 0.0
+        if any(source.extracts_from for source in encoders.values()):
+            shard = max(info.shards, key=lambda shard: shard.clips).name
+            clip_s = statistics.median(read_shard_table(Store(data), shard, CLIPS_FILE)["duration_s"].to_pylist())
+        return replace(self, encoders=encoders, clip_s=clip_s)
 
     @property
     def not_in_videos(self) -> tuple[str, ...]:
@@ -69,6 +79,7 @@ class RunDatasetInfo:
             "features": self.features.without_paths().to_json(),
             "columns": {name: spec.to_json() for name, spec in self.columns.items()},
             "encoders": {name: source.to_json() for name, source in self.encoders.items()},
+            **({"clip_s": self.clip_s} if self.clip_s else {}),
         }
 
     @classmethod
@@ -80,6 +91,7 @@ class RunDatasetInfo:
                 modalities=tuple(values["modalities"]),
                 features=FeatureSpec.from_json(values["features"]),
                 columns={name: TensorSpec.from_json(spec) for name, spec in values["columns"].items()},
+                clip_s=values.get("clip_s", 0.0),
                 encoders={name: EmbeddingSource(**source) for name, source in values.get("encoders", {}).items()},
             )
         except (KeyError, TypeError, AttributeError) as error:

@@ -141,7 +141,7 @@ def window_s(trained: TrainedNetwork) -> float:
     spoken = [name for name in trained.model.modalities if name in inputs.encoders and inputs.encoders[name].column]
     if spoken:
         raise InputError(
-            f"{trained.directory} reads {spoken[0]!r}, the text of a whole clip, so it cannot say when something "
+            f"{trained.directory} reads {spoken[0]!r}, the text of a whole clip, so it cannot detect when something "
             "happens; use a run without it (--modalities)"
         )
     lengths_s = [config.frames * config.frame_step / features.rgb.fps]
@@ -149,7 +149,9 @@ def window_s(trained: TrainedNetwork) -> float:
         # The network's frames are in the middle of the window, and its audio may last longer than they do.
         lengths_s.append(2 * audio_length_s(config, features) - lengths_s[0])
     for name in trained.model.modalities:
-        if name in inputs.encoders:
+        if name in inputs.encoders and inputs.encoders[name].extracts_from:
+            lengths_s.append(inputs.clip_s)
+        elif name in inputs.encoders:
             lengths_s.append(inputs.columns[name].shape[0] / min(inputs.encoders[name].fps, features.rgb.fps))
     return max(lengths_s)
 

@@ -22,6 +22,7 @@ from gblend.data.inputs import window_spec
 from gblend.data.run_dataset_info import RunDatasetInfo
 from gblend.errors import InputError
 from gblend.methods import find_method
+from gblend.methods.names import BUILT_IN
 from gblend.networks.checkpoint import read_checkpoint
 from gblend.networks.model import BlendModel, make_model
 from gblend.runs.run_files import ANNOTATIONS_FILE, MEASURE_BY, PREDICT_BY, read_result
@@ -149,11 +150,15 @@ def _hint(base: str) -> str:
     unfinished = unfinished_runs(base)
     finished = sorted(
         set(run_names(base)) - set(unfinished),
-        key=lambda name: (not exists(f"{base}/runs/{name}/{CHECKPOINT_FILE}"), name),
+        key=lambda name: (_is_ensemble(name), name),
     )
     if not finished:
         return "it is a comparison of which no run has finished; let one finish, and name that"
     return f"it is a comparison: name one of its runs, such as {base}/runs/{finished[0]}"
+
+
+def _is_ensemble(run_name: str) -> bool:
+    return any(method.is_ensemble and run_name.startswith(name) for name, method in BUILT_IN.items())
 
 
 def run_names(directory: str) -> list[str]:

@@ -114,8 +114,7 @@ class TrialEvaluator:
         ends = itertools.accumulate(trainer.method.super_epochs(trainer.config))
         current = TrialEpoch(
             epoch=epoch,
-            super_epoch=1
-            + sum(end < epoch for end in itertools.accumulate(trainer.method.super_epochs(trainer.config))),
+            super_epoch=1 + sum(end < epoch for end in ends),
             value=score.value,
             branch_epochs=trainer.branch_epochs + len(task.needed) * task.config.epochs,
             seconds=time.monotonic() - trainer.started_s,

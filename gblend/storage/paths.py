@@ -51,6 +51,7 @@ def require_suffix(out: str, *allowed: str, holds: str) -> None:
         ...
     gblend.errors.InputError: scores.csv would hold JSON; let its name end with .json
     """
+    refuse_credentials(out)
     if out.endswith("/") or os.path.isdir(out):
         raise InputError(f"{out} is a folder; name a file in it that ends with {' or '.join(allowed)}")
     suffix = os.path.splitext(out)[1].lower()

@@ -23,7 +23,7 @@ def test_workers_get_the_directory_of_the_cache_as_it_is_seen_from_the_job(tmp_p
 )
 def test_a_cache_that_is_asked_for_and_has_no_use_is_told_of(tmp_path, capsys, given, message):
     assert with_cache(ComputeConfig(**given), str(tmp_path)) == ComputeConfig(**given)
-    line = f"{logged}{tmp_path} is a path, which is read in place\n"
+    line = f"{message}{tmp_path} is a path, which is read in place\n"
     assert capsys.readouterr().out == (line if message else "")
 
 

@@ -1,14 +1,13 @@
 import runpy
 import sys
-import tomllib
 from dataclasses import dataclass
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 import ray
 from ray.exceptions import RayTaskError, WorkerCrashedError
 
+import gblend
 from gblend.errors import JobError
 from gblend.jobs.cli import JOBS, Flat, Unchanged, main, run
 
@@ -115,8 +114,7 @@ def test_the_console_script_lists_its_jobs_and_guesses_misspelt_ones(capsys):
 
 def test_the_console_script_tells_its_version(capsys):
     assert main(["--version"]) == 0
-    project = tomllib.loads(Path("pyproject.toml").read_text())["project"]
-    assert capsys.readouterr().out == f"gblend {project['version']}\n"
+    assert capsys.readouterr().out == f"gblend {gblend.__version__}\n"
 
 
 @pytest.mark.parametrize(

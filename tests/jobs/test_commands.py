@@ -8,6 +8,7 @@ import pytest
 
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.settings import settings_to_repeat, with_settings
+from gblend.invocation import invoked_as
 from gblend.jobs.cli import Flat, command_line, run
 from gblend.methods import check_methods
 from gblend.recipes import RECIPES, paper_r3d50, small_cpu
@@ -90,7 +91,8 @@ def test_the_commands_to_continue_with_train_the_same_method_and_use_the_new_net
     config = replace(small_cpu(), epochs=7, predict_by="fused")
     run = trained(tmp_path, "equal", 0, config, annotations_file="annotations-0a.parquet")
     compute = ComputeConfig(workers=2, gpus_per_worker=1.0)
-    lines = next_commands(run, data="my data", out="cmp/best", compute=compute, video="a b.mp4")
+    with invoked_as(example_file="a b.mp4"):
+        lines = next_commands(run, data="my data", out="cmp/best", compute=compute)
     train, predict = assert_taken([shlex.split(line)[1:] for line in lines], monkeypatch, capsys)
     assert (train["method"], train["data"], train["out"], train["compute"]) == ("equal", "my data", "cmp/best", compute)
     assert train["config"] == config

@@ -125,7 +125,7 @@ def test_the_runs_of_each_winner_and_of_its_baselines_have_their_own_directories
             "--blend.first-epochs 2 would not be used: --space blends draws it",
         ),
         (["--blend.first-epochs", "2"], "--blend.first-epochs 2 would not be used: --space blends draws it"),
-        (["--space", "mine"], "--space must be blends or schedules or weights, got 'mine'"),
+        (["--space", "mine"], "--space must be blends or schedules or weights or module:function, got 'mine'"),
         (["--later", "1 optim.learning_rate 0.1"], "--later is not for a search"),
         (
             ["--final-seeds", "0"],

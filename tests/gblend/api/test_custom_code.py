@@ -92,7 +92,7 @@ def test_runs_of_edited_code_are_not_reused_and_can_be_compared_without_it(tmp_p
     train_run(tmp_path / "run", "edited_lab:Mine", config=tiny_config(epochs=1))
     module.write_text(source.format("the second"))
     importlib.reload(sys.modules["edited_lab"])
-    with pytest.raises(gb.InputError, match="other settings .method_code"):
+    with pytest.raises(gb.InputError, match=r"other settings \(method_code"):
         train_run(tmp_path / "run", "edited_lab:Mine", config=tiny_config(epochs=1))
     module.unlink()
     del sys.modules["edited_lab"]
@@ -111,7 +111,6 @@ def test_mistakes_in_a_method_are_one_line(tone_data, tmp_path):
         (custom_code.TooShort, r"lengths whose sum is 3, got \[1\]"),
         ("tests.gblend.api.custom_code:Brightness", "must be a subclass of gblend.Method"),
         (f"{DWA}(heat=1)", "unexpected keyword argument 'heat'"),
-        (print, "a method must be a name"),
     ]:
         with pytest.raises(gb.InputError, match=message):
             gb.fit(tone_data, CONFIG, method=method, out=tmp_path / "run")
@@ -152,7 +151,7 @@ def test_an_extractor_resumes_and_other_arguments_make_another_modality(data, ca
     [
         (custom_code.NotFinite, r"clip \S+: extractor \S+ must return finite numbers"),
         (custom_code.ChannelsFirst, "only time, the first axis, may differ"),
-        (custom_code.three_epochs, "must be a subclass of gblend.Extractor"),
+        ("tests.gblend.api.custom_code:three_epochs", "must be a subclass of gblend.Extractor"),
         (Pitch(window_s=5.0), "returns None for every clip"),
     ],
 )

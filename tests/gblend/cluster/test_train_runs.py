@@ -156,9 +156,7 @@ def test_what_the_machine_has_no_room_for_is_refused(data, tmp_path):
 
 
 @pytest.mark.slow
-def test_runs_of_one_worker_give_the_same_bits_on_a_cluster_also_after_a_kill(
-    data, alone, tmp_path, ray_session, lines
-):
+def test_runs_of_one_worker_give_the_same_bits_on_a_cluster_after_a_kill(data, alone, tmp_path, ray_session, lines):
     compute = ComputeConfig(restarts=1, checkpoint_every=1)
     killed = []
 

@@ -154,7 +154,7 @@ def test_a_setting_that_makes_no_sense_is_refused_with_what_is_allowed(make, cha
         (
             ModelConfig,
             {"fusion": "early"},
-            "model.fusion must be one of concat, mid, se-gate, nl-gate, lmf, tokens, got 'early'",
+            "model.fusion must be one of concat, mid, se-gate, nl-gate, lmf, tokens, or module:callable, got 'early'",
         ),
         (OptimConfig, {"name": "lion"}, "optim.name must be one of sgd, adamw, adam, adagrad, got 'lion'"),
         (OptimConfig, {"schedule": "linear"}, "optim.schedule must be one of constant, cosine, step, got 'linear'"),

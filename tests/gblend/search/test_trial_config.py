@@ -34,7 +34,7 @@ def test_a_schedule_repeats_the_flags_of_its_search_except_which_clips_it_had(tm
         ("[]", "is no schedule of format 1"),
         ('{"format": 2, "method": "online", "settings": {}}', r"is no schedule of format 1 \(it says 2\)"),
         ('{"format": 1, "settings": {}}', "is no schedule"),
-        ('{"format": 1, "method": "naive", "settings": {}}', "the method of a schedule must be one of equal, "),
+        ('{"format": 1, "method": "ensemble", "settings": {}}', "the method of a schedule must train a multimodal"),
     ],
 )
 def test_a_file_that_is_not_a_schedule_is_refused(tmp_path, text, message):
