@@ -39,18 +39,22 @@ and more of them gain much (docs/method.md)."""
 
 
 def features() -> TrainConfig:
-    """Train small networks on feature vectors, such as those of `gblend embed`, in a minute or two.
+    """Train on feature vectors or their sequences, such as those of `gblend embed`, in seconds for each run.
 
-    Without ``--modalities`` it uses all features of the dataset, and neither frames nor log-mel.
+    Without ``--modalities`` it uses all added modalities of the dataset. Every model trains on all training clips, for
+    at least 1,000 steps. The same settings serve all datasets of docs/method.md, on whose val they were chosen.
     """
     base = small_cpu()
     return replace(
         base,
         name="features",
         epochs=20,
+        min_epoch_steps=50,
         batch_size=Auto(32),
-        model=ModelConfig(fused_dropout=0.5),
-        optim=replace(base.optim, learning_rate=1e-3, weight_decay=0.1),
+        model=ModelConfig(tensor_encoder="mlp", tensor_width=256, tensor_dropout=(0.1, 0.3), fused_layers=0),
+        optim=replace(base.optim, learning_rate=2e-3, weight_decay=0.1),
+        blend=replace(base.blend, holdout_share=0.0, refit_epochs=0),
+        predict_by="fused",
     )
 
 

@@ -30,8 +30,8 @@ CLIPS_PER_CLASS = {"train": 32, "val": 6, "test": 24}
 RGB = RgbSpec(fps=10.0, fixed_size_px=(48, 48), jpeg_quality=95)
 """20 square frames per clip of 2 s, small enough for a CPU."""
 
-METHODS = ("uni:rgb", "uni:flow", "uni:logmel", "naive", "equal", "pretrain+equal", "offline")
-"""Each modality alone, joint training as it is usual, and three ways of blending."""
+METHODS = ("uni:rgb", "uni:flow", "uni:logmel", "naive", "equal", "offline")
+"""Each modality alone, joint training as it is usual, equal loss weights, and Gradient-Blending."""
 
 STEPS = ("play", "manifest", "preprocess", "train and compare")
 """Steps of the demo, in order."""

@@ -9,6 +9,7 @@ import tomllib
 
 import yaml
 
+import gblend
 from tests.paths import ROOT
 
 
@@ -55,7 +56,7 @@ def test_the_citation_names_this_version_and_the_paper_of_the_readme():
     assert citation["cff-version"] == "1.2.0"
     assert {"message", "title", "authors"} <= set(citation)
     for name in ("version", "license", "keywords"):
-        assert citation[name] == project[name]
+        assert citation[name] == {**project, "version": gblend.__version__}[name]
     (paper,) = citation["references"]
     bibtex = (ROOT / "README.md").read_text().partition("@inproceedings")[2]
     assert f"{{{paper['title']}}}" in bibtex

@@ -11,6 +11,7 @@ from benchmarks.shared.table import table
 from benchmarks.studies.study_runs import CPU_FILE, TWICE, StudySet, Variant, all_variants, run_directory
 from gblend.methods import RunSpec, needed_runs
 from gblend.methods.planning import default_methods
+from gblend.recipes import features
 from gblend.results.advice import best_method
 from gblend.results.comparison_table import comparison_table
 from gblend.runs.run_scores import join_runs
@@ -119,7 +120,7 @@ class Cell:
     def recommended_row(self) -> Row:
         """Return the row of the method that a comparison of these runs recommends, read by its default predictor."""
         trained = all_variants(self.of, self.modalities)
-        methods = [name for name in default_methods(self.modalities) if name in trained]
+        methods = [name for name in default_methods(self.modalities, features()) if name in trained]
         runs = {name: [self.result(name, self.rate(name), i) for i in range(self.repeats)] for name in methods}
         chosen = best_method(comparison_table([run for of_method in runs.values() for run in of_method]))
         assert chosen is not None, "all runs are scored on val"

@@ -55,7 +55,7 @@ MODULES = {
     "gblend.runs.clip_classifier": "gblend.inference.clip_classifier",
     "gblend.runs.refit": "gblend.training.loop",
     "gblend.scoring.records": "gblend.schemas.run",
-    "gblend.tensor_encoder": "gblend.networks.encoders",
+    "gblend.tensor_encoder": "gblend.networks.tensor_encoders",
     "gblend.training.remedies": "gblend.training.step_hooks",
     "jobs": "gblend.jobs",
     "jobs.spaces": "gblend.search.search_spaces",

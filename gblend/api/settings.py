@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import Any
 
 from gblend.config import BlendConfig, ComputeConfig, TrainConfig
-from gblend.config.settings import flatten_settings, settings_to_repeat
+from gblend.config.settings import LATER_SETTINGS, flatten_settings, settings_to_repeat, with_defaults
 from gblend.config.train_config import Auto
 from gblend.errors import InputError
 from gblend.recipes import features, for_dataset, recipe_of
@@ -24,6 +24,16 @@ from gblend.storage.files import exists, is_local, list_directory
 from gblend.storage.paths import PathLike, absolute
 
 logger = logging.getLogger(__name__)
+
+CHANGED_IN_FEATURES = (
+    *LATER_SETTINGS,
+    "model.fused_dropout",
+    "optim.learning_rate",
+    "blend.holdout_share",
+    "blend.refit_epochs",
+    "predict_by",
+)
+"""Settings in which the recipe ``features`` differs from that of earlier releases."""
 
 Schedule = PathLike | TrialConfig
 """``best.json`` of a search, or its contents."""
@@ -45,6 +55,8 @@ def resolve_config(config: TrainConfig, *, data: str, out: str, schedule: TrialC
     clips = sum(shard.clips for shard in info.shards)
     if isinstance(config.batch_size, Auto) and "batch_size" in started:
         config = replace(config, batch_size=started["batch_size"])
+    if config.name == features().name and started and "model.tensor_encoder" not in started:
+        config = _with_former_recipe(config, started)
     config = for_dataset(config, clips=clips)
     if config.name == features().name and not config.modalities:
         if not info.columns:
@@ -52,11 +64,25 @@ def resolve_config(config: TrainConfig, *, data: str, out: str, schedule: TrialC
                 f"the recipe features needs feature vectors, which {data} lacks; add some with `gblend embed`"
             )
         config = replace(config, modalities=tuple(sorted(info.columns)))
+    model = config.model
+    if (
+        model.fusion == "concat"
+        and not model.fused_layers
+        and model.fused_hidden != recipe_of(config).model.fused_hidden
+    ):
+        logger.warning("note: --model.fused-hidden changes nothing in a linear head; add --model.fused-layers 2")
     # Earlier releases had no limit on V. One that the user has chosen stays, so that the run directories reject it.
     is_limited = config.blend.holdout_max_clips == BlendConfig().holdout_max_clips and config.blend.holdout_limit(clips)
     if is_limited and started and not started.get(f"blend.{HOLDOUT_LIMIT}"):
         config = replace(config, blend=replace(config.blend, holdout_max_clips=0))
     return config
+
+
+def _with_former_recipe(config: TrainConfig, started: dict[str, Any]) -> TrainConfig:
+    """Return the settings of work that an earlier release has started with its recipe ``features``."""
+    stored = {**flatten_settings(with_defaults({})), **started}
+    changed = settings_to_repeat(features(), config)
+    return config.with_settings({name: stored[name] for name in CHANGED_IN_FEATURES if name not in changed})
 
 
 def _started_settings(out: str) -> dict[str, Any]:

@@ -15,7 +15,14 @@ from gblend.data.annotations import read_folds, with_annotations
 from gblend.data.clip_index import resolve_modalities
 from gblend.errors import InputError, JobError
 from gblend.methods import MethodLike, Online, method_name
-from gblend.methods.planning import asks_for_online, default_method, default_methods, repeated_methods
+from gblend.methods.planning import (
+    FORMER_DEFAULTS,
+    asks_for_online,
+    default_method,
+    default_methods,
+    repeated_methods,
+    with_controls,
+)
 from gblend.recipes import RECIPES, Recipe, load_recipe, recipe_of
 from gblend.report.commands import next_commands
 from gblend.report.comparison_report import report_on
@@ -118,8 +125,9 @@ def compare(
         data: A `Dataset`, or its directory.
         config: A recipe, such as ``gblend.recipes.small_cpu()`` or its name.
         out: Comparison directory, for ``report.html``, ``table.json`` and ``runs/``. All nodes must share this storage.
-        methods: Names, such as ``"offline"``, and custom methods. Runs that they build on are added. Default: the
-            unimodal methods, the usual baselines and offline Gradient-Blending, and the method of the schedule.
+        methods: Names, such as ``"offline"``, and custom methods. Runs that they build on are added, and on feature
+            vectors ``linear``. Default: the unimodal methods, ``naive``, ``equal``, ``offline``, the ensembles, and the
+            method of the schedule.
         seeds: Each method is trained once with each seed.
         folds: Column of the dataset with folds, for cross-validation instead of seeds. Each fold is the test split
             once; the next fold is val, and the others train.
@@ -158,12 +166,17 @@ def _choose_methods(
 ) -> tuple[str, ...]:
     """Return the names of the methods to compare."""
     modalities = resolve_modalities(read_dataset_info(data), config.modalities)
-    names = [*map(method_name, methods)] or [*default_methods(modalities), *([schedule.method] if schedule else [])]
+    names = [*map(method_name, methods)] or [
+        *default_methods(modalities, config),
+        *([schedule.method] if schedule else []),
+    ]
     if not methods and len(modalities) > 1:
-        # In 0.1.0, it was one of the default methods. A custom recipe may have super-epochs of any length.
-        has_started = any(name.startswith(f"{Online().name}-") for name in run_names(out))
-        if has_started or asks_for_online(config, _usual(config), names, lengths=config.name in RECIPES):
+        started = {name.rpartition("-s")[0] for name in run_names(out)}
+        names += [each.name for each in FORMER_DEFAULTS if each.name.replace("+", "-") in started]
+        # A custom recipe may have super-epochs of any length.
+        if asks_for_online(config, _usual(config), names, lengths=config.name in RECIPES):
             names.append(Online().name)
+    names = [*with_controls(names, modalities, config)]
     repeated = repeated_methods(names, modalities, config)
     for name, reason in repeated.items():
         logger.info(f"{name} is left out: {reason}")

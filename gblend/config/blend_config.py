@@ -22,7 +22,8 @@ class BlendConfig:
     """Held-out clips and estimation of loss weights. The defaults are those of the paper."""
 
     holdout_share: float = 0.2
-    """Share of the training clips that are held out as V. No run trains on them, whatever its method."""
+    """Share of the training clips that are held out as V. No run trains on them, whatever its method.
+    With 0, runs train on all training clips, and V is the split val; without one, it is a share of 0.2."""
     holdout_max_clips: int = 20_000
     """Limit on the size of V and of T', which are measured after every epoch; the other clips are trained on.
     Whole groups may exceed it a little. 0: no limit. The paper's V on Kinetics has about 19,000 clips."""
@@ -90,7 +91,7 @@ class BlendConfig:
     """Weight lambda of ``umt`` for the distance to the features of single-modality networks."""
 
     def __post_init__(self) -> None:
-        require(0.0 < self.holdout_share < 0.5, "blend.holdout_share", "in (0, 0.5)", self.holdout_share)
+        require(0.0 <= self.holdout_share < 0.5, "blend.holdout_share", "in [0, 0.5)", self.holdout_share)
         for name, least in (("holdout_max_clips", 0), ("holdout_seed", 0), ("first_epochs", 1), ("next_epochs", 1)):
             require(getattr(self, name) >= least, f"blend.{name}", f"at least {least}", getattr(self, name))
         valid = all(0.0 <= weight < math.inf for weight in self.fixed_weights)

@@ -154,6 +154,15 @@ class ModelConfig:
     """Pre-trained weights of the encoder of log-mel: path or URL of a state dict with torchvision's names."""
     encoders: EncodersConfig = field(default_factory=EncodersConfig)
     """Encoders instead of the built-in ones."""
+    tensor_encoder: Literal["conv", "mlp", "none"] = "conv"
+    """Built-in encoder of added modalities, such as embeddings; see ``gblend.networks.tensor_encoders``.
+    ``conv``: two layers, which are convolutions for sequences, and the mean over time.
+    ``mlp``: pooling over time, then one hidden layer.
+    ``none``: that pooling alone."""
+    tensor_width: int = 64
+    """Width of the layers of ``tensor_encoder``."""
+    tensor_dropout: tuple[float, float] = (0.0, 0.0)
+    """For ``mlp``: dropout on its input, and on its hidden layer."""
     fusion: Fusion | str = "concat"
     """How the features of the modalities are joined; see ``gblend.networks.fusion``.
     ``mid`` joins feature maps inside the encoders; all others join feature vectors at their end.
@@ -170,13 +179,15 @@ class ModelConfig:
     """For ``tokens``: number of layers of the Transformer."""
     token_heads: int = 4
     """For ``tokens``: number of attention heads in each layer. ``fused_hidden`` must be a multiple of it."""
+    fused_layers: int = 2
+    """Number of hidden layers of the fused head. The paper has 2; with 0, the head is linear."""
     fused_hidden: int = 64
-    """Width of the two hidden layers of the fused head, and of the output of ``lmf`` and ``tokens``."""
+    """Width of the hidden layers of the fused head, and of the output of ``lmf`` and ``tokens``."""
     fused_dropout: float = 0.0
     """Dropout on the fused features."""
 
     def __post_init__(self) -> None:
-        positive = ("visual_width", "visual_grid", "audio_width", "fused_hidden")
+        positive = ("visual_width", "visual_grid", "audio_width", "tensor_width", "fused_hidden")
         for name in (
             *positive,
             "mid_stages",
@@ -201,6 +212,9 @@ class ModelConfig:
                     f"--model.{kind}-layers with nothing after it)"
                 )
         require(0.0 <= self.fused_dropout < 1.0, "model.fused_dropout", "in [0, 1)", self.fused_dropout)
+        require(self.fused_layers >= 0, "model.fused_layers", "at least 0", self.fused_layers)
+        is_dropout = len(self.tensor_dropout) == 2 and all(0.0 <= rate < 1.0 for rate in self.tensor_dropout)
+        require(is_dropout, "model.tensor_dropout", "two numbers in [0, 1)", list(self.tensor_dropout))
         require_choices(self, "model.")
         is_fusion = isinstance(self.fusion, str) and (self.fusion in get_args(Fusion) or ":" in self.fusion)
         require(

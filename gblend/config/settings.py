@@ -104,6 +104,26 @@ def with_defaults(settings: Settings, defaults: Settings | None = None) -> dict[
     return complete
 
 
+LATER_SETTINGS = (
+    "min_epoch_steps",
+    "model.tensor_encoder",
+    "model.tensor_width",
+    "model.tensor_dropout",
+    "model.fused_layers",
+)
+"""Settings that were added after names of directories had been made from hashes of all settings."""
+
+
+def settings_to_hash(config: TrainConfig) -> dict[str, Any]:
+    """Return the nested settings without those of `LATER_SETTINGS` that have their defaults, so that hashes stay."""
+    settings = config.to_json()
+    for name in LATER_SETTINGS:
+        if setting_of(config, name) == setting_of(TrainConfig(name=""), name):
+            section, _, field = name.rpartition(".")
+            del (settings[section] if section else settings)[field]
+    return settings
+
+
 def differing_settings(runs: Sequence[Settings]) -> list[str]:
     """Name the settings and sections that differ between runs, also between runs of different versions.
 

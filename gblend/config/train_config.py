@@ -181,6 +181,9 @@ class TrainConfig:
     Empty uses the current ones."""
     epochs: int = 12
     """Epochs of a run. Full-length probes have the same number."""
+    min_epoch_steps: int = 0
+    """An epoch repeats the training clips until it has at least this many steps, so that a small dataset trains long
+    enough without being measured and saved after every few steps. With 0, an epoch is one pass."""
     patience: int = 0
     """End a run after this number of epochs without a better score on val, and keep its best epoch.
     ``epochs`` is then the limit, and the learning rate falls as if the run reached it.
@@ -225,7 +228,8 @@ class TrainConfig:
     def __post_init__(self) -> None:
         for name in ("epochs", "batch_size", "micro_batches"):
             require(getattr(self, name) >= 1, name, "at least 1", getattr(self, name))
-        require(self.patience >= 0, "patience", "at least 0", self.patience)
+        for name in ("patience", "min_epoch_steps"):
+            require(getattr(self, name) >= 0, name, "at least 0", getattr(self, name))
         for name in self.modalities:
             known = f"{', '.join(STORED_MODALITIES)}, or a name that `gblend column` takes"
             require(name in STORED_MODALITIES or is_custom_name(name), "modalities", known, repr(name))

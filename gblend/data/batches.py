@@ -12,6 +12,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from gblend.config import TrainConfig
 from gblend.data.stored_clip_dataset import BatchIndex, Sample, StoredClipDataset, WindowDataset, window_indices
 from gblend.errors import InputError
 
@@ -77,6 +78,16 @@ def steps_per_epoch(count: int, batch_size: int) -> int:
     (6, 1)
     """
     return max(1, round(count / batch_size))
+
+
+def passes_per_epoch(count: int, config: TrainConfig) -> int:
+    """Return how often an epoch goes through ``count`` training clips.
+
+    >>> config = TrainConfig(name="doc", batch_size=10, min_epoch_steps=50)
+    >>> passes_per_epoch(200, config), passes_per_epoch(9000, config)
+    (3, 1)
+    """
+    return max(1, -(-config.min_epoch_steps // steps_per_epoch(count, config.batch_size)))
 
 
 def training_batches(

@@ -111,9 +111,15 @@ def _choose_clips(
     scored = {name: split.clips for name, split in opened.items() if name != "train" and len(split.clips)}
     for name, clips in scored.items():
         require_disjoint(pool, clips, name, fold=config.fold)
-    limit = blend.holdout_limit(len(pool))
-    is_heldout = choose_heldout(pool, blend)
-    train, heldout = pool.take(~is_heldout), pool.take(is_heldout)
+    if blend.holdout_share == 0.0 and _has_labels(scored.get("val")):
+        train, heldout = pool, scored["val"]
+        limit = blend.holdout_max_clips if len(heldout) > blend.holdout_max_clips else 0
+        if limit:
+            heldout = heldout.take(sample_groups(np.arange(len(heldout)), limit, seed=blend.holdout_seed))
+    else:
+        blend = replace(blend, holdout_share=blend.holdout_share or BlendConfig().holdout_share)
+        limit, is_heldout = blend.holdout_limit(len(pool)), choose_heldout(pool, blend)
+        train, heldout = pool.take(~is_heldout), pool.take(is_heldout)
     require_labels({"training": train, "held-out": heldout, **scored}, tasks)
     probe_part = candidates = choose_probe_clips(train, blend.probe_fraction, seed=blend.holdout_seed)
     if limit:
@@ -137,6 +143,10 @@ def _choose_clips(
         notes=list(run_notes(opened, tasks, class_counts, empty=empty)),
         class_counts=class_counts,
     )
+
+
+def _has_labels(clips: ClipIndex | None) -> bool:
+    return clips is not None and all(labels.null_count < len(clips) for labels in clips.labels.values())
 
 
 def choose_heldout(pool: ClipIndex, blend: BlendConfig) -> Bool[np.ndarray, " clips"]:

@@ -33,7 +33,7 @@ class RunData:
     """T': positions in ``train`` of the clips on which training loss is measured. T' is as large as V and the same in
     every epoch."""
     heldout: WindowDataset
-    """V: clips held out of the training split."""
+    """V: clips held out of the training split, or those of val (``blend.holdout_share``)."""
     splits: dict[str, WindowDataset]
     """The other splits (``val``, ``test``), which are only scored."""
     modalities: tuple[str, ...]

@@ -2,6 +2,7 @@
 
     method           what it trains                                            cost in epochs
     uni:<modality>   the branch of this modality                               N
+    linear           logistic regression on feature vectors                    1
     naive            the branch of the fused head                              N
     dropout          naive with dropout .5 on the joined features              N
     early-stop       naive; keeps the epoch that is best on V                  N
@@ -30,6 +31,7 @@ Read ``base.py`` for the interface, then ``baselines.py`` and ``gradient_blendin
 from gblend.methods.base import Method, SuperEpoch, Unimodal
 from gblend.methods.baselines import Equal, Fixed, Naive
 from gblend.methods.gradient_blending import Offline, Online, Tracked
+from gblend.methods.linear import Linear
 from gblend.methods.names import (
     MethodLike,
     RunSpec,
@@ -48,6 +50,7 @@ from gblend.methods.planning import check_methods, needed_runs, with_needed_runs
 __all__ = [
     "Equal",
     "Fixed",
+    "Linear",
     "Method",
     "MethodLike",
     "Naive",

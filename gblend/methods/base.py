@@ -6,6 +6,7 @@ from typing import Any, ClassVar, Literal
 
 from gblend.config import TrainConfig
 from gblend.config.custom_code import name_of
+from gblend.data.run_data import RunData
 from gblend.estimation.weight_estimator import WeightEstimator
 from gblend.networks.checkpoint import read_checkpoint
 from gblend.networks.model import BlendModel
@@ -71,6 +72,8 @@ class Method:
     """Whether the run ends with the parameters of the epoch that is best on the held-out clips."""
     is_probe: ClassVar[bool] = False
     """Whether its runs store their losses clip by clip, so that they can serve as full-length probes."""
+    min_modalities: ClassVar[int] = 2
+    """Number of modalities that it needs."""
     encoder_copies: ClassVar[int] = 1
     """How often its model contains every encoder, for the estimate of its memory."""
     _built_in_name: ClassVar[str] = ""
@@ -121,6 +124,10 @@ class Method:
         """Return the loss weight of every head for a super-epoch. All workers call this together."""
         return super_epoch.equal_weights
 
+    def solve(self, model: BlendModel, data: RunData, config: TrainConfig) -> None:
+        """Override this to set the parameters without gradient steps. It then replaces the steps of every epoch."""
+        raise NotImplementedError
+
     def count_models(self, modalities: int) -> int:
         """Return the cost of one epoch in branch epochs: the number of models that are trained."""
         return 1
@@ -152,6 +159,11 @@ class Method:
         return self.heads == "none"
 
     @property
+    def has_solver(self) -> bool:
+        """Whether it overrides `solve`."""
+        return type(self).solve is not Method.solve
+
+    @property
     def has_super_epochs(self) -> bool:
         """Whether it may decide its loss weights several times."""
         return type(self).super_epochs is not Method.super_epochs
@@ -164,6 +176,7 @@ class Unimodal(Method):
     modality: str
 
     heads = "unimodal"
+    min_modalities = 1
     is_probe = True
 
     @property

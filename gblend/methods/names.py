@@ -11,6 +11,7 @@ from gblend.errors import InputError
 from gblend.methods import baselines, gradient_blending
 from gblend.methods.base import UNIMODAL_PREFIX, Method, Unimodal
 from gblend.methods.i2m2 import I2m2
+from gblend.methods.linear import Linear
 from gblend.methods.mmpareto import MMParetoMethod
 from gblend.methods.ogm_ge import OgmGeMethod
 from gblend.methods.umt import Umt
@@ -20,6 +21,7 @@ from gblend.schemas.features import STORED_MODALITIES
 BUILT_IN: dict[str, Method] = {
     method.name: method
     for method in (
+        Linear(),
         baselines.Naive(),
         baselines.Dropout(),
         baselines.EarlyStop(),
@@ -166,7 +168,7 @@ def all_methods(modalities: Sequence[str]) -> tuple[str, ...]:
     """Return the names of all built-in methods for these modalities.
 
     >>> all_methods(("rgb", "logmel"))[:4]
-    ('uni:rgb', 'uni:logmel', 'naive', 'dropout')
+    ('uni:rgb', 'uni:logmel', 'linear', 'naive')
     """
     return (*(Unimodal(name).name for name in modalities), *BUILT_IN)
 

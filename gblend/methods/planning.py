@@ -8,15 +8,11 @@ from gblend.config.blend_config import ROBUST
 from gblend.config.settings import change_epochs, changes_of, check_later, config_at
 from gblend.errors import InputError
 from gblend.methods.base import Method, Unimodal, unimodal_methods
-from gblend.methods.baselines import Dropout, Ensemble, EnsembleWithNaive, Equal, Naive, Pretrain, PretrainEqual
+from gblend.methods.baselines import Dropout, Ensemble, EnsembleWithNaive, Equal, Naive, PretrainEqual
 from gblend.methods.gradient_blending import Offline, Online
+from gblend.methods.linear import Linear, reads_features
 from gblend.methods.names import BUILT_IN, RunSpec, all_methods, find_method, is_custom, method_of_row
 from gblend.schemas import Task
-
-PREFERRED = (PretrainEqual().name, Pretrain().name, Equal().name)
-"""Methods to recommend where val cannot tell, the first one that was trained. The first has the best mean accuracy of
-all models over the datasets of ``docs/method.md``, and is ahead after few epochs. With few seeds and clips, the best
-model on val is often not the best one elsewhere."""
 
 METHOD_SETTINGS = tuple(
     item.name for item in fields(BlendConfig) if any(method.reads(item.name) for method in BUILT_IN.values())
@@ -26,24 +22,36 @@ METHOD_SETTINGS = tuple(
 RECIPE_VALUES = {item.name: (item.default, ROBUST.get(item.name)) for item in fields(BlendConfig)}
 """Values that come from a recipe, not from the user. They are accepted even if no chosen method reads the setting."""
 
+FORMER_DEFAULTS = (PretrainEqual(), Online())
+"""Default methods of earlier releases. A comparison that has started with them keeps them."""
+
 ONE_TASK: Mapping[str, Task] = {}
 
 
-def default_methods(modalities: Sequence[str]) -> tuple[str, ...]:
-    """Return the methods to compare if the user names none.
+def default_methods(modalities: Sequence[str], config: TrainConfig) -> tuple[str, ...]:
+    """Return the methods to compare if the user names none. Each of their models trains for the same epochs.
 
     `online` is left out: it would take a third of the time, and did not beat `equal` by more than chance on any of our
     datasets.
     """
-    joint = (Naive(), Equal(), PretrainEqual(), Offline(), Ensemble(), EnsembleWithNaive())
-    return tuple(method.name for method in (*unimodal_methods(modalities).values(), *joint * (len(modalities) > 1)))
+    joint = [Naive(), Equal(), Offline(), Ensemble(), EnsembleWithNaive()] if len(modalities) > 1 else []
+    return with_controls([m.name for m in (*unimodal_methods(modalities).values(), *joint)], modalities, config)
+
+
+def with_controls(methods: Sequence[str], modalities: Sequence[str], config: TrainConfig) -> tuple[str, ...]:
+    """Add what every comparison has, whichever methods the user names: on feature vectors, logistic regression."""
+    return tuple(dict.fromkeys([*methods, *[Linear().name] * reads_features(modalities, config)]))
 
 
 def default_method(modalities: Sequence[str], config: TrainConfig, recipe: TrainConfig) -> str:
-    """Return the method to train if the user names none. ``recipe`` is the configuration before the user's changes."""
+    """Return the method to train if the user names none. ``recipe`` is the configuration before the user's changes.
+
+    Encoders of frames and audio learn slowly, so they get the additional epochs of `pretrain+equal`.
+    """
     if len(modalities) == 1:
         return Unimodal(modalities[0]).name
-    return Online().name if asks_for_online(config, recipe, PREFERRED[:1]) else PREFERRED[0]
+    usual = Equal() if reads_features(modalities, config) else PretrainEqual()
+    return (Online() if asks_for_online(config, recipe, [usual.name]) else usual).name
 
 
 def asks_for_online(config: TrainConfig, recipe: TrainConfig, methods: Sequence[str], *, lengths: bool = True) -> bool:
@@ -80,12 +88,13 @@ def check_methods(
     """
     allowed = all_methods(modalities)
     if len(modalities) == 1:
-        if joint := [name for name in methods if name in BUILT_IN or is_custom(name)]:
+        known = [name for name in methods if name in BUILT_IN or is_custom(name)]
+        if joint := [name for name in known if find_method(name).min_modalities > 1]:
             raise InputError(
                 f"method {joint[0]} joins modalities, and there is only {modalities[0]}; train it alone with "
                 f"{allowed[0]}, or add another modality to the dataset"
             )
-        allowed = allowed[:1]
+        allowed = with_controls([allowed[0], *known], modalities, config)
     for name in methods:
         if name not in allowed and not is_custom(name):
             raise InputError(f"unknown method {name!r}; allowed here: {', '.join(allowed)}")

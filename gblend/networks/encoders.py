@@ -2,7 +2,7 @@
 
 An encoder maps (batch, channels, ...) to (batch, ``output_dim``). Known modalities get a 3D trunk for frames over
 time, or a 2D trunk for spectrograms. The waveform has no trunk. Any other modality is a custom tensor, whose number of
-axes decides (`TensorEncoder`).
+axes decides (`gblend.networks.tensor_encoders`).
 """
 
 from collections.abc import Mapping
@@ -17,15 +17,13 @@ from gblend.networks.pretrained import load_pretrained
 from gblend.networks.resnet import Trunk
 from gblend.networks.resnet2d import resnet2d
 from gblend.networks.resnet3d import resnet3d
+from gblend.networks.tensor_encoders import PooledMlp, TemporalPooling, TensorEncoder, make_tensor_encoder
 
 IN_CHANNELS: Mapping[str, int] = {"rgb": 3, "flow": 2, "logmel": 1, "waveform": 1}
 """Number of input channels of every known modality."""
 
 DIMS: Mapping[str, int] = {"rgb": 3, "flow": 3, "logmel": 2, "waveform": 1}
 """Number of axes after the channels: 3 for (time, height, width), 2 for (time, mel), 1 for samples."""
-
-TENSOR_WIDTH = 64
-"""Width of both layers of a `TensorEncoder`, which equals the number of features of the narrow trunks."""
 
 
 class CustomEncoder(nn.Module):
@@ -48,48 +46,13 @@ class CustomEncoder(nn.Module):
         return features
 
 
-class TensorEncoder(nn.Module):
-    """Default encoder for custom tensors, from (batch, channels) or (batch, channels, time) to (batch, ``output_dim``).
-
-    The former go through two fully connected layers, the latter through two 1D convolutions, the second with stride 2,
-    and then the mean over time. Normalisation and ReLU follow each layer. The layers have biases; otherwise, the
-    normalisation would make all positive multiples of a tensor equal. The normalisation is GroupNorm with one group,
-    which treats every clip by itself, not BatchNorm as in the trunks. If few clips have the tensor, a worker's share of
-    a batch may contain only one of them, which has no variance.
-
-    >>> import torch
-    >>> TensorEncoder((5,))(torch.zeros(2, 5)).shape, TensorEncoder((3, 17))(torch.zeros(2, 3, 17)).shape
-    (torch.Size([2, 64]), torch.Size([2, 64]))
-    """
-
-    def __init__(self, shape: tuple[int, ...]) -> None:
-        super().__init__()
-        assert len(shape) in (1, 2)
-        self.output_dim = TENSOR_WIDTH
-        if len(shape) == 1:
-            layers: list[nn.Module] = [nn.Linear(shape[0], TENSOR_WIDTH), nn.Linear(TENSOR_WIDTH, TENSOR_WIDTH)]
-        else:
-            layers = [
-                nn.Conv1d(shape[0], TENSOR_WIDTH, 5, padding=2),
-                nn.Conv1d(TENSOR_WIDTH, TENSOR_WIDTH, 3, stride=2, padding=1),
-            ]
-        self.layers = nn.Sequential(
-            *(module for layer in layers for module in (layer, nn.GroupNorm(1, TENSOR_WIDTH), nn.ReLU()))
-        )
-
-    def forward(self, x: Tensor) -> Tensor:
-        """Return the features of every clip."""
-        features = self.layers(x)
-        return features if features.ndim == 2 else features.mean(dim=2)
-
-
 def make_encoder(
     modality: str,
     config: ModelConfig,
     *,
     shape: tuple[int, ...] | None = None,
     architecture: Tensor | None = None,
-) -> Trunk | PretrainedEncoder | CustomEncoder | TensorEncoder:
+) -> Trunk | PretrainedEncoder | CustomEncoder | TensorEncoder | PooledMlp | TemporalPooling:
     """Create the encoder of a modality. A custom tensor needs the shape of a clip's input, channels first.
 
     For ``architecture``, see `make_pretrained_encoder`.
@@ -113,7 +76,7 @@ def make_encoder(
                 f"tensors of {modality} have {len(shape)} axes, but the built-in network takes 1 or 2; set your own "
                 f"with --model.encoders.other {modality} module:callable"
             )
-        return TensorEncoder(shape)
+        return make_tensor_encoder(shape, config)
     if modality == "waveform":
         raise InputError(
             "waveform has no built-in network; name one with --model.encoders.waveform "

@@ -236,12 +236,9 @@ def make_late_fusion(dims: Sequence[int], config: ModelConfig) -> nn.Module:
 
 
 def fused_head(input_dim: int, classes: int, config: ModelConfig) -> nn.Sequential:
-    """Return the head that maps fused features to logits through two hidden layers (paper, section 4)."""
-    return nn.Sequential(
-        nn.Dropout(config.fused_dropout),
-        nn.Linear(input_dim, config.fused_hidden),
-        nn.ReLU(),
-        nn.Linear(config.fused_hidden, config.fused_hidden),
-        nn.ReLU(),
-        nn.Linear(config.fused_hidden, classes),
-    )
+    """Return the head that maps fused features to logits, by default through two hidden layers (paper, section 4)."""
+    layers: list[nn.Module] = [nn.Dropout(config.fused_dropout)]
+    for _ in range(config.fused_layers):
+        layers += [nn.Linear(input_dim, config.fused_hidden), nn.ReLU()]
+        input_dim = config.fused_hidden
+    return nn.Sequential(*layers, nn.Linear(input_dim, classes))

@@ -60,7 +60,7 @@ def require_conv3d(version: int | None, *, torch_version: str) -> None:
     >>> require_conv3d(91501, torch_version="2.10.0")
     >>> require_conv3d(91002, torch_version="2.8.0")
     Traceback (most recent call last):
-    ValueError: 3D convolutions on a GPU are slow or wrong with cuDNN 9.10.2 (torch 2.8.0); install torch 2.11 or newer
+    gblend.errors.InputError: 3D convolutions on a GPU are slow or wrong with cuDNN 9.10.2 (torch 2.8.0); install ...
     """
     if version is not None and version in FAULTY_CUDNN:
         major, minor, patch = version // 10000, version // 100 % 100, version % 100

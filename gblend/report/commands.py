@@ -23,6 +23,7 @@ from gblend.schemas.layout import CLIPS_FILE
 from gblend.schemas.task import NO_EVENT
 from gblend.storage.dataset_files import find_dataset_info, read_dataset_info, read_shard_table
 from gblend.storage.files import Store
+from gblend.storage.paths import absolute
 
 ABOUT_THE_RUN = ("name", "method", "seed", "data", "data_fingerprint", ANNOTATIONS, METHOD_CODE)
 """Keys of ``config.json`` that are no settings of `TrainConfig`."""
@@ -97,13 +98,15 @@ EVERY = ("--stride-s", "0.5")
 def next_commands(run: FinishedRun, *, data: str, out: str, compute: ComputeConfig) -> list[str]:
     """Return the command that trains the network of a run on more clips, and the one that uses the new network.
 
-    Without a command to train it, because the recipe is the user's own, the run itself is used. ``out`` is the
+    The run itself is used if it has trained on all training clips, or if its recipe is custom. ``out`` is the
     directory of the new network.
     """
     method = name_in_row(run.result.method)
-    flags = changed_flags(final_settings(run, data), [method])
+    is_final = run.config.get("blend", {}).get("holdout_share") == 0.0 and not run.result.fold
+    flags = None if is_final else changed_flags(final_settings(run, data), [method])
     if flags is None:
-        return [use_command(run, directory=run.directory, data=data)]
+        beside = f"{out.rpartition('/')[0]}/runs/{run.name}"  # As the user spells the comparison.
+        return [use_command(run, directory=beside if absolute(beside) == run.directory else run.directory, data=data)]
     train = ["gblend", "train", run.config["name"], "--data", data, "--out", out, "--method", method]
     return [
         shlex.join([*train, *flags, *compute_flags(compute)]),

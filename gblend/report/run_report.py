@@ -17,7 +17,7 @@ from gblend.report.page import Section, figure_section, setting_texts, settings,
 from gblend.report.sample_clips import SampleClip, SamplePredictions, animation, logmel_svg, right_counts
 from gblend.report.score_figures import accuracy_figure, advice_caption, advice_figure
 from gblend.results.advice import best_joint_method, best_method
-from gblend.results.comparison import NEXT_STEPS, ComparisonResult
+from gblend.results.comparison import ComparisonResult, next_steps_title
 from gblend.results.method_runs import estimated_groups
 from gblend.results.table import ComparisonTable
 from gblend.results.table_columns import Column, comparison_columns, predictor_columns, same_seeds
@@ -58,7 +58,7 @@ def write_report(
         advice=advice,
         figure=Markup(advice_figure(advice, table)),
         figure_caption=advice_caption(advice),
-        next_intro=NEXT_STEPS,
+        next_intro=next_steps_title(next_steps),
         next_steps=next_steps,
         joint_predictor=PREDICTOR_NAMES[table.joint_predictor],
         predictors=PREDICTOR_MEANINGS,

@@ -224,6 +224,8 @@ def load_predictions(run: FinishedRun, data: str, samples: Sequence[SampleClip])
             is_heldout = index.clip_ids.is_in(read_json(f"{run.directory}/{HOLDOUT_FILE}"))
             trained_on = set(index.take(~is_heldout & index.clip_ids.is_in(sample_ids)).clip_ids)
             index = index.take(is_heldout)
+            if not len(index):  # V is the split val.
+                continue
         positions = {clip_id: i for i, clip_id in enumerate(index.clip_ids) if clip_id in sample_ids}
         stored_split = HELDOUT if split == "train" else split
         for key, task in tasks_by_key(info.tasks).items():

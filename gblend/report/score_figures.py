@@ -1,6 +1,7 @@
 """Figures of scores: the figure below the first sentence of a report, and the scores of all methods and heads."""
 
 import math
+import textwrap
 from collections.abc import Sequence
 
 from matplotlib.ticker import MaxNLocator
@@ -12,7 +13,10 @@ from gblend.results.table import ComparisonTable, MethodRow
 from gblend.results.text_format import decimal
 from gblend.schemas.heads import FUSED
 
-ROW_PX, WIDTH_PX = 26, 350
+NAME_COLUMNS = 26
+"""Longer names of methods get a second line."""
+
+ROW_PX, WIDTH_PX = 34, 350
 """Height of a row and width of the figure, so that it fits a phone. On wider pages, it is enlarged."""
 
 
@@ -35,12 +39,15 @@ def advice_figure(advice: Advice, table: ComparisonTable) -> str:
             axes.plot(score.value, y, "o", color=color, markersize=8, mec=PAPER)
             beside = {"xytext": (7, 0), "textcoords": "offset points", "va": "center"}
             axes.annotate(decimal(score.value), (high, y), color=color, fontweight=weight, **beside)
+            below = {**beside, "xytext": (7, -11), "fontsize": "x-small"}
+            axes.annotate(score.cost_text, (high, y), color=MUTED, **below)
         if advice.guess is not None:
             axes.axvline(advice.guess, color=MUTED, linewidth=1, linestyle=(0, (2, 2)))
             above = {"xytext": (0, 3), "textcoords": "offset points", "ha": "center"}
             axes.annotate(f"guessing {decimal(advice.guess)}", (advice.guess, -0.6), color=MUTED, **above)
-        name_rows(axes, [score.name for score in advice.scores])
-        axes.set_xlim(0.0, min(max(score.value for score in advice.scores) + advice.noise / 2, 1.0) + 0.15)
+        name_rows(axes, [textwrap.fill(score.name, NAME_COLUMNS) for score in advice.scores])
+        axes.set_xlim(0.0, min(max(score.value for score in advice.scores) + advice.noise / 2, 1.0) * 1.4)
+        axes.set_xticks([tick for tick in axes.get_xticks() if tick <= min(1.0, axes.get_xlim()[1])])
         axes.xaxis.set_major_formatter(lambda value, _: decimal(value, 1))
         axes.set_xlabel(metric)
     return drawn.svg
@@ -48,9 +55,11 @@ def advice_figure(advice: Advice, table: ComparisonTable) -> str:
 
 def advice_caption(advice: Advice) -> str:
     """Explain the lines of the figure."""
-    if advice.noise <= 0.0:
-        return "Mean over seeds."
-    return "Where two lines overlap, the difference between their scores may be chance."
+    lines = "Where two lines overlap, the difference between their scores may be chance."
+    return (
+        f"{lines if advice.noise > 0.0 else 'Mean over seeds.'} Scores are those of the fused or only head, unless a "
+        "predictor is named. Epochs are the cost, with probes and pre-training."
+    )
 
 
 def accuracy_figure(table: ComparisonTable) -> Figure:

@@ -10,17 +10,25 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from gblend.estimation.estimate_weights import MIN_CLIPS
-from gblend.methods import label_of_row, method_of_row, modality_of_row
-from gblend.methods.planning import PREFERRED
+from gblend.methods import Linear, Offline, Online, Tracked, label_of_row, method_of_row, modality_of_row
 from gblend.results.comparison_table import EQUAL, NAIVE
 from gblend.results.noise import LARGEST_DIFFERENCE, Guess
 from gblend.results.table import ComparisonTable, MethodRow
-from gblend.results.text_format import capitalize, decimal, join_words, seeds_text, verb_form
+from gblend.results.text_format import (
+    PREDICTOR_NAMES,
+    capitalize,
+    decimal,
+    join_words,
+    method_with_predictor,
+    seeds_text,
+    verb_form,
+)
+from gblend.schemas.heads import FUSED
 from gblend.schemas.run import BEST_HEAD, STACK
 from gblend.scoring.head_metrics import ACCURACY, BALANCED_ACCURACY
 
 STANDARD_ERRORS = 1.96
-"""The 95 % noise in standard errors. With few seeds it is more, so the preferred method is kept a little longer."""
+"""The 95 % noise in standard errors. With few seeds it is more, so a cheaper method is chosen a little more often."""
 
 MORE_DATA = "More clips help most, also in the test split, and then more epochs (--epochs)."
 """What to do if no network learned anything."""
@@ -49,7 +57,14 @@ class ShownScore:
     """The method, as the sentence names it."""
     value: float
     """Mean over seeds, on the table's split."""
+    branch_epochs: float
+    """Its cost, with that of the runs that it builds on."""
     recommended: bool
+
+    @property
+    def cost_text(self) -> str:
+        """The cost in words."""
+        return f"{self.branch_epochs:.0f} epoch{'' if round(self.branch_epochs) == 1 else 's'}"
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -66,7 +81,7 @@ class Advice:
     method: str | None
     """The recommended method, or the only one. None if nothing was learned or there was nothing to choose by."""
     scores: tuple[ShownScore, ...]
-    """Scores to show: the recommended method, and those that it is compared with. Empty for a single method."""
+    """Scores to show: the controls, Gradient-Blending, and the recommendation. Empty for a single method."""
     guess: float | None
     """Score of guessing; None if unknown."""
     noise: float
@@ -164,38 +179,39 @@ def best_joint_method(table: ComparisonTable) -> str | None:
 
 
 def _choose(table: ComparisonTable) -> MethodRow | None:
-    """Return the network to use: the first of `PREFERRED`, unless another one leads it on val by over a standard error.
+    """Return the model to use: the cheapest of those within one standard error of the best on val.
 
-    On small datasets, better networks rarely lead by the 1.96 standard errors of 95 % certainty. With one seed, whose
-    own noise is unknown, they must. A modality alone needs no such lead, because it costs less and needs no other
-    sensors at use.
+    That is the one-standard-error rule (Breiman et al., 1984). On small datasets, better models rarely lead by the 1.96
+    standard errors of 95 % certainty. With one seed, whose own noise is unknown, they must. Of equal cost, a unimodal
+    model comes first, because it needs no other sensors at use, and then the better one.
 
-    Ensembles are no single network. Methods that were scored on fewer clips than others cannot be compared with them.
-    None if no network has a score on val.
+    Ensembles are no single model. Methods that were scored on fewer clips than others cannot be compared with them.
+    None if no model has a score on val.
     """
-    networks = table.networks
-    best = _best(networks)
-    preferred = next((row for method in PREFERRED for row in networks if row.method == method), None)
-    if best is None or preferred is None:
-        return best
-    noise = table.val_noise_between(best, preferred)
-    needed = noise if noise is None or table.val_noise is None else noise / STANDARD_ERRORS
-    if needed is not None and best.val_score - preferred.val_score > needed:
-        return best
-    single = _best([row for row in networks if modality_of_row(row.method)])
-    return single if single is not None and single.val_score > preferred.val_score else preferred
+    best = _best(table.networks)
+    if best is None:
+        return None
+
+    def is_near(row: MethodRow) -> bool:
+        noise = table.val_noise_between(best, row) or 0.0
+        return best.val_score - row.val_score <= (noise if table.val_noise is None else noise / STANDARD_ERRORS)
+
+    near = filter(is_near, table.networks)
+    return min(near, key=lambda row: (row.branch_epochs, not modality_of_row(row.method), -row.val_score))
 
 
-def _cheaper(table: ComparisonTable, chosen: MethodRow) -> list[MethodRow]:
-    """Return the best joint network and the best single modality that are within noise of the chosen one on val.
+def _trained_epochs(table: ComparisonTable, row: MethodRow) -> float:
+    """Return the cost of the training that the model's parameters have had. Probes only decide loss weights."""
+    naive, method = table.row(NAIVE) or table.row(EQUAL), method_of_row(row.method)
+    return naive.branch_epochs if naive is not None and method.estimates_weights else row.branch_epochs
 
-    Both cost less than the chosen one. Either may be missing.
-    """
-    noise = table.known_val_noise
-    near = [] if noise is None else [r for r in table.networks if chosen.val_score - r.val_score <= noise]
-    cheap = [row for row in near if row.branch_epochs < chosen.branch_epochs]
-    single = [row for row in cheap if modality_of_row(row.method)]
-    return [row for row in (_best([row for row in cheap if row not in single]), _best(single)) if row is not None]
+
+def _plain_score(table: ComparisonTable, row: MethodRow) -> float:
+    """Return the score of a model by its fused or only head, the one predictor that every method has."""
+    fused = table.scores(row).get(FUSED)
+    # A fused head that was never trained is no prediction.
+    is_untrained = row.primary == STACK and table.joint_predictor == FUSED
+    return table.score(row) if fused is None or is_untrained else fused.mean
 
 
 def _best(rows: Sequence[MethodRow]) -> MethodRow | None:
@@ -214,12 +230,18 @@ def _recommendation(table: ComparisonTable, chosen: MethodRow, guess: Guess | No
         ("best single", single, modality_of_row(table.best_single or "")),
         (NAIVE, label_of_row(NAIVE), ""),
     )
-    parts = [
-        _comparison(table, text, detail, difference.mean)
+    margin = _plain_score(table, chosen) - table.score(chosen)
+    compared = [
+        (text, detail, difference.mean + margin, table.row(difference.against))
         for name, text, detail in baselines
         if (difference := chosen.differences.get(name)) is not None and math.isfinite(difference.mean)
     ]
+    parts = [_comparison(table, text, detail, difference) for text, detail, difference, _ in compared]
     doubts = []
+    control_epochs = max((row.branch_epochs for *_, row in compared if row is not None), default=math.inf)
+    if chosen.borrowed_epochs and (epochs := _trained_epochs(table, chosen)) > control_epochs:
+        parts = []  # A lead over models with less training says nothing about the method.
+        doubts.append(f"it had {epochs:.0f} epochs and the controls {control_epochs:.0f}, so a lead may be due to that")
     if guess is not None and not _beats_guessing(table, chosen, guess):
         doubts.append(f"it may be no better than guessing ({decimal(guess.score)})")
     if parts and table.noise is None:
@@ -228,8 +250,15 @@ def _recommendation(table: ComparisonTable, chosen: MethodRow, guess: Guess | No
         method_of_row(chosen.method).estimates_weights or chosen.primary in (STACK, BEST_HEAD)
     ):
         doubts.append(f"only {table.heldout_clips} held-out clips decided how much each of its heads counts")
-    use = f"Use {label_of_row(chosen.method)}: {_score_text(table, chosen)}"
-    return "; ".join([", ".join([use, *([join_words(parts)] if parts else [])]), *doubts]) + "."
+    use, comparison = f"Use {_with_predictor(chosen)}: {_score_text(table, chosen)}", join_words(parts) if parts else ""
+    if comparison and _with_predictor(chosen) != label_of_row(chosen.method):
+        return "; ".join([use, f"its fused head alone is {comparison}", *doubts]) + "."
+    return "; ".join([", ".join(filter(None, [use, comparison])), *doubts]) + "."
+
+
+def _with_predictor(row: MethodRow) -> str:
+    """Name a method and, if it joins its heads, the predictor."""
+    return label_of_row(row.method) if row.primary == FUSED else method_with_predictor(row.method, row.primary)
 
 
 def _comparison(table: ComparisonTable, text: str, detail: str, difference: float) -> str:
@@ -251,7 +280,7 @@ def _score_text(table: ComparisonTable, row: MethodRow) -> str:
 
 
 def _shown_scores(table: ComparisonTable, chosen: MethodRow, method: str | None) -> tuple[ShownScore, ...]:
-    """Return the chosen method, equal weights, naive training and the best single modality, as far as trained.
+    """Return the controls and Gradient-Blending by their fused or only head, and the chosen method as it predicts.
 
     Methods that were scored on other clips are left out, because these may have been easier.
     """
@@ -259,13 +288,17 @@ def _shown_scores(table: ComparisonTable, chosen: MethodRow, method: str | None)
     def clips_of(row: MethodRow) -> tuple[int, int]:
         return row.fold_clips, row.clips[table.split]
 
-    methods = dict.fromkeys([chosen.method, EQUAL, NAIVE, table.best_single or ""])
-    rows = [row for name in methods if (row := table.row(name)) is not None and clips_of(row) == clips_of(chosen)]
-    return tuple(
-        ShownScore(name=label_of_row(row.method), value=table.score(row), recommended=row.method == method)
-        for row in rows
-        if math.isfinite(table.score(row))
-    )
+    def shown(row: MethodRow, name: str, value: float) -> ShownScore:
+        is_recommended = row.method == method and name == _with_predictor(row)
+        return ShownScore(name=name, value=value, branch_epochs=row.branch_epochs, recommended=is_recommended)
+
+    blending = [name for name in (Offline().name, Online().name) if table.row(name)] or [Tracked().name]
+    controls = [table.row(name) for name in (table.best_single or "", NAIVE, EQUAL, *blending, Linear().name)]
+    rows = [row for row in controls if row is not None and clips_of(row) == clips_of(chosen)]
+    scores = [shown(row, label_of_row(row.method), _plain_score(table, row)) for row in rows]
+    if _with_predictor(chosen) not in [score.name for score in scores]:
+        scores.append(shown(chosen, _with_predictor(chosen), table.score(chosen)))
+    return tuple(score for score in scores if math.isfinite(score.value))
 
 
 def _on_fewer_clips(table: ComparisonTable) -> MethodRow | None:
@@ -299,17 +332,10 @@ def _why(table: ComparisonTable, chosen: MethodRow) -> str:
     comparable = table.comparable
     best = max(table.networks, key=lambda row: row.val_score)
     text = "The choice was made on the validation clips, where no other network is better"
-    gap = best.val_score - chosen.val_score
-    if gap > 0:
+    if (gap := best.val_score - chosen.val_score) > 0:
         text = (
             f"On the validation clips, {label_of_row(best.method)} {verb_form(best.method, 'is', 'are')} "
-            f"{decimal(gap)} better, which may be chance"
-        )
-        if chosen.method == PREFERRED[0]:
-            text += f". On average over datasets, {PREFERRED[0]} does better (docs/method.md)"
-    if others := _cheaper(table, chosen):
-        text += (
-            f". Perhaps as good, with fewer epochs in all: {join_words([label_of_row(row.method) for row in others])}"
+            f"{decimal(gap)} better, which may be chance, and {verb_form(best.method, 'costs', 'cost')} more"
         )
     left_out: dict[str, list[str]] = {}
     for row in table.rows:
@@ -335,7 +361,8 @@ def _blending(table: ComparisonTable) -> str:
         return ""
     is_better = table.noise is not None and table.clips_95 is not None and max(gains) >= max(table.noise, 0.001)
     beat = "beat" if is_better else "did not clearly beat"
-    return f"Gradient-Blending {beat} equal weights: {join_words(parts)}."
+    by = "" if equal is None or equal.primary == FUSED else f", both with {PREDICTOR_NAMES[equal.primary]}"
+    return f"Gradient-Blending {beat} equal weights{by}: {join_words(parts)}."
 
 
 def _noise(table: ComparisonTable) -> str:

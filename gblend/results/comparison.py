@@ -3,6 +3,7 @@
 `compare_runs` computes it once. The terminal, ``table.json`` and the report show the same object.
 """
 
+import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
@@ -26,10 +27,7 @@ from gblend.scoring.head_outputs import HeadOutputs, load_outputs
 from gblend.storage.documents import to_json
 from gblend.storage.files import exists
 
-NEXT_STEPS = "To train this network for use, and to try it:"
-"""Introduces the commands to continue with."""
-
-BAR_COLUMNS = 40
+BAR_COLUMNS = 30
 """Length of a bar for a score of 1."""
 
 
@@ -65,7 +63,7 @@ class ComparisonResult:
         first = [wrapped(advice.sentence, columns), bars(advice), wrapped(advice.explanation, columns)]
         parts = ["\n\n".join(filter(None, first))]
         if next_steps:
-            parts.append("\n".join([NEXT_STEPS, *(f"  {line}" for line in next_steps)]))
+            parts.append("\n".join([next_steps_title(next_steps), *(f"  {line}" for line in next_steps)]))
         for table in self.tables:
             title = f"{table.metric_label}\n\n" if len(self.tables) > 1 else ""
             parts.append(title + table_to_text(table, columns=columns))
@@ -85,9 +83,14 @@ class ComparisonResult:
         }
 
 
+def next_steps_title(commands: Sequence[str]) -> str:
+    """Introduce the commands to continue with: one that uses a model, and before it perhaps one that trains it."""
+    return "To train this network for use, and to try it:" if len(commands) > 1 else "To try this network:"
+
+
 def compare_runs(runs: Sequence[FinishedRun]) -> ComparisonResult:
     """Compare finished runs, or describe a single one."""
-    results = without_empty_folds([run.result for run in runs])
+    results = without_empty_folds([_without_diverged_scores(run) for run in runs])
     tables = comparison_tables(results)
     advice = advise(tables[0], guess_of(runs, tables[0]))
     trained = [run for run in runs if run.history]
@@ -107,6 +110,20 @@ def compare_runs(runs: Sequence[FinishedRun]) -> ComparisonResult:
         advice=advice,
         notes=notes_on(runs),
     )
+
+
+def _without_diverged_scores(run: FinishedRun) -> RunResult:
+    """Return the result of a run, without scores if it has diverged. Its accuracy of 0 is not that of a model."""
+    if not has_diverged(run):
+        return run.result
+
+    def unscored(scores: ScoresBySplit) -> ScoresBySplit:
+        return {
+            split: {name: replace(score, metrics=dict.fromkeys(score.metrics, math.nan)) for name, score in by.items()}
+            for split, by in scores.items()
+        }
+
+    return change_scores(run.result, unscored)
 
 
 def without_empty_folds(results: Sequence[RunResult]) -> list[RunResult]:
@@ -176,16 +193,19 @@ def bars(advice: Advice) -> str:
 
     >>> from gblend.results.advice import ShownScore
     >>> scores = (
-    ...     ShownScore(name="equal weights", value=0.2, recommended=True),
-    ...     ShownScore(name="rgb alone", value=0.1, recommended=False))
+    ...     ShownScore(name="rgb alone", value=0.1, branch_epochs=10, recommended=False),
+    ...     ShownScore(name="equal weights", value=0.2, branch_epochs=10, recommended=True))
     >>> print(bars(Advice(
     ...     sentence="", explanation="", reasons=(), method="equal", scores=scores, guess=0.05, noise=0.0)))
-      equal weights  ████████ .200
-      rgb alone      ████ .100
-      guessing       ██ .050
+      rgb alone      10 epochs  ███ .100
+      equal weights  10 epochs  ██████ .200 (recommended)
+      guessing                  ██ .050
     """
-    lines = [(score.name, score.value) for score in advice.scores]
+    lines = [(s.name, s.cost_text, s.value, " (recommended)" * s.recommended) for s in advice.scores]
     if lines and advice.guess is not None:
-        lines.append(("guessing", advice.guess))
-    width = max((len(name) for name, _ in lines), default=0)
-    return "\n".join(f"  {name:<{width}}  {'█' * round(value * BAR_COLUMNS)} {decimal(value)}" for name, value in lines)
+        lines.append(("guessing", "", advice.guess, ""))
+    names, costs = (max((len(line[at]) for line in lines), default=0) for at in (0, 1))
+    return "\n".join(
+        f"  {name:<{names}}  {cost:>{costs}}  {'█' * round(value * BAR_COLUMNS)} {decimal(value)}{mark}"
+        for name, cost, value, mark in lines
+    )

@@ -12,6 +12,7 @@ from gblend.methods import Method
 from gblend.networks.model import make_model
 from gblend.networks.prepare import prepare_for_training, require_audio_rate
 from gblend.schemas.heads import FUSED
+from gblend.training.feature_pass import fit_pooling
 from gblend.training.loop import make_optimizer
 from gblend.training.step import ALL_RANKS, preserve_random_state, seed_generators, seed_of
 from gblend.training.train_state import Learner
@@ -38,6 +39,7 @@ def make_learner(
     with preserve_random_state():
         seed_generators(seed_of((seed, ALL_RANKS)))
         model = method.build_model(joint)
+        fit_pooling(model, data)
         method.initialize(model, config, needed)
         model = model.to(device)
         hooks = list(method.step_hooks(model, config, needed))

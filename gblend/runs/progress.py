@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from gblend.config import TrainConfig
-from gblend.data.batches import steps_per_epoch
+from gblend.data.batches import passes_per_epoch, steps_per_epoch
 from gblend.durations import LINE_EVERY_S, PROGRESS_INTERVAL_S, Rate, Report, Timer, duration_text
 from gblend.estimation.probes import Probes
 from gblend.methods import Method, find_method
@@ -93,12 +93,12 @@ class RunStatus:
     @property
     def steps_per_epoch(self) -> int:
         """Steps in an epoch of the run, and of the refitted head."""
-        return steps_per_epoch(self.clips, self.config.batch_size)
+        return steps_per_epoch(self.clips, self.config.batch_size) * passes_per_epoch(self.clips, self.config)
 
     @property
     def steps_of_probe_epoch(self) -> int:
         """Steps in an epoch of a probe."""
-        return steps_per_epoch(self.probe_clips, self.config.batch_size)
+        return steps_per_epoch(self.probe_clips, self.config.batch_size) * passes_per_epoch(self.clips, self.config)
 
     @property
     def step_cost(self) -> float:

@@ -14,6 +14,7 @@ from typing import Any
 import torch
 
 from gblend.config import ComputeConfig, TrainConfig
+from gblend.data.batches import passes_per_epoch
 from gblend.data.run_data import RunData
 from gblend.durations import Report
 from gblend.errors import InputError
@@ -213,6 +214,7 @@ class Runner:
         branch_epochs = 0.0 if trainer is None else trainer.branch_epochs
         others = [read_result(f"{path}/{RESULT_FILE}") for path in needed.values()]
         borrowed_epochs = sum(other.branch_epochs for other in others)
+        passes = 1 if trainer is None else passes_per_epoch(len(self.data.train), trainer.config)
         refitted = trainer is not None and trainer.refitted is not None
         return RunResult(
             method=spec.method,
@@ -233,7 +235,7 @@ class Runner:
             },
             branch_epochs=branch_epochs + borrowed_epochs,
             borrowed_epochs=float(borrowed_epochs),
-            train_samples=round(branch_epochs * len(self.data.train)),
+            train_samples=round(branch_epochs * passes * len(self.data.train)),
             seconds=time.monotonic() - started_s,
             workers=distributed.world_size(),
             earlier_workers=() if trainer is None else tuple(trainer.workers[:-1]),

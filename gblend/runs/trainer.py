@@ -307,6 +307,11 @@ class Trainer:
         # A change of settings divides the super-epoch, and so does every epoch that may be the last one; `train` calls
         # this method again for the rest.
         epoch = self.train_state.epoch
+        if self.method.has_solver:
+            self.method.solve(self.model, self.data, self.config)
+            self.train_state.epoch += 1
+            after_epoch(self.train_state.epoch, 0.0)
+            return
         end = epoch + 1 if self.config.patience > 0 else next_change(self.config, epoch, super_epoch.end_epoch)
         train_networks(
             self.train_state,

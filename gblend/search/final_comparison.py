@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from gblend.config import BlendConfig, ComputeConfig, TrainConfig
-from gblend.config.settings import parse_change
+from gblend.config.settings import parse_change, settings_to_hash
 from gblend.methods import Equal, Online, RunSpec
 from gblend.methods.planning import METHOD_SETTINGS
 from gblend.results.comparison_table import ComparisonTable, comparison_tables
@@ -82,7 +82,7 @@ def plan_rows(
     for name, row in winner_and_baselines(winner).items():
         config = row.config(recipe)
         # The hash keeps the runs of another winner apart, which the search may find when it continues.
-        settings = json.dumps(replace(config, annotations_file="").to_json(), sort_keys=True)
+        settings = json.dumps(settings_to_hash(replace(config, annotations_file="")), sort_keys=True)
         digest = hashlib.sha256(f"{row.method} {settings}".encode()).hexdigest()
         directory = f"{out}/{FINAL_DIRECTORY}/{name.translate(str.maketrans(' ', '-', '(),'))}-{digest[:8]}"
 

@@ -34,8 +34,8 @@ class TrialConfig:
 
     def __init__(self, *, method: MethodLike, settings: Mapping[str, Any] | None = None) -> None:
         name = method_name(method)
-        if find_method(name).heads not in ("all", "fused"):
-            raise InputError(f"the method of a schedule must train a multimodal model, got {name!r}")
+        if (found := find_method(name)).heads not in ("all", "fused") or found.has_solver:
+            raise InputError(f"the method of a schedule must train a multimodal model by epochs, got {name!r}")
         object.__setattr__(self, "method", name)
         object.__setattr__(self, "settings", dict(settings or {}))
 

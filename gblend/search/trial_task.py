@@ -17,6 +17,7 @@ import ray
 from gblend.cluster.run_queue import RunQueue
 from gblend.cluster.worker import TrainRun, WorkerProcess
 from gblend.config import BlendConfig, TrainConfig
+from gblend.config.settings import settings_to_hash
 from gblend.data.run_data import SEARCH_SPLIT, load_run_data, without_test
 from gblend.methods import Online, RunSpec, needed_runs
 from gblend.networks import distributed
@@ -194,7 +195,7 @@ def shared_config(config: TrainConfig) -> TrainConfig:
 def shared_runs_id(config: TrainConfig, search: Search) -> str:
     """Return a hash of everything that the result of shared runs depends on."""
     # The fingerprint stands for the annotations and for the limit of V. Stored searches have hashes without the latter.
-    settings = replace(config, annotations_file="").to_json()
+    settings = settings_to_hash(replace(config, annotations_file=""))
     del settings["blend"][HOLDOUT_LIMIT]
     values = [settings, search.data, search.fingerprint, search.seed, search.compute.world_size]
     return fingerprint_of(values)[:16]

@@ -18,7 +18,7 @@ import torch
 from torch import Tensor
 
 from gblend.config import TrainConfig
-from gblend.data.batches import Batch, training_batches, training_loader
+from gblend.data.batches import Batch, passes_per_epoch, training_batches, training_loader
 from gblend.data.inputs import to_inputs
 from gblend.data.run_data import RunData
 from gblend.errors import InputError
@@ -123,7 +123,8 @@ def train_networks(
     while train_state.epoch < epoch_range.end_epoch:
         # The seed, the stream and the epoch decide the batches. Steps that are done already are left out.
         entropy = (seed, stream, train_state.epoch)
-        batches = _choose_batches(positions, config, entropy)
+        repeats = [(*entropy, repeat) for repeat in range(1, passes_per_epoch(len(data.train), config))]
+        batches = [batch for each in (entropy, *repeats) for batch in _choose_batches(positions, config, each)]
         epochs = [train_state.epoch + step / len(batches) for step in range(len(batches))]
         rates = [learning_rate_at(config.optim, epoch * epoch_range.stretch, config.epochs) for epoch in epochs]
         # Within an epoch, generators are seeded anew only if another number of workers or kind of device resumes.
@@ -159,7 +160,7 @@ def train_networks(
 
 
 def _choose_batches(positions: Sequence[int], config: TrainConfig, entropy: tuple[int, ...]) -> list[list[int]]:
-    """Return this worker's part of every batch of an epoch, as positions in the training clips."""
+    """Return this worker's part of every batch of one pass, as positions in the training clips."""
     batches = training_batches(
         len(positions),
         batch_size=config.batch_size,

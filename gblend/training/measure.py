@@ -24,8 +24,8 @@ from gblend.data.batches import Batch, measuring_loader
 from gblend.data.inputs import to_inputs
 from gblend.data.stored_clip_dataset import WindowDataset
 from gblend.networks import distributed
-from gblend.networks.encoders import TensorEncoder
 from gblend.networks.model import BlendModel, eager
+from gblend.networks.tensor_encoders import PooledMlp, TemporalPooling, TensorEncoder
 from gblend.schemas import FeatureSpec, Task
 from gblend.schemas.heads import heads_by_task, task_key_of
 from gblend.schemas.run import HeadScore
@@ -257,9 +257,11 @@ def _load_clips(model: BlendModel, data: WindowDataset, chosen: list[int]) -> It
 
 def _clips_at_once(encoder: nn.Module) -> int:
     """Return the number of clips that an encoder reads in one forward pass of a measurement."""
-    if not isinstance(encoder, TensorEncoder):
+    encoder = encoder.pooling if isinstance(encoder, PooledMlp) else encoder
+    if not isinstance(encoder, TensorEncoder | TemporalPooling):
         return MEASURE_BATCH
-    return VECTORS_AT_ONCE if isinstance(encoder.layers[0], nn.Linear) else SEQUENCES_AT_ONCE
+    reads_vectors = encoder.reads_vectors if isinstance(encoder, TensorEncoder) else not encoder.needs_fit
+    return VECTORS_AT_ONCE if reads_vectors else SEQUENCES_AT_ONCE
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -11,6 +11,8 @@ from gblend.results.noise import Guess, Spread
 from gblend.schemas.run import HeadScore, RunResult
 from tests.gblend.synthetic import result, score
 
+JOINT = ["naive joint training", "equal weights", "offline Gradient-Blending"]
+
 
 def guess(score: float, limit: float | None = None) -> Guess:
     return Guess(score=score, limit=score if limit is None else limit)
@@ -34,14 +36,14 @@ def table(*, val_noise: float = 0.1, noise: float = 0.05) -> ComparisonTable:
 
 
 @pytest.mark.parametrize(("val_noise", "method"), [(0.07, "mmpareto"), (0.09, "equal")])
-def test_another_network_than_the_preferred_one_must_lead_it_on_val_by_more_than_a_standard_error(val_noise, method):
+def test_a_network_that_costs_more_must_lead_on_val_by_more_than_a_standard_error(val_noise, method):
     assert advise(table(val_noise=val_noise, noise=0.5), None).method == method
 
 
-@pytest.mark.parametrize(("alone", "method"), [(0.60, "equal"), (0.62, "uni:words")])
-def test_a_joint_network_must_be_as_good_on_val_as_a_single_modality(alone, method):
+@pytest.mark.parametrize(("alone", "method"), [(0.59, "equal"), (0.61, "uni:words")])
+def test_a_unimodal_network_within_noise_is_preferred(alone, method):
     single = [result("uni:words", seed, {"words": 0.7}, val={"words": alone}) for seed in (0, 1)]
-    wide = replace(comparison_table([*runs(0), *runs(1), *single]), val_noise=0.3)
+    wide = replace(comparison_table([*runs(0), *runs(1), *single]), val_noise=0.1)
     assert advise(wide, None).method == method
 
 
@@ -57,18 +59,39 @@ def test_clips_on_which_a_network_is_always_right_add_less_noise():
     assert advise(compared, None).method == "naive"
 
 
-def test_a_start_from_single_modalities_is_preferred_to_equal_weights_alone():
-    more = result("pretrain+equal", 0, {"fused": 0.61}, val={"fused": 0.61}, branch_epochs=36.0)
-    assert advise(comparison_table([*runs(0), more]), None).method == "pretrain+equal"
+def pretrained(accuracy: float) -> ComparisonTable:
+    longer = [result("pretrain+equal", seed, {"fused": accuracy}, branch_epochs=36.0) for seed in (0, 1)]
+    results = [*runs(0), *runs(1), *(replace(run, borrowed_epochs=24.0) for run in longer)]
+    return replace(comparison_table(results), val_noise=0.1, seeds_95=0.05, clips_95=0.0)
 
 
-@pytest.mark.parametrize(("cost", "named"), [(36.0, "equal weights and rgb alone"), (12.0, "")])
-def test_cheaper_networks_within_noise_are_named(cost, named):
-    wide = table(val_noise=0.21)
-    rows = [replace(row, branch_epochs=cost) if row.method == "mmpareto" else row for row in wide.rows]
-    better = [replace(row, method="pretrain") if row.method == "mmpareto" else row for row in rows]
-    why = advise(replace(wide, rows=tuple(better)), None).reasons[0]
-    assert why.partition("Perhaps as good, with fewer epochs in all: ")[2].rstrip(".") == named
+def test_within_noise_the_cheapest_method_is_recommended():
+    assert advise(pretrained(0.655), None).method == "equal"
+    linear = [result("linear", seed, {"fused": 0.605}, branch_epochs=1.0) for seed in (0, 1)]
+    assert advise(replace(comparison_table([*runs(0), *runs(1), *linear]), val_noise=0.1), None).method == "linear"
+
+
+def test_no_lead_is_claimed_for_additional_epochs():
+    assert advise(pretrained(0.9), None).sentence == (
+        "Use pretrain+equal: .900 accuracy on 200 test clips; it had 36 epochs and the controls 12, so a lead may be "
+        "due to that."
+    )
+
+
+def test_no_lead_is_claimed_for_a_predictor_that_naive_training_lacks():
+    def stacked(row):
+        scores = {**row.test, "stack": Spread(values=(0.8, 0.8), mean=0.8, sd=0.0)}
+        leads = {name: replace(each, mean=each.mean + 0.2) for name, each in row.differences.items()}
+        return replace(row, primary="stack", val=scores, test=scores, differences=leads)
+
+    rows = tuple(stacked(row) if row.method == "equal" else row for row in table().rows)
+    advice = advise(replace(table(), rows=rows), None)
+    assert advice.sentence == (
+        "Use equal weights with the stack of all heads: .800 accuracy on 200 test clips; its fused head alone is "
+        "clearly above the best single modality (rgb, +.150) and clearly above naive joint training (+.120)."
+    )
+    shown = {score.name: (round(score.value, 3), score.recommended) for score in advice.scores}
+    assert (shown["equal weights"], shown["equal weights with the stack of all heads"]) == ((0.6, False), (0.8, True))
 
 
 def test_without_labels_in_val_it_is_said_why_nothing_is_recommended():
@@ -98,7 +121,10 @@ def test_one_seed_shows_a_much_better_network_by_every_metric(better, method):
             result(method, 0, {"fused": value}), scores={"val": {"fused": by_map}, "test": {"fused": by_map}}
         )
 
-    assert advise(comparison_table([run("equal", 0.6), run("naive", better)]), None).method == method
+    assert (
+        advise(comparison_table([run("equal", 0.6), replace(run("naive", better), branch_epochs=24.0)]), None).method
+        == method
+    )
 
 
 def test_a_method_that_was_scored_on_fewer_clips_is_not_chosen():
@@ -130,7 +156,7 @@ def test_the_first_sentence_says_what_to_use_how_good_it_is_and_how_sure_that_is
 
 
 def test_the_explanation_says_what_guessing_is_and_why_a_higher_score_was_not_chosen():
-    usual = advise(table(), guess(0.2)).explanation
+    usual = advise(table(val_noise=0.01), guess(0.2)).explanation
     assert usual.endswith("Guessing names the most frequent class for every clip.")
     assert "validation clips" not in usual
     better_on_test = [
@@ -193,11 +219,12 @@ def test_clips_of_a_single_class_do_not_call_networks_useless():
 
 def test_the_figure_shows_the_recommended_method_and_those_it_is_compared_with():
     shown = advise(table(val_noise=0.01), guess(0.2)).scores
-    assert [(score.name, round(score.value, 3), score.recommended) for score in shown] == [
-        ("MMPareto", 0.66, True),
-        ("equal weights", 0.6, False),
-        ("naive joint training", 0.48, False),
-        ("rgb alone", 0.45, False),
+    assert [(score.name, round(score.value, 3), score.cost_text, score.recommended) for score in shown] == [
+        ("rgb alone", 0.45, "12 epochs", False),
+        ("naive joint training", 0.48, "12 epochs", False),
+        ("equal weights", 0.6, "12 epochs", False),
+        ("offline Gradient-Blending", 0.62, "48 epochs", False),
+        ("MMPareto", 0.66, "36 epochs", True),
     ]
 
 
@@ -209,12 +236,11 @@ def test_networks_on_fewer_and_easier_clips_are_not_set_against_the_others():
     advice = advise(compared, guess(0.2))
     assert "the best single modality that all clips have (rgb, +.150)" in advice.sentence
     assert "logmel alone reaches .900 accuracy on 90 test clips." in advice.explanation
-    assert [shown.name for shown in advice.scores] == ["equal weights", "naive joint training", "rgb alone"]
-    assert "another network is ahead" not in advice.explanation
+    assert [shown.name for shown in advice.scores] == ["rgb alone", *JOINT]
     # Without another modality, it is still the best one, but no score to compare with.
     alone = comparison_table([*runs(0)[1:], replace(easier, scores=fewer)])
     assert alone.best_single == "uni:logmel"
-    assert [shown.name for shown in advise(alone, guess(0.2)).scores] == ["equal weights", "naive joint training"]
+    assert [shown.name for shown in advise(alone, guess(0.2)).scores] == JOINT
 
 
 def test_a_single_method_has_its_score_and_is_the_one_to_use():
@@ -269,7 +295,7 @@ def test_the_reasons_say_how_the_method_was_chosen_and_what_gradient_blending_ga
 
 def test_the_reasons_say_why_a_better_network_on_val_was_not_chosen():
     assert advise(table(), None).reasons[0] == (
-        "On the validation clips, MMPareto is .040 better, which may be chance."
+        "On the validation clips, MMPareto is .040 better, which may be chance, and costs more."
     )
 
 
@@ -287,6 +313,6 @@ def test_one_seed_asks_for_another():
 
 def test_a_network_as_good_as_the_best_modality_is_level_with_it():
     equal = [result("equal", seed, {"fused": 0.45}, val={"fused": 0.45}) for seed in (0, 1)]
-    alone = [result("uni:rgb", seed, {"rgb": 0.45}) for seed in (0, 1)]
+    alone = [result("uni:rgb", seed, {"rgb": 0.45}, val={"rgb": 0.2}) for seed in (0, 1)]
     advice = advise(comparison_table([*equal, *alone]), None)
     assert "level with the best single modality (rgb)" in advice.sentence

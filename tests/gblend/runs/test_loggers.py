@@ -299,11 +299,11 @@ def test_fakes_have_the_signatures_of_the_real_packages(name):
         pairs += [(real.MlflowClient.get_metric_history, FakeMLflow.get_metric_history)]
     else:
         pairs = [
-            (getattr(real.FinishedRun, function), getattr(FakeWandbRun, function))
+            (getattr(real.Run, function), getattr(FakeWandbRun, function))
             for function in ("log", "define_metric", "finish")
         ]
         assert arguments_of(FakeWandb.init) < arguments_of(real.init)
-        assert isinstance(real.FinishedRun.step, property)
+        assert isinstance(real.Run.step, property)
     for real_function, fake_function in pairs:
         assert arguments_of(real_function) == arguments_of(fake_function)
 

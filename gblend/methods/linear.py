@@ -1,0 +1,132 @@
+"""Logistic regression on frozen features: the control that every model on embeddings has to beat."""
+
+import math
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from itertools import accumulate
+
+import torch
+from torch import Tensor, nn
+
+from gblend.config import LossConfig, ModelConfig, TrainConfig
+from gblend.data.run_data import RunData
+from gblend.data.stored_clip_dataset import WindowDataset
+from gblend.errors import InputError
+from gblend.logistic import regularization_path
+from gblend.methods.base import Method
+from gblend.networks import distributed
+from gblend.networks.model import BlendModel
+from gblend.networks.tensor_encoders import TemporalPooling
+from gblend.schemas import Task
+from gblend.schemas.features import STORED_MODALITIES
+from gblend.schemas.heads import FUSED
+from gblend.scoring.combine_heads import log_probs_of
+from gblend.scoring.compared_by import chosen_metric, measured_by
+from gblend.scoring.predictors import score
+from gblend.training.feature_pass import read_features
+from gblend.training.loss import class_weights_by_task, clip_losses, labelled
+
+STRENGTHS = (1e-4, 1e-3, 1e-2, 0.1, 1.0, 10.0)
+"""Values of scikit-learn's C that val chooses from, from the strongest regularization on."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Examples:
+    """Pooled features of all modalities side by side, with zeros where a clip lacks one, and labels by task key."""
+
+    features: Tensor
+    labels: dict[str, Tensor]
+
+
+class Linear(Method, name="linear"):
+    """Logistic regression on the standardized features of all modalities, solved by L-BFGS. It counts as one epoch.
+
+    For each task, val chooses the regularization and, for sequences, how much of `TemporalPooling` is used: the means
+    alone, also the standard deviations, or also the details. A missing modality has its mean. The seed has no effect.
+    """
+
+    label = "logistic regression"
+    description = "one linear layer reads the features of all modalities, with its regularization chosen on val"
+    heads = "fused"
+    min_modalities = 1
+
+    def check(self, config: TrainConfig, modalities: Sequence[str], tasks: Mapping[str, Task]) -> None:
+        """Require feature vectors."""
+        if not reads_features(modalities, config):
+            raise InputError(
+                f"method linear needs feature vectors without custom encoders, and the modalities are "
+                f"{', '.join(modalities)}; add some with `gblend embed`, and use the recipe features"
+            )
+
+    def configure(self, config: TrainConfig) -> TrainConfig:
+        """Replace the model by a linear one. Of the loss, only class weights apply."""
+        return replace(
+            config,
+            model=ModelConfig(tensor_encoder="none", fused_layers=0),
+            loss=LossConfig(class_weights=config.loss.class_weights),
+            epochs=1,
+            min_epoch_steps=0,
+            patience=0,
+            later=(),
+        )
+
+    @torch.no_grad()
+    def solve(self, model: BlendModel, data: RunData, config: TrainConfig) -> None:
+        """Fit every task, and write the best fit into its rows of the fused head."""
+        layer = next(part for part in model.heads[FUSED].modules() if isinstance(part, nn.Linear))
+        train, val = (_examples(model, clips, layer) for clips in (data.train, data.splits.get("val", data.heldout)))
+        class_weights = class_weights_by_task(config.loss, data.class_counts or {}, data.tasks, layer.weight.device)
+        metric, counts = chosen_metric(config.to_json()), list(model.classes.values())
+        for key, weight, bias in zip(model.classes, layer.weight.split(counts), layer.bias.split(counts), strict=True):
+            fits = _fits(model, train, key, class_weights.get(key))
+            # Of equal scores, the first counts: that of the fewest features and the strongest regularization.
+            best = max(fits, key=lambda fit, key=key: _score(*fit, val, key, metric))
+            for target, values in zip((weight, bias), best, strict=True):
+                # Workers on different processors round differently, so all take the result of the first.
+                target.copy_(distributed.all_reduce_sum(values * (distributed.rank() == 0)))
+
+
+def reads_features(modalities: Sequence[str], config: TrainConfig) -> bool:
+    """Return whether all modalities are added ones, with the built-in encoder."""
+    return not any(name in STORED_MODALITIES or name in config.model.encoders.other for name in modalities)
+
+
+def _examples(model: BlendModel, clips: WindowDataset, layer: nn.Linear) -> Examples:
+    device, labels = layer.weight.device, {key: [] for key in clips.tasks}
+    features = torch.empty(len(clips), layer.in_features, device=device)
+    for batch in read_features(clips, range(len(clips)), model.modalities):
+        batch = batch.to(device)
+        ((_, features[batch.position]),) = model.read(batch.arrays, batch.present)
+        for key, label in batch.labels.items():
+            labels[key].append(label)
+    return Examples(features=features, labels={key: torch.cat(parts) for key, parts in labels.items()})
+
+
+def _fits(
+    model: BlendModel, train: Examples, key: str, class_weights: Tensor | None
+) -> Iterator[tuple[Tensor, Tensor]]:
+    """Yield the weight and the bias of a task for every level of pooling and every strength."""
+    poolings = [encoder for encoder in model.encoders.values() if isinstance(encoder, TemporalPooling)]
+    starts = [0, *accumulate(pooling.output_dim for pooling in poolings)]
+    labels, classes = train.labels[key], model.classes[key]
+
+    def total_loss(logits: Tensor) -> Tensor:
+        # The loss of a multi-label task is a mean over classes, each of which is a regression of its own.
+        return clip_losses(logits, labels, class_weights=class_weights).sum() * (classes if labels.ndim > 1 else 1)
+
+    for widths in dict.fromkeys(zip(*(pooling.levels for pooling in poolings), strict=True)):
+        used = torch.cat([torch.arange(start, start + width) for start, width in zip(starts, widths, strict=False)])
+        features = train.features if len(used) == starts[-1] else train.features[:, used]
+        for weight, bias in regularization_path(features, total_loss, classes=classes, strengths=STRENGTHS):
+            padded = weight.new_zeros(classes, starts[-1])
+            padded[:, used] = weight
+            yield padded, bias
+
+
+def _score(weight: Tensor, bias: Tensor, val: Examples, key: str, metric: str) -> float:
+    """Return the score by which runs are compared; if val has none, the negative loss."""
+    labels = val.labels[key].cpu()
+    log_probs = log_probs_of(torch.addmm(bias, val.features, weight.T), multilabel=labels.ndim > 1).cpu().numpy()
+    truth = labels.numpy() > 0 if labels.ndim > 1 else labels.numpy()
+    scored = measured_by(score(log_probs, truth, labelled(labels).numpy()), metric)
+    return -scored.loss_nats if math.isnan(scored.value) else scored.value

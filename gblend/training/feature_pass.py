@@ -1,0 +1,34 @@
+"""Passes over the added modalities of clips outside of training steps. Every worker reads all clips itself."""
+
+from collections.abc import Iterator, Sequence
+
+import torch
+
+from gblend.data.batches import Batch, read_batch
+from gblend.data.run_data import RunData
+from gblend.data.stored_clip_dataset import WindowDataset
+from gblend.networks.model import BlendModel
+from gblend.networks.tensor_encoders import TemporalPooling
+
+CLIPS_AT_ONCE = 128
+
+STATISTICS_CLIPS = 4096
+"""Number of training clips that are enough to standardize pooled values."""
+
+
+def read_features(clips: WindowDataset, positions: Sequence[int], modalities: Sequence[str]) -> Iterator[Batch]:
+    """Yield batches of some modalities, on the CPU."""
+    selected = clips.select_modalities(tuple(modalities))
+    for start in range(0, len(positions), CLIPS_AT_ONCE):
+        yield read_batch(selected, (positions[start : start + CLIPS_AT_ONCE], None))
+
+
+def fit_pooling(model: BlendModel, data: RunData) -> None:
+    """Let every `TemporalPooling` of a model on the CPU standardize by training clips that have its modality."""
+    for name, encoder in model.encoders.items():
+        for pooling in (part for part in encoder.modules() if isinstance(part, TemporalPooling) and part.needs_fit):
+            positions = range(0, len(data.train), -(-len(data.train) // STATISTICS_CLIPS))
+            batches = read_features(data.train, positions, [name])
+            pooled = torch.cat([pooling.pool(batch.arrays[name][batch.present[name]]) for batch in batches])
+            if len(pooled):
+                pooling.fit(pooled)
