@@ -2,7 +2,8 @@
 
 A job is a module ``jobs/NAME.py`` with a function, or a dict of subcommands, called NAME. Exit status 0 means success,
 and the last line on standard output is the path of the result. 1 means that the work failed, and one line on standard
-error says why. 2 means wrong usage. Every job also takes the output flags of `gblend.jobs.terminal.Speech`.
+error says why. 2 means wrong usage, 130 Ctrl-C and 143 SIGTERM. Every job also takes the output flags of
+`gblend.jobs.terminal.OutputOptions`.
 """
 
 import difflib
@@ -39,6 +40,7 @@ from gblend.jobs.terminal import (
     show,
     using_output_options,
 )
+from gblend.termination import STATUS, Terminated, stop_on_sigterm
 
 __getattr__ = old_names(__name__)
 
@@ -111,8 +113,11 @@ def run(job: Job, argv: Sequence[str] | None = None, *, prog: str | None = None,
         if recipes is not None:
             assert callable(job)
             job, arguments, prog = _with_recipe(job, arguments, prog, recipes)
-        with using_output_options(output_options) as out:
+        with stop_on_sigterm(), using_output_options(output_options) as out:
             result = _call(job, arguments, prog)
+    except Terminated:
+        print("error: stopped by SIGTERM; run the same command again to continue", file=sys.stderr, flush=True)
+        return STATUS
     except SystemExit as stop:
         return stop.code if isinstance(stop.code, int) else int(stop.code is not None)
     except Exception as error:

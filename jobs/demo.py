@@ -23,6 +23,7 @@ from gblend.pipelines.sources.build import SpanFlags
 from gblend.progress import progress
 from gblend.recipes import demo as recipe
 from gblend.schemas.features import FlowSpec, RgbSpec
+from gblend.storage.outputs import claim_output
 
 CLIPS_PER_CLASS = {"train": 32, "val": 6, "test": 24}
 """Clips of each class in each game, per split."""
@@ -58,34 +59,35 @@ def demo(
     plans = plan_clips(GAMES, clips_per_class=CLIPS_PER_CLASS, seed=seed)
     echo(f"four steps, with two seeds about 7 minutes on two cores: {', '.join(STEPS)}; the last takes most of it")
     playing = f"playing {', '.join(GAMES)}: {len(plans)} clips of 2 s with audio"
-    with stage(1, playing), progress("play", "clips", total=len(plans)) as shown:
-        made = generate(plans, root / "videos", on_progress=lambda done, total: shown.step(done, total, ""))
-    with stage(2, "manifest"):
-        clips = manifest["csv"](
-            annotations=str(made.annotations),
-            flags=SpanFlags(videos=str(root / "videos"), out=str(root / "clips.parquet")),
-            task="action",
-        ).path
-    with stage(3, "decoding, optical flow, log-mel, Arrow shards"):
-        preprocess(
-            manifest=clips,
-            videos=str(root / "videos"),
-            out=str(root / "data"),
-            clips_per_shard=64,
-            on_change="redo",
-            rgb=RGB,
-            flow=FLOW,
-        )
-    with stage(4, "training and comparing"):
-        report = compare(
-            config=recipe(),
-            data=f"{out}/data",
-            out=f"{out}/comparison",
-            methods=METHODS,
-            seeds=seeds,
-            compute=ComputeConfig(workers=workers),
-            video=next((os.path.relpath(path) for path in sorted((root / "videos/test").glob("*.*"))), None),
-        )
+    with claim_output(str(root)):
+        with stage(1, playing), progress("play", "clips", total=len(plans)) as shown:
+            made = generate(plans, root / "videos", on_progress=lambda done, total: shown.step(done, total, ""))
+        with stage(2, "manifest"):
+            clips = manifest["csv"](
+                annotations=str(made.annotations),
+                flags=SpanFlags(videos=str(root / "videos"), out=str(root / "clips.parquet")),
+                task="action",
+            ).path
+        with stage(3, "decoding, optical flow, log-mel, Arrow shards"):
+            preprocess(
+                manifest=clips,
+                videos=str(root / "videos"),
+                out=str(root / "data"),
+                clips_per_shard=64,
+                on_change="redo",
+                rgb=RGB,
+                flow=FLOW,
+            )
+        with stage(4, "training and comparing"):
+            report = compare(
+                config=recipe(),
+                data=f"{out}/data",
+                out=f"{out}/comparison",
+                methods=METHODS,
+                seeds=seeds,
+                compute=ComputeConfig(workers=workers),
+                video=next((os.path.relpath(path) for path in sorted((root / "videos/test").glob("*.*"))), None),
+            )
     for line in next_steps(out, seeds=seeds, command=gblend_here()):
         echo(line)
     echo("open this file in a browser:")

@@ -17,6 +17,7 @@ from gblend.jobs.terminal import Result, print_log
 from gblend.pipelines.annotations.events.videos import LABEL_STUDIO_RATE
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.schemas.checks import require
+from gblend.storage.outputs import require_writable_file
 from gblend.storage.paths import absolute, require_suffix
 
 LIMITS = DecodeLimits()
@@ -92,6 +93,8 @@ def predict(
         _require_flags_for_files(page=page, format=format, out=out)
         refuse_unused(predict, "without --stride-s", threshold=threshold, smooth=smooth, shortest=shortest)
         refuse_unused(predict, "without --format label-studio", frame_rate=frame_rate)
+        if out:
+            require_writable_file(absolute(out))
         predictions = gblend.load_run(run).iter_predictions(sources, views=clips, crops=crops, **options)
         return print_predictions(predictions, top=top, out=out and absolute(out), format=format, total=total)
     require(0 < every < float("inf"), "stride_s", "a positive number of seconds", every)

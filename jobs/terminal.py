@@ -151,6 +151,8 @@ def has_lost_reader() -> bool:
         descriptor = sys.stdout.fileno()
     except (AttributeError, OSError, ValueError):  # There is no standard output, or it is no file.
         return False
+    if not hasattr(select, "poll"):  # Windows.
+        return False
     poll = select.poll()
     poll.register(descriptor, 0)
     if not any(event & select.POLLERR for _, event in poll.poll(0)):

@@ -34,6 +34,7 @@ from gblend.schemas.features import FORMAT_VERSION, STORED_MODALITIES, FeatureSp
 from gblend.schemas.tables import pc
 from gblend.storage.files import Store, is_local
 from gblend.storage.machine_limits import count_cores, is_on_cluster
+from gblend.storage.outputs import claim_output
 
 logger = logging.getLogger(PROGRESS)
 
@@ -71,7 +72,7 @@ def preprocess(
         ShardError: A shard could not be written.
         TooManyFailuresError: More clips have failed than ``config.max_error_rate`` allows.
     """
-    with redirect_log(say):
+    with redirect_log(say), claim_output(config.out):
         return _preprocess(config, step or periodic_log("preprocess", "clips", say=logger.info), cluster)
 
 

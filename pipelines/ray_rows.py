@@ -15,10 +15,12 @@ An autoscaler starts machines for tasks that wait. These settings keep it from s
   KubeRay does not tell a job how many machines it can add.
 """
 
+import logging
 import math
+import threading
 from collections import Counter
-from collections.abc import Generator, Iterable
-from typing import Any
+from collections.abc import Generator, Iterable, Sequence
+from typing import Any, Literal, cast
 
 import ray
 import ray.data
@@ -26,7 +28,15 @@ from ray.data import ActorPoolStrategy
 from ray.exceptions import RayError
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
+from gblend.durations import LINE_EVERY_S
+from gblend.logs import PROGRESS
 from gblend.storage.machine_limits import GPU_LABEL, can_add_nodes, read_node_limits
+from gblend.storage.outputs import find_unshared, held_claims
+
+logger = logging.getLogger(PROGRESS)
+
+FIRST_LINE_S = 10.0
+"""A wait for resources is reported after this time. Workers on an idle cluster start sooner."""
 
 MAX_ATTEMPTS = 4
 """How often a row is begun. If its worker dies, Ray Data repeats it for ever, also if the row itself is the cause."""
@@ -45,13 +55,18 @@ class WorkerError(RayError):
 class Attempts:
     """Counts how often the steps of a job began each row. An actor on the node of the driver, which ends with it."""
 
-    def __init__(self) -> None:
-        self._begun = Counter[str]()
+    def __init__(self, claims: Sequence[str] = ()) -> None:
+        self._begun, self._claims, self._has_begun = Counter[str](), claims, False
 
-    def begin(self, name: str) -> int:
-        """Count an attempt and return the number of attempts so far."""
+    def begin(self, name: str) -> tuple[int, Sequence[str]]:
+        """Count an attempt. Return the number of attempts so far, and the driver's claims of its outputs."""
         self._begun[name] += 1
-        return self._begun[name]
+        self._has_begun = True
+        return self._begun[name], self._claims
+
+    def has_begun(self) -> bool:
+        """Whether any row has got a worker."""
+        return self._has_begun
 
     def forget(self, name: str) -> None:
         """Count from 0 again, after an attempt has succeeded."""
@@ -62,19 +77,19 @@ def count_attempts() -> Any:
     """Start an actor with `Attempts`, for `begin_row`. If it is killed, it starts again and counts from 0."""
     here = NodeAffinitySchedulingStrategy(ray.get_runtime_context().get_node_id(), soft=False)
     actor = ray.remote(Attempts).options(num_cpus=0, max_restarts=-1, max_task_retries=-1, scheduling_strategy=here)
-    return actor.remote()
+    return actor.remote(held_claims())
 
 
 def begin_row(attempts: Any, name: str) -> str | None:
-    """Return a problem if a row has been begun too often. Every step calls this before it works on a row.
+    """Return a problem if a row was begun too often, or this node does not see the output. Every step calls this first.
 
     A step returns such problems, and its own errors, as values in the row. Ray would turn an exception into a traceback
     of several processes.
     """
-    begun: Any = ray.get(attempts.begin.remote(name))
+    begun, claims = cast(Any, ray.get(attempts.begin.remote(name)))
     if begun > MAX_ATTEMPTS:
         return f"its worker died {MAX_ATTEMPTS} times, mostly for lack of memory"
-    return None
+    return find_unshared(claims)
 
 
 def cpu_nodes_only() -> dict[str, str]:
@@ -129,13 +144,41 @@ def make_rows(rows: Iterable[dict[str, Any]], *, label_selector: dict[str, str] 
     return dataset
 
 
-def take_results(dataset: ray.data.Dataset) -> Generator[dict[str, Any], None, None]:
-    """Run the steps of a Ray dataset and yield each row as soon as it is finished. Closing it ends the tasks."""
+def take_results(
+    dataset: ray.data.Dataset, *, steps: Sequence[tuple[Literal["CPU", "GPU"], Any]] = ()
+) -> Generator[dict[str, Any], None, None]:
+    """Run the steps of a Ray dataset and yield each row as soon as it is finished. Closing it ends the tasks.
+
+    ``steps`` has the resource and the `count_attempts` of each step. The log says for which of them the job waits.
+    """
     batches: Any = iter(dataset.iter_batches(batch_size=None, batch_format="pyarrow", prefetch_batches=0))
+    done = threading.Event()
+    threading.Thread(target=_report_waits, args=(steps, done), daemon=True).start()
     try:
         for table in batches:
             yield from table.to_pylist()
     except RayError as error:
         raise WorkerError(f"{type(error).__name__}: {' '.join(str(error).split())[-500:]}") from error
     finally:
+        done.set()
         batches.close()
+
+
+def _report_waits(steps: Sequence[tuple[str, Any]], done: threading.Event) -> None:
+    """Log now and then which resource a step waits for, because Ray waits for ever, and without a message."""
+    wait_s = FIRST_LINE_S if ray.cluster_resources().get("CPU") else 0.0
+    while not done.wait(wait_s):
+        wait_s = LINE_EVERY_S
+        for resource, attempts in steps:
+            total, free = ray.cluster_resources().get(resource, 0), ray.available_resources().get(resource, 0)
+            if not total:
+                remedy = "nodes may be starting" if can_add_nodes() else "add a node with `ray start --address`"
+                logger.warning(f"waiting for a {resource}: the cluster has none; {remedy}")
+            elif ray.get(attempts.has_begun.remote()):
+                continue
+            else:
+                logger.info(
+                    f"waiting for workers: they are starting, or other jobs use the {resource}s ({free:g} of {total:g} "
+                    "are free)"
+                )
+            break

@@ -17,7 +17,7 @@ from collections.abc import Generator, Iterable
 from contextlib import closing
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, cast
+from typing import Any, Literal, cast
 
 import pyarrow as pa
 import ray
@@ -68,26 +68,29 @@ class RayEngine:
         gpus, cpu_features, selector = self._gpus(), self.cpu_features, cpu_nodes_only()
         # Ray Data asks for machines for all steps together, so its own requests cannot have the selector of one step.
         shards = make_rows(rows, label_selector=None if gpus else selector)
+        steps: list[tuple[Literal["CPU", "GPU"], Any]] = []
         if not gpus or cpu_features.modalities:
+            steps.append(("CPU", attempts := count_attempts()))
             shards = shards.map(
                 partial(
                     write_first if gpus else write_shard,
                     config=replace(config, features=cpu_features),
-                    attempts=count_attempts(),
+                    attempts=attempts,
                 ),
                 compute=TaskPoolStrategy(size=most if can_add_nodes() else None),
                 label_selector=selector,
             )
         if gpus:
+            steps.append(("GPU", attempts := count_attempts()))
             shards = shards.map(
                 cast(Any, AddFlow),
-                fn_constructor_args=(config, count_attempts()),
+                fn_constructor_args=(config, attempts),
                 compute=actor_pool(DECODERS_PER_GPU * count_gpus(), most=DECODERS_PER_GPU * gpus),
                 num_gpus=1 / DECODERS_PER_GPU,
                 num_cpus=0,  # Otherwise a small machine would have no CPU left for the first step.
             )
         try:
-            with closing(take_results(shards)) as results:
+            with closing(take_results(shards, steps=steps)) as results:
                 for row in results:
                     if row["error"] is not None:
                         raise ShardError(row["error"])

@@ -1,6 +1,7 @@
 """The files of a run directory, and the records in them.
 
     config.json      all settings of the run; written first, so that no run with other settings uses the directory
+    data.json        where the dataset is now, and checksums of its contents (`gblend.runs.dataset_location`)
     state/           checkpoints while the run is not finished (`gblend.runs.checkpoints`)
     inputs.json      inputs and classes of the network (`gblend.data.run_dataset_info`)
     holdout.json     clip ids of V
@@ -28,7 +29,7 @@ from typing import Any, Literal
 from gblend.schemas.heads import FUSED, branches_of, head_name
 
 CONFIG_FILE, RESULT_FILE, HOLDOUT_FILE = "config.json", "result.json", "holdout.json"
-INPUTS_FILE = "inputs.json"
+INPUTS_FILE, DATA_FILE = "inputs.json", "data.json"
 HISTORY_FILE, WEIGHTS_FILE = "history.jsonl", "weights.jsonl"
 CHECKPOINT_FILE, REFIT_FILE, OUTPUTS_FILE = "checkpoint.pt", "refit.pt", "predictions.npz"
 STATE_DIRECTORY = "state"

@@ -21,6 +21,7 @@ from gblend.schemas.checks import require_one_of
 from gblend.schemas.heads import FUSED
 from gblend.schemas.run import BEST_HEAD, MEAN, REPORT_FILE, STACK
 from gblend.storage.documents import write_json, write_text
+from gblend.storage.outputs import require_writable_file
 from gblend.storage.paths import PathLike, absolute, require_suffix
 
 TABLE_FILE, FIGURE_FILE = "table.json", "comparison.svg"
@@ -93,6 +94,7 @@ class Comparison(Tabular):
     def save(self, out: PathLike) -> None:
         """Write ``table.json``, ``comparison.svg`` and ``report.html`` into a directory. `compare` has done that."""
         out = absolute(out)
+        require_writable_file(f"{out}/{TABLE_FILE}")
         write_json(f"{out}/{TABLE_FILE}", self.to_json())
         if figure := self._figure():
             write_text(f"{out}/{FIGURE_FILE}", figure)
@@ -110,6 +112,7 @@ class Comparison(Tabular):
             clips_per_split: Number of sample clips per split.
         """
         require_suffix(os.fspath(out), ".html", ".htm", holds="an HTML page")
+        require_writable_file(absolute(out))
         return report_on(
             self._result,
             out=absolute(out),

@@ -18,6 +18,7 @@ from gblend.progress import progress
 from gblend.schemas import Task
 from gblend.schemas.checks import require_one_of
 from gblend.storage.dataset_files import read_dataset_info, read_ledger
+from gblend.storage.outputs import claim_output, require_writable_file
 from gblend.storage.paths import PathLike, absolute
 
 if TYPE_CHECKING:
@@ -79,6 +80,7 @@ class Dataset:
         """Draw a clip of every class, or the clips with these ids, into a PNG file. Return its path."""
         from gblend.inspection.contact_sheet import write_contact_sheet
 
+        require_writable_file(absolute(out))
         write_contact_sheet(absolute(out), self.path, clips=tuple(clips))
         return absolute(out)
 
@@ -180,7 +182,9 @@ class Dataset:
         from gblend.embedding.column import ColumnConfig, add_column
 
         require_one_of("on_change", on_change, ("refuse", "redo"))
-        summary = add_column(ColumnConfig(data=self.path, name=name, values=absolute(values), on_change=on_change))
+        config = ColumnConfig(data=self.path, name=name, values=absolute(values), on_change=on_change)
+        with claim_output(self.path):
+            summary = add_column(config)
         shape = list(summary.spec.shape)
         logger.info(f"{summary.present} of {summary.clips} clips have {name}, shape {'x'.join(map(str, shape))}")
         logger.info(
@@ -218,7 +222,7 @@ class Dataset:
         require_one_of("format", format, tuple(writers))
         source = ExportSource(self.path, tuple(modalities))
         clips = {split: len(index) for split, index in source.splits.items()}
-        with progress("export", "clips") as bar:
+        with claim_output(absolute(out)), progress("export", "clips") as bar:
             source.after_clip = lambda done: bar.step(done, sum(clips.values()), "")
             writers[format](source, absolute(out))
         logger.info(", ".join(f"{count} clips of {split}" for split, count in clips.items()))

@@ -20,6 +20,7 @@ from gblend.progress import progress
 from gblend.schemas.checks import require_one_of
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.machine_limits import count_cores, is_on_cluster
+from gblend.storage.outputs import claim_output
 from gblend.storage.paths import absolute
 
 logger = logging.getLogger(__name__)
@@ -65,7 +66,7 @@ def on_devices(work: Callable[..., Summary], config: Any, device: Device, *, tit
     """Embed or transcribe a dataset on this machine or, on the cluster or several GPUs, in workers of Ray."""
     require_one_of("device", device, get_args(Device))
     require_one_of("on_change", config.on_change, ("refuse", "redo"))
-    with progress(title, "clips") as bar:
+    with claim_output(config.data), progress(title, "clips") as bar:
         if is_on_cluster() or (device != "cpu" and torch.cuda.device_count() > 1):
             from gblend.cluster.embed_workers import embed_on_cluster  # Only here, because Ray takes a second to load.
 

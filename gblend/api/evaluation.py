@@ -18,7 +18,7 @@ class Evaluation(Tabular):
 
     def __init__(self, scores: SplitScores, *, path: str) -> None:
         self.path = path
-        """The JSON file with the scores."""
+        """The JSON file with the scores; empty if the run directory is read-only and no other file was named."""
         self._scores = scores
         self._by_name = scores.heads | {name: score for name, score in scores.ways.items() if name not in scores.heads}
 

@@ -20,6 +20,7 @@ from gblend.pipelines.sources import SOURCES
 from gblend.schemas import SPLITS, Task, decode_tasks
 from gblend.schemas.checks import require, require_choices
 from gblend.storage.files import write_bytes
+from gblend.storage.outputs import require_writable_file
 from gblend.storage.paths import PathLike, absolute, require_suffix
 
 logger = logging.getLogger(__name__)
@@ -105,6 +106,8 @@ class Manifest(Tabular):
             raise InputError(f"there is no source of annotations {name!r}; choose from {', '.join(SOURCES)}")
         out = os.fspath(out or "")
         require_suffix(out, ".parquet", holds="a Parquet table")
+        if out:
+            require_writable_file(absolute(out))
         built = SOURCES[name](**_arguments(name, {"videos": videos, "out": out, **options}))
         manifest = cls(built.table, videos=videos, report=built.report, events=built.events)
         if out:
@@ -130,6 +133,7 @@ class Manifest(Tabular):
         """Write the Parquet file, and the report beside it."""
         require_suffix(os.fspath(out), ".parquet", holds="a Parquet table")
         path = absolute(out)
+        require_writable_file(path)
         write_manifest(self.table, path)
         self.path = path
         if self.report is not None:

@@ -30,12 +30,14 @@ from gblend.methods import method_of_row
 from gblend.pipelines.decoding.clip_types import DecodeJob, DecodeLimits
 from gblend.report.commands import use_command
 from gblend.results.run_notes import require_useful
+from gblend.runs.dataset_location import find_dataset, is_dataset_of
 from gblend.runs.finished_runs import FinishedRun, TrainedNetwork, load_trained, read_run
 from gblend.schemas.checks import require, require_one_of
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import to_json, write_json
 from gblend.storage.files import write_bytes
 from gblend.storage.machine_limits import is_on_cluster
+from gblend.storage.outputs import choose_output, require_writable_file
 from gblend.storage.paths import PathLike, absolute, require_suffix
 
 logger = logging.getLogger(__name__)
@@ -125,25 +127,26 @@ class Run:
             missing: Clips that lack a modality: ``drop`` leaves them out, and ``zero`` scores each head on those that
                 it can predict. ``auto`` does what training did.
             without: Modalities to hide from the model.
-            out: JSON file to write. Default: in ``evaluation/`` of the run directory.
+            out: JSON file to write. Default: in ``evaluation/`` of the run directory, unless that is read-only.
             compute: Workers and their resources.
         """
         require_suffix(os.fspath(out or ""), ".json", holds="JSON")
         require_one_of("missing", missing, ("auto", "drop", "zero"))
         require_useful(self._finished)
-        trained_on = str(self._finished.config.get("data", ""))
-        if not (data or trained_on):
-            raise InputError(f"{self.path} does not say which dataset it was trained on; name one with --data")
-        data, windows = absolute(data or trained_on), Views(windows_in_time=views, crops=crops)
+        stored, windows = self._finished.config, Views(windows_in_time=views, crops=crops)
+        is_other = bool(data) and not is_dataset_of(self.path, stored, absolute(data or ""))
+        data = absolute(data or find_dataset(self.path, stored))
         without = (without,) if isinstance(without, str) else tuple(without)
-        is_other = not trained_on or data != absolute(trained_on)
         prefix, hidden = f"{data.rpartition('/')[2]}-" if is_other else "", "".join(f"-without-{m}" for m in without)
-        out = absolute(out) if out else f"{self.path}/evaluation/{prefix}{split}-{windows.name}{hidden}.json"
+        out = choose_output(
+            absolute(out) if out else "", f"{self.path}/evaluation/{prefix}{split}-{windows.name}{hidden}.json"
+        )
         if is_other and (others := [name for name in read_dataset_info(data).splits if name != split]):
             logger.info(f"{data} has clips in {' and '.join(others)}, too; --split chooses them")
         task = EvaluationTask(run=self.path, data=data, split=split, views=windows, missing=missing, without=without)
         scores = evaluate_split(task, resolve_compute(compute, data), storage=out.rpartition("/")[0])
-        write_json(out, to_json(scores))
+        if out:
+            write_json(out, to_json(scores))
         return Evaluation(scores, path=out)
 
     def predict(self, files: Files, **options: Any) -> Predictions:
@@ -218,6 +221,8 @@ class Run:
         """
         require(0 < stride_s < float("inf"), "stride_s", "a positive number of seconds", stride_s)
         require_suffix(os.fspath(page or ""), ".html", ".htm", holds="a page")
+        if page:
+            require_writable_file(absolute(page))
         _require_device(device, may_be_remote=True)
         sources, total = find_sources(files)
         trained, job = self._load(data, limits, raft_weights)
@@ -285,6 +290,7 @@ class Run:
 
         It needs the extra ``onnx``.
         """
+        require_writable_file(absolute(out))
         model = self.load_model()
         description = describe(model)
         write_bytes(absolute(out), export_onnx(model))

@@ -37,6 +37,7 @@ from gblend.search.trial_config import TrialConfig
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import read_json
 from gblend.storage.files import exists
+from gblend.storage.outputs import claim_output
 from gblend.storage.paths import PathLike, absolute
 
 logger = logging.getLogger(__name__)
@@ -70,23 +71,24 @@ def fit(
     compute = resolve_compute(compute, data)
     config = resolve_config(load_recipe(config), data=data, out=out, schedule=schedule)
     name = method_name(method) if method else _default_method(data, out, config, schedule)
-    plan = make_plan(
-        data,
-        config,
-        [name],
-        [seed],
-        compute=compute,
-        directory_of=lambda run: out if run.method == name else f"{out}/probes/{run.name}",
-    )
-    if not exists(f"{out}/{CONFIG_FILE}"):
-        warn_of_late_changes(config, schedule)
-    train_plans([plan], compute, storage=out)
-    finished = read_run(out, config.predict_by, config.measure_by)
-    if not plan.pending:  # Otherwise the workers have logged it.
-        keep_choices(finished, config.measure_by)
-        logger.info(result_text(finished.result))
-    comparison = compare_runs([finished])
-    report_on(comparison, out=f"{out}/{REPORT_FILE}", title=f"{name} on {data}", data=data, next_steps=[])
+    with claim_output(out):
+        plan = make_plan(
+            data,
+            config,
+            [name],
+            [seed],
+            compute=compute,
+            directory_of=lambda run: out if run.method == name else f"{out}/probes/{run.name}",
+        )
+        if not exists(f"{out}/{CONFIG_FILE}"):
+            warn_of_late_changes(config, schedule)
+        train_plans([plan], compute, storage=out)
+        finished = read_run(out, config.predict_by, config.measure_by)
+        if not plan.pending:  # Otherwise the workers have logged it.
+            keep_choices(finished, config.measure_by)
+            logger.info(result_text(finished.result))
+        comparison = compare_runs([finished])
+        report_on(comparison, out=f"{out}/{REPORT_FILE}", title=f"{name} on {data}", data=data, next_steps=[])
     require_useful(finished)
     for note in comparison.notes:
         if not plan.pending or note not in plan.notes:
@@ -145,16 +147,17 @@ def compare(
         make_plan, data, methods=names, compute=compute, directory_of=lambda run: f"{out}/runs/{run.name}"
     )
     each_fold = _fold_configs(data, config, folds, seeds) if folds else [(config, seeds)]
-    plans = join_refusals(partial(plan_fold, of_fold, seeds=its_seeds) for of_fold, its_seeds in each_fold)
-    if not all(plan.splits for plan in plans):
-        raise InputError(f"no clip of val or test in {data} has a label to compare by; `gblend train` needs none")
-    if not run_names(out):
-        warn_of_late_changes(config, schedule)
-    logger.info(f"comparing {_planned(plans, names, seeds=seeds, folds=folds)}")
-    train_plans(plans, compute, storage=out)
-    runs = [read_run(run.directory, config.predict_by, config.measure_by) for plan in plans for run in plan.runs]
-    comparison = Comparison(compare_runs(runs), path=out, data=data, commands=commands)
-    comparison.save(out)
+    with claim_output(out):
+        plans = join_refusals(partial(plan_fold, of_fold, seeds=its_seeds) for of_fold, its_seeds in each_fold)
+        if not all(plan.splits for plan in plans):
+            raise InputError(f"no clip of val or test in {data} has a label to compare by; `gblend train` needs none")
+        if not run_names(out):
+            warn_of_late_changes(config, schedule)
+        logger.info(f"comparing {_planned(plans, names, seeds=seeds, folds=folds)}")
+        train_plans(plans, compute, storage=out)
+        runs = [read_run(run.directory, config.predict_by, config.measure_by) for plan in plans for run in plan.runs]
+        comparison = Comparison(compare_runs(runs), path=out, data=data, commands=commands)
+        comparison.save(out)
     trained = [run for run in runs if run.history]
     if trained and all(map(has_diverged, trained)):
         raise JobError(f"no network is of any use: {divergence(trained[0])}")

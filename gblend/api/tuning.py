@@ -45,8 +45,9 @@ from gblend.search.search_config import (
 )
 from gblend.search.search_spaces import SearchSpace, find_space
 from gblend.search.trial_config import CHOICE_OF_CLIPS, TrialConfig, write_schedule
-from gblend.search.trial_files import RUN_DIRECTORY, begun_workers, require_same_search, write_search
+from gblend.search.trial_files import RUN_DIRECTORY, begun_workers, first_data_path, require_same_search, write_search
 from gblend.search.trial_results import Trial, best_trial, pareto_trials, to_table
+from gblend.storage.outputs import claim_output
 from gblend.storage.paths import PathLike, absolute
 
 logger = logging.getLogger(__name__)
@@ -155,22 +156,23 @@ def tune(
     require_one_of("search", search, get_args(SearchAlgorithm))
     require_one_of("scheduler", scheduler, get_args(SchedulerName))
     require_usable_flags(num_samples, max_concurrent, scheduler, search, seed, final_seeds, config, compute)
-    searched, settings, plan = open_search(data, out, config, compute, space=space, seed=seed, samples=num_samples)
-    require_not_drawn(searched, num_samples, recipe=plain)
-    settings |= {"search": search, "scheduler": scheduler}
-    if scheduler == "pbt":
-        settings["num_samples"] = num_samples  # A trial that joined later would never take over.
-    trials = run_trials(searched, settings, plan, samples=num_samples, max_concurrent=max_concurrent)
-    best = best_of(trials)
-    # With the user's changes, because the winner is the best of runs with them.
-    changes = settings_to_repeat(plain, best.trial_config.config(searched.recipe))
-    winner = replace(best.trial_config, settings={**changes, **best.trial_config.settings})
-    write_schedule(f"{out}/best.json", winner, about=about(best, searched))
-    logger.info(f"\n{in_table(pareto_trials(trials), best)}\n")
-    rows = plan_rows(best.trial_config, searched.recipe, final_seeds, data=data, out=out, compute=compute)
-    train_plans([row.plan for row in rows], compute, storage=f"{out}/{FINAL_DIRECTORY}")
-    tables, _ = compare_rows(rows, searched.recipe, out=out)
-    write_report(searched, search, trials, best, tables, {**settings, "final_seeds": final_seeds})
+    with claim_output(out):
+        searched, settings, plan = open_search(data, out, config, compute, space=space, seed=seed, samples=num_samples)
+        require_not_drawn(searched, num_samples, recipe=plain)
+        settings |= {"search": search, "scheduler": scheduler}
+        if scheduler == "pbt":
+            settings["num_samples"] = num_samples  # A trial that joined later would never take over.
+        trials = run_trials(searched, settings, plan, samples=num_samples, max_concurrent=max_concurrent)
+        best = best_of(trials)
+        # With the user's changes, because the winner is the best of runs with them.
+        changes = settings_to_repeat(plain, best.trial_config.config(searched.recipe))
+        winner = replace(best.trial_config, settings={**changes, **best.trial_config.settings})
+        write_schedule(f"{out}/best.json", winner, about=about(best, searched))
+        logger.info(f"\n{in_table(pareto_trials(trials), best)}\n")
+        rows = plan_rows(best.trial_config, searched.recipe, final_seeds, data=data, out=out, compute=compute)
+        train_plans([row.plan for row in rows], compute, storage=f"{out}/{FINAL_DIRECTORY}")
+        tables, _ = compare_rows(rows, searched.recipe, out=out)
+        write_report(searched, search, trials, best, tables, {**settings, "final_seeds": final_seeds})
     best_config = winner.without(CHOICE_OF_CLIPS).config(plain)
     return SearchResult(searched, trials, winner=winner, best_config=best_config, tables=tables)
 
@@ -209,6 +211,8 @@ def open_search(
         space=space,
         seed=seed,
         compute=compute,
+        checksums=loaded.checksums,
+        first_data=first_data_path(out),
     )
     require_settings_are_used(search, samples, loaded.tasks)
     settings = {
@@ -228,12 +232,11 @@ def run_trials(
 ) -> list[Trial]:
     """Run all trials on the cluster, or on a private one, and return them."""
     identity = flatten_settings(settings)
-    require_same_search(search.out, identity)
+    require_same_search(search.out, identity, search.checksums)
     with connect():
         require_room(search.compute, spread=False)
         count, why = max_parallel_trials(cluster_nodes(), search.compute, max_concurrent, plan)
-        require_same_search(search.out, identity)  # again: another one may have begun meanwhile
-        write_search(search.out, identity)  # not before it is known that this one can run
+        write_search(search.out, identity, search.checksums)  # not before it is known that this one can run
         logger.info(why)
         options = SearchOptions(
             search=settings["search"], scheduler=settings["scheduler"], samples=samples, max_concurrent=count

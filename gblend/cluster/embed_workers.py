@@ -52,13 +52,14 @@ def spread_rows(
         places = count_fitting_workers(nodes, {"CPU": 1.0, "memory": float(WORKER_BYTES)})
         unknown = len(rows) if grows else 0
         most = unknown if limits is None else limits.cpus
+    attempts = count_attempts()
     results = make_rows(rows, label_selector=None if on_gpus else cpu_nodes_only()).map(
         cast(Any, worker),
-        fn_constructor_args=make_arguments("cuda" if on_gpus else "cpu", count_attempts()),
+        fn_constructor_args=make_arguments("cuda" if on_gpus else "cpu", attempts),
         compute=actor_pool(places, most=min(max(places, most), len(rows))),
         num_gpus=1 if on_gpus else None,  # Ray Data adds a CPU.
     )
-    yield from take_results(results)
+    yield from take_results(results, steps=[("GPU" if on_gpus else "CPU", attempts)])
 
 
 Embedder = ShardEmbedder | ShardTranscriber

@@ -72,6 +72,8 @@ def evaluate_on_cluster(task: EvaluationTask, compute: ComputeConfig, *, storage
 def evaluate_split(task: EvaluationTask, compute: ComputeConfig, *, storage: str) -> SplitScores:
     """Score a finished run in this process or, with a cluster or several workers, as `evaluate_on_cluster` does."""
     is_alone = compute.world_size == 1 and not is_on_cluster()
+    if compute.world_size > 1 and not storage:
+        raise InputError("several --workers need a directory that they can write to; name a file in one with --out")
     process = WorkerProcess.alone(compute, sharers=1) if is_alone else None
     # Workers open the run and its data again, but wrong data are rejected before they start.
     trained, opened = task.open(None if process is None else process.loader_settings)

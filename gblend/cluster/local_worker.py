@@ -17,7 +17,7 @@ import traceback
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from multiprocessing.context import ForkServerContext, ForkServerProcess
+from multiprocessing.process import BaseProcess
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -29,6 +29,8 @@ from gblend.data.shared_loader import Failure, end_with_parent
 from gblend.durations import Report
 from gblend.logs import redirect_log
 from gblend.storage.machine_limits import visible_gpus
+from gblend.storage.system import prepare_child_processes
+from gblend.termination import defer_sigterm, is_stop_requested
 
 logger = logging.getLogger(__name__)
 
@@ -37,7 +39,7 @@ PRELOAD = [__name__, "torch._dynamo"]
 """Modules that the fork server imports. The first optimiser of a process would import the second."""
 
 STOP_TIMEOUT_S = 3.0
-"""Time that a worker has to end before it is killed."""
+"""Time that a killed worker may take to end."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -52,7 +54,7 @@ class LocalWorker:
 
     def __init__(self, number: int, *, sharers: int, compute: ComputeConfig) -> None:
         self._number, self._sharers, self._compute = number, sharers, compute
-        self._process: ForkServerProcess | None = None
+        self._process: BaseProcess | None = None
         self._connection: Any = None
         self._output = tempfile.NamedTemporaryFile(prefix="gblend-worker-", suffix=".log")  # noqa: SIM115
         self._stopped = False
@@ -70,10 +72,17 @@ class LocalWorker:
                 return self._run(task, report)
             except (EOFError, OSError) as error:
                 reason = self._end()
-                if self._stopped or restarts_left == 0:
+                if self._stopped or is_stop_requested() or restarts_left == 0:
                     raise RuntimeError(reason) from error
                 logger.info(f"{task.title}: {reason}; it continues in a new process")
         raise AssertionError("the last attempt returns or raises")
+
+    def request_stop(self) -> None:
+        """Ask the process to save its run and end."""
+        self._stopped, process = True, self._process
+        if process is not None and process.pid is not None:
+            with suppress(ProcessLookupError):  # `terminate` does nothing if the signal has ended the fork server.
+                os.kill(process.pid, signal.SIGTERM)
 
     def stop(self) -> None:
         """End the process."""
@@ -83,9 +92,8 @@ class LocalWorker:
     def _kill(self) -> None:
         process = self._process
         if process is not None:
-            process.terminate()
-            process.join(STOP_TIMEOUT_S)
             process.kill()
+            process.join(STOP_TIMEOUT_S)
 
     def _run(self, task: WorkerTask, report: Report) -> Any:
         if self._connection is None:
@@ -109,9 +117,10 @@ class LocalWorker:
         # The fork server has the environment variables of the moment when it started.
         environment = worker_environment(self._number, self._compute)
         arguments = (theirs, self._sharers, self._compute, environment, self._output.name)
-        process = self._process = fork_server().Process(target=_serve, args=arguments)
+        process = fork_server().Process(target=_serve, args=arguments)
         with _without_main_module():
             process.start()
+        self._process = process
         theirs.close()  # So that `recv` notices the end of the process.
         return ours
 
@@ -125,8 +134,9 @@ class LocalWorker:
         return lost_reason(code, Path(self._output.name).read_text(errors="replace"))
 
 
-def fork_server() -> ForkServerContext:
+def fork_server() -> Any:
     """Return the context that starts processes from the fork server. Only its first use in a process starts it."""
+    prepare_child_processes("training")
     context = multiprocessing.get_context("forkserver")
     context.set_forkserver_preload(PRELOAD)
     return context
@@ -171,6 +181,7 @@ def _serve(connection: Any, sharers: int, compute: ComputeConfig, environment: M
     os.environ.clear()
     os.environ.update(environment)
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches all processes of a terminal. The driver handles it.
+    defer_sigterm()
     end_with_parent()
     with open(log, "a") as output:
         os.dup2(output.fileno(), 1)
@@ -181,9 +192,13 @@ def _serve(connection: Any, sharers: int, compute: ComputeConfig, environment: M
         report=lambda share, note: connection.send((share, note)),
     )
     with suppress(EOFError), redirect_log(connection.send):
-        while True:
+        while not is_stop_requested():
             task: WorkerTask = connection.recv()
             try:
                 connection.send(Result(value=task.work(process)))
             except Exception as error:
-                connection.send(Failure(line=error_text(error), trace=traceback.format_exc(), of_the_user=False))
+                if not is_stop_requested():
+                    connection.send(Failure(line=error_text(error), trace=traceback.format_exc(), of_the_user=False))
+    if is_stop_requested():  # If the driver has got no signal, it continues the run in a new process.
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
+        signal.raise_signal(signal.SIGTERM)

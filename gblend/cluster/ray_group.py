@@ -34,6 +34,8 @@ from gblend.logs import redirect_log
 from gblend.networks import distributed
 from gblend.runs.run_files import RAY_PREFIX
 from gblend.storage.files import delete
+from gblend.storage.outputs import find_unshared
+from gblend.termination import RunStoppedError
 
 STOP_TIMEOUT_S = 30.0
 """Time that Ray Train has to end a group."""
@@ -80,6 +82,10 @@ class RayGroup:
             self._fitting.join(STOP_TIMEOUT_S)
             raise RuntimeError(end)
         return pickle.loads(result)
+
+    def request_stop(self) -> None:
+        """Ask the group to save its run and stop."""
+        self._listener.request_stop()
 
     def stop(self) -> None:
         """End the group, also one that still waits for room."""
@@ -158,6 +164,10 @@ def _work_on_tasks(settings: dict[str, Any]) -> None:
     log: WorkerLog = settings["log"]
     relay, is_first, number = settings["relay"], ray.train.get_context().get_world_rank() == 0, 0
     set_up_process(compute)
+    log.watch_for_stop()
+    if (problem := find_unshared(log.claims)) is not None:
+        ray.get(relay.close.remote(problem))  # An exception would only make Ray Train start the group again.
+    distributed.barrier()
     if is_first:
         log.put(Presence(worker=settings["name"], is_here=True))
 
@@ -173,8 +183,13 @@ def _work_on_tasks(settings: dict[str, Any]) -> None:
     )
     while (sent := ray.get(relay.take.remote())) is not None:
         task, number = ray.get(sent[0])
-        with redirect_log(log.put):
-            result = task.work(process)
+        try:
+            with redirect_log(log.put):
+                result = task.work(process)
+        except RunStoppedError as error:
+            distributed.barrier()  # The first worker writes last.
+            ray.get(relay.close.remote(str(error)))
+            return
         if is_first:
             ray.get(relay.finish.remote(pickle.dumps(result)))
         distributed.barrier()  # No worker asks for the next task before this one is marked as finished.

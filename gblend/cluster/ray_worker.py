@@ -16,7 +16,9 @@ from gblend.cluster.worker import WorkerTask, process_here
 from gblend.cluster.worker_log import Listener, Presence, Progress, WorkerLog, error_reason
 from gblend.config import ComputeConfig
 from gblend.durations import Report
+from gblend.errors import InputError
 from gblend.logs import redirect_log
+from gblend.storage.outputs import find_unshared
 
 
 class RayWorker:
@@ -38,10 +40,14 @@ class RayWorker:
             if self._stopped:  # Before there was an actor to end.
                 self.stop()
             try:
-                return ray.get(self._actor.arrive.remote())
+                problem = ray.get(self._actor.arrive.remote())
             except RayError as error:
                 if self._stopped or restarts_left == 0:
                     raise RuntimeError(error_reason(error)) from error
+            else:
+                if problem is not None:
+                    raise InputError(problem)
+                return
         raise AssertionError("the last attempt returns or raises")
 
     def run(self, task: WorkerTask, report: Report) -> Any:
@@ -66,6 +72,11 @@ class RayWorker:
                 self._listener.log.put(f"{task.title}: {error_reason(error)}; it continues on a new worker")
         raise AssertionError("the last attempt returns or raises")
 
+    def request_stop(self) -> None:
+        """Ask the actor to save its run and stop."""
+        self._stopped = True
+        self._listener.request_stop()
+
     def stop(self) -> None:
         """End the actor, also one that still waits for room."""
         self._stopped, actor = True, self._actor
@@ -85,9 +96,11 @@ class WorkerActor:
             report=lambda share, note: log.put(Progress(task=self._task, share=share, note=note)),
         )
 
-    def arrive(self) -> None:
-        """Tell the driver that this worker has started."""
+    def arrive(self) -> str | None:
+        """Tell the driver that this worker has started. Return why it cannot work on its node, if it cannot."""
+        self._log.watch_for_stop()
         self._log.put(Presence(worker=self._name, is_here=True))
+        return find_unshared(self._log.claims)
 
     def run(self, task: WorkerTask, number: int) -> Any:
         """Return the result of a task."""

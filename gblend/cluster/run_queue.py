@@ -15,6 +15,7 @@ from typing import Any, Protocol, runtime_checkable
 
 from gblend.cluster.worker import Worker, WorkerTask
 from gblend.storage.shared_memory import remove_unused_memory
+from gblend.termination import grace_left_s, is_stop_requested
 
 
 @runtime_checkable
@@ -162,36 +163,46 @@ def at_work(
 
     The functions are called with the index of a task, in the thread of its worker: ``finish`` with its result, before
     those that build on it start; ``fail`` with the reason why it has failed, or will not start; ``report`` with its
-    finished share and a description. If a worker cannot start, the error closes the queue.
+    finished share and a description. If a worker cannot start, the error closes the queue. After SIGTERM, the workers
+    get time to save their runs.
     """
 
-    def serve(worker: Worker) -> None:
+    def serve(worker: Worker, is_idle: threading.Event) -> None:
         try:
             worker.start()
             while (index := queue.take()) is not None:
                 try:
+                    is_idle.clear()
                     result = worker.run(queue.tasks[index], partial(report, index))
                 except RuntimeError as error:
-                    if stopping.is_set():
+                    if stopping.is_set() or is_stop_requested():
                         return
                     for lost in queue.fail(index, str(error)):
                         fail(lost, str(error) if lost == index else f"{queue.failures[lost]}, which failed: {error}")
                 else:
                     finish(index, result)
                     queue.finish(index)
+                finally:
+                    is_idle.set()
             worker.stop()  # Others may need its machines.
         except Exception as error:  # No task can be blamed for it.
             queue.close(error)
 
-    stopping = threading.Event()
+    stopping, idle = threading.Event(), [threading.Event() for _ in workers]
     with ThreadPoolExecutor(len(workers)) as pool:
-        for worker in workers:
-            pool.submit(serve, worker)
+        for worker, is_idle in zip(workers, idle, strict=True):
+            is_idle.set()
+            pool.submit(serve, worker, is_idle)
         try:
             yield
         finally:  # Also after Ctrl-C.
             stopping.set()
             queue.close()
+            if is_stop_requested():
+                for worker in workers:
+                    worker.request_stop()
+                for is_idle in idle:
+                    is_idle.wait(grace_left_s())
             for worker in workers:
                 worker.stop()
             remove_unused_memory()

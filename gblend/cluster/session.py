@@ -9,7 +9,6 @@ import logging
 import os
 import site
 import sys
-import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -18,8 +17,10 @@ from typing import Any
 import gblend
 from gblend.errors import ClusterError
 from gblend.global_state import environment_variables, log_levels
-from gblend.storage.machine_limits import CLUSTER_CONFIG_FILE
+from gblend.storage.machine_limits import CLUSTER_CONFIG_FILE, count_cores, free_memory_bytes
 from gblend.storage.scratch import Scratch, make_scratch
+from gblend.storage.system import machine_free_bytes, require_unix, short_temporary_directory
+from gblend.termination import keep_sigterm_handler
 
 JOB_CONFIG = "RAY_JOB_CONFIG_JSON_ENV_VAR"
 """Environment variable with the settings of a submitted job, as JSON."""
@@ -30,6 +31,12 @@ ACCELERATOR_OVERRIDE = "RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO"
 SCRATCH_PREFIX = "gb-"
 """Prefix of the directories of private clusters."""
 
+ALLOCATION_SHARE = 0.95
+"""With less than this fraction of the machine's free memory, a process counts as limited."""
+
+OBJECT_STORE_SHARE, OBJECT_STORE_BYTES = 0.3, (80 * 2**20, 8 * 2**30)
+"""Ray's default fraction of the memory for its object store, and the range that it accepts with any ``/dev/shm``."""
+
 CHECKOUT = Path(gblend.__file__ or "").resolve().parents[1]
 """The directory that holds ``gblend/``. For an installed gblend, this is ``site-packages``."""
 
@@ -38,11 +45,12 @@ CHECKOUT = Path(gblend.__file__ or "").resolve().parents[1]
 def connect(*, num_cpus: int | None = None) -> Iterator[None]:
     """Connect to a cluster for the time of a ``with`` block, unless this process is connected already.
 
-    ``num_cpus`` limits a private cluster. Every process of the job computes with one thread, because Ray assigns the
-    cores.
+    A private cluster has the cores and the memory of this process's allocation, or ``num_cpus``. Every process of the
+    job computes with one thread, because Ray assigns the cores.
     """
     import ray  # Only here, because it takes a second, and few jobs on a single machine need it.
 
+    require_unix("a job on Ray")
     if ray.is_initialized():
         yield
         return
@@ -52,7 +60,8 @@ def connect(*, num_cpus: int | None = None) -> Iterator[None]:
     if not os.environ.get("RAY_ADDRESS"):
         variables["RAY_AUTH_MODE"] = "disabled"  # Ray versions differ in whether a local cluster wants a token.
     with environment_variables(variables), log_levels({**levels, "ray.data._internal.progress": logging.ERROR}):
-        scratch = _start(num_cpus)
+        with keep_sigterm_handler():  # That of Ray would exit before the workers have saved.
+            scratch = _start(num_cpus)
         try:
             yield
         finally:
@@ -77,7 +86,7 @@ def _start(num_cpus: int | None) -> Scratch | None:
     else:
         environment["PYTHONPATH"] = os.pathsep.join(_import_paths())
         # Ray puts sockets below this directory, and a socket path may have 107 bytes.
-        scratch = make_scratch(SCRATCH_PREFIX, root="/tmp" if os.path.isdir("/tmp") else tempfile.gettempdir())
+        scratch = make_scratch(SCRATCH_PREFIX, root=short_temporary_directory())
         environment |= offline_head_environment(scratch.path)
         # Workers need the user's credentials and cached models.
         of_workers = {"HOME": os.path.expanduser("~")}
@@ -85,14 +94,25 @@ def _start(num_cpus: int | None) -> Scratch | None:
             ray.init(
                 address="local",
                 include_dashboard=False,
-                num_cpus=num_cpus,
+                num_cpus=count_cores() if num_cpus is None else num_cpus,
                 runtime_env={"env_vars": of_workers},
                 _temp_dir=scratch.path,
                 # Without a dashboard nobody reads metrics, and their thread has crashed a driver of Ray 2.60.
                 _system_config={"enable_metrics_collection": False},
+                **_memory_of_allocation(),
                 **quiet,
             )
     return scratch
+
+
+def _memory_of_allocation() -> dict[str, Any]:
+    """Return the memory of a private cluster if a cgroup limits it. Ray reads only the root of the cgroups."""
+    free = free_memory_bytes()
+    if free >= ALLOCATION_SHARE * machine_free_bytes():
+        return {}
+    least, most = OBJECT_STORE_BYTES
+    store = min(max(int(OBJECT_STORE_SHARE * free), least), most)
+    return {"object_store_memory": store, "_memory": max(free - store, least)}
 
 
 def _import_paths() -> list[str]:

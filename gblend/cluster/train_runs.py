@@ -40,6 +40,7 @@ from gblend.schemas.run import RunResult
 from gblend.scoring.head_metrics import metric_text
 from gblend.storage.machine_limits import is_on_cluster
 from gblend.storage.shared_memory import memory_limit
+from gblend.storage.system import require_unix
 
 logger = logging.getLogger(__name__)
 
@@ -54,6 +55,7 @@ def train_plans(plans: Sequence[Plan], compute: ComputeConfig, *, storage: str) 
     plans = [plan for plan in plans if plan.pending]
     if not plans:
         return
+    require_unix("training with gblend's workers")
     for note in dict.fromkeys(note for plan in plans for note in plan.notes):
         logger.info(note)
     pending = sum(each.pending for each in plans)

@@ -153,6 +153,10 @@ class Worker(Protocol):
         """Return the result of a task. Raises ``RuntimeError`` if it fails for good."""
         ...
 
+    def request_stop(self) -> None:
+        """Ask the worker to save its run after the current step. `run` then raises ``RuntimeError``."""
+        ...
+
     def stop(self) -> None:
         """End the worker, from any thread. What it is doing then raises ``RuntimeError``."""
         ...

@@ -10,8 +10,9 @@ import pickle
 import sys
 import threading
 import time
+import uuid
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -24,6 +25,8 @@ from gblend.cluster.placement import amounts_text, resources_of
 from gblend.cluster.worker import error_text
 from gblend.config import ComputeConfig
 from gblend.durations import LINE_EVERY_S, Report, Timer
+from gblend.storage.outputs import held_claims
+from gblend.termination import is_stop_requested, request_stop
 
 logger = logging.getLogger(__name__)
 
@@ -31,6 +34,8 @@ logger = logging.getLogger(__name__)
 POLL_S = 0.5
 """Seconds that the driver waits for a line before it checks whether the workers have finished."""
 
+STOP_POLL_S = 1.0
+"""Seconds between two looks of a worker for the request to stop."""
 
 PROCESS_LOST = "its process was lost: killed, out of memory, or with its node"
 """Reason for a failure that the machine may have caused, and not the program."""
@@ -114,6 +119,23 @@ class WorkerLog:
     """The workers' end of the queue. It can be sent to them."""
 
     queue: Queue
+    claims: tuple[str, ...] = field(default_factory=held_claims)
+    """The driver's claims of its outputs, which every worker must see (`gblend.storage.outputs`)."""
+    stop_name: str = field(default_factory=lambda: f"gblend-stop-{uuid.uuid4().hex}")
+    """Name of an actor whose existence asks the workers to stop. A busy actor takes no call, and the thread of a worker
+    of Ray Train no signal."""
+
+    def watch_for_stop(self) -> None:
+        """Pass on the driver's request to stop to the training in this process, from now on."""
+
+        def watch() -> None:
+            while not is_stop_requested():
+                time.sleep(STOP_POLL_S)
+                with suppress(ValueError):  # There is no such actor.
+                    ray.get_actor(self.stop_name)
+                    request_stop()
+
+        threading.Thread(target=watch, daemon=True).start()
 
     def put(self, message: str | Presence | Progress) -> None:
         """Send a message. If the driver cannot be reached, write it to this worker's log."""
@@ -136,6 +158,7 @@ class Listener:
     """Functions that are called with the progress of a task, by its number."""
     timer: Timer = field(init=False)
     """Tells when a wait for workers is worth a line."""
+    _stop_request: Any = None
 
     def __post_init__(self) -> None:
         self.timer = Timer(every_s=LINE_EVERY_S, clock=self.clock)
@@ -149,6 +172,11 @@ class Listener:
             yield number
         finally:
             del self.reports[number]
+
+    def request_stop(self) -> None:
+        """Ask all workers to save their runs and stop."""
+        if self._stop_request is None:
+            self._stop_request = ray.remote(_StopRequest).options(name=self.log.stop_name, num_cpus=0).remote()
 
     def hear(self, message: object) -> None:
         """Handle a message."""
@@ -164,6 +192,10 @@ class Listener:
         """Report the wait for workers if it is time to. Ray waits for ever, and without a message."""
         if not self.workers and self.timer.is_due():
             logger.info(self.waits)
+
+
+class _StopRequest:
+    """See `WorkerLog.stop_name`."""
 
 
 _numbers = itertools.count()

@@ -48,6 +48,8 @@ class RunData:
     """Group of each clip of V (``heldout``) and of T' (``train``). Clips of a group depend on each other."""
     fingerprint: str = ""
     """Hash of clip ids, groups, labels and feature specs. It differs if the data differ."""
+    checksums: Mapping[str, str] = field(default_factory=dict)
+    """Hash of the stored bytes of each modality, by which a dataset is known at another path; empty if unknown."""
     annotations: str = ""
     """Hash of the annotations of the clips (`gblend.data.fingerprints`); empty if unknown."""
     annotations_file: str = ""
@@ -128,6 +130,7 @@ def load_run_data(data: str, config: TrainConfig, feeding: LoaderSettings | None
         groups={"heldout": tuple(heldout.groups), "train": [train.groups[i] for i in clips.train_slice]},
         shapes=inputs.shapes,
         fingerprint=clips.fingerprint,
+        checksums=files.modality_checksums(info, modalities),
         annotations=clips.annotations,
         annotations_file=info.annotations,
         excluded=clips.excluded,

@@ -41,6 +41,8 @@ from gblend.schemas import feature_file
 from gblend.storage.range_file import RangeFile
 from gblend.storage.shard_cache import GIB, ShardCache
 from gblend.storage.shared_memory import leave_memory
+from gblend.storage.system import prepare_child_processes
+from gblend.termination import defer_sigterm, is_sigterm_deferred
 
 Request = tuple[str, tuple[str, ...], BatchIndex, Sequence[BatchIndex]]
 """Name of a dataset, modalities, the index of a batch, and those of the batches that the same process reads next."""
@@ -223,6 +225,7 @@ class SharedLoader:
             prefetch.close()
 
     def _start(self) -> DataLoader:
+        prepare_child_processes("--loader-processes")
         context = multiprocessing.get_context("forkserver")
         context.set_forkserver_preload(["__main__", __name__])
         return DataLoader(
@@ -232,7 +235,7 @@ class SharedLoader:
             num_workers=self._settings.processes,
             persistent_workers=True,
             multiprocessing_context=context,
-            worker_init_fn=_initialise_process,
+            worker_init_fn=partial(_initialise_process, defers_sigterm=is_sigterm_deferred()),
             pin_memory=self._settings.device.type == "cuda",
             # Without a generator, a DataLoader draws its base seed from PyTorch's global one.
             generator=torch.Generator().manual_seed(0),
@@ -266,9 +269,11 @@ class _DatasetsByName:
             return Failure(line=f"{line}; {_HINT}", trace=traceback.format_exc(), of_the_user=False)
 
 
-def _initialise_process(_: int) -> None:
+def _initialise_process(_: int, *, defers_sigterm: bool) -> None:
     """Initialise a loader process: it uses one thread, and ends when its parent ends."""
     cv2.setNumThreads(1)
+    if defers_sigterm:  # Slurm signals all processes, and the worker may need one more batch before it can save.
+        defer_sigterm()
     end_with_parent()
 
 

@@ -31,6 +31,7 @@ from gblend.errors import InputError
 from gblend.pipelines.annotations.csv_cells import format_csv
 from gblend.storage.documents import write_text
 from gblend.storage.machine_limits import count_cores
+from gblend.storage.system import prepare_child_processes
 
 ACTIONS = ("noop", "left", "right", "fire", "left-fire", "right-fire")
 """Labels. Without the hyphen, each is the name of an action in ale-py."""
@@ -198,6 +199,7 @@ def generate(
     kept = done = len(plans) - sum(map(len, missing.values()))
     episodes = list(missing.values())
     tasks = [[*chain(*episodes[at : at + episodes_per_task])] for at in range(0, len(episodes), episodes_per_task)]
+    prepare_child_processes("the demo")
     with ProcessPoolExecutor(count_cores(), get_context("forkserver"), initializer=_end_with_parent) as pool:
         try:
             for finished in as_completed([pool.submit(make_clips, task, root) for task in tasks]):

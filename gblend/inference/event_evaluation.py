@@ -30,6 +30,7 @@ from gblend.schemas.task import Event, Task
 from gblend.scoring.event_metrics import OVERLAPS, average_precision, left_out_s, right_seconds
 from gblend.storage.documents import write_json
 from gblend.storage.machine_limits import is_on_cluster
+from gblend.storage.outputs import choose_output
 from gblend.storage.paths import absolute
 
 logger = logging.getLogger(__name__)
@@ -40,7 +41,7 @@ class EventEvaluation:
     """Scores of temporal event detection on whole videos. ``print`` shows them."""
 
     path: str
-    """The JSON file with the scores."""
+    """The JSON file with the scores; empty if the run directory is read-only and no other file was named."""
     scores: dict[str, Any]
     """Its contents: ``average_precision`` by class and overlap, ``right_seconds``, and the detected ``events``."""
     summary: str
@@ -77,7 +78,7 @@ def evaluate_events(
     source_videos = measured_videos(videos, list_videos(videos).to_pylist())
     found = read_events(annotations, videos=source_videos, bad_rows=bad_rows)
     has_splits = any(found.videos.values())
-    out = out or f"{run}/evaluation/{split if has_splits else 'all'}-over-time.json"
+    out = choose_output(out, f"{run}/evaluation/{split if has_splits else 'all'}-over-time.json")
     splits = {path: of_video for name, of_video in found.videos.items() if (path := source_videos.find(name))}
     scored = {path for path, of_video in splits.items() if of_video == split or not has_splits}
     if not scored:
@@ -140,8 +141,14 @@ def evaluate_events(
         video for video in of_val if left_out_s(left_out, lengths_s={video.file: video.length_s}) < video.length_s
     ]
     if of_val:
-        ChosenRules(rules=choose_rules(of_val, truth, left_out), every_s=stride_s, videos=len(of_val)).save(run)
-        rules, rules_text = rules_for(run, every_s=stride_s, **flags)
+        chosen = ChosenRules(rules=choose_rules(of_val, truth, left_out), every_s=stride_s, videos=len(of_val))
+        try:
+            chosen.save(run)
+        except OSError as error:
+            logger.warning(
+                f"note: `gblend predict` will not know the chosen rules, because {run} is read-only: {error}"
+            )
+        rules, rules_text = rules_for(run, every_s=stride_s, chosen=chosen, **flags)
     logger.info(rules_text)
     lengths_s = {path: curves[path].length_s for path in sorted(scored & curves.keys())}
     scores = score(
@@ -157,7 +164,8 @@ def evaluate_events(
         "every_s": stride_s,
         "rules": asdict(rules),
     }
-    write_json(out, scores)
+    if out:
+        write_json(out, scores)
     videos_text = f"{len(lengths_s)} video{'s' if len(lengths_s) > 1 else ''}{f' of {split}' if has_splits else ''}"
     videos_text += f", {duration_text(sum(lengths_s.values()))}"
     if unknown_s := scores["left_out_s"]:

@@ -8,6 +8,7 @@ from gblend.inference.event_files import FORMAT_OF, OF_ONE_VIDEO, clock, format_
 from gblend.results.text_format import aligned, decimal
 from gblend.schemas.task import Event
 from gblend.storage.documents import write_text
+from gblend.storage.outputs import require_writable_file
 from gblend.storage.paths import absolute, require_suffix
 
 
@@ -19,6 +20,7 @@ class EventWriter:
         self._format, self._frame_rate = event_format(out, format, videos=videos), frame_rate
         self._is_folder = self._format in OF_ONE_VIDEO and is_folder(out)
         self._out = absolute(out)
+        require_writable_file(f"{self._out}/events" if self._is_folder else self._out)
         self._events: list[Event] = []
         self._written: set[str] = set()
 

@@ -13,6 +13,7 @@ import torch
 from gblend.data.choose_window import Views
 from gblend.embedding.clip_encoder import ClipEncoder
 from gblend.errors import InputError
+from gblend.global_state import compute_threads
 from gblend.inference.clip_prediction import (
     clip_from_rows,
     load_encoders,
@@ -36,6 +37,7 @@ from gblend.progress import progress
 from gblend.runs.finished_runs import TrainedNetwork
 from gblend.schemas import Task
 from gblend.schemas.heads import branch_of, head_name, task_key_of
+from gblend.storage.machine_limits import count_cores
 
 logger = logging.getLogger(__name__)
 
@@ -172,11 +174,13 @@ def predict_files(
     """Yield the prediction for every file. ``total`` is their number, if it is known."""
     trained.to(torch.device(device))
     encoders = load_encoders(trained, device=device)
+    threads = min(torch.get_num_threads(), count_cores())  # PyTorch knows no quota of a cgroup.
     good = bad = 0
     lacking = Counter[str]()  # Modalities that files lack, with the reason.
     with progress("predict", "files", total=total) as bar:
         for source, outcome in decode_ahead(sources, job, most=0 if total is None else AHEAD):
-            prediction = _predict_source(source, outcome, trained, views, encoders)
+            with compute_threads(torch_threads=threads):
+                prediction = _predict_source(source, outcome, trained, views, encoders)
             good, bad = good + (prediction.error is None), bad + (prediction.error is not None)
             lacking.update(
                 f"{name}: {why}" for name, why in prediction.missing.items() if name in trained.model.modalities

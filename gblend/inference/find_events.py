@@ -149,13 +149,19 @@ def read_chosen_rules(run: str) -> ChosenRules | None:
 
 
 def rules_for(
-    run: str, *, every_s: float, threshold: float | None, smooth: int | None, shortest_s: float | None
+    run: str,
+    *,
+    every_s: float,
+    threshold: float | None,
+    smooth: int | None,
+    shortest_s: float | None,
+    chosen: ChosenRules | None = None,
 ) -> tuple[EventRules, str]:
     """Return the rules for a prediction, and a sentence on them.
 
-    A flag of the user wins over the choice of the run, and that over the defaults.
+    A flag of the user wins over the choice of the run, and that over the defaults. ``chosen`` is a newer choice.
     """
-    chosen = read_chosen_rules(run)
+    chosen = chosen or read_chosen_rules(run)
     rules = RULES if chosen is None else chosen.at(every_s)
     flags = {"threshold": threshold, "smooth": smooth, "shortest_s": shortest_s}
     given = {name: value for name, value in flags.items() if value is not None}

@@ -11,6 +11,7 @@ from gblend.report.commands import next_commands, train_commands
 from gblend.report.run_report import write_report
 from gblend.report.sample_clips import load_predictions, load_samples, predicting_run
 from gblend.results.comparison import ComparisonResult
+from gblend.runs.dataset_location import find_dataset
 from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.run_files import ANNOTATIONS, ANNOTATIONS_FILE, MEASURE_BY, METHOD_CODE, PREDICT_BY
 from gblend.schemas.run import OUTPUTS_FILE
@@ -40,6 +41,7 @@ def report_on(
     """
     runs = comparison.runs
     samples, predictions, summary, notes = (), None, None, [*notes, *comparison.notes, *_difference_notes(runs)]
+    path = data
     try:
         path = data or data_of(runs)
         # Clips are cut by the setting ``input`` of the runs, if all agree.
@@ -56,11 +58,11 @@ def report_on(
         notes.append(f"Sample clips and the data section are left out: {error}.")
     best = comparison.run_of(comparison.advice.method)
     if next_steps is None:  # Without the data, no command could run.
-        next_steps = [] if best is None or summary is None else _next_steps(best, data)
+        next_steps = [] if best is None or summary is None else _next_steps(best, path)
     asked = predicting_run(comparison)
     if samples and asked is not None and exists(f"{asked.directory}/{OUTPUTS_FILE}"):
         try:
-            predictions = load_predictions(asked, data or data_of(runs), samples)
+            predictions = load_predictions(asked, path, samples)
         except (ValueError, OSError) as error:
             notes.append(f"The predictions for the sample clips are left out: {error}.")
     return write_report(
@@ -141,8 +143,9 @@ def _versions_text(runs: Sequence[FinishedRun]) -> str:
 
 
 def data_of(runs: Sequence[FinishedRun]) -> str:
-    """Return the dataset of all runs. Raises `InputError` if their settings name none or several."""
-    datasets = sorted({str(run.config["data"]) for run in runs if run.config.get("data")})
+    """Return the dataset of all runs. Raises `InputError` if their settings name none or several, or it is gone."""
+    of_path = {run.config["data"]: run for run in runs if run.config.get("data")}
+    datasets = sorted({find_dataset(run.directory, run.config) for run in of_path.values()})
     if len(datasets) != 1:
         raise InputError(
             f"the runs' settings name {len(datasets)} datasets ({', '.join(datasets)}); choose with --data"

@@ -25,6 +25,7 @@ from gblend.methods import find_method
 from gblend.methods.names import BUILT_IN
 from gblend.networks.checkpoint import read_checkpoint
 from gblend.networks.model import BlendModel, make_model
+from gblend.runs.dataset_location import read_location
 from gblend.runs.run_files import ANNOTATIONS_FILE, MEASURE_BY, PREDICT_BY, read_result
 from gblend.runs.run_scores import with_best_head_by
 from gblend.schemas import DatasetInfo, FeatureSpec
@@ -61,7 +62,7 @@ class FinishedRun:
 
     name: str
     config: dict[str, Any]
-    """Contents of ``config.json``; empty if the file does not exist."""
+    """Contents of ``config.json``, with the current path of the dataset; empty if the file does not exist."""
     result: RunResult
     """Contents of ``result.json``, scored by the predictor that was asked for."""
     history: tuple[EpochRecord, ...]
@@ -80,6 +81,8 @@ def read_run(directory: str, predict_by: str | None = None, measure_by: str | No
         raise InputError(f"{directory} holds no result.json; {_hint(base)}")
     result = read_result(f"{base}/{RESULT_FILE}")
     config = read_object(f"{base}/{CONFIG_FILE}") if exists(f"{base}/{CONFIG_FILE}") else {}
+    if config.get("data"):
+        config["data"] = read_location(base, config).path
     chosen = {PREDICT_BY: predict_by, **({} if measure_by is None else {MEASURE_BY: measure_by})}
     if measure_by not in (None, "auto") and not _has_metric(result, chosen_metric(chosen)):
         raise InputError(
@@ -272,7 +275,7 @@ def load_trained(directory: str, *, info: DatasetInfo | None = None) -> TrainedN
         config=config,
         inputs=inputs,
         result=result,
-        data=str(settings.get("data", "")),
+        data=read_location(directory, settings).path,
         annotations_file=str(settings.get(ANNOTATIONS_FILE, "")),
         model=model.eval(),
         refitted=refitted,

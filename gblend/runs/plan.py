@@ -24,10 +24,12 @@ from gblend.methods import RunSpec, check_methods, find_method, needed_runs, wit
 from gblend.networks.model import make_model
 from gblend.networks.prepare import prepare_for_training, require_audio_rate
 from gblend.runs.checkpoints import require_workers, saved_by
+from gblend.runs.dataset_location import DatasetLocation, read_location, write_location
 from gblend.runs.loggers import require_packages
 from gblend.runs.progress import branch_epochs, network_epochs
 from gblend.runs.run_files import finished_run, identifying_settings, join_refusals, run_settings, settings_to_keep
-from gblend.schemas.run import STATE_DIRECTORY
+from gblend.schemas.run import CONFIG_FILE, STATE_DIRECTORY
+from gblend.storage.documents import read_object
 from gblend.storage.files import delete
 from gblend.training.loss import class_weights_by_task
 
@@ -155,12 +157,14 @@ def _plan_run(
     """Look how far a run is, and what it will cost."""
     directory = directory_of(spec)
     settings, checkpoints = run_settings(spec, config, loaded, data), f"{directory}/{STATE_DIRECTORY}"
-    result = finished_run(directory, settings)
+    result = finished_run(directory, settings, loaded.checksums)
     if result is None:
         trained_by = saved_by(checkpoints, identifying_settings(settings_to_keep(directory, settings)))
     else:
         trained_by = None if find_method(spec.method).is_ensemble else result.workers
         delete(checkpoints)  # A job that was killed after the result was written may have left them.
+        if read_location(directory, read_object(f"{directory}/{CONFIG_FILE}")).path != data:
+            write_location(directory, DatasetLocation(path=data, checksums=loaded.checksums))
     work = {
         "modalities": len(loaded.modalities),
         "probe_share": 1.0 if loaded.probe_part is None else len(loaded.probe_part) / len(loaded.train),

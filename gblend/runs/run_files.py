@@ -10,6 +10,7 @@ from gblend.config.settings import flatten_settings, setting_differences, with_d
 from gblend.data.run_data import RunData
 from gblend.errors import InputError
 from gblend.methods import RunSpec, find_method, is_custom
+from gblend.runs.dataset_location import DatasetLocation, describe_other_dataset
 from gblend.schemas.run import CONFIG_FILE, RESULT_FILE, RunResult, run_result
 from gblend.scoring.compared_by import as_compared
 from gblend.storage.documents import read_object
@@ -135,10 +136,13 @@ def join_refusals(calls: Iterable[Callable[[], Value]]) -> list[Value]:
     return results
 
 
-def finished_run(directory: str, settings: dict[str, Any]) -> RunResult | None:
+def finished_run(
+    directory: str, settings: dict[str, Any], checksums: Mapping[str, str] | None = None
+) -> RunResult | None:
     """Return the result of a finished run, compared as ``settings`` say; None if no run has finished there.
 
-    A run with other settings, finished or not, is an `OtherRunsError`.
+    A run with other settings, finished or not, is an `OtherRunsError`. Its dataset may have moved: ``checksums`` are
+    those of the one in ``settings``.
     """
     finished = exists(f"{directory}/{RESULT_FILE}")
     if not finished and not exists(f"{directory}/{CONFIG_FILE}"):
@@ -149,22 +153,29 @@ def finished_run(directory: str, settings: dict[str, Any]) -> RunResult | None:
     # If only one of the two runs has patience, only its identity names these settings.
     ignored = () if stored.get("patience") and settings.get("patience") else (PREDICT_BY, MEASURE_BY)
     for flat in (before, now):
-        if "data" in flat:  # Earlier versions kept a slash at the end of a URL.
-            flat["data"] = str(flat["data"]).rstrip("/")
-        for name in ("data_fingerprint", *ignored):
+        for name in ("data", "data_fingerprint", *ignored):
             flat.pop(name, None)
-    data_change, hint = describe_data_change(written, settings)
+    data_change, hint = describe_data_change(directory, written, settings, checksums or {})
     changes = [*setting_differences(before, now), *data_change]
     if changes:
         raise OtherRunsError([OtherRun(directory=directory, is_finished=finished, changes=tuple(changes), hint=hint)])
     return as_compared(read_result(f"{directory}/{RESULT_FILE}"), settings) if finished else None
 
 
-def describe_data_change(stored: Mapping[str, Any], settings: Mapping[str, Any]) -> tuple[list[str], str]:
-    """Return the change of the data of a run or a search since it began, in a list, and the end of a hint.
+def describe_data_change(
+    directory: str, stored: Mapping[str, Any], settings: Mapping[str, Any], checksums: Mapping[str, str]
+) -> tuple[list[str], str]:
+    """Return the changes of the data of a run or a search since it began, and the end of a hint.
 
-    The list is empty if nothing has changed. ``stored`` are the settings that it began with.
+    The list is empty if nothing but their path has changed. ``stored`` are the settings that it began with.
     """
+    now = DatasetLocation(path=str(settings.get("data", "")), checksums=checksums)
+    other, where = describe_other_dataset(directory, stored, now, fingerprint=settings.get("data_fingerprint", ""))
+    changes, hint = _describe_other_clips(stored, settings)
+    return [*other, *changes], hint or where
+
+
+def _describe_other_clips(stored: Mapping[str, Any], settings: Mapping[str, Any]) -> tuple[list[str], str]:
     if stored.get("data_fingerprint") == settings.get("data_fingerprint"):
         return [], ""
     before, now = (flatten_settings(each).get(f"blend.{HOLDOUT_LIMIT}") for each in (stored, settings))

@@ -24,6 +24,7 @@ from gblend.methods import Method, RunSpec, find_method, needed_runs
 from gblend.networks import distributed
 from gblend.networks.checkpoint import save_checkpoint
 from gblend.runs.checkpoints import CheckpointManager
+from gblend.runs.dataset_location import DatasetLocation, write_location
 from gblend.runs.loggers import open_log
 from gblend.runs.make_learner import make_learner
 from gblend.runs.progress import ProgressReporter
@@ -107,7 +108,7 @@ class Runner:
 
     def _run(self, spec: RunSpec, directory: str, needed: Mapping[str, str]) -> RunResult:
         settings = run_settings(spec, self.config, self.data, self.data_path)
-        finished = finished_run(directory, settings)
+        finished = finished_run(directory, settings, self.data.checksums)
         settings = settings_to_keep(directory, settings)
         checkpoints = CheckpointManager(
             directory=f"{directory}/{STATE_DIRECTORY}",
@@ -128,6 +129,7 @@ class Runner:
         started_s = time.monotonic()
         if distributed.rank() == 0:
             Store(directory).clear_unfinished("")
+            write_location(directory, DatasetLocation(path=self.data_path, checksums=self.data.checksums))
             write_json(f"{directory}/{CONFIG_FILE}", settings)
         trainer, metric = None, chosen_metric(settings)
         method = find_method(spec.method)

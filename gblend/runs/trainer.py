@@ -39,6 +39,7 @@ from gblend.schemas.run import (
 )
 from gblend.scoring.compared_by import chosen_metric, measured_by
 from gblend.scoring.head_metrics import ACCURACY
+from gblend.termination import RunStoppedError, is_stop_requested
 from gblend.training.loop import EpochRange, begin_refit, continue_refit, train_networks
 from gblend.training.snapshots import LossSnapshot, snapshots_from_state, snapshots_to_state, take_snapshot
 from gblend.training.train_state import APPENDED, State, TrainState, with_prefix, without_prefix
@@ -46,6 +47,9 @@ from gblend.training.train_state import APPENDED, State, TrainState, with_prefix
 Stage = Literal["start", "weights", "epochs", "refit", "scores"]
 """What a run does next: measure the untrained network, decide the loss weights of a super-epoch, train its epochs,
 refit the fused head, or compute the scores."""
+
+STEPS_BETWEEN_VOTES = 4
+"""Several workers agree only this often on whether to stop, because a GPU must finish its queued work for that."""
 
 
 @dataclass(kw_only=True)
@@ -255,10 +259,18 @@ class Trainer:
             self.refit_state.load_state_dict(refit_state)
 
     def save(self) -> None:
-        """Save the current state, if the run is saved at all."""
+        """Save the current state, if the run is saved at all. If the run is asked to stop, it does so here."""
         self.unsaved_steps = 0
         if self.checkpoints is not None:
             self.checkpoints.write(self.state_dict(), at=str(self.status))
+            if self._is_asked_to_stop():
+                raise RunStoppedError(f"it was stopped and saved: {self.status}")
+
+    def _is_asked_to_stop(self) -> bool:
+        """Whether any worker is to stop (`gblend.termination`). Several workers agree on that."""
+        if distributed.world_size() == 1:
+            return is_stop_requested()
+        return not distributed.all_true(not is_stop_requested(), device=next(self.model.parameters()).device)
 
     def decide_weights(self, super_epoch: EpochRange) -> dict[str, float]:
         """Return the loss weights of a super-epoch by head; this may train probes."""
@@ -385,7 +397,8 @@ class Trainer:
         if self.reporter is not None:
             self.reporter.count_step(self.status)
         self.unsaved_steps += 1
-        if self.unsaved_steps == self.checkpoint_every:
+        may_stop = distributed.world_size() == 1 or self.unsaved_steps % STEPS_BETWEEN_VOTES == 0
+        if self.unsaved_steps == self.checkpoint_every or (may_stop and self._is_asked_to_stop()):
             self.save()
 
     def _announce_probes(self, epoch_range: EpochRange) -> None:

@@ -5,7 +5,7 @@ It is checked before the search starts, so that each problem is one clear error 
 
 import importlib.util
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from gblend.config import ComputeConfig, TrainConfig
@@ -42,6 +42,10 @@ class Search:
     seed: int
     """Seed of the search and of the training of every trial. So trials differ only in what was drawn."""
     compute: ComputeConfig
+    checksums: Mapping[str, str] = field(default_factory=dict)
+    """Checksums of the modalities, by which the dataset is known at another path."""
+    first_data: str = ""
+    """Path of the dataset when the search began, if it has begun. The names of shared runs have a hash of it."""
 
     def draw_trial(self, draw: Draw) -> TrialConfig:
         """Draw a trial from the search space. This method is a `gblend.search.sampling.Space`."""

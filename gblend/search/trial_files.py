@@ -1,6 +1,7 @@
 """Files of a search and its trials. A restarted search continues from them, without any state of Ray Tune.
 
 search.json          the settings of the search, so that another search is not continued in its directory
+data.json            where its dataset is now (`gblend.runs.dataset_location`)
 trials/NNNN/         the directory of a trial:
     trial.json       its point, method, settings and seed; written first, and changed only if population based training
                      copies another trial (`gblend.search.population_based_training`)
@@ -18,6 +19,7 @@ from typing import Any, Literal
 from gblend.config.settings import flatten_settings, setting_differences, with_defaults
 from gblend.errors import InputError
 from gblend.runs.checkpoints import copy_checkpoint
+from gblend.runs.dataset_location import DatasetLocation, write_location
 from gblend.runs.run_files import ANNOTATIONS_FILE, HOLDOUT_LIMIT, describe_data_change, identifying_settings
 from gblend.schemas.run import CHECKPOINT_FILE, CONFIG_FILE, STATE_DIRECTORY
 from gblend.search.sampling import Point
@@ -31,10 +33,11 @@ SEARCH_FILE, TRIALS_DIRECTORY = "search.json", "trials"
 TRIAL_FILE, REACHED_FILE, END_FILE, RUN_DIRECTORY = "trial.json", "reached.json", "end.json", "run"
 
 
-def require_same_search(out: str, settings: Mapping[str, Any]) -> None:
+def require_same_search(out: str, settings: Mapping[str, Any], checksums: Mapping[str, str] | None = None) -> None:
     """Raise `InputError` if the directory has a search with other settings.
 
-    A search of an earlier version lacks newer settings; it was made with their defaults.
+    A search of an earlier version lacks newer settings; it was made with their defaults. Its dataset may have moved:
+    ``checksums`` are those of the one in ``settings``.
     """
     path, current = f"{out.rstrip('/')}/{SEARCH_FILE}", _json_values(settings)
     if not exists(path):
@@ -42,9 +45,9 @@ def require_same_search(out: str, settings: Mapping[str, Any]) -> None:
     defaults = {name: value for name, value in flatten_settings(with_defaults({})).items() if name in current}
     written = read_object(path)
     stored = {**defaults, **written}
-    data_change, hint = describe_data_change(written, current)
+    data_change, hint = describe_data_change(out.rstrip("/"), written, current, checksums or {})
     for settings in (stored, current):
-        for name in ("data_fingerprint", ANNOTATIONS_FILE, f"blend.{HOLDOUT_LIMIT}"):
+        for name in ("data", "data_fingerprint", ANNOTATIONS_FILE, f"blend.{HOLDOUT_LIMIT}"):
             settings.pop(name, None)
     if differences := [*setting_differences(stored, current), *data_change]:
         raise InputError(
@@ -52,9 +55,16 @@ def require_same_search(out: str, settings: Mapping[str, Any]) -> None:
         )
 
 
-def write_search(out: str, settings: Mapping[str, Any]) -> None:
-    """Write the settings of a search to ``search.json``."""
-    write_json(f"{out.rstrip('/')}/{SEARCH_FILE}", _json_values(settings))
+def write_search(out: str, settings: Mapping[str, Any], checksums: Mapping[str, str] | None = None) -> None:
+    """Write the settings of a search to ``search.json``, and where its dataset is now to ``data.json``."""
+    first = first_data_path(out)
+    write_location(out.rstrip("/"), DatasetLocation(path=settings.get("data", ""), checksums=checksums or {}))
+    write_json(f"{out.rstrip('/')}/{SEARCH_FILE}", _json_values({**settings, "data": first} if first else settings))
+
+
+def first_data_path(out: str) -> str:
+    """Return the path of the dataset that the search in this directory began with; empty if there is none."""
+    return (_read(f"{out.rstrip('/')}/{SEARCH_FILE}") or {}).get("data", "")
 
 
 def begun_workers(out: str) -> int | None:

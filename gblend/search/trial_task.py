@@ -197,5 +197,5 @@ def shared_runs_id(config: TrainConfig, search: Search) -> str:
     # The fingerprint stands for the annotations and for the limit of V. Stored searches have hashes without the latter.
     settings = settings_to_hash(replace(config, annotations_file=""))
     del settings["blend"][HOLDOUT_LIMIT]
-    values = [settings, search.data, search.fingerprint, search.seed, search.compute.world_size]
+    values = [settings, search.first_data or search.data, search.fingerprint, search.seed, search.compute.world_size]
     return fingerprint_of(values)[:16]

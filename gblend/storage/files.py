@@ -29,6 +29,7 @@ from fsspec.implementations.local import LocalFileSystem
 from gblend.errors import InputError, StoreError
 from gblend.storage.scratch import process_scratch
 from gblend.storage.store_errors import error_text, is_object_store, missing_client_text, refuse_credentials, retry
+from gblend.storage.system import sync
 
 Response = TypeVar("Response")
 
@@ -40,6 +41,9 @@ TEMPORARY = ".tmp-"
 
 UNFINISHED = "gblend-export.unfinished"
 """File in a new directory that is not complete."""
+
+CLAIM = ".gblend-job-"
+"""Start of the names of the files with which running jobs reserve a directory (`gblend.storage.outputs`)."""
 
 DELETE_ATTEMPTS = 3
 """How often a deletion starts again when another process deletes in the same directory. An object store may still list
@@ -278,7 +282,7 @@ def new_directory(directory: str) -> Iterator[Store]:
     What an interrupted job has left there is deleted first. Anything else is an `InputError`.
     """
     store = Store(directory)
-    names = store.entries()
+    names = [name for name in store.entries() if not name.startswith(CLAIM)]
     if (names and UNFINISHED not in names) or store.size("") is not None:
         raise InputError(f"{directory} exists already; choose another --out, or delete it")
     for name in names:
@@ -293,15 +297,6 @@ def make_parent(fs: Any, path: str) -> None:
     """Create the directory of a file. Object stores have none, and creating one there would create a bucket."""
     if not is_object_store(fs):
         fs.makedirs(path.rpartition("/")[0], exist_ok=True)
-
-
-def sync(path: str) -> None:
-    """Wait until a local file or directory is stored on the disk."""
-    descriptor = os.open(path, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
 
 
 def sha256_of(path: str) -> str:

@@ -1,4 +1,4 @@
-"""What a process may use: cores, memory and GPUs of this machine, within the limits of a container, or a Ray cluster.
+"""What a process may use: cores, memory and GPUs of its allocation on this machine, or of a Ray cluster.
 
 ``ray up`` puts the node types of a cluster into a file on the head node, where submitted jobs run. Ray has no public
 function that returns them, and on Kubernetes only KubeRay knows them.
@@ -12,30 +12,19 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-CGROUP = Path("/sys/fs/cgroup")
-"""Where Linux shows the limits of a container (version 2)."""
+from gblend.storage.system import count_cores, free_memory_bytes
 
-
-def count_cores(cgroup: Path = CGROUP) -> int:
-    """Return the number of cores, at least one."""
-    cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
-    quota, _, period = _read(cgroup / "cpu.max").partition(" ")
-    return max(1, min(cores, int(quota) // int(period))) if quota.isdecimal() else cores
-
-
-def free_memory_bytes(cgroup: Path = CGROUP, meminfo: Path = Path("/proc/meminfo")) -> int:
-    """Return the memory that new processes can use. Without Linux, it is all memory of the machine."""
-    rows = dict(line.split(":", 1) for line in _read(meminfo).splitlines())
-    if "MemAvailable" in rows:
-        free = int(rows["MemAvailable"].split()[0]) * 1024
-    else:
-        free = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
-    limit, used = _read(cgroup / "memory.max"), _read(cgroup / "memory.current")
-    if not limit.isdecimal() or not used.isdecimal():
-        return free
-    # The kernel frees cached files when memory is needed.
-    statistics = dict(line.split() for line in _read(cgroup / "memory.stat").splitlines())
-    return min(free, int(limit) - int(used) + int(statistics.get("inactive_file", 0)))
+__all__ = [
+    "CLUSTER_CONFIG_FILE",
+    "GPU_LABEL",
+    "NodeLimits",
+    "can_add_nodes",
+    "count_cores",
+    "free_memory_bytes",
+    "is_on_cluster",
+    "read_node_limits",
+    "visible_gpus",
+]
 
 
 def visible_gpus() -> list[str]:
@@ -44,13 +33,6 @@ def visible_gpus() -> list[str]:
 
     visible = os.environ.get("CUDA_VISIBLE_DEVICES")
     return visible.split(",") if visible else [str(index) for index in range(torch.cuda.device_count())]
-
-
-def _read(path: Path) -> str:
-    try:
-        return path.read_text().strip()
-    except OSError:  # Another system, or no container.
-        return ""
 
 
 CLUSTER_CONFIG_FILE = "ray_bootstrap_config.yaml"
@@ -115,4 +97,5 @@ def read_node_limits() -> NodeLimits | None:
 
 def _read_cluster_config() -> Mapping[str, Any] | None:
     """Return the configuration of a cluster of ``ray up``. Other heads have no such file, or an empty one."""
-    return json.loads(_read(Path.home() / CLUSTER_CONFIG_FILE) or "{}") or None
+    path = Path.home() / CLUSTER_CONFIG_FILE
+    return (json.loads(path.read_text().strip() or "{}") or None) if os.access(path, os.R_OK) else None

@@ -4,11 +4,12 @@ A process keeps a lock on a file in its directory, and the kernel releases the l
 the next directory with the same prefix removes those without a lock. A directory is without a lock for a moment while
 it is made or removed, so an empty one counts as abandoned only after a minute.
 
+On a file system without locks, nobody can tell that a directory is abandoned, so only its own process removes it.
+
 Several processes can share a directory. Each holds a lock on it, and the last one removes it.
 """
 
 import atexit
-import fcntl
 import os
 import re
 import shutil
@@ -18,6 +19,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import lru_cache
+
+from gblend.storage.system import NoLocksError, lock_file, unlock_file, user_id
 
 LOCK_FILE = "owner.lock"
 
@@ -56,7 +59,11 @@ def make_scratch(prefix: str, *, root: str | None = None) -> Scratch:
     path = tempfile.mkdtemp(prefix=prefix, dir=root)
     # The file is locked before it gets its final name, so no other process finds it unlocked.
     lock = os.open(os.path.join(path, NEW_LOCK_FILE), os.O_CREAT | os.O_RDWR)
-    fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    try:
+        lock_file(lock)
+    except NoLocksError:
+        os.close(lock)  # Windows cannot rename an open file.
+        lock = os.open(os.devnull, os.O_RDONLY)
     os.rename(os.path.join(path, NEW_LOCK_FILE), os.path.join(path, LOCK_FILE))
     return Scratch(path=path, lock=lock)
 
@@ -69,7 +76,7 @@ def share_scratch(path: str) -> Scratch:
     while True:
         try:
             os.makedirs(path, mode=0o700, exist_ok=True)
-            if os.stat(path, follow_symlinks=False).st_uid != os.getuid():
+            if os.stat(path, follow_symlinks=False).st_uid != user_id():
                 raise PermissionError(f"{path} belongs to somebody else")
             lock = os.open(os.path.join(path, LOCK_FILE), os.O_CREAT | os.O_RDWR, 0o600)
         except FileNotFoundError:
@@ -78,7 +85,7 @@ def share_scratch(path: str) -> Scratch:
             if os.path.isfile(path):
                 raise
             continue  # The same, at another moment.
-        fcntl.flock(lock, fcntl.LOCK_SH)
+        lock_file(lock, shared=True)
         if is_at(lock, os.path.join(path, LOCK_FILE)):
             return Scratch(path=path, lock=lock)
         os.close(lock)
@@ -115,8 +122,7 @@ def _lock_abandoned(path: str) -> int | None:
     except OSError:
         return None  # It has none, belongs to another user, or is no directory.
     with suppress(OSError):
-        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        if is_at(lock, os.path.join(path, LOCK_FILE)):
+        if lock_file(lock, wait=False) and is_at(lock, os.path.join(path, LOCK_FILE)):
             return lock
     os.close(lock)
     return None
@@ -153,11 +159,11 @@ def locked(path: str) -> Iterator[int]:
     """Open a file, which is created if needed, and keep other processes and threads out during a ``with`` block."""
     descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        lock_file(descriptor)
         try:
             yield descriptor
         finally:
-            fcntl.flock(descriptor, fcntl.LOCK_UN)  # Closing the file would not do it while a mapping exists.
+            unlock_file(descriptor)
     finally:
         os.close(descriptor)
 

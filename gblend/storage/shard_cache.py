@@ -16,12 +16,10 @@ A dataset that is larger than the cache is read by byte ranges. The cache then k
 """
 
 import errno
-import fcntl
 import hashlib
 import mmap
 import os
 import stat
-import tempfile
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -32,6 +30,7 @@ import pyarrow as pa
 from gblend.errors import InputError
 from gblend.storage.open_file import open_file
 from gblend.storage.scratch import is_at, locked
+from gblend.storage.system import has_locks, lock_file, require_unix, temporary_directory_with_locks, user_id
 
 CHECKED_NS = 1_000_000_000 * 10**9
 """Modification time, in nanoseconds, of a file whose checksum was right."""
@@ -162,7 +161,7 @@ class ShardCache:
             descriptor = os.open(path, os.O_RDONLY)
         except FileNotFoundError:
             return None
-        fcntl.flock(descriptor, fcntl.LOCK_SH)
+        lock_file(descriptor, shared=True)
         info = os.fstat(descriptor)
         whole = info.st_size == file.size and (info.st_mtime_ns == CHECKED_NS or _sha256(descriptor) == file.sha256)
         if whole and is_at(descriptor, path):
@@ -241,15 +240,18 @@ class ShardCache:
         raise file.changed_error()
 
     def _make_directory(self) -> None:
+        require_unix("the cache for remote datasets")
         os.makedirs(self.directory, mode=0o700, exist_ok=True)
         owner = os.stat(self.directory, follow_symlinks=False)
-        if self.directory == default_directory() and (owner.st_uid != os.getuid() or not stat.S_ISDIR(owner.st_mode)):
+        if self.directory == default_directory() and (owner.st_uid != user_id() or not stat.S_ISDIR(owner.st_mode)):
             raise InputError(f"{self.directory} belongs to somebody else; choose another --cache-dir")
+        if os.access(self.directory, os.W_OK) and not has_locks(self.directory):
+            raise InputError(f"the cache {self.directory} cannot lock files; choose a --cache-dir on a local disk")
 
 
 def default_directory() -> str:
     """Return the user's cache directory, below the system's directory for temporary files."""
-    return os.path.join(tempfile.gettempdir(), f"gblend-shards-{os.getuid()}")
+    return os.path.join(temporary_directory_with_locks(), f"gblend-shards-{user_id()}")
 
 
 def _chunks(file: StoredFile) -> Iterator[bytes]:
@@ -287,13 +289,10 @@ def _evict(path: str) -> bool:
     except FileNotFoundError:
         return False
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        if not is_at(descriptor, path):
+        if not (lock_file(descriptor, wait=False) and is_at(descriptor, path)):
             return False
         os.unlink(path)
         return True
-    except BlockingIOError:
-        return False
     finally:
         os.close(descriptor)
 
@@ -305,12 +304,9 @@ def _lock_part(descriptor: int, part: str) -> bool:
     so hold a lock on it until that process ends.
     """
     while is_at(descriptor, part):
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            time.sleep(POLL_S)
-        else:
+        if lock_file(descriptor, wait=False):
             return is_at(descriptor, part)
+        time.sleep(POLL_S)
     return False
 
 

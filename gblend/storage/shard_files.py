@@ -144,6 +144,15 @@ class ShardFiles:
         size, sha256 = self._checksums[shard, file]
         return StoredFile(url=self.path(shard, file), sha256=sha256, size=size)
 
+    def modality_checksums(self, info: DatasetInfo, modalities: Sequence[str]) -> dict[str, str]:
+        """Return a SHA-256 of the stored bytes of each modality, from ``done.json``; empty if a shard lacks that."""
+        shards = [shard.name for shard in info.shards if shard.clips]
+        try:
+            of_files = {m: [self.stored(shard, feature_file(m)).sha256 for shard in shards] for m in modalities}
+        except InputError:  # Local files are read without it.
+            return {}
+        return {name: hashlib.sha256(" ".join(sorted(each)).encode()).hexdigest() for name, each in of_files.items()}
+
     def _read_done(self, shard: str) -> ShardDone:
         done = read_done(Store(self.data), shard)
         if done is None:

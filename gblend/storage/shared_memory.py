@@ -12,7 +12,7 @@ import hashlib
 import mmap
 import os
 import shutil
-import tempfile
+import threading
 import weakref
 from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress
@@ -23,6 +23,7 @@ import pyarrow as pa
 
 from gblend.storage.machine_limits import free_memory_bytes
 from gblend.storage.scratch import Scratch, clean_up, locked, share_scratch
+from gblend.storage.system import has_locks, lock_file, temporary_directory_with_locks, unlock_file, user_id
 
 PREFIX = "gblend-memory-"
 """Start of the names of the directories."""
@@ -46,13 +47,18 @@ class SharedMemory:
     limit_bytes: int | None = None
     """Memory for all arrays. None: a part of what is free."""
 
+    @property
+    def is_off(self) -> bool:
+        """Whether nothing is kept: the user wants that, or there are no locks, as on Windows."""
+        return self.limit_bytes == 0 or not has_locks(_root())
+
     def array(self, name: str, shape: tuple[int, ...], fill: Callable[[np.ndarray], object]) -> np.ndarray | None:
         """Return a float32 array. The first process that needs it calls ``fill`` with zeros, and the others wait.
 
         None means that there is no room for it.
         """
         size = 4 * int(np.prod(shape))
-        if size == 0 or self.limit_bytes == 0:
+        if size == 0 or self.is_off:
             return None
         with self.locked(name) as descriptor:
             # The byte after the array says that it is complete. Without it, the process that filled it was killed.
@@ -65,7 +71,7 @@ class SharedMemory:
 
     def buffer(self, name: str, make: Callable[[], pa.Buffer]) -> pa.Buffer:
         """Return bytes that the first process makes, while the others wait. Without room, each makes its own."""
-        if self.limit_bytes == 0:
+        if self.is_off:
             return make()
         with self.locked(name) as descriptor:
             # The size comes first, and is written last.
@@ -85,7 +91,7 @@ class SharedMemory:
         if self.key not in _joined:
             leave_memory()
             remove_unused_memory()
-            digest = hashlib.sha256(f"{os.getuid()} {self.key}".encode()).hexdigest()
+            digest = hashlib.sha256(f"{user_id()} {self.key}".encode()).hexdigest()
             _joined[self.key] = share_scratch(os.path.join(_root(), PREFIX + digest[:8]))
         return _joined[self.key].path
 
@@ -133,18 +139,21 @@ class SharedRows:
     def __init__(self, memory: SharedMemory, name: str, *, clips: int) -> None:
         self._memory, self._name, self._clips = memory, name, clips
         self._file: int | None = None
+        self._pid = 0
 
     def __getstate__(self) -> dict:
         return {**self.__dict__, "_file": None}
 
     def of(self, clip: int, *, count: int, size: int) -> SharedRow:
         """Return what gives the ``count`` rows of a clip, each of ``size`` bytes, and makes those that are missing."""
-        if self._file is None:
+        if self._file is None or self._pid != os.getpid():  # A fork would share the lock of its parent.
+            if self._memory.is_off:
+                return make_row
             with self._memory.locked(self._name) as descriptor:
                 os.ftruncate(descriptor, max(8 * (1 + self._clips), os.fstat(descriptor).st_size))
                 file = os.dup(descriptor)
             weakref.finalize(self, os.close, file)  # Threads that come here together have a descriptor each.
-            self._file = file
+            self._file, self._pid = file, os.getpid()
         file = self._file
         start = _read_start(file, clip) or _read_start(file, -1) or self._begin(file, clip, count * (1 + size))
         if start == NO_ROOM:
@@ -168,21 +177,28 @@ class SharedRows:
 
         If the whole dataset has no room, judged by the first clip, nothing of it is kept.
         """
-        with locked(f"/proc/self/fd/{file}") as own:  # Threads that share ``file`` would share its lock.
-            start = _read_start(own, clip) or _read_start(own, -1)
-            if start:
-                return start
-            end = os.fstat(own).st_size
-            is_first = end == 8 * (1 + self._clips)
-            if is_first and size * self._clips > self._memory.room():
-                start, clip = NO_ROOM, -1
-            elif self._memory.take(size):
-                start = end
-                os.ftruncate(own, end + size)
-            else:
-                start = NO_ROOM
-            os.pwrite(own, start.to_bytes(8, "little"), 8 * (1 + clip))
-            return start
+        with _beginning:  # Threads that share ``file`` share its lock.
+            lock_file(file)
+            try:
+                return _read_start(file, clip) or _read_start(file, -1) or self._place(file, clip, size)
+            finally:
+                unlock_file(file)
+
+    def _place(self, file: int, clip: int, size: int) -> int:
+        end = os.fstat(file).st_size
+        is_first = end == 8 * (1 + self._clips)
+        if is_first and size * self._clips > self._memory.room():
+            start, clip = NO_ROOM, -1
+        elif self._memory.take(size):
+            start = end
+            os.ftruncate(file, end + size)
+        else:
+            start = NO_ROOM
+        os.pwrite(file, start.to_bytes(8, "little"), 8 * (1 + clip))
+        return start
+
+
+_beginning = threading.Lock()
 
 
 def _read_start(file: int, clip: int) -> int:
@@ -216,7 +232,7 @@ atexit.register(leave_memory)  # It runs first.
 
 
 def _root() -> str:
-    return MEMORY_FOLDER if os.access(MEMORY_FOLDER, os.W_OK) else tempfile.gettempdir()
+    return MEMORY_FOLDER if os.access(MEMORY_FOLDER, os.W_OK) else temporary_directory_with_locks()
 
 
 def _allocate(descriptor: int, size: int) -> bool:

@@ -8,7 +8,6 @@ import importlib.metadata
 import json
 import math
 import os
-import resource
 import signal
 from contextlib import suppress
 from dataclasses import asdict
@@ -28,6 +27,7 @@ from gblend.pipelines.decoding.subprocess_pipe import GRACE_S, LENGTH, pack_json
 from gblend.pipelines.features.flow import warm_up
 from gblend.pipelines.features.make_clips import make_clips
 from gblend.schemas.features import FeatureSpec
+from gblend.storage.system import allocated_bytes, limit_allocations
 
 
 def main() -> None:
@@ -83,17 +83,11 @@ def _measure(videos: str, uri: str) -> dict[str, Any]:
 
 
 def _limit_memory(max_gib: float) -> None:
-    """Limit what this process may allocate on top of its memory before the first clip. This needs Linux's /proc."""
-    try:
-        with open("/proc/self/status") as status:
-            used = next(int(line.split()[1]) << 10 for line in status if line.startswith("VmData:"))
-    except FileNotFoundError:
-        return
+    """Limit what this process may allocate on top of its memory before the first clip. This needs Linux."""
     global _memory_at_start
-    _memory_at_start = _memory_at_start or used
-    _, hard = resource.getrlimit(resource.RLIMIT_DATA)
-    limit = _memory_at_start + int(max_gib * 2**30)
-    resource.setrlimit(resource.RLIMIT_DATA, (limit if hard == resource.RLIM_INFINITY else min(limit, hard), hard))
+    _memory_at_start = _memory_at_start or allocated_bytes() or 0
+    if _memory_at_start:
+        limit_allocations(_memory_at_start + int(max_gib * 2**30))
 
 
 _memory_at_start = 0

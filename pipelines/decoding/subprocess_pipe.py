@@ -14,8 +14,6 @@ anything, because a malicious file may control the child process. It can also cr
 memory. Every read and write therefore has a time limit.
 """
 
-import contextlib
-import fcntl
 import json
 import os
 import select
@@ -30,6 +28,7 @@ from typing import Any
 
 from gblend.pipelines.decoding.clip_types import ClipRequest, SourceRequest
 from gblend.pipelines.decoding.errors import DecoderStartError
+from gblend.storage.system import grow_pipe, require_unix
 
 LENGTH = struct.Struct("<I")
 
@@ -114,6 +113,7 @@ class ChildProcess:
     def _start(self) -> int:
         if self._process is not None and self._process.poll() is None:
             return self._process.pid
+        require_unix("decoding media files")
         self.close()
         # The packages may come from anywhere, such as the working directory of a submitted job.
         path = os.pathsep.join(entry or os.getcwd() for entry in sys.path)
@@ -129,9 +129,7 @@ class ChildProcess:
                 process_group=0,  # Ctrl-C reaches the whole group of a terminal, and the child would print a traceback.
             )
         assert self._process.stdout is not None
-        if hasattr(fcntl, "F_SETPIPE_SZ"):
-            with contextlib.suppress(OSError):  # The pipe keeps its usual size if the user's quota is used up.
-                fcntl.fcntl(self._process.stdout, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
+        grow_pipe(self._process.stdout.fileno(), PIPE_BYTES)
         try:
             self._versions = self.read_json(START_S)["versions"]
         except (ChildDiedError, ChildHungError) as error:

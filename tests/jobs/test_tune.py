@@ -49,6 +49,9 @@ class WorkerHere:
     def run(self, task: WorkerTask, report: Report) -> Any:
         return task.work(process_here(COMPUTE, sharers=1))
 
+    def request_stop(self) -> None:
+        """Save nothing."""
+
     def stop(self) -> None:
         """End at once."""
 

@@ -65,6 +65,9 @@ class FakeWorker:
             raise self.error
         return {"at": cast(TrainProbe, task).branch}
 
+    def request_stop(self) -> None:
+        """Save nothing."""
+
     def stop(self) -> None:
         self.stopped.set()
 

@@ -46,6 +46,9 @@ class FakeWorker:
                 return False
         return True
 
+    def request_stop(self) -> None:
+        """Save nothing."""
+
     def stop(self) -> None:
         """End at once."""
 

@@ -282,7 +282,7 @@ def test_a_full_disk_is_one_line(source, tmp_path, monkeypatch):
 
 
 def test_the_default_place_is_ones_own(source, tmp_path, monkeypatch):
-    monkeypatch.setattr(shard_cache.tempfile, "gettempdir", lambda: str(tmp_path))
+    monkeypatch.setattr("tempfile.gettempdir", lambda: str(tmp_path))
     cache = ShardCache(limit_bytes=10 * SIZE)
     (tmp_path / "elsewhere").mkdir()
     Path(cache.directory).symlink_to(tmp_path / "elsewhere")

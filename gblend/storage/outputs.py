@@ -1,0 +1,273 @@
+"""Checks of an output before any work: it is permanent, writable, not in use by a live job, and shared by the nodes.
+
+A job claims its output directory with a file of its own, and then looks for the files of others. This needs neither
+locks, which object stores and some cluster file systems lack, nor an atomic rename. If two jobs start together, both
+withdraw, and try again after a random time.
+
+The file's name says which process it belongs to. On the same machine, the claim of a killed job is therefore void at
+once. Jobs on other machines watch the contents, which a live job changes every few seconds.
+
+Workers on other nodes look for the same file (`find_unshared`). If they do not see it, their results would be lost.
+"""
+
+import logging
+import os
+import random
+import re
+import socket
+import tempfile
+import threading
+import time
+import uuid
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from gblend.errors import InputError, StoreError
+from gblend.storage.files import CLAIM, Store, make_parent
+from gblend.storage.system import is_running, process_start, process_table_id
+from gblend.termination import stop_on_sigterm
+
+logger = logging.getLogger(__name__)
+
+CLAIM_NAME = re.compile(rf"{re.escape(CLAIM)}(?P<table>[0-9a-f]+)-(?P<pid>\d+)-(?P<start>\d+)-[0-9a-f]+")
+
+HEARTBEAT_S = 5.0
+"""Time between two changes of a claim."""
+
+SILENT_S = 30.0
+"""A claim of another machine is void if it is not seen to change for this long."""
+
+OLD_S = 600.0
+"""A claim whose last change is this old by its own clock is not watched. The clocks of nodes differ by less."""
+
+VISIBLE_S = 5.0
+"""Time that a network file system may take to show a new file on another node."""
+
+RAY_WORKING_DIRECTORY = "/runtime_resources/working_dir_files/"
+"""Part of the path at which Ray unpacks the ``--working-dir`` of a submitted job."""
+
+_held: dict[str, Store] = {}
+"""The claims of this process: directories by the name of the file."""
+
+_seen: set[str] = set()
+"""Claims of drivers that this process has found."""
+
+
+def require_writable_file(path: str) -> None:
+    """Raise `InputError` unless a file can be written at this absolute path or URL, and will stay."""
+    store = Store(path)
+    _require_permanent(store)
+    with _explain_unwritable(path):
+        if store.is_local:
+            existing = next(folder for folder in Path(store.root).parents if os.path.lexists(folder))
+            tempfile.TemporaryFile(dir=existing).close()
+        else:
+            probe = Store(f"{path}.probe-{uuid.uuid4().hex[:8]}")
+            probe.put("", b"")
+            probe.request("", lambda fs, name: fs.rm_file(name))
+
+
+def choose_output(named: str, default: str) -> str:
+    """Return the file for a result that is also shown: the one that the user has named, else the default.
+
+    The first must be writable. If the default is not, that is a warning, and the result is empty.
+    """
+    try:
+        require_writable_file(named or default)
+    except (InputError, StoreError) as error:
+        if named:
+            raise
+        logger.warning(f"note: the result is not saved, unless you name a file with --out: {error}")
+        return ""
+    return named or default
+
+
+@contextmanager
+def claim_output(directory: str) -> Iterator[None]:
+    """Reserve a directory for this process during a ``with`` block, in which SIGTERM ends the work in order.
+
+    Calls within the block may claim it again. Directories that were made for the claim, and stay empty, are removed.
+
+    Raises:
+        InputError: The directory is temporary, cannot be written, or a live job writes to it.
+    """
+    store = Store(directory)
+    _require_permanent(store)
+    path = Path(store.root)
+    made = [folder for folder in (path, *path.parents) if not os.path.lexists(folder)] if store.is_local else []
+    with stop_on_sigterm():
+        try:
+            with _claimed(store):
+                yield
+        finally:
+            for folder in made:
+                with suppress(OSError):  # It has results.
+                    folder.rmdir()
+
+
+def held_claims() -> tuple[str, ...]:
+    """Return the paths of this process's claims, for `find_unshared`. Stores with URLs are the same for all nodes."""
+    return tuple(store.path(name) for name, store in list(_held.items()) if store.is_local)
+
+
+def find_unshared(claims: Sequence[str]) -> str | None:
+    """Return a line for the user if this node does not see an output directory of the driver."""
+    for claim in (claim for claim in claims if claim not in _seen):
+        deadline_s = time.monotonic() + VISIBLE_S
+        while not os.path.exists(claim):
+            if time.monotonic() > deadline_s:
+                return (
+                    f"the nodes do not share {os.path.dirname(claim)}: a worker on {socket.gethostname()} does not see "
+                    "what the job writes there; use a file system that all nodes mount at the same path, or a URL such "
+                    "as s3://bucket/directory"
+                )
+            time.sleep(0.5)
+            for folder in reversed(Path(claim).parents):  # Opening a directory makes NFS refresh it.
+                with suppress(OSError):
+                    os.scandir(folder).close()
+        _seen.add(claim)
+    return None
+
+
+def _require_permanent(store: Store) -> None:
+    if store.is_local and RAY_WORKING_DIRECTORY in f"{os.path.realpath(store.root)}/":
+        raise InputError(
+            f"{store.url} is in Ray's temporary copy of the working directory, and would be deleted with it; give a "
+            "submitted job an absolute path on shared storage, or a URL"
+        )
+
+
+@contextmanager
+def _explain_unwritable(path: str) -> Iterator[None]:
+    try:
+        yield
+    except StoreError:
+        raise
+    except (OSError, NotImplementedError) as error:
+        is_file = isinstance(error, FileExistsError | NotADirectoryError)
+        reason = getattr(error, "strerror", None) or "this kind of store is read-only"
+        reason = "a file is in the place of a directory" if is_file else reason
+        raise InputError(f"{path} cannot be written ({reason}); use a location that you can write to") from error
+
+
+@contextmanager
+def _claimed(store: Store) -> Iterator[None]:
+    """Hold a claim, and keep it changing."""
+    name, done = _acquire(store), threading.Event()
+
+    def beat() -> None:
+        while not done.wait(HEARTBEAT_S):
+            try:
+                _write(store, name)
+            except OSError as error:  # The work has the same problem, and reports it.
+                logger.debug(f"the claim of {store.url} was not renewed: {error}")
+
+    thread = threading.Thread(target=beat, daemon=True)
+    try:
+        thread.start()
+        yield
+    finally:
+        done.set()
+        thread.join()
+        _withdraw(store, name)
+
+
+def _acquire(store: Store) -> str:
+    """Write a claim beside which there is no other live one, and return its name."""
+    while True:
+        name = f"{CLAIM}{process_table_id()}-{os.getpid()}-{process_start(os.getpid())}-{uuid.uuid4().hex[:8]}"
+        with _explain_unwritable(store.url):
+            if store.is_local:
+                os.makedirs(store.root, exist_ok=True)
+            try:
+                _write(store, name)
+            except FileNotFoundError:
+                if store.is_local and not os.path.lexists(store.root):
+                    continue  # A job that has just ended had made the directory, and removed it.
+                raise
+        _held[name] = store
+        try:
+            others = _other_claims(store)
+        except BaseException:
+            _withdraw(store, name)
+            raise
+        if not others:
+            return name
+        _withdraw(store, name)
+        time.sleep(random.SystemRandom().uniform(0.05, 0.5))
+        for other in others:
+            _require_void(store, other)
+
+
+def _other_claims(store: Store) -> list[str]:
+    """Return the claims of other processes. Those of processes that are known to have ended are removed."""
+    others = []
+    for name in store.entries():
+        owner = CLAIM_NAME.fullmatch(name)
+        if owner is None or name in _held:
+            continue
+        if _is_alive(owner) is False:
+            _remove(store, name)
+        else:
+            others.append(name)
+    return others
+
+
+def _is_alive(owner: re.Match[str]) -> bool | None:
+    """Whether the process of a claim runs; None if only its heartbeat can tell."""
+    if owner["table"] != process_table_id():
+        return None
+    # A claim of this process that it does not hold was copied with its directory, or could not be removed.
+    return int(owner["pid"]) != os.getpid() and is_running(int(owner["pid"]), start=int(owner["start"]))
+
+
+def _require_void(store: Store, name: str) -> None:
+    """Raise `InputError` if a claim is that of a live job, and otherwise remove it."""
+    owner, first = CLAIM_NAME.fullmatch(name), store.read(name)
+    assert owner is not None
+    if first is None:
+        return
+    changed_s, _, host = first.decode(errors="replace").strip().partition(" ")
+    job = f"process {owner['pid']}{f' on {host}' if host else ''}"
+    is_alive = _is_alive(owner)
+    if is_alive is None and not (changed_s.isdecimal() and time.time() - int(changed_s) > OLD_S):
+        logger.warning(f"{store.url} was in use by {job}; waiting up to {SILENT_S:.0f} s to see whether that has ended")
+        deadline_s, now = time.monotonic() + SILENT_S, first
+        while now == first and time.monotonic() < deadline_s:
+            time.sleep(HEARTBEAT_S / 5)
+            now = store.read(name)
+        is_alive = now not in (first, None)
+    if is_alive:
+        raise InputError(
+            f"{store.url} is in use by another job ({job}), and only one may write there at a time; wait for that job "
+            "or stop it. Under Slurm, start gblend once, not once per task"
+        )
+    _remove(store, name)
+
+
+def _write(store: Store, name: str) -> None:
+    """Write a claim in place, because jobs delete the temporary files in their directory."""
+    text = f"{time.time():.0f} {socket.gethostname()}\n".encode()
+    if store.is_local:
+        with open(os.open(store.path(name), os.O_WRONLY | os.O_CREAT, 0o644), "wb", buffering=0) as file:
+            file.write(text)
+        return
+    try:
+        store.request(name, lambda fs, path: (make_parent(fs, path), fs.pipe_file(path, text)))
+    except FileNotFoundError:
+        store.put(name, text)  # It explains that the bucket is missing.
+
+
+def _withdraw(store: Store, name: str) -> None:
+    try:
+        _remove(store, name)
+    except OSError as error:  # It must not hide why the job ends. The claim is void when this process has ended.
+        logger.warning(f"{name} could not be removed from {store.url}: {error}")
+    finally:
+        del _held[name]
+
+
+def _remove(store: Store, name: str) -> None:
+    with suppress(FileNotFoundError):
+        store.request(name, lambda fs, path: fs.rm_file(path))
