@@ -112,7 +112,6 @@ class TrialEvaluator:
             else:
                 reason = f"no clip of {SEARCH_SPLIT} has a label and all that the main predictor reads; add some"
             raise RuntimeError(f"after epoch {epoch}, the {metric_text(score.metric)} is not a number: {reason}")
-        ends = itertools.accumulate(trainer.method.super_epochs(trainer.config))
         current = TrialEpoch(
             epoch=epoch,
             super_epoch=1 + sum(end < epoch for end in ends),
