@@ -5,7 +5,6 @@ from its last checkpoint. The objective is measured after every epoch: the score
 split. This does not change the training. Trials have no test split.
 """
 
-import itertools
 import math
 import time
 from collections.abc import Mapping
