@@ -5,6 +5,7 @@ from its last checkpoint. The objective is measured after every epoch: the score
 split. This does not change the training. Trials have no test split.
 """
 
+import itertools
 import math
 import time
 from collections.abc import Mapping
@@ -111,6 +112,7 @@ class TrialEvaluator:
             else:
                 reason = f"no clip of {SEARCH_SPLIT} has a label and all that the main predictor reads; add some"
             raise RuntimeError(f"after epoch {epoch}, the {metric_text(score.metric)} is not a number: {reason}")
+        ends = itertools.accumulate(trainer.method.super_epochs(trainer.config))
         current = TrialEpoch(
             epoch=epoch,
             super_epoch=1 + sum(end < epoch for end in ends),
