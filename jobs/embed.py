@@ -8,6 +8,7 @@ import sys
 from typing import Literal
 
 import gblend
+from gblend.data.embedding_options import Precision
 from gblend.jobs.cli import main, prints_log, refuse_unused
 from gblend.jobs.terminal import Result
 
@@ -22,6 +23,12 @@ def embed(
     name: str,
     text: str = "",
     fps: float = 2.0,
+    layers: tuple[int, ...] = (),
+    frames: int | None = None,
+    size_px: int | None = None,
+    deviation: bool = False,
+    padding: bool = True,
+    precision: Precision = "fp32",
     batch_size: int = 32,
     device: Device = "auto",
     on_change: Literal["refuse", "redo"] = "refuse",
@@ -33,15 +40,22 @@ def embed(
 
     Args:
         data: Dataset directory, written by `gblend preprocess`.
-        encoder: For images timm:NAME, timm:FOLDER, torchvision:NAME or your own module:callable; for audio
-            transformers:NAME, such as transformers:facebook/wav2vec2-base-960h, or torchaudio:BUNDLE, such as
-            torchaudio:WAVLM_BASE; for text transformers:NAME, such as
-            transformers:sentence-transformers/all-MiniLM-L6-v2, or your own module:callable. Or your own
-            gblend.Extractor as module:Class.
+        encoder: For images timm:NAME, timm:FOLDER, torchvision:NAME, transformers:NAME, such as
+            transformers:facebook/dinov2-small, or your own module:callable; for audio transformers:NAME, such as
+            transformers:facebook/wav2vec2-base-960h, or torchaudio:BUNDLE, such as torchaudio:WAVLM_BASE; for text
+            transformers:NAME, such as transformers:sentence-transformers/all-MiniLM-L6-v2, or your own
+            module:callable. Or your own gblend.Extractor as module:Class.
         name: Name of the modality, used in `--modalities` and `uni:NAME`: letters, digits and underscores.
         text: Column of text to encode, instead of frames or audio: one of your table, such as titles or utterances, or
             one that `gblend transcribe` has written.
         fps: Feature vectors per second. Text has one vector per clip.
+        layers: Blocks of the encoder whose outputs are joined, counted from 1. Later blocks are not computed. Those
+            in the middle suit data that differs from what the encoder was trained on. Default: the last.
+        frames: Most frames per clip, spread evenly over it. Default: no limit.
+        size_px: Scale the central square of every frame to this size. Default: as the encoder was trained.
+        deviation: For audio: add the standard deviation over the time of each vector to its mean.
+        padding: For Whisper: fill the audio up to 30 s, as in its training. Without it, short clips are faster.
+        precision: auto computes in bf16 on devices where that is faster.
         batch_size: Images or texts per batch, from several clips.
         device: Device of the encoder. auto takes all GPUs of this machine, or of the Ray cluster in RAY_ADDRESS.
         on_change: What to do if the dataset has a modality of this name from another encoder.
@@ -49,7 +63,19 @@ def embed(
     if text:
         refuse_unused(embed, "with --text", fps=fps)
     dataset = gblend.Dataset(data).embed(
-        encoder, name=name, text=text, fps=fps, batch_size=batch_size, device=device, on_change=on_change
+        encoder,
+        name=name,
+        text=text,
+        fps=fps,
+        layers=layers,
+        frames=frames,
+        size_px=size_px,
+        deviation=deviation,
+        padding=padding,
+        precision=precision,
+        batch_size=batch_size,
+        device=device,
+        on_change=on_change,
     )
     return Result(path=dataset.path, data=dataset.counts)
 

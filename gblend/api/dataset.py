@@ -5,7 +5,7 @@ none of it.
 """
 
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING, Any, Literal
 
@@ -13,6 +13,7 @@ import pyarrow as pa
 
 import gblend
 from gblend.config.custom_code import name_of
+from gblend.data.embedding_options import EmbeddingOptions, Precision
 from gblend.errors import InputError
 from gblend.progress import progress
 from gblend.schemas import Task
@@ -91,6 +92,12 @@ class Dataset:
         name: str,
         text: str = "",
         fps: float = 2.0,
+        layers: Sequence[int] = (),
+        frames: int | None = None,
+        size_px: int | None = None,
+        deviation: bool = False,
+        padding: bool = True,
+        precision: Precision = "fp32",
         batch_size: int = 32,
         device: Device = "auto",
         on_change: OnChange = "refuse",
@@ -98,11 +105,18 @@ class Dataset:
         """Add the embeddings of a frozen, pre-trained encoder as a modality.
 
         Args:
-            encoder: ``timm:NAME`` or ``torchvision:NAME`` for frames, ``transformers:NAME`` or ``torchaudio:BUNDLE``
-                for audio, ``transformers:NAME`` for text; or a custom callable, or its name as ``module:callable``.
+            encoder: ``transformers:NAME`` for frames, audio or text, ``timm:NAME`` or ``torchvision:NAME`` for frames,
+                ``torchaudio:BUNDLE`` for audio; or a custom callable, or its name as ``module:callable``.
             name: Name of the modality: letters, digits and underscores.
             text: Column of text to encode, instead of frames or audio.
             fps: Feature vectors per second.
+            layers: Blocks of the encoder whose outputs are joined, counted from 1. Later blocks are not computed. Those
+                in the middle suit data that differs from what the encoder was trained on. Default: the last.
+            frames: Most frames per clip, spread evenly over it. Default: no limit.
+            size_px: Scale the central square of every frame to this size. Default: as the encoder was trained.
+            deviation: For audio: add the standard deviation over the time of each vector to its mean.
+            padding: For Whisper: fill the audio up to 30 s, as in its training. Without it, short clips are faster.
+            precision: auto computes in bf16 on devices where that is faster.
             batch_size: Images or texts per batch.
             device: ``auto`` takes all GPUs of this machine or of the cluster.
             on_change: What to do if the dataset has a modality of this name from another encoder.
@@ -116,6 +130,14 @@ class Dataset:
             name=name,
             text=text,
             fps=fps,
+            options=EmbeddingOptions(
+                layers=tuple(layers) if isinstance(layers, Iterable) else (layers,),
+                frames=frames,
+                size_px=size_px,
+                deviation=deviation,
+                padding=padding,
+                precision=precision,
+            ),
             batch_size=batch_size,
             on_change=on_change,
         )

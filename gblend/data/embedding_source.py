@@ -4,10 +4,12 @@ With these, other clips get the same features: videos to predict, and clips that
 """
 
 import shlex
+from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from hashlib import sha256
 from typing import Any, Literal
 
+from gblend.data.embedding_options import DEFAULT_OPTIONS, EmbeddingOptions
 from gblend.schemas import DatasetInfo
 from gblend.schemas.features import StoredModality
 from gblend.storage.dataset_files import read_done
@@ -67,6 +69,16 @@ class EmbeddingSource(SpeechSource):
     """The column of text that it reads; empty if it reads video or audio."""
     extracts_from: StoredModality | None = None
     """The modality that it reads, if it is a custom `gblend.Extractor`."""
+    modality: StoredModality | None = None
+    """The modality that it reads, if that is not the usual one of its library (`modality_read_by`)."""
+    options: EmbeddingOptions = DEFAULT_OPTIONS
+    """How it is applied."""
+
+    @classmethod
+    def from_json(cls, values: Mapping[str, Any]) -> "EmbeddingSource":
+        """Read what `to_json` returned."""
+        known: dict[str, Any] = {**values, "options": EmbeddingOptions.from_json(values.get("options", {}))}
+        return cls(**known)
 
     @property
     def model(self) -> str:
@@ -79,18 +91,20 @@ class EmbeddingSource(SpeechSource):
         weights = f" (SHA-256 {self.weights_sha256[:12]})" if self.weights_sha256 else ""
         if self.extracts_from:
             return f"{self.encoder}{weights}"
-        return f"{self.encoder}{weights} {f'of the text {self.column}' if self.column else f'with fps {self.fps:g}'}"
+        how = f"of the text {self.column}" if self.column else f"with fps {self.fps:g}"
+        return " ".join([f"{self.encoder}{weights}", how, *self.options.flags()])
 
     @property
     def reads(self) -> StoredModality | Literal["text"]:
         """The stored modality that the encoder reads; ``text`` for a column of the user's table."""
         if self.recogniser:
             return "waveform"
-        return "text" if self.column else self.extracts_from or modality_read_by(self.encoder)
+        return "text" if self.column else self.extracts_from or self.modality or modality_read_by(self.encoder)
 
     def embed_command(self, *, data: str, name: str) -> str:
         """Return the command that makes the same modality for all clips of a dataset."""
         how = ["--text", self.column] if self.column else [] if self.extracts_from else ["--fps", f"{self.fps:g}"]
+        how += self.options.flags()
         return shlex.join(["gblend", "embed", "--data", data, "--name", name, "--encoder", self.encoder, *how])
 
     def commands(self, *, data: str, name: str) -> str:
@@ -110,17 +124,18 @@ class EmbeddingSource(SpeechSource):
         >>> source.is_same(replace(source, encoder="timm:/b")), source.is_same(replace(source, fps=1.0))
         (True, False)
         """
-        return self.fps == other.fps and is_same_model(
+        return (self.fps, self.options) == (other.fps, other.options) and is_same_model(
             (self.encoder, self.weights_sha256), (other.encoder, other.weights_sha256)
         )
 
     def to_json(self) -> dict[str, Any]:
         """Return plain JSON values. Those that are empty by default are left out, as earlier versions wrote them."""
-        return {name: value for name, value in asdict(self).items() if value or name in ("weights_sha256", "fps")}
+        values = {**asdict(self), "options": self.options.to_json()}
+        return {name: value for name, value in values.items() if value or name in ("weights_sha256", "fps")}
 
 
 def modality_read_by(encoder: str) -> StoredModality:
-    """Return the stored modality that an encoder reads.
+    """Return the stored modality that the encoders of a library usually read. transformers also has some of images.
 
     >>> modality_read_by("transformers:openai/whisper-tiny"), modality_read_by("timm:resnet18.a1_in1k")
     ('waveform', 'rgb')
@@ -141,7 +156,7 @@ def read_embedding_sources(data: str, info: DatasetInfo) -> dict[str, EmbeddingS
         for name in sorted(unknown):
             source = done.specs.get(name, {}).get("source")
             if source is not None:
-                sources[name] = EmbeddingSource(**source)
+                sources[name] = EmbeddingSource.from_json(source)
             # Shards that were added after `gblend embed` have no source, and no clip with features.
             if source is not None or done.present.get(name):
                 unknown.remove(name)

@@ -36,7 +36,7 @@ class RunDatasetInfo:
     encoders: Mapping[str, EmbeddingSource] = field(default_factory=dict)
     """Per custom modality that `gblend embed` made, how to make it from a video."""
     clip_s: float = 0.0
-    """Usual length of a clip, if an extractor has made a modality: its tensors do not tell their length in time."""
+    """Usual length of a clip, if the steps of a modality do not tell it: an extractor's, or a limited number."""
 
     @classmethod
     def of(cls, info: DatasetInfo, modalities: tuple[str, ...]) -> "RunDatasetInfo":
@@ -51,7 +51,7 @@ class RunDatasetInfo:
         info = read_dataset_info(data)
         encoders = {name: source for name, source in read_embedding_sources(data, info).items() if name in self.columns}
         clip_s = 0.0
-        if any(source.extracts_from for source in encoders.values()):
+        if any(source.extracts_from or source.options.frames for source in encoders.values()):
             shard = max(info.shards, key=lambda shard: shard.clips).name
             clip_s = statistics.median(read_shard_table(Store(data), shard, CLIPS_FILE)["duration_s"].to_pylist())
         return replace(self, encoders=encoders, clip_s=clip_s)
@@ -92,7 +92,7 @@ class RunDatasetInfo:
                 features=FeatureSpec.from_json(values["features"]),
                 columns={name: TensorSpec.from_json(spec) for name, spec in values["columns"].items()},
                 clip_s=values.get("clip_s", 0.0),
-                encoders={name: EmbeddingSource(**source) for name, source in values.get("encoders", {}).items()},
+                encoders={name: EmbeddingSource.from_json(each) for name, each in values.get("encoders", {}).items()},
             )
         except (KeyError, TypeError, AttributeError) as error:
             raise InputError(f"{what} is not as this version writes it ({error!r}); train the run again") from None

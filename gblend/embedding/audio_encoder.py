@@ -10,16 +10,21 @@ model's own is never run.
 
 import math
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 from itertools import pairwise
 from typing import Any
 
 import numpy as np
 import torch
 from jaxtyping import Float32
+from torch import Tensor, nn
 
+from gblend.data.embedding_options import DEFAULT_OPTIONS, EmbeddingOptions
+from gblend.embedding.layer_outputs import LayerOutputs, mean_over_positions
+from gblend.embedding.precision import in_precision
 from gblend.errors import InputError
-from gblend.networks.backbones.audio_from_transformers import encode_audio, load_audio_model
+from gblend.networks.backbones.audio_from_transformers import encode_audio, encode_unpadded, load_audio_model
 from gblend.networks.backbones.backbone import checksum_of, no_weights
 
 CHUNK_S = {"WhisperFeatureExtractor": 30.0, "ASTFeatureExtractor": 10.24, "ClapFeatureExtractor": 10.0}
@@ -32,19 +37,23 @@ SHORTEST_S = 0.1
 """Shorter pieces are padded, because the convolutions of some encoders need as much."""
 
 Audio = Float32[np.ndarray, " sample"]
+Steps = Float32[np.ndarray, "step channel"]
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class AudioEncoder:
     """A frozen encoder of audio."""
 
-    network: Callable[[Audio], Float32[np.ndarray, "step channel"]]
-    """Maps a piece of audio to feature vectors at equal distances; one vector if the encoder sums the piece up."""
+    network: Callable[[Audio], list[Steps]]
+    """Maps a piece of audio to the feature vectors of each layer, at equal distances; one vector if the encoder sums
+    the piece up."""
     sample_rate_hz: int
     chunk_s: float
     """Length of the pieces."""
     checksum: str
     """SHA-256 of the weights."""
+    deviation: bool = False
+    """Whether the standard deviations follow the means of each layer."""
 
     def encode(self, audio: Audio, *, fps: float) -> Float32[np.ndarray, "step channel"]:
         """Return ``fps`` feature vectors a second, each the mean over its time."""
@@ -54,44 +63,89 @@ class AudioEncoder:
             part = audio[start : start + samples]
             part = np.pad(part, (0, max(0, round(SHORTEST_S * self.sample_rate_hz) - len(part))))
             steps = max(1, math.ceil(len(part) / self.sample_rate_hz * fps - 1e-6))
-            parts.append(mean_in_bins(self.network(part), steps))
+            statistics = (np.mean, np.std) if self.deviation else (np.mean,)
+            parts.append(
+                np.hstack([pool_in_bins(layer, steps, how) for layer in self.network(part) for how in statistics])
+            )
         return np.concatenate(parts)
 
 
-def mean_in_bins(values: Float32[np.ndarray, "step channel"], bins: int) -> Float32[np.ndarray, "bin channel"]:
-    """Return the mean over each of some equal parts of the time.
+def pool_in_bins(values: Steps, bins: int, statistic: Callable[..., np.ndarray]) -> Float32[np.ndarray, "bin channel"]:
+    """Return a statistic over each of some equal parts of the time.
 
-    >>> mean_in_bins(np.array([[0.0], [2.0], [5.0], [7.0]], np.float32), 2).tolist()
+    >>> pool_in_bins(np.array([[0.0], [2.0], [5.0], [7.0]], np.float32), 2, np.mean).tolist()
     [[1.0], [6.0]]
-    >>> mean_in_bins(np.array([[3.0]], np.float32), 2).tolist()
+    >>> pool_in_bins(np.array([[3.0]], np.float32), 2, np.mean).tolist()
     [[3.0], [3.0]]
     """
     edges = [int(i * len(values) / bins) for i in range(bins + 1)]
-    return np.stack([values[start : max(end, start + 1)].mean(axis=0) for start, end in pairwise(edges)])
+    return np.stack([statistic(values[start : max(end, start + 1)], axis=0) for start, end in pairwise(edges)])
 
 
-def load_audio_encoder(name: str, *, device: torch.device) -> AudioEncoder:
+@dataclass(frozen=True, kw_only=True, slots=True)
+class _AudioModel:
+    """A network of a library, and how to call it."""
+
+    network: nn.Module
+    forward: Callable[[Audio], Float32[Tensor, "step channel"]]
+    sample_rate_hz: int
+    chunk_s: float = LONGEST_CHUNK_S
+    sums_up: bool = False
+    """Whether it returns one vector for a piece. Its tokens are then patches of a spectrogram, not steps of time."""
+    padded_samples: int | None = None
+    """It fills the audio with silence up to a multiple of this length, and has steps for that silence."""
+
+
+def load_audio_encoder(name: str, *, device: torch.device, options: EmbeddingOptions = DEFAULT_OPTIONS) -> AudioEncoder:
     """Load an encoder by its name."""
-    library, _, model = name.partition(":")
-    if library == "torchaudio":
-        return _load_torchaudio(name, model, device)
+    options.require_only(("layers", "deviation", "padding", "precision"), encoder=f"{name}, which encodes audio")
+    library, _, bundle = name.partition(":")
+    model = _load_torchaudio(name, bundle, device) if library == "torchaudio" else _load_transformers(name, options)
+    network = model.network.eval().requires_grad_(False).to(device)
+    if not options.padding and model.padded_samples is None:
+        raise InputError(f"--no-padding is an option of Whisper, not of {name}; leave it out")
+    if options.deviation and model.sums_up:
+        raise InputError(f"{name} has one vector for {model.chunk_s:g} s, and so no deviation; leave --deviation out")
+    pool = mean_over_positions if model.sums_up else lambda states: states[0].to(torch.float32, copy=True)
+    layers = LayerOutputs(network, options.layers, pool=pool, name=name)
+
+    def encode(audio: Audio) -> list[Steps]:
+        with torch.inference_mode(), in_precision(options.precision, device):
+            outputs = layers.compute(partial(model.forward, audio))
+        samples = len(audio) + -len(audio) % (model.padded_samples or 1)
+        return [steps[: math.ceil(len(audio) / samples * len(steps))].float().cpu().numpy() for steps in outputs]
+
+    return AudioEncoder(
+        network=encode,
+        sample_rate_hz=model.sample_rate_hz,
+        chunk_s=model.chunk_s,
+        checksum=checksum_of(network),
+        deviation=options.deviation,
+    )
+
+
+def _load_transformers(name: str, options: EmbeddingOptions) -> _AudioModel:
     network, extractor = load_audio_model(name)
     kind, rate_hz = type(extractor).__name__, extractor.sampling_rate
-    chunk_s = CHUNK_S.get(kind, LONGEST_CHUNK_S)
-    network = network.eval().requires_grad_(False).to(device)
+    model = _AudioModel(
+        network=network,
+        forward=partial(encode_audio, network, extractor),
+        sample_rate_hz=rate_hz,
+        chunk_s=CHUNK_S.get(kind, LONGEST_CHUNK_S),
+        sums_up=kind in ("ASTFeatureExtractor", "ClapFeatureExtractor"),
+    )
+    if kind != "WhisperFeatureExtractor":
+        return model
+    if options.padding:
+        return replace(model, padded_samples=round(model.chunk_s * rate_hz))
+    return replace(
+        model,
+        forward=lambda audio: encode_unpadded(network, extractor, torch.from_numpy(audio).to(network.device)),
+        padded_samples=rate_hz,
+    )
 
-    def encode(audio: Audio) -> np.ndarray:
-        with torch.inference_mode():
-            features = encode_audio(network, extractor, audio).cpu().numpy()
-        if kind != "WhisperFeatureExtractor":
-            return features
-        # Whisper reads 30 s, whatever the length of the audio.
-        return features[: math.ceil(len(audio) / (chunk_s * rate_hz) * len(features))]
 
-    return AudioEncoder(network=encode, sample_rate_hz=rate_hz, chunk_s=chunk_s, checksum=checksum_of(network))
-
-
-def _load_torchaudio(name: str, model: str, device: torch.device) -> AudioEncoder:
+def _load_torchaudio(name: str, model: str, device: torch.device) -> _AudioModel:
     """Load a pipeline of torchaudio. The features are those of its last layer, without its classifier."""
     from torchaudio import pipelines  # Other encoders do not need it.
 
@@ -103,19 +157,11 @@ def _load_torchaudio(name: str, model: str, device: torch.device) -> AudioEncode
         network: Any = bundle.get_model(dl_kwargs={"weights_only": True, "progress": False})
     except Exception as error:
         raise InputError(no_weights(name, error, folder="the folder TORCH_HOME")) from error
-    network = network.eval().requires_grad_(False).to(device)
     # Models that standardise their input are wrapped. Their last norm is not part of any layer.
     transformer = getattr(network, "model", network).encoder.transformer
 
-    def encode(audio: Audio) -> np.ndarray:
-        with torch.inference_mode():
-            features = network.extract_features(torch.from_numpy(audio).to(device)[None])[0][-1]
-            features = features if transformer.layer_norm_first else transformer.layer_norm(features)
-        return features[0].cpu().numpy()
+    def forward(audio: Audio) -> Tensor:
+        features = network.extract_features(torch.from_numpy(audio).to(device)[None])[0][-1]
+        return (features if transformer.layer_norm_first else transformer.layer_norm(features))[0]
 
-    return AudioEncoder(
-        network=encode,
-        sample_rate_hz=int(bundle.sample_rate),
-        chunk_s=LONGEST_CHUNK_S,
-        checksum=checksum_of(network),
-    )
+    return _AudioModel(network=network, forward=forward, sample_rate_hz=int(bundle.sample_rate))

@@ -2,7 +2,7 @@
 
 import logging
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from functools import partial
@@ -13,6 +13,7 @@ import torch
 from torch import Tensor
 
 from gblend.data.decoded_clip import Clip, decode_clip
+from gblend.data.embedding_options import DEFAULT_OPTIONS, EmbeddingOptions
 from gblend.data.embedding_source import EmbeddingSource, is_same_model, modality_read_by
 from gblend.data.image_reader import ImageReader
 from gblend.data.stored_clip import StoredClip
@@ -22,6 +23,7 @@ from gblend.embedding.image_encoder import ImageEncoder, load_encoder
 from gblend.embedding.speech import load_recogniser, spoken_text
 from gblend.embedding.text_encoder import load_text_encoder
 from gblend.errors import InputError
+from gblend.networks.backbones.from_transformers import reads_images
 from gblend.schemas.features import STORED_MODALITIES, FeatureSpec, RgbSpec, StoredModality
 from gblend.storage.flac import from_flac
 
@@ -55,33 +57,46 @@ class ClipEncoder:
     """SHA-256 of the weights."""
     extract: Callable[[Clip], np.ndarray | None] | None = None
     """Of a custom `Extractor`: returns the features of a decoded clip."""
+    encode_spans: Callable[[StoredClip, Sequence[range]], list[np.ndarray | None]] | None = None
+    """Of an encoder of images: returns the features of some spans of a clip's frames, as if each were a clip."""
 
 
 def load_clip_encoder(
-    name: str, features: FeatureSpec, *, device: str, fps: float, batch_size: int = 32, threads: int = 1
+    name: str,
+    features: FeatureSpec,
+    *,
+    device: str,
+    fps: float,
+    options: EmbeddingOptions = DEFAULT_OPTIONS,
+    batch_size: int = 32,
+    threads: int = 1,
 ) -> ClipEncoder:
     """Load an encoder (`audio_encoder.py`, `image_encoder.py`), and check that the clips have what it reads.
 
     It returns ``fps`` feature vectors per second. Threads decode and scale frames while it works on batches of them.
     """
     if is_extractor(name):
+        options.require_only((), encoder=f"{name}, an extractor")
         return _load_extractor(name, features, device)
-    if modality_read_by(name) == "rgb":
+    library, _, model = name.partition(":")
+    if modality_read_by(name) == "rgb" or (library == "transformers" and reads_images(model)):
         _require(features, "rgb", name, "")
-        frames = load_encoder(name, device=torch.device(device))
+        images = load_encoder(name, device=torch.device(device), options=options)
+        choose = partial(chosen_frames, stored_fps=features.rgb.fps, fps=fps, at_most=options.frames)
+        embed = partial(
+            embed_clips,
+            encode=lambda prepared: images.encode(prepared.to(device)),
+            batch_size=batch_size,
+            threads=threads,
+        )
         return ClipEncoder(
             reads="rgb",
-            encode=partial(
-                embed_clips,
-                prepare=partial(_prepare_frames, frames, features, fps),
-                encode=lambda prepared: frames.encode(prepared.to(device)),
-                batch_size=batch_size,
-                threads=threads,
-            ),
-            channels=lambda: frames.encode(frames.prepare(BLACK).to(device)).shape[1],
-            checksum=frames.checksum,
+            encode=partial(embed, prepare=partial(_prepare_frames, images, features.rgb, choose)),
+            channels=lambda: images.encode(images.prepare(BLACK).to(device)).shape[1],
+            checksum=images.checksum,
+            encode_spans=partial(_encode_spans, embed, images, features.rgb, choose),
         )
-    audio = load_audio_encoder(name, device=torch.device(device))
+    audio = load_audio_encoder(name, device=torch.device(device), options=options)
     _require(features, "waveform", name, f" --waveform.sample-rate-hz {audio.sample_rate_hz}")
     features.waveform.require_rate(audio.sample_rate_hz, encoder=name)
     return ClipEncoder(
@@ -124,7 +139,7 @@ def load_encoder_of(source: EmbeddingSource, features: FeatureSpec, *, device: s
     if source.reads == "text":
         return load_clip_text_encoder(source.encoder, device=device, stored_checksum=source.weights_sha256)
     if not source.recogniser:
-        return load_clip_encoder(source.encoder, features, device=device, fps=source.fps)
+        return load_clip_encoder(source.encoder, features, device=device, fps=source.fps, options=source.options)
     recogniser = load_recogniser(source.recogniser, features, device=device, language=source.language)
     if source.recogniser_sha256 == recogniser.former_checksum:
         logger.warning(
@@ -155,10 +170,36 @@ def _require(features: FeatureSpec, modality: StoredModality, name: str, flags: 
         )
 
 
-def _prepare_frames(encoder: ImageEncoder, features: FeatureSpec, fps: float, clip: StoredClip) -> Tensor | None:
-    """Return the input of an encoder for the frames of a clip; None if it has none."""
-    frames = frames_of(clip, rgb=features.rgb, fps=fps)
-    return None if frames is None else encoder.prepare(frames)
+def _prepare_frames(
+    encoder: ImageEncoder, rgb: RgbSpec, choose: Callable[[int], Sequence[int]], clip: StoredClip
+) -> Tensor | None:
+    """Return the input of an encoder for the frames of a clip; None if it has none.
+
+    ``choose`` returns their positions for the number of stored frames.
+    """
+    if clip.rgb is None:
+        return None
+    frames = ImageReader(clip, "rgb", FeatureSpec(rgb=rgb))
+    chosen = np.stack([frames[at] for at in choose(len(frames))])
+    return encoder.prepare(torch.from_numpy(chosen).permute(0, 3, 1, 2))
+
+
+def _encode_spans(
+    embed: Callable[..., Iterator[np.ndarray | None]],
+    encoder: ImageEncoder,
+    rgb: RgbSpec,
+    choose: Callable[[int], Sequence[int]],
+    clip: StoredClip,
+    spans: Sequence[range],
+) -> list[np.ndarray | None]:
+    """Return the features of every span; None for an empty one. A frame of several spans is encoded once."""
+    chosen = [[span[at] for at in choose(len(span))] for span in spans]
+    needed = sorted({at for positions in chosen for at in positions})
+    if not needed:
+        return [None] * len(spans)
+    (features,) = embed([clip], prepare=partial(_prepare_frames, encoder, rgb, lambda _: needed))
+    assert features is not None, "the clip has frames"
+    return [features[np.searchsorted(needed, positions)] if positions else None for positions in chosen]
 
 
 def _encode_audio(encoder: AudioEncoder, clips: Iterable[StoredClip], *, fps: float) -> Iterator[np.ndarray | None]:
@@ -166,24 +207,21 @@ def _encode_audio(encoder: AudioEncoder, clips: Iterable[StoredClip], *, fps: fl
         yield None if clip.waveform is None else encoder.encode(from_flac(memoryview(clip.waveform)), fps=fps)
 
 
-def chosen_frames(stored: int, *, stored_fps: float, fps: float) -> list[int]:
+def chosen_frames(stored: int, *, stored_fps: float, fps: float, at_most: int | None = None) -> list[int]:
     """Return the stored frames that are on screen at 0, 1 / fps, 2 / fps ... seconds.
+
+    If these are too many, they are divided into ``at_most`` equal parts, of which the middle frames are returned.
 
     >>> chosen_frames(30, stored_fps=15.0, fps=2.0), chosen_frames(4, stored_fps=4.0, fps=15.0)
     ([0, 7, 15, 22], [0, 1, 2, 3])
+    >>> chosen_frames(9, stored_fps=2.0, fps=2.0, at_most=3)
+    [1, 4, 7]
     """
     step = max(1.0, stored_fps / fps)
     # The small number is more than the rounding of the product.
-    return [int(i * step + 1e-6) for i in range(stored) if i * step + 1e-6 < stored]
-
-
-def frames_of(clip: StoredClip, *, rgb: RgbSpec, fps: float) -> Tensor | None:
-    """Return the chosen frames of a clip: uint8 (frame, 3, height, width); None if it has no video."""
-    if clip.rgb is None:
-        return None
-    chosen = chosen_frames(len(clip.rgb), stored_fps=rgb.fps, fps=fps)
-    frames = ImageReader(clip, "rgb", FeatureSpec(rgb=rgb))
-    return torch.from_numpy(np.stack([frames[at] for at in chosen])).permute(0, 3, 1, 2)
+    chosen = [int(i * step + 1e-6) for i in range(stored) if i * step + 1e-6 < stored]
+    count = min(len(chosen), at_most or len(chosen))
+    return [chosen[(2 * i + 1) * len(chosen) // (2 * count)] for i in range(count)]
 
 
 def embed_clips(

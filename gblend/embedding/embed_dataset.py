@@ -11,7 +11,8 @@ from typing import Any, Literal
 import numpy as np
 
 from gblend.data.clip_texts import TEXTS_KEY, ClipTexts, checksum_of_texts
-from gblend.data.embedding_source import UNKNOWN, EmbeddingSource
+from gblend.data.embedding_options import DEFAULT_OPTIONS, EmbeddingOptions
+from gblend.data.embedding_source import UNKNOWN, EmbeddingSource, modality_read_by
 from gblend.data.shard_reader import ClipReader
 from gblend.data.stored_clip import StoredClip
 from gblend.durations import Step
@@ -42,6 +43,8 @@ class EmbedConfig:
     """Column of text to encode, instead of video or audio."""
     fps: float = 2.0
     """Feature vectors per second. Text has one vector."""
+    options: EmbeddingOptions = DEFAULT_OPTIONS
+    """Layers, pooling and what else changes the features."""
     batch_size: int = 32
     """Frames or texts per batch."""
     device: str = "cpu"
@@ -57,6 +60,8 @@ class EmbedConfig:
         require(self.fps > 0, "fps", "positive", self.fps)
         require(self.batch_size >= 1, "batch_size", "at least 1", self.batch_size)
         require(self.threads >= 1, "threads", "at least 1", self.threads)
+        if self.text:
+            self.options.require_only((), encoder="an encoder of text")
 
 
 class ShardEmbedder:
@@ -75,6 +80,7 @@ class ShardEmbedder:
             self.info.features,
             device=config.device,
             fps=config.fps,
+            options=config.options,
             batch_size=config.batch_size,
             threads=config.threads,
         )
@@ -94,7 +100,16 @@ class ShardEmbedder:
             )
         fps = 0.0 if config.text else config.fps
         speech = {} if self._texts is None or self._texts.speech is None else asdict(self._texts.speech)
-        return EmbeddingSource(encoder=config.encoder, weights_sha256=weights, fps=fps, column=config.text, **speech)
+        reads = self._encoder.reads
+        return EmbeddingSource(
+            encoder=config.encoder,
+            weights_sha256=weights,
+            fps=fps,
+            column=config.text,
+            modality=None if reads == "text" or reads == modality_read_by(config.encoder) else reads,
+            options=config.options,
+            **speech,
+        )
 
     def is_done(self, shard: str, done: ShardDone) -> bool:
         """Whether a shard has these features, of the text that its clips have today."""
@@ -187,7 +202,7 @@ def embed_dataset(config: EmbedConfig, *, step: Step, embed_shards: EmbedShards 
 def _source(done: ShardDone, name: str) -> EmbeddingSource | None:
     """Return how the features of a shard were made; None if it has none."""
     source = done.specs.get(name, {}).get("source") if feature_file(name) in done.sizes else None
-    return None if source is None else EmbeddingSource(**source)
+    return None if source is None else EmbeddingSource.from_json(source)
 
 
 def _is_same(source: EmbeddingSource, other: EmbeddingSource) -> bool:

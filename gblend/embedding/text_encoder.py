@@ -25,7 +25,7 @@ from gblend.config.custom_code import import_callable
 from gblend.embedding.sentence_model import SentenceModel, UnsupportedModuleError, load_sentence_model, pooling_of
 from gblend.errors import InputError
 from gblend.networks.backbones.backbone import checksum_of, clear_unused, no_weights, one_line, used_by
-from gblend.networks.backbones.from_transformers import import_transformers, load_model
+from gblend.networks.backbones.from_transformers import import_transformers, load_model, quiet_transformers
 
 logger = logging.getLogger(__name__)
 
@@ -85,6 +85,7 @@ def load_text_encoder(name: str, *, device: torch.device, stored_checksum: str =
     return TextEncoder(name=name, network=network, checksum=checksum_of(network, name))
 
 
+@quiet_transformers()
 def _load_transformers(name: str, model: str, device: torch.device, stored_checksum: str) -> TextEncoder:
     transformers = import_transformers()
     try:

@@ -20,7 +20,7 @@ from torch import Tensor
 from gblend.embedding.transcript import Audio, Phrase, WindowTranscript
 from gblend.errors import InputError
 from gblend.networks.backbones.backbone import checksum_of, no_weights
-from gblend.networks.backbones.from_transformers import import_transformers, load_model
+from gblend.networks.backbones.from_transformers import import_transformers, load_model, quiet_transformers
 
 logger = logging.getLogger(__name__)
 
@@ -57,6 +57,7 @@ class Decoded:
 class Whisper:
     """A loaded Whisper. ``name`` is ``transformers:NAME``; an empty ``language`` is detected in each window."""
 
+    @quiet_transformers()
     def __init__(self, name: str, *, device: torch.device, language: str) -> None:
         transformers, repository = import_transformers(), name.partition(":")[2]
         try:
@@ -85,6 +86,7 @@ class Whisper:
                 "model, such as openai/whisper-small"
             )
 
+    @quiet_transformers()
     def __call__(self, windows: Sequence[Audio]) -> list[WindowTranscript]:
         """Return the transcripts of windows of up to ``window_s``."""
         states, no_speech = self._encode(windows)

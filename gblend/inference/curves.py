@@ -148,8 +148,13 @@ def window_s(trained: TrainedNetwork) -> float:
     if {"logmel", "waveform"} & set(trained.model.modalities):
         # The network's frames are in the middle of the window, and its audio may last longer than they do.
         lengths_s.append(2 * audio_length_s(config, features) - lengths_s[0])
+    has_options = any(source.options.to_json() for source in inputs.encoders.values())
+    if has_options and set(trained.model.modalities) <= set(inputs.encoders):
+        # At a low frame rate, frames that this network never reads would outlast its clips. Runs without options,
+        # which earlier releases wrote too, keep the window that their thresholds were chosen for.
+        lengths_s.clear()
     for name in trained.model.modalities:
-        if name in inputs.encoders and inputs.encoders[name].extracts_from:
+        if name in inputs.encoders and (inputs.encoders[name].extracts_from or inputs.encoders[name].options.frames):
             lengths_s.append(inputs.clip_s)
         elif name in inputs.encoders:
             lengths_s.append(inputs.columns[name].shape[0] / min(inputs.encoders[name].fps, features.rgb.fps))

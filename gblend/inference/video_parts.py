@@ -237,6 +237,11 @@ def cut_windows(
             vectors = [
                 encoder.extract(replace(part, **{encoder.reads: images[span]})) if span else None for span in spans
             ]
+        elif encoder.encode_spans is not None and trained.inputs.encoders[name].options.frames:
+            stored, fps = range(len(clip.rgb or ())), features.rgb.fps
+            vectors = encoder.encode_spans(
+                clip, [stored[first_frame(s, fps) :][: count_frames(length_s, fps)] for s in starts_s]
+            )
         else:
             (whole,) = encoder.encode([clip])
             fps = min(trained.inputs.encoders[name].fps, features.rgb.fps)

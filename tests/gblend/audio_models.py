@@ -37,10 +37,10 @@ def write_wav2vec2(folder: Path, *, sampling_rate: int = 16_000, do_normalize: b
     return folder
 
 
-def write_whisper(folder: Path, *, seconds: int = 1) -> Path:
+def write_whisper(folder: Path, *, seconds: int = 1, depth: int = 1) -> Path:
     """Write a Whisper that reads this time instead of 30 s."""
     torch.manual_seed(0)
-    layers = {"encoder_layers": 1, "decoder_layers": 1, "encoder_attention_heads": 2, "decoder_attention_heads": 2}
+    layers = {"encoder_layers": depth, "decoder_layers": 1, "encoder_attention_heads": 2, "decoder_attention_heads": 2}
     widths = {"d_model": 16, "encoder_ffn_dim": 16, "decoder_ffn_dim": 16}
     tokens = {"vocab_size": 9, "pad_token_id": 0, "bos_token_id": 1, "eos_token_id": 2, "decoder_start_token_id": 1}
     WhisperModel(WhisperConfig(**layers, **widths, **tokens, max_source_positions=50 * seconds)).save_pretrained(folder)

@@ -84,6 +84,14 @@ def write_image_models(root: Path) -> dict[str, Path]:
     return {path.name: path for path in root.iterdir()}
 
 
+def write_dinov2(folder: Path) -> Path:
+    """Write a DINOv2 of three layers, which has no classifier."""
+    torch.manual_seed(0)
+    transformers.Dinov2Model(transformers.Dinov2Config(**{**SMALL, "num_hidden_layers": 3})).save_pretrained(folder)
+    transformers.BitImageProcessor(**CROP).save_pretrained(folder)
+    return folder
+
+
 def encoder_of(path: str, modality: str = "rgb", **settings) -> PretrainedEncoder:
     config = EncodersConfig(**{modality: path}, **settings)
     return make_pretrained_encoder(modality, config, in_channels=3 if modality == "rgb" else 2)

@@ -18,6 +18,7 @@ from gblend.networks.backbones.from_transformers import (
     config_to_json,
     import_transformers,
     load_model,
+    quiet_transformers,
 )
 
 Waveforms = Float32[Tensor, "clip sample"]
@@ -68,6 +69,7 @@ def encode_audio(network: Any, extractor: Any, audio: Any) -> Float32[Tensor, "s
         ) from error
 
 
+@quiet_transformers()
 def load_audio_backbone(name: str, *, architecture: Mapping[str, Any] | None = None) -> Backbone:
     """Load an audio encoder, ``transformers:NAME`` or ``transformers:FOLDER``.
 
@@ -100,6 +102,7 @@ def load_audio_backbone(name: str, *, architecture: Mapping[str, Any] | None = N
     )
 
 
+@quiet_transformers()
 def load_audio_model(name: str, **settings: Any) -> tuple[Any, Any]:
     """Load the part of a model that reads audio, with its weights, and its feature extractor.
 
@@ -111,7 +114,7 @@ def load_audio_model(name: str, **settings: Any) -> tuple[Any, Any]:
         network, missing = load_model(model, lambda config: transformers.AutoModel, **settings)
     except Exception as error:
         raise InputError(no_weights(name, error)) from error
-    no_audio = f"{name} does not encode audio; for images, name an encoder of timm"
+    no_audio = f"{name} does not encode audio; choose another encoder"
     try:
         extractor = transformers.AutoFeatureExtractor.from_pretrained(model, trust_remote_code=False)
     except (ValueError, OSError) as error:
@@ -146,13 +149,32 @@ def standardise(waveforms: Waveforms, extractor: Any) -> Waveforms:
 def whisper_log_mel(waveforms: Waveforms, extractor: Any) -> Float32[Tensor, "clip mel time"]:
     """Return the log-mel that Whisper reads. Silence fills the audio up to 30 seconds."""
     _require_at_most(extractor.n_samples, waveforms, extractor)
-    padded = F.pad(waveforms, (0, extractor.n_samples - waveforms.shape[1]))
+    return _log_mel(F.pad(waveforms, (0, extractor.n_samples - waveforms.shape[1])), extractor)
+
+
+def _log_mel(waveforms: Waveforms, extractor: Any) -> Float32[Tensor, "clip mel time"]:
     window = torch.hann_window(extractor.n_fft, device=waveforms.device)
-    spectra = torch.stft(padded, extractor.n_fft, extractor.hop_length, window=window, return_complex=True)
+    spectra = torch.stft(waveforms, extractor.n_fft, extractor.hop_length, window=window, return_complex=True)
     filters = torch.from_numpy(extractor.mel_filters).float().to(waveforms.device, non_blocking=True)
     log_mel = (filters.T @ spectra[..., :-1].abs().square()).clamp(min=1e-10).log10()
     floor = log_mel.amax(dim=(1, 2), keepdim=True) - 8.0
     return (torch.maximum(log_mel, floor) + 4.0) / 4.0
+
+
+def encode_unpadded(network: Any, extractor: Any, audio: Tensor) -> Float32[Tensor, "step channel"]:
+    """Return the features by Whisper's encoder of up to 30 s of audio, without the silence that would fill it up.
+
+    The library refuses shorter input, so this calls the layers itself. The audio is padded to whole seconds, because
+    oneDNN makes new kernels for every new length.
+    """
+    padded = F.pad(audio, (0, -len(audio) % extractor.sampling_rate))
+    with torch.autocast(audio.device.type, enabled=False):
+        log_mel = _log_mel(padded[None], extractor)
+    states = F.gelu(network.conv2(F.gelu(network.conv1(log_mel)))).transpose(1, 2)
+    states = (states + network.embed_positions.weight[: states.shape[1]]).contiguous()
+    for layer in network.layers:
+        states = layer(states, None)
+    return network.layer_norm(states)[0]
 
 
 def ast_log_mel(waveforms: Waveforms, extractor: Any) -> Float32[Tensor, "clip time mel"]:

@@ -117,7 +117,7 @@ def require_size(
     if problem := problem_with(size_px):
         near = [side for side in (size_px // 32 * 32, size_px // 32 * 32 + 32) if side and not problem_with(side)]
         hint = f"choose {' or '.join(map(str, near))}" if near else "leave it out"
-        raise InputError(f"{name} cannot read images of model.encoders.size_px {size_px} ({problem}); {hint}")
+        raise InputError(f"{name} cannot read images of size_px {size_px} ({problem}); {hint}")
 
 
 def used_by(features: Tensor, network: nn.Module) -> set[str]:

@@ -66,6 +66,21 @@ def blocks_of(network: nn.Module) -> list[list[str]]:
     """
     if hasattr(network, "group_matcher"):
         return _blocks_of_timm(network)
+    starts = tuple(f"{name}." for name in repeated_blocks(network))
+    blocks: list[list[str]] = []
+    current = ""
+    for name, _ in network.named_parameters():
+        start = next((start for start in starts if name.startswith(start)), current)
+        if start != current:
+            blocks.append([])
+            current = start
+        if blocks:
+            blocks[-1].append(name)
+    return blocks
+
+
+def repeated_blocks(network: nn.Module) -> dict[str, nn.Module]:
+    """Return the blocks of a network by name, in order of depth."""
     # A block is a member of a list, or repeated at the top level, and of the class that has most parameters.
     repeated = Counter(type(child) for child in network.children())
     members = {
@@ -79,18 +94,8 @@ def blocks_of(network: nn.Module) -> list[list[str]]:
     sizes: Counter[type] = Counter()
     for member in members.values():
         sizes[type(member)] += sum(parameter.numel() for parameter in member.parameters())
-    kind = max(sizes, key=sizes.__getitem__)
-    starts = tuple(f"{name}." for name, member in members.items() if type(member) is kind)
-    blocks: list[list[str]] = []
-    current = ""
-    for name, _ in network.named_parameters():
-        start = next((start for start in starts if name.startswith(start)), current)
-        if start != current:
-            blocks.append([])
-            current = start
-        if blocks:
-            blocks[-1].append(name)
-    return blocks
+    kind = max(sizes, key=sizes.__getitem__, default=None)
+    return {name: member for name, member in members.items() if type(member) is kind}
 
 
 def _blocks_of_timm(network: Any) -> list[list[str]]:

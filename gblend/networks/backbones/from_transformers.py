@@ -6,9 +6,11 @@ and the image tower of CLIP do.
 """
 
 import json
-from collections.abc import Callable, Collection, Mapping
+import logging
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import contextmanager
 from copy import deepcopy
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from functools import partial
 from importlib import import_module
 from typing import Any
@@ -18,12 +20,14 @@ import torch
 from torch import Tensor, nn
 
 from gblend.errors import InputError
+from gblend.global_state import log_levels
 from gblend.networks.backbones.backbone import (
     Backbone,
     ImageFormat,
     clear_unused,
     no_weights,
     one_line,
+    require_size,
     used_by,
 )
 
@@ -52,15 +56,40 @@ class Features(nn.Module):
 
 
 def import_transformers() -> Any:
-    """Return the package transformers, which then prints errors only."""
+    """Return the package transformers."""
     try:
         # Type checkers would take 20 s to read this package after a plain import.
         transformers: Any = import_module("transformers")
     except ImportError as error:
         raise InputError("encoders of transformers need this package: pip install 'gblend[backbones]'") from error
-    transformers.logging.set_verbosity_error()
-    transformers.logging.disable_progress_bar()
     return transformers
+
+
+@contextmanager
+def quiet_transformers() -> Iterator[None]:
+    """Let transformers print errors only, during a ``with`` block or in a decorated function."""
+    settings, hub = import_transformers().logging, import_module("huggingface_hub.utils")
+    had_bars, hub_had_bars = settings.is_progress_bar_enabled(), not hub.are_progress_bars_disabled()
+    settings.disable_progress_bar()  # And those of the hub.
+    try:
+        with log_levels({"transformers": logging.ERROR}):
+            yield
+    finally:
+        if had_bars:
+            settings.enable_progress_bar()
+        if hub_had_bars != had_bars:
+            (hub.enable_progress_bars if hub_had_bars else hub.disable_progress_bars)()
+
+
+@quiet_transformers()
+def reads_images(model: str) -> bool:
+    """Whether a model, given by name or folder, reads images or videos, and no audio."""
+    transformers = import_transformers()
+    try:
+        kind = type(transformers.AutoConfig.from_pretrained(model, trust_remote_code=False))
+    except Exception as error:
+        raise InputError(no_weights(f"transformers:{model}", error)) from error
+    return kind in transformers.IMAGE_PROCESSOR_MAPPING and kind not in transformers.FEATURE_EXTRACTOR_MAPPING
 
 
 def load_model(name: str, class_for: Callable[[Any], Any], **settings: Any) -> tuple[Any, Collection[str]]:
@@ -91,20 +120,15 @@ def config_from_json(values: Mapping[str, Any]) -> Any:
     )
 
 
+@quiet_transformers()
 def load_transformers(
     model: str, *, architecture: Mapping[str, Any] | None = None, size_px: int | None = None
 ) -> Backbone:
     """Load a network by its name or from a folder. See `gblend.networks.backbones.encoder.load_backbone`.
 
-    ``size_px`` must be None, because most of these networks take one size.
+    Most of these networks take one size of images. DINOv2 and convolutional ones take others.
     """
-    import_transformers()  # So that its absence is not taken for that of the weights.
     class_for = partial(_class_for, model=model)
-    if size_px is not None:
-        raise InputError(
-            f"model.encoders.size_px is for networks of timm and torchvision, and transformers:{model} has a size of "
-            "its own; leave it out"
-        )
     missing: Collection[str] = ()
     if architecture is not None:
         config = config_from_json(architecture["config"])
@@ -134,10 +158,12 @@ def load_transformers(
     features = _without_classifier(network, config)
     if missing:
         clear_unused(network, missing, used_by(output, copy), name=f"transformers:{model}")
+    if size_px is not None:
+        require_size(features, size_px, name=f"transformers:{model}", frames=features.frames)
     return Backbone(
         network=features,
         output_dim=output.shape[1],
-        format=image_format,
+        format=image_format if size_px is None else replace(image_format, height_px=size_px, width_px=size_px),
         frames=None if features.frames is None else range(features.frames, features.frames + 1),
         architecture={"config": config_to_json(config), "format": asdict(image_format)},
     )

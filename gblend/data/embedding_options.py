@@ -1,0 +1,68 @@
+"""Options of `gblend embed` that change the features. Their defaults are what earlier releases computed."""
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, fields
+from typing import Any, Literal, get_args
+
+from gblend.errors import InputError
+from gblend.schemas.checks import require, require_one_of, require_whole
+
+Precision = Literal["fp32", "auto"]
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class EmbeddingOptions:
+    """How an encoder is applied. `gblend.Dataset.embed` explains each option."""
+
+    layers: tuple[int, ...] = ()
+    frames: int | None = None
+    size_px: int | None = None
+    deviation: bool = False
+    padding: bool = True
+    precision: Precision = "fp32"
+
+    def __post_init__(self) -> None:
+        for layer in self.layers:
+            require_whole("layers", layer, minimum=1, maximum=1000)
+        is_ascending = list(self.layers) == sorted(set(self.layers))
+        require(is_ascending, "layers", "distinct and ascending", " ".join(map(str, self.layers)))
+        if self.frames is not None:
+            require_whole("frames", self.frames, minimum=1, maximum=100_000)
+        if self.size_px is not None:
+            require_whole("size_px", self.size_px, minimum=16, maximum=8192)
+        require_one_of("precision", self.precision, get_args(Precision))
+
+    @classmethod
+    def from_json(cls, values: Mapping[str, Any]) -> "EmbeddingOptions":
+        """Read what `to_json` returned."""
+        known: dict[str, Any] = {**values, "layers": tuple(values.get("layers", ()))}
+        return cls(**known)
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the options that differ from their defaults, as plain JSON values."""
+        changed = {each.name: value for each in fields(self) if (value := getattr(self, each.name)) != each.default}
+        return {name: list(value) if isinstance(value, tuple) else value for name, value in changed.items()}
+
+    def flags(self) -> list[str]:
+        """Return the same as words of a command.
+
+        >>> " ".join(EmbeddingOptions(layers=(2, 4), size_px=112, deviation=True, padding=False).flags())
+        '--layers 2 4 --size-px 112 --deviation --no-padding'
+        """
+        return [word for name, value in self.to_json().items() for word in _words(name, value)]
+
+    def require_only(self, allowed: Collection[str], *, encoder: str) -> None:
+        """Raise `InputError` if an option is set that an encoder does not have. ``encoder`` describes it."""
+        for name, value in self.to_json().items():
+            if name not in allowed:
+                raise InputError(f"{_words(name, value)[0]} is no option of {encoder}; leave it out")
+
+
+def _words(name: str, value: Any) -> list[str]:
+    flag = name.replace("_", "-")
+    if isinstance(value, bool):
+        return [f"--{flag}" if value else f"--no-{flag}"]
+    return [f"--{flag}", *map(str, value if isinstance(value, list) else [value])]
+
+
+DEFAULT_OPTIONS = EmbeddingOptions()
