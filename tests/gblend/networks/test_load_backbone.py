@@ -111,7 +111,7 @@ def test_images_with_borders_are_refused():
     ("name", "settings", "message"),
     [
         ("timm:test_vit", {"last_blocks": 9}, "last_blocks is 9, and .* has 6 blocks; choose fewer"),
-        ("transformers:vit", {"size_px": 64}, "size_px is for networks of timm and torchvision"),
+        ("transformers:vit", {"size_px": 64}, "cannot read images of size_px 64"),
         ("transformers:vjepa2", {}, r"has no weights for pooler\..*, which its features need; choose"),
         ("transformers:/no/such/folder", {}, "the weights of .* cannot be loaded .*Hugging Face cache"),
         ("transformers:mae", {}, r"\(vit_mae\) does not sum an image up in one vector .*; choose a model for class"),
