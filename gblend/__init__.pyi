@@ -1,4 +1,5 @@
 from . import recipes
+from .api.auto import AutoResult, auto
 from .api.comparison import Comparison, load_comparison
 from .api.dataset import Dataset
 from .api.manifest import Manifest
@@ -40,6 +41,7 @@ from .training.step_hooks import StepHook
 __version__: str
 
 __all__ = [
+    "AutoResult",
     "BlendConfig",
     "BlendModel",
     "BlendWeights",
@@ -79,6 +81,7 @@ __all__ = [
     "SuperEpoch",
     "TrainConfig",
     "TrialConfig",
+    "auto",
     "blend_weights",
     "blended_loss",
     "compare",

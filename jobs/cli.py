@@ -68,6 +68,7 @@ EventsFlag = Annotated[bool, tyro.conf.arg(name="events", aliases=("--over-time"
 """Flags of temporal event detection. Their former names work too, and stay the names of the arguments."""
 
 JOBS = {
+    "auto": "from labelled videos to the best model, in one command",
     "manifest": "list the clips of a dataset",
     "preprocess": "decode the clips into training data",
     "column": "add your own tensors to a dataset",

@@ -4,5 +4,5 @@
                                      --compare--> Comparison
                                      --tune-----> SearchResult
 
-Import these names from `gblend`.
+`auto` calls them in turn, with pre-trained encoders. Import these names from `gblend`.
 """

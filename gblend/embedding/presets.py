@@ -1,0 +1,65 @@
+"""The encoders that `gblend auto` uses, and the frames that they need. ``docs/encoders.md`` has the reasons."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from gblend.data.embedding_options import EmbeddingOptions
+from gblend.schemas.features import StoredModality
+
+FPS = 2.0
+"""Stored frames and feature vectors per second."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class PresetEncoder:
+    """An encoder with its options."""
+
+    encoder: str
+    reads: StoredModality
+    options: EmbeddingOptions
+
+    def to_json(self) -> dict[str, Any]:
+        """Return plain JSON values."""
+        return {"encoder": self.encoder, "reads": self.reads, "options": self.options.to_json()}
+
+    @classmethod
+    def from_json(cls, values: Mapping[str, Any]) -> "PresetEncoder":
+        """Read what `to_json` returned."""
+        options = EmbeddingOptions.from_json(values["options"])
+        return cls(encoder=values["encoder"], reads=values["reads"], options=options)
+
+
+Preset = Mapping[str, PresetEncoder]
+"""Encoders by the name of their modality."""
+
+FOR_CPU: Preset = {
+    "visual": PresetEncoder(
+        encoder="transformers:facebook/dinov2-small",
+        reads="rgb",
+        options=EmbeddingOptions(layers=(9, 12), frames=4, size_px=112, precision="auto"),
+    ),
+    "acoustic": PresetEncoder(
+        encoder="transformers:openai/whisper-tiny",
+        reads="waveform",
+        options=EmbeddingOptions(layers=(2,), deviation=True, padding=False, precision="auto"),
+    ),
+}
+
+FOR_GPU: Preset = {
+    "visual": PresetEncoder(
+        encoder="transformers:facebook/dinov2-base",
+        reads="rgb",
+        options=EmbeddingOptions(layers=(9, 12), frames=16, size_px=224, precision="auto"),
+    ),
+    "acoustic": PresetEncoder(
+        encoder="transformers:openai/whisper-small",
+        reads="waveform",
+        options=EmbeddingOptions(layers=(6,), deviation=True, padding=False, precision="auto"),
+    ),
+    "sounds": PresetEncoder(
+        encoder="transformers:MIT/ast-finetuned-audioset-10-10-0.4593",
+        reads="waveform",
+        options=EmbeddingOptions(precision="auto"),
+    ),
+}
