@@ -55,7 +55,7 @@ class ManifestReport:
     similar: dict[str, str]
     """Missing files -> existing files that are probably meant, with another letter case, extension or folder."""
     duplicates: tuple[str, ...]
-    """Clip ids of the rows that were left out because they repeat an earlier row exactly."""
+    """Clip ids of the rows that were left out because they repeat an earlier row, or an earlier event."""
     ignored: tuple[str, ...]
     """Media files below the video root that no row names, sorted."""
     other_files: dict[str, int]
@@ -215,7 +215,7 @@ def build_manifest(
     """
     paths = to_paths(files)
     table = annotations.table
-    total = table.num_rows + len(annotations.bad)
+    total = table.num_rows + len(annotations.bad) + len(annotations.duplicates)
     matches = match_files(annotations, paths)
     release_memory()
     exists = matches.position >= 0
@@ -265,7 +265,7 @@ def build_manifest(
         missing_clips=int(np.count_nonzero(unique & ~exists)),
         missing=missing,
         similar={} if has_stems else similar_files(missing, paths),
-        duplicates=tuple(duplicates),
+        duplicates=(*annotations.duplicates, *duplicates),
         ignored=_sorted_names(paths.filter(pa.array(unused))),
         other_files=count_other_files(paths.filter(pa.array(~used & ~unused))),
         bad=(*annotations.bad, *conflicts.values()),

@@ -96,6 +96,7 @@ def evaluate_events(
     left_out = [replace(event, file=wanted[event.file]) for event in found.unclear if event.file in wanted]
     notes = [
         *found.notes,
+        *source_videos.missing_notes(found.events),
         *counted(len(late), "events begin after the end of their video, and are left out"),
         *counted(len(found.bad), f"events cannot be used, and are left out: {shorten([*map(str, found.bad)])}"),
     ]

@@ -32,6 +32,9 @@ WHOLE_NUMBER = r"(-?\d+)([.,]0+)?"
 NO_VALUE = r"(?i:nan|nat)|<NA>|#(N/A|NAME\?|REF!|VALUE!|DIV/0!|NULL!|NUM!)"
 """Matches what pandas and spreadsheets write where a value is missing or wrong. ``none`` may be a class."""
 
+JOINED = r",(?=\S)(?!\d{3}\b)|;|^\d+([ #]\d+)+$|\w\w ?# ?[^\W\d]"
+"""Matches several labels in one name. ``C#``, ``F#m`` and ``take #2`` are none."""
+
 MAYBE_NO_VALUE = frozenset({"None", "null", "NULL", "NA", "N/A", "n/a", "?"})
 """Class names that may stand for a missing label."""
 
@@ -130,10 +133,10 @@ def _joined_names(names: Sequence[str]) -> list[str]:
     (['Drum, Music', 'Guitar, Music'], [])
     """
     classes = frozenset(names)
-    joined = {name for name in names if re.search(r",(?=\S)(?!\d{3}\b)|;|^\d+( \d+)+$", html.unescape(name))}
+    joined = {name for name in names if re.search(JOINED, html.unescape(name))}
     for words in (r" and ", r" "):  # A line break in a cell has become a space.
         joined |= {name for name in names if len(parts := re.split(words, name)) > 1 and classes.issuperset(parts)}
-    for sign in ",;/+&|":
+    for sign in ",;/+&|#":
         parts = {name: {part.strip() for part in name.split(sign)} - {""} for name in names if sign in name}
         parts = {name: each for name, each in parts.items() if len(each) > 1}
         joined |= {name for name, each in parts.items() if each <= classes}

@@ -13,7 +13,7 @@ import difflib
 import re
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 import pyarrow as pa
 
@@ -21,7 +21,7 @@ from gblend.errors import InputError
 from gblend.pipelines.annotations.columns import is_list
 from gblend.pipelines.annotations.table import OWN_PREFIX
 from gblend.pipelines.annotations.text_files import plain_name, shorten
-from gblend.pipelines.annotations.times import UNREAD_TIMES, find_times, time_meaning
+from gblend.pipelines.annotations.times import PAIRS, UNREAD_TIMES, find_times, time_meaning
 from gblend.schemas.tables import annotations_schema
 from gblend.schemas.task import LABEL_PREFIX
 
@@ -38,10 +38,25 @@ COMMON_NAMES = {
 """Column -> its names without punctuation, the preferred one first."""
 
 EVENT_NAMES = {
-    "path": "video filmname mediafile mediafilename recording recordingname soundfile videoid youtubeid segmentid ytid",
-    "label": "eventlabel event eventname eventtype behavior behaviour activity action audio annotation text",
+    "path": "video filmname mediafile mediafilename recording recordingname soundfile videoid youtubeid segmentid ytid "
+    "beginpath beginfile",
+    "label": "eventlabel event eventname eventtype behavior behaviour activity action audio annotation text species",
 }
 """Further names in tables of events, which count if the common ones are missing."""
+
+KNOWN_NAMES = frozenset(" ".join([*COMMON_NAMES.values(), *EVENT_NAMES.values(), *map(" ".join, PAIRS)]).split())
+
+EVENT_DETAILS = {
+    "present": "present presence ispresent",
+    "annotator": "annotator annotatorid rater raterid coder coderid observer labeler labeller worker workerid",
+    "observation": "observationid",
+    "total": "totallength mediadurations mediaduration",
+    "offset": "fileoffsets fileoffset",
+}
+"""Columns that change what a row of events means -> their names."""
+
+AUDIO_NAMES = "audio audiopath audiofile audiofilename audiouri soundfile wav wavfile wavpath"
+"""Names of a column with the audio file of each video."""
 
 MISSING_COLUMN = {
     "path": "add one with the path of each file below the video root",
@@ -65,6 +80,9 @@ ANSWERS = (
 
 STEP_NAMES = ("time", "times", "timems", "timestamp", "timestep", "step", "frame", "frameindex", "frameidx", "t")
 """Plain names of columns that say the order of a clip's steps. A column for a start does it too."""
+
+MOMENTS = r"time(stamp|code)?s?"
+"""Matches plain names of a column with one time for each row."""
 
 NUMBERED = r"(.*?)[\W_]*(\d+)\W*"
 """Matches the name of a column that holds one number of a vector."""
@@ -90,6 +108,15 @@ class Columns:
     """Names of the cells to keep: as in ``names``, with `OWN_PREFIX` for columns that are not read."""
     events: bool = False
     """Whether the rows are events: they may have no split, and name videos as an annotation tool does."""
+    details: dict[str, str] = field(default_factory=dict)
+    """Key of `EVENT_DETAILS`, or ``audio`` -> the name that the table has for this column."""
+    is_one_recording: bool = False
+    """Whether the rows name the file in which each event begins, as Raven does for files that it plays as one."""
+
+
+def is_column_name(name: str) -> bool:
+    """Whether a plain name is one that gblend knows, and so a sign of a header."""
+    return name in KNOWN_NAMES or name.startswith("label") or (len(name) < 40 and time_meaning(name)[0] is not None)
 
 
 def find_columns(
@@ -123,7 +150,13 @@ def find_columns(
         if default_task in tasks.values():
             raise InputError(f"{what} has both 'label' and 'label.{default_task}'; keep one")
         tasks["label"] = default_task
-    for column, needed in (("path", "path" in names), ("split", events or "split" in names), ("label", tasks)):
+    if events and not units_s and (moments := [name for name in header if re.fullmatch(MOMENTS, plain_name(name))]):
+        raise InputError(
+            f"{what} has moments in {moments[0]!r}, and events need the columns 'start' and 'end'; from BORIS, export "
+            "aggregated events"
+        )
+    has_path = "path" in names or (events and "start" in units_s)  # Events may be those of one video.
+    for column, needed in (("path", has_path), ("split", events or "split" in names), ("label", tasks)):
         if not needed:
             or_task = " or 'label.TASK'" if column == "label" else ""
             hint = (
@@ -143,13 +176,25 @@ def find_columns(
             raise InputError(f"{what} has no column {column!r}{or_task}; its header is: {header_text}; {hint}")
     taken = {"", *annotations_schema(()).names}
     own = ["" if given in taken or given.startswith(LABEL_PREFIX) else OWN_PREFIX + given for given in header]
+    unread = {
+        plain_name(given): given for given, name, kept in zip(header, names, own, strict=True) if kept and not name
+    }
+    details = {
+        detail: unread[name]
+        for detail, known in (EVENT_DETAILS if events else {"audio": AUDIO_NAMES}).items()
+        for name in reversed(known.split())
+        if name in unread
+    }
+    described = ["" if given in details.values() else given for given in header]
     return Columns(
         names=tuple(names),
         tasks=tasks,
         units_s=units_s,
-        notes=tuple(_notes(header, names, units_s)),
+        notes=tuple(_notes(described, names, units_s)),
         kept=tuple(name or other for name, other in zip(names, own, strict=True)),
         events=events,
+        details=details,
+        is_one_recording="path" in names and plain[names.index("path")].startswith("begin"),
     )
 
 

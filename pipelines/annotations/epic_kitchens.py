@@ -22,10 +22,9 @@ from gblend.pipelines.annotations.text_files import (
     BadRow,
     Text,
     counted,
-    csv_rows,
     our_names,
     plain_name,
-    read_header,
+    table_rows,
     to_columns,
     whole_number,
 )
@@ -159,8 +158,7 @@ def parse(
 
 
 def _read_file(text: Text, *, what: str, source: int, bad: list[BadRow], editions: dict[str, Edition]) -> pa.Table:
-    rows = csv_rows(text, what=what)
-    header = read_header(rows)
+    header, rows, _ = table_rows(text, what=what, is_name=set(map(plain_name, REQUIRED_COLUMNS)).__contains__)
     plain = set(map(plain_name, header))
     edition: Edition | None = next((each for each, name in ROW_ID.items() if plain_name(name) in plain), None)
     if edition is None:

@@ -78,6 +78,8 @@ class Annotations:
     notes: tuple[str, ...] = ()
     left_out: tuple[str, ...] = ()
     """Names of clips that are left out on purpose, as the notes say. The report does not list their files."""
+    duplicates: tuple[str, ...] = ()
+    """Rows that the reader has left out because they repeat an earlier one."""
 
 
 def draw_validation(

@@ -15,16 +15,15 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from gblend.errors import InputError
-from gblend.pipelines.annotations.column_names import Columns
+from gblend.pipelines.annotations.column_names import Columns, is_column_name
 from gblend.pipelines.annotations.columns import is_list, pc
 from gblend.pipelines.annotations.labels import LABEL_SEPARATOR, NO_CLASS, join_labels
 from gblend.pipelines.annotations.table import OWN_PREFIX
 from gblend.pipelines.annotations.text_files import (
     BadRow,
     Text,
-    csv_rows,
     open_texts,
-    read_header,
+    table_rows,
     text_lines,
     to_columns,
 )
@@ -114,12 +113,12 @@ def _open_arrow(file: Any, *, has_index: bool) -> TableFile:
 
 
 def _open_text(text: Any, *, what: str) -> TableFile:
-    header = read_header(csv_rows(text, what=what))
+    header, _, _ = table_rows(text, what=what, is_name=is_column_name)
 
     def read(columns: Sequence[str]) -> Iterator[pa.Table]:
         text.seek(0)
-        rows = csv_rows(text, what=what)
-        names = [name if name in columns else "" for name in read_header(rows)]
+        _, rows, _ = table_rows(text, what=what, is_name=is_column_name)
+        names = [name if name in columns else "" for name in header]
         # Rows of another width are bad rows, which the report on the manifest lists.
         while batch := list(islice(rows, 1 << 10)):
             yield to_columns(batch, names, what=what, source=0, bad=[]).select(list(columns))

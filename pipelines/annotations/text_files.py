@@ -12,7 +12,7 @@ import codecs
 import csv
 import io
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from itertools import chain, islice
@@ -56,8 +56,13 @@ NOT_TEXT = (
 SEPARATORS = ",;\t|"
 """What may separate the cells of a row. Spreadsheets write semicolons where the comma is the decimal sign."""
 
+SEPARATOR_LINE = r'"?sep=."?\s*'
+
 SEPARATOR_LINES = 100
 """Number of lines in which a separator is looked for."""
+
+TITLE_LINES = 30
+"""Number of lines in which a header is looked for."""
 
 BATCH_ROWS = 1 << 10
 """Rows that are converted at a time. The batch is small, so that its cells are freed before Python's garbage collector
@@ -142,20 +147,22 @@ class BadRow:
         return f"{self.source}{f', line {self.line}' if self.line else ''}: {self.reason}"
 
 
-def csv_rows(text: Text, *, what: str, widths: Sequence[int] = ()) -> Iterator[tuple[int, list[str]]]:
+def csv_rows(text: Text, *, what: str, widths: Sequence[int] = (), skip: int = 0) -> Iterator[tuple[int, list[str]]]:
     """Yield line number and cells of every CSV row that is not blank. Spaces after a separator are skipped.
 
-    Rows are cut to one of the expected ``widths``, the largest first, if only empty cells follow.
+    Rows are cut to one of the expected ``widths``, the largest first, if only empty cells follow. The first ``skip``
+    lines are not read.
     """
-    source, start, separator = lines(text, what=what), [], None
+    source, start, separator = islice(lines(text, what=what), skip, None), [], None
     for line in islice(source, SEPARATOR_LINES):
         start.append(line)
         separator = None if line.startswith("#") else find_separator(line)
         if separator:
             break
     # Excel can write the separator into a line of its own, above the header.
-    skipped = 1 if start and re.fullmatch(r'"?sep=."?\s*', start[0]) else 0
+    skipped = 1 if start and re.fullmatch(SEPARATOR_LINE, start[0]) else 0
     reader = csv.reader(chain(start[skipped:], source), delimiter=separator or ",", skipinitialspace=True, strict=True)
+    skipped += skip
     try:
         for row in reader:
             if any(map(str.strip, row)):
@@ -187,6 +194,35 @@ def read_header(rows: Iterator[tuple[int, list[str]]]) -> list[str]:
     """Take the first of the CSV rows as column names. The result is empty if there are no rows."""
     _, header = next(rows, (0, []))
     return [cell.strip() for cell in header]
+
+
+def table_rows(
+    text: Text, *, what: str, is_name: Callable[[str], bool]
+) -> tuple[list[str], Iterator[tuple[int, list[str]]], int]:
+    r"""Return the header of a table, its rows, and the number of lines above the header: titles and comments.
+
+    The header is the line with most names of columns, which ``is_name`` tells by their `plain_name`. If no line has
+    two, it is the first one.
+
+    >>> text = 'Birds, "May\n\nid;label\n1;a\n'
+    >>> header, rows, skipped = table_rows(text, what="x.csv", is_name=lambda name: name in ("id", "label"))
+    >>> header, list(rows), skipped
+    (['id', 'label'], [(4, ['1', 'a'])], 2)
+    """
+    start = list(islice(lines(text, what=what), TITLE_LINES))
+    if not isinstance(text, str):
+        text.seek(0)
+
+    def rank(at: int) -> tuple[int, bool]:
+        cells = start[at].split(find_separator(start[at]) or ",")
+        names = len({name for name in map(plain_name, cells) if name[:1].isalpha() and is_name(name)})
+        return (names, not start[at].startswith("#")) if names > 1 else (0, False)
+
+    skip = max(range(len(start)), key=rank, default=0)
+    if not any(line.strip() and not re.fullmatch(SEPARATOR_LINE, line) for line in start[:skip]):
+        skip = 0
+    rows = csv_rows(text, what=what, skip=skip)
+    return read_header(rows), rows, skip
 
 
 def plain_name(name: str) -> str:
@@ -279,8 +315,8 @@ def named_columns(
     text: Text, columns: Mapping[str, str], *, needed: Sequence[str], what: str, source: int, bad: list[BadRow]
 ) -> pa.Table:
     """Read the columns of an official table, given as for `our_names`, as `to_columns` returns them."""
-    rows = csv_rows(text, what=what)
-    names = our_names(read_header(rows), columns, needed=needed, what=what)
+    header, rows, _ = table_rows(text, what=what, is_name=set(map(plain_name, columns)).__contains__)
+    names = our_names(header, columns, needed=needed, what=what)
     return to_columns(rows, names, what=what, source=source, bad=bad)
 
 

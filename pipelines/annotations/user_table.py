@@ -9,6 +9,7 @@ The video root can be a table of features (`gblend.pipelines.feature_table`). It
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
 from typing import Any
 
 import pyarrow as pa
@@ -16,7 +17,13 @@ import pyarrow as pa
 from gblend.durations import duration_text
 from gblend.errors import InputError
 from gblend.pipelines.annotations.class_names import NO_VALUE
-from gblend.pipelines.annotations.column_names import Columns, find_annotation_columns, find_columns, list_columns
+from gblend.pipelines.annotations.column_names import (
+    Columns,
+    find_annotation_columns,
+    find_columns,
+    is_column_name,
+    list_columns,
+)
 from gblend.pipelines.annotations.columns import empty_to_null, pc
 from gblend.pipelines.annotations.labels import (
     LABEL_SEPARATOR,
@@ -38,10 +45,9 @@ from gblend.pipelines.annotations.table_files import (
 from gblend.pipelines.annotations.text_files import (
     BadRow,
     Text,
-    csv_rows,
     open_texts,
     plain_name,
-    read_header,
+    table_rows,
     text_lines,
     to_columns,
 )
@@ -71,32 +77,28 @@ LIST_AS_TEXT = r"^(\[.+\]|\{.*\})$"
 """Matches lists as text that `read_lists` could not read."""
 
 
-def from_csv(
-    path: str, *, default_task: str = "label", bad_rows: BadRows = "refuse", videos: str = "", events: bool = False
-) -> Annotations:
-    """Read annotations from a path or fsspec URL. The content tells the format.
+Cells = tuple[pa.Table, Columns, list[BadRow]]
+"""The text cells of a table, what its columns mean, and the rows that cannot be divided into these cells."""
 
-    Rows that are ``events`` need no split, which is then null, and may name files as an annotation tool does.
-    """
+
+def from_csv(path: str, *, default_task: str = "label", bad_rows: BadRows = "refuse", videos: str = "") -> Annotations:
+    """Read annotations from a path or fsspec URL. The content tells the format."""
+    cells = read_cells(path, default_task=default_task, videos=videos)
+    return _to_annotations(*cells, what=path, bad_rows=bad_rows, videos=videos)
+
+
+def read_cells(path: str, *, default_task: str = "label", videos: str = "", events: bool = False) -> Cells:
+    """Read a table as text. Rows that are ``events`` need no split, and may name files as an annotation tool does."""
     if is_typed_table(path):
         with open_table(path) as table:
             columns = _find_columns(table.schema, default_task=default_task, what=path, videos=videos, events=events)
-            cells = annotation_cells(table, columns, what=path)
-        return _to_annotations(cells, columns, what=path, bad=[], bad_rows=bad_rows, videos=videos)
+            return annotation_cells(table, columns, what=path), columns, []
     with open_texts([path]) as texts:
-        return parse_table(
-            texts[path], what=path, default_task=default_task, bad_rows=bad_rows, videos=videos, events=events
-        )
+        return _text_cells(texts[path], what=path, default_task=default_task, videos=videos, events=events)
 
 
 def parse_table(
-    text: Text,
-    *,
-    what: str,
-    default_task: str = "label",
-    bad_rows: BadRows = "refuse",
-    videos: str = "",
-    events: bool = False,
+    text: Text, *, what: str, default_task: str = "label", bad_rows: BadRows = "refuse", videos: str = ""
 ) -> Annotations:
     r"""Read annotations from CSV, JSON lines or a JSON array of objects. ``what`` names the file in errors.
 
@@ -109,26 +111,33 @@ def parse_table(
     >>> parse_table('{"path": "a.mp4", "split": "val", "label": [1, 2]}', what="x.jsonl").tasks[0].classes
     ('1', '2')
     """
+    cells = _text_cells(text, what=what, default_task=default_task, videos=videos, events=False)
+    return _to_annotations(*cells, what=what, bad_rows=bad_rows, videos=videos)
+
+
+def _text_cells(text: Text, *, what: str, default_task: str, videos: str, events: bool) -> Cells:
     bad: list[BadRow] = []
     _, first = next(text_lines(text, what=what), (0, ""))
     if not isinstance(text, str):
         text.seek(0)
     is_json = what.lower().endswith((".jsonl", ".ndjson", ".json")) or first.startswith(("{", "["))
-    rows, entries = iter(()), []
+    rows, entries, skipped = iter(()), [], 0
     if is_json:
         entries = json_rows(text, what=what, bad=bad)
         names = list(dict.fromkeys(key for _, entry in entries for key in entry))
         if not names:
             raise InputError(f"{what} has no rows" + (f"; the first of {len(bad)} bad ones: {bad[0]}" if bad else ""))
     else:
-        rows = csv_rows(text, what=what)
-        names = read_header(rows)
+        names, rows, skipped = table_rows(text, what=what, is_name=is_column_name)
     header = pa.schema([(name, pa.string()) for name in names])
     columns = _find_columns(header, default_task=default_task, what=what, videos=videos, events=events)
     if is_json:
         rows = _json_cells(entries, dict(zip(names, columns.kept, strict=True)), columns, what=what, bad=bad)
-    cells = to_columns(rows, columns.kept, what=what, source=0, bad=bad)
-    return _to_annotations(cells, columns, what=what, bad=bad, bad_rows=bad_rows, videos=videos)
+    if skipped:
+        columns = replace(
+            columns, notes=(f"the header is line {skipped + 1}; what is above it is skipped", *columns.notes)
+        )
+    return to_columns(rows, columns.kept, what=what, source=0, bad=bad), columns, bad
 
 
 def _find_columns(schema: pa.Schema, *, default_task: str, what: str, videos: str, events: bool) -> Columns:
@@ -163,13 +172,21 @@ def _json_cells(
 
 
 def _to_annotations(
-    cells: pa.Table, columns: Columns, *, what: str, bad: list[BadRow], bad_rows: BadRows, videos: str
+    cells: pa.Table, columns: Columns, bad: list[BadRow], *, what: str, bad_rows: BadRows, videos: str
 ) -> Annotations:
     if is_table(videos) and cells.num_rows:
         cells = without_steps(cells)
-    for name in columns.tasks:
-        cells = cells.set_column(cells.column_names.index(name), name, read_lists(cells[name]))
     rows = AnnotationRows([cells], sources=[what], bad=bad, bad_rows=bad_rows)
+    table, notes = check_cells(rows, columns, videos=videos)
+    notes = [*columns.notes, *notes]
+    labels = [read_labels(rows, name, task, notes) for name, task in columns.tasks.items()]
+    return rows.to_annotations(table, labels, matched_by="path", root=videos, notes=notes)
+
+
+def check_cells(rows: AnnotationRows, columns: Columns, *, videos: str = "") -> tuple[dict[str, Any], list[str]]:
+    """Reject bad rows. Return the columns of `Annotations.table` without the labels, for all rows, and notes."""
+    for name in columns.tasks:
+        rows.cells = rows.cells.set_column(rows.cells.column_names.index(name), name, read_lists(rows[name]))
     _reject_odd_text(rows, columns)
     path = rows["path"]
     is_absolute = pc.match_substring_regex(path, ABSOLUTE_PATH)
@@ -199,8 +216,7 @@ def _to_annotations(
             f"{rows.sources[0]} has no clip as long as an image ({SHORTEST_S:g} s); write start and end in seconds, "
             "not in parts of a day, as spreadsheets store times"
         )
-    notes = [*columns.notes, *(_time_notes(start_s, end_s, length_s) or _rate_notes(rows, columns))]
-    labels = [_labels(rows, name, task, notes) for name, task in columns.tasks.items()]
+    notes = _time_notes(start_s, end_s, length_s) or _rate_notes(rows, columns)
     table = {
         "name": path,
         "split": split,
@@ -211,7 +227,7 @@ def _to_annotations(
         "group": empty_to_null(rows["group"]),
         **{name: empty_to_null(rows[name]) for name in rows.cells.column_names if name.startswith(OWN_PREFIX)},
     }
-    return rows.to_annotations(table, labels, matched_by="path", root=videos, notes=notes)
+    return table, notes
 
 
 def _time_notes(start_s: Any, end_s: Any, length_s: Any) -> list[str]:
@@ -240,7 +256,8 @@ def _rate_notes(rows: AnnotationRows, columns: Columns) -> list[str]:
     ]
 
 
-def _labels(rows: AnnotationRows, name: str, task: str, notes: list[str]) -> Labels:
+def read_labels(rows: AnnotationRows, name: str, task: str, notes: list[str]) -> Labels:
+    """Convert a column of labels, and add to ``notes`` how it is understood."""
     cells, classes, odd = read_flags(rows[name], column=name)
     if not classes:
         return multi_labels(rows, name, task, separator=LABEL_SEPARATOR, kind="auto")

@@ -72,12 +72,12 @@ def measured_videos(videos: str, files: list[str], *, frame_rate: float | None =
     """Return the videos below a video root. Remote ones are not measured, because each would have to be downloaded."""
     root = absolute(videos)
     if not Store(root).is_local:
-        return SourceVideos(files, frames_per_s=frame_rate)
+        return SourceVideos(files, frames_per_s=frame_rate, root=root)
 
     def measure(path: str) -> VideoLength:
         return shared_decoder().measure(path, root)
 
-    return SourceVideos(files, measure=measure, frames_per_s=frame_rate)
+    return SourceVideos(files, measure=measure, frames_per_s=frame_rate, root=root)
 
 
 def look_for_copies(videos: str, files: pa.Array) -> dict[str, str]:

@@ -90,8 +90,8 @@ def _events(
         flags: Paths and checks. No clip is shorter than a training window.
         cut: How videos become clips.
         tiers: Tiers of ELAN or Praat to read. Default: all.
-        frame_rate: Frames per second, where annotations count frames. Default: 24 for Label Studio, as it has itself;
-            for CVAT, the rate of each video.
+        frame_rate: Frames per second, where annotations count frames. Default: for Label Studio, the "fps" of each
+            task, or 24 as it has itself; for CVAT, the rate of each video.
         task: Name of the task.
     """
     files = list_videos(flags.videos)

@@ -142,7 +142,7 @@ def cut_clips(
         wanted = round(config.none * max(counts.values(), default=1))
         clips += random.Random(f"{config.seed}/{split}").sample(free[split], min(wanted, len(free[split])))
     missing = [event for event in found.events if event.file not in paths]
-    notes += _event_notes(events, late, missing, videos)
+    notes += [*_event_notes(events, late, videos), *videos.missing_notes(missing)]
     if config.none:
         anywhere = sum((0.0, float("inf")) in {(each.start_s, each.end_s) for each in unclear[path]} for path in events)
         notes += counted(
@@ -171,7 +171,7 @@ def cut_clips(
         for each in missing
     ]
     cut.notes, cut.bad = notes, list(found.bad)
-    annotations = cut.to_annotations(task, classes, matched_by="path")
+    annotations = replace(cut.to_annotations(task, classes, matched_by="path"), duplicates=tuple(found.duplicates))
     return CutVideos(clips=annotations, events=events, unclear=left_out, splits=splits)
 
 
@@ -206,9 +206,7 @@ def _cut_video(
     return cut(used, config.clips_per_event), cut(between, None)
 
 
-def _event_notes(
-    events: Mapping[str, Sequence[Event]], late: Sequence[Event], missing: Sequence[Event], videos: SourceVideos
-) -> list[str]:
+def _event_notes(events: Mapping[str, Sequence[Event]], late: Sequence[Event], videos: SourceVideos) -> list[str]:
     """Report which events are left out or may be wrong. None within its video is an `InputError`."""
     if late and not any(events.values()):
         path, video_s = late[0].file, videos.length_s(late[0].file) or 0.0
@@ -222,7 +220,7 @@ def _event_notes(
         notes.append(
             f"{len(late)} events begin after the end of their video, such as {late[0].label!r} at "
             f"{late[0].start_s:g} s of {late[0].file}; they are left out; perhaps they are in another "
-            "unit or about another video"
+            "unit, about another video, or run on through several videos"
         )
     counts = Counter(event.label for of_video in events.values() for event in of_video)
     rare = [label for label, count in counts.items() if count == 1]
@@ -231,10 +229,6 @@ def _event_notes(
             f"{len(rare)} of {len(counts)} labels occur once, such as {rare[0][:40]!r}; if they are what people say, "
             "there is nothing to learn from them: mark events with a few classes, or choose others with --tiers"
         )
-    if missing:
-        names = sorted({event.file for event in missing})
-        notes.append(f"{len(missing)} events belong to {len(names)} videos that do not exist, such as {names[0]}")
-    notes += [f"{name} can be {one} or {other}" for name, (one, other) in sorted(videos.ambiguous.items())]
     unknown = sum(videos.length_s(path) is None for path in events)
     notes += counted(unknown, "videos do not say how long they are; what follows their last event gives no clip")
     return notes

@@ -5,14 +5,18 @@ short forms, JSON-MIN and CSV, have the same regions in a column per tag.
 """
 
 import json
-from collections.abc import Iterator, Mapping, Sequence
+import math
+import re
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any
 
 from gblend.errors import InputError
-from gblend.pipelines.annotations.events.videos import LABEL_STUDIO_RATE, EventList, SourceVideos, path_of
+from gblend.pipelines.annotations.events.video_names import path_of
+from gblend.pipelines.annotations.events.videos import LABEL_STUDIO_RATE, EventList, SourceVideos
 from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS, is_media
 from gblend.pipelines.annotations.splits import canonical_split
-from gblend.pipelines.annotations.text_files import BadRow, counted
+from gblend.pipelines.annotations.text_files import BadRow, counted, plain_name
+from gblend.pipelines.annotations.times import time_meaning, to_seconds
 
 Entry = Mapping[str, Any]
 
@@ -22,40 +26,58 @@ COUNTED = (
 )
 """Note on timelines. The export does not have the tag."""
 
+COUNTED_BY_TASK = (
+    "frames are counted at the frame rate in the data of each task; if your <Video> tag has another frameRate, add "
+    "--frame-rate to gblend manifest events"
+)
+
+RATE_KEY = r"(video)?(fps|framerate|framespersecond)"
+"""Matches plain names of the frame rate in the data of a task."""
+
 
 def read_json(content: Any, *, what: str, videos: SourceVideos) -> EventList | None:
     """Read an export, given as the values in it. None if no tool writes it: it may be a table."""
     if isinstance(content, dict):
         if isinstance(content.get("database"), dict):
-            return _read_activitynet(content["database"], what=what, videos=videos)
+            return _read_activitynet(content["database"], what=what)
         if isinstance(content.get("metadata"), dict) and isinstance(content.get("file"), dict):
             return _read_via(content, what=what)
-        if "_via_img_metadata" in content:
-            raise InputError(f"{what} is of VIA for images; mark events in VIA 3 for video and audio")
         content = [content]
     if not isinstance(content, list) or not content or not all(isinstance(each, dict) for each in content):
         return None
-    if any({"annotations", "completions", "result"} & each.keys() for each in content):
+    if any({"annotations", "completions", "result"} & each.keys() or _is_task(each) for each in content):
+        if any(isinstance(each.get("images"), list) for each in content):
+            raise InputError(f"{what} is COCO, which describes images; export JSON or 'CVAT for video 1.1'")
         return _read_label_studio(content, what=what, videos=videos)
-    if all("annotation_id" in each for each in content):
+    if is_short_form({key for each in content for key in each}):
         return read_short_form(content, what=what, videos=videos)
     return None
 
 
+def _is_task(entry: Entry) -> bool:
+    return isinstance(entry.get("data"), dict) and ("predictions" in entry or entry.keys() <= {"id", "data", "meta"})
+
+
+def is_short_form(columns: Collection[str]) -> bool:
+    """Whether the columns are those of JSON-MIN or CSV of Label Studio, and not of a table with a row per event."""
+    has_start = any(time_meaning(plain_name(name))[0] == "start" for name in columns)
+    return "annotation_id" in columns and ("lead_time" in columns or not has_start)
+
+
 def _read_label_studio(tasks: Sequence[Entry], *, what: str, videos: SourceVideos) -> EventList:
     events, unseen, repeated = EventList(), 0, 0
-    for number, task in enumerate(tasks, start=1):
-        annotations = [task] if "result" in task else task.get("annotations") or task.get("completions") or []
-        done = [each for each in annotations if isinstance(each, dict) and not each.get("was_cancelled")]
-        done.sort(key=lambda each: not each.get("ground_truth"))
+    for number, task in enumerate(_with_tasks(tasks), start=1):
+        annotations = task.get("annotations") or task.get("completions") or []
+        done = [each for each in annotations if isinstance(each, dict) and not _is_true(each.get("was_cancelled"))]
+        done.sort(key=lambda each: not _is_true(each.get("ground_truth")))
         if not done:
             unseen += 1
             continue
         repeated += len(done) - 1
-        data = task.get("data") or task.get("task", {}).get("data", {})
-        results = [result for result in done[0].get("result", []) if isinstance(result, dict)]
-        regions = [result.get("value", {}) for result in results]
-        _add_regions(events, data, regions, what=what, task=number, videos=videos)
+        regions = [result.get("value", {}) for result in done[0].get("result") or [] if isinstance(result, dict)]
+        video = _add_regions(events, task.get("data") or {}, regions, what=what, task=number, videos=videos)
+        if done[0].get("is_cut_off"):
+            events.leave_out(video, f"task {number} has a list that is cut off", what=what)
     events.notes.extend(counted(unseen, f"tasks of {what} are not annotated yet; their videos are left out"))
     events.notes.extend(
         counted(repeated, "further annotations of tasks with several are not read; ground truth is first")
@@ -63,38 +85,87 @@ def _read_label_studio(tasks: Sequence[Entry], *, what: str, videos: SourceVideo
     return events
 
 
+def _with_tasks(entries: Sequence[Entry]) -> list[Entry]:
+    """Return tasks with their annotations. Cloud storages of Label Studio have annotations that hold their task."""
+    tasks: dict[object, Entry] = {}
+    for number, entry in enumerate(entries):
+        if "result" not in entry:
+            tasks[number] = entry
+            continue
+        task = entry["task"] if isinstance(entry.get("task"), dict) else {}
+        data = entry.get("data") or task.get("data", {})
+        key = (task.get("id", number), json.dumps(data))
+        tasks.setdefault(key, {"data": data, "annotations": []})["annotations"].append(entry)
+    return list(tasks.values())
+
+
+def _is_true(value: Any) -> bool:
+    """Read a flag of JSON or CSV."""
+    return str(value).lower() in ("true", "1")
+
+
 def read_short_form(rows: Sequence[Entry], *, what: str, videos: SourceVideos) -> EventList:
-    """Read JSON-MIN or CSV of Label Studio. In CSV, the regions of a cell are JSON."""
-    events = EventList()
-    for number, row in enumerate(rows, start=1):
-        regions, cut_off = [], False
+    """Read JSON-MIN or CSV of Label Studio as the full JSON: they have a row per annotation, or per task without one.
+
+    In CSV, the regions of a cell are JSON.
+    """
+    tasks: dict[object, dict[str, Any]] = {}
+    for row in rows:
+        regions, is_cut_off = [], False
         for value in row.values():
-            if isinstance(value, str) and value.startswith("[{"):
+            if isinstance(value, str) and re.match(r"\[\s*\{", value):
                 try:
                     value = json.loads(value)
                 except ValueError:
-                    cut_off = True
+                    is_cut_off = True
             if isinstance(value, list):
                 regions += [each for each in value if isinstance(each, dict)]
-        video = _add_regions(events, row, regions, what=what, task=number, videos=videos)
-        if cut_off:
-            events.leave_out(video, f"row {number} has a list that is cut off", what=what)
-    return events
+        task = tasks.setdefault((str(row.get("id")), *_media_names(row)), {"data": row, "annotations": []})
+        if regions or is_cut_off or row.get("annotation_id") not in (None, ""):
+            flags = {name: row.get(name) for name in ("was_cancelled", "ground_truth")}
+            task["annotations"].append(
+                {**flags, "result": [{"value": each} for each in regions], "is_cut_off": is_cut_off}
+            )
+    return _read_label_studio(list(tasks.values()), what=what, videos=videos)
+
+
+def _media_names(data: Entry) -> list[str]:
+    """Return the media files of a task, videos first."""
+    names = [value for value in data.values() if isinstance(value, str) and is_media(path_of(value))]
+    return sorted(names, key=lambda name: path_of(name).lower().endswith(AUDIO_EXTENSIONS))
+
+
+def _frame_rate(data: Entry, videos: SourceVideos) -> tuple[float, str]:
+    """Return the frames per second of a task's timeline, and a note. A tag can take them from the task: ``$fps``."""
+    stated = (_number(value) for key, value in data.items() if re.fullmatch(RATE_KEY, plain_name(key)))
+    rate = next((each for each in stated if 0 < each < math.inf), None)
+    if videos.frames_per_s:
+        differs = rate not in (None, videos.frames_per_s)
+        return videos.frames_per_s, "--frame-rate replaces the frame rate that tasks have" if differs else ""
+    return (LABEL_STUDIO_RATE, COUNTED) if rate is None else (rate, COUNTED_BY_TASK)
+
+
+def _number(value: Any) -> float:
+    """Return a number or a time, also if it is in quotes; NaN if it is none."""
+    if isinstance(value, int | float):
+        return value
+    number = to_seconds(value.strip()) if isinstance(value, str) else None
+    return math.nan if number is None else number
 
 
 def _add_regions(
     events: EventList, data: Entry, regions: Sequence[Entry], *, what: str, task: int, videos: SourceVideos
 ) -> str:
     """Add the events of a task, and return the name of its video."""
-    names = [value for value in data.values() if isinstance(value, str) and is_media(path_of(value))]
-    names.sort(key=lambda name: name.lower().endswith(AUDIO_EXTENSIONS))
+    names = _media_names(data)
     video = next((name for name in names if videos.find(name)), names[0] if names else "")
     if not video:
         events.bad.append(BadRow(source=what, line=0, reason=f"task {task} names no video or audio file"))
         return ""
     events.videos.setdefault(video, "")
-    if videos.frames_per_s is None and COUNTED not in events.notes and any("ranges" in region for region in regions):
-        events.notes.append(COUNTED)
+    rate, note = _frame_rate(data, videos)
+    if note and note not in events.notes and any("ranges" in region for region in regions):
+        events.notes.append(note)
     by_span: dict[tuple[float, float], list[str]] = {}  # The transcript about a region may stand in several entries.
     for region in regions:
         labels = [
@@ -104,44 +175,46 @@ def _add_regions(
             for label in value
             if isinstance(label, str)
         ]
-        for span in _spans_s(region, video, videos):
+        for span in _spans_s(region, rate):
             by_span.setdefault(span, []).extend(labels)
     for (start_s, end_s), labels in by_span.items():
         for label in labels or [""]:
-            events.add(video, start_s, end_s, label, what=what)
+            events.add(video, start_s, end_s, label, what=what, by=f"task {task}")
     return video
 
 
-def _spans_s(region: Entry, video: str, videos: SourceVideos) -> Iterator[tuple[float, float]]:
+def _spans_s(region: Entry, rate: float) -> Iterator[tuple[float, float]]:
     """Yield the spans of a region: of audio, of the timeline, or in which a shape is seen."""
     if isinstance(region.get("ranges"), list):
-        rate = videos.frame_rate(video, default=LABEL_STUDIO_RATE)
         for span in region["ranges"]:
-            yield (span["start"] - 1) / rate, span["end"] / rate
+            yield (_number(span["start"]) - 1) / rate, _number(span["end"]) / rate
     elif isinstance(region.get("sequence"), list):
         first = None
         for key in region["sequence"]:
             if key.get("enabled", True) and first is None:
-                first = key["time"]
+                first = _number(key["time"])
             elif not key.get("enabled", True) and first is not None:
-                yield first, key["time"]
+                yield first, _number(key["time"])
                 first = None
         if first is not None:
-            yield first, region.get("duration") or region["sequence"][-1]["time"]
-    elif all(isinstance(region.get(end), int | float) for end in ("start", "end")):
-        yield region["start"], region["end"]
+            yield first, _number(region.get("duration") or region["sequence"][-1]["time"])
+    elif not any(math.isnan(_number(region.get(end))) for end in ("start", "end")):  # Regions of text have paths.
+        yield _number(region["start"]), _number(region["end"])
 
 
 def _read_via(project: Entry, *, what: str) -> EventList:
     files = {name: file.get("src") or file.get("fname", "") for name, file in project["file"].items()}
     views = {name: view.get("fid_list", []) for name, view in project.get("view", {}).items()}
     attributes = project.get("attribute", {})
-    events = EventList(videos=dict.fromkeys((files[name] for each in views.values() for name in each), ""))
+    events, others = EventList(), 0
     for segment in project["metadata"].values():
-        times = segment.get("z", [])
+        of_view = [files[str(name)] for name in views.get(str(segment.get("vid")), [])]
+        events.videos.update(dict.fromkeys(of_view[:1], ""))
+        times = [_number(each) for each in segment.get("z", [])]
         if len(times) != 2:
-            continue  # A box in an image, or a moment.
-        video = next((files[str(name)] for name in views.get(str(segment.get("vid")), [])), "")
+            others += bool(times)
+            continue
+        video = next(iter(of_view), "")
         labels = []
         for attribute, value in segment.get("av", {}).items():
             options = attributes.get(attribute, {}).get("options", {})
@@ -149,19 +222,30 @@ def _read_via(project: Entry, *, what: str) -> EventList:
             labels += [options.get(answer, answer) for answer in answers if answer]
         for label in labels or [""]:
             events.add(video, times[0], times[1], label, what=what)
+    # A project lists its videos from the start, so one without any mark may still wait for its annotator.
+    unseen = {files[str(name)] for each in views.values() for name in each[:1]} - events.videos.keys()
+    events.notes.extend(counted(len(unseen), f"videos of {what} have no annotations and are left out"))
+    events.notes.extend(counted(others, f"marks of {what} are moments or shapes in a frame, and no events"))
     return events
 
 
-def _read_activitynet(database: Mapping[str, Entry], *, what: str, videos: SourceVideos) -> EventList:
+def _read_activitynet(database: Mapping[str, Entry], *, what: str) -> EventList:
     events, hidden = EventList(), 0
     for name, video in database.items():
-        name = f"v_{name}" if videos.find(f"v_{name}") else name  # As the usual downloaders call the files.
         if not video.get("annotations"):
             hidden += 1  # Those of the test set are secret, so nobody knows what happens there.
             continue
         events.videos[name] = canonical_split(video.get("subset", ""))
         for each in video["annotations"]:
-            start_s, end_s = each["segment"]
-            events.add(name, start_s, end_s, each["label"], what=what)
+            times_s = [_number(time) for time in each["segment"]]
+            if len(times_s) != 2 or any(map(math.isnan, times_s)):
+                reason = (
+                    f"the segment {json.dumps(each['segment'])[:60]} of {name} is not a start and an end in seconds"
+                )
+                events.leave_out(name, reason, what=what)
+            else:
+                events.add(
+                    name, times_s[0], times_s[1], str(each["label"] if each["label"] is not None else ""), what=what
+                )
     events.notes.extend(counted(hidden, f"videos of {what} have no annotations and are left out"))
     return events

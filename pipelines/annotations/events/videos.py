@@ -1,41 +1,28 @@
-"""The videos that annotations name, how long they are, and what happens in them.
-
-Annotation tools name a video as their server or the annotator's machine has it: ``/data/upload/1/0a1b2c3d-match.mp4``,
-``file:///C:/Users/me/match.mp4``, ``/data/local-files/?d=videos/match.mp4``, or the name without its extension. So the
-file with the same name is meant, and of several the one whose folders agree best.
-"""
+"""The videos that annotations name, how long they are, and what happens in them."""
 
 import math
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
-from unicodedata import normalize
-from urllib.parse import parse_qs, unquote
 
 from gblend.errors import InputError
-from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS, is_media
+from gblend.pipelines.annotations.events.video_names import SEGMENT, VideoNames
 from gblend.pipelines.annotations.text_files import BadRow, counted
 from gblend.pipelines.decoding.clip_types import VideoLength
 from gblend.schemas.task import Event
 
-UPLOADED = r"^[0-9a-f]{8}-(?=.)"
-"""Matches what Label Studio writes before the name of an uploaded file."""
-
 LABEL_STUDIO_RATE = 24.0
 """Frames per second that Label Studio counts unless its tag <Video> has another ``frameRate``."""
 
-SEGMENT = r"([\w-]{11})_(\d+)"
-"""Matches what AudioSet calls a segment of a video: its YouTube id, and the start in milliseconds."""
-
 SEGMENT_S = 10.0
-"""Length of such a segment. A video that is more than a second longer is no file of it."""
+"""Length of a segment of AudioSet. A video that is more than a second longer is no file of it."""
 
 MOMENT_S = 0.001
 """Length of an event that ends where it begins."""
 
 
-class SourceVideos:
+class SourceVideos(VideoNames):
     """The media files below a video root.
 
     ``measure`` returns the length of a file. ``frames_per_s`` is the rate at which annotations count frames, if the
@@ -48,62 +35,37 @@ class SourceVideos:
         *,
         measure: Callable[[str], VideoLength] = lambda _: VideoLength(),
         frames_per_s: float | None = None,
+        root: str = "",
     ) -> None:
-        self.ambiguous: dict[str, tuple[str, str]] = {}  # Names that two files fit equally well.
+        super().__init__(paths, root=root)
         self.frames_per_s = frames_per_s
         self._measure = measure
-        self._found: dict[str, str | None] = {}
         self._lengths: dict[str, VideoLength] = {}
-        self._by_name: dict[str, list[str]] = defaultdict(list)
-        self._paths = set(filter(is_media, paths))
-        for path in sorted(self._paths):
-            name = _folded(path.rpartition("/")[2])
-            for key in {name, name.rpartition(".")[0]}:
-                self._by_name[key].append(path)
 
-    def find(self, name: str) -> str | None:
-        """Return the path of the video that annotations call ``name``; None if there is none.
-
-        >>> videos = SourceVideos(["a/match 1.mp4", "b/match 1.mp4", "a/match 1.wav"])
-        >>> videos.find("file:///C:/x/b/match%201.MP4"), videos.find("/data/local-files/?d=v/a/match 1.mp4")
-        ('b/match 1.mp4', 'a/match 1.mp4')
-        >>> videos.find("a/match 1.wav")
-        'a/match 1.wav'
-        >>> videos.find("match 1"), videos.ambiguous
-        (None, {'match 1': ('a/match 1.mp4', 'b/match 1.mp4')})
-        """
-        if name not in self._found:
-            self._found[name] = self._find(name)
-        return self._found[name]
-
-    def _find(self, name: str) -> str | None:
-        if name in self._paths:
-            return name
-        for spelling in dict.fromkeys((name, path_of(name))):
-            folders = _folded(spelling).replace("\\", "/").split("/")
-            file = folders.pop()
-            stems = [file, re.sub(UPLOADED, "", file)]
-            while "." in stems[-1]:  # Also match.en.srt is about match.mp4.
-                stems.append(stems[-1].rpartition(".")[0])
-            stems += _clip_names(stems[-1])
-            candidates = next((self._by_name[stem] for stem in stems if stem in self._by_name), [])
-            if not candidates:
-                continue
-            best, *others = sorted(candidates, key=lambda path: _rank(path, folders), reverse=True)
-            if others and _rank(best, folders) == _rank(others[0], folders):
-                self.ambiguous[name] = (best, others[0])
-                return None
-            return best
-        return None
+    def missing_notes(self, events: Iterable[Event]) -> list[str]:
+        """Return notes about the events whose video does not exist, and about files that were not taken for it."""
+        missing = [event.file for event in events if not self.find(event.file)]
+        names = sorted(set(missing))
+        notes = [
+            f"{len(missing)} events belong to {len(names)} videos that do not exist, such as {each}"
+            for each in names[:1]
+        ]
+        notes += [f"{name} can be {one} or {other}" for name, (one, other) in sorted(self.ambiguous.items())]
+        refused = [name for name in names if name in self.refused]
+        return notes + [
+            f"{len(refused)} missing videos have the name of a file that is not taken for them, such as {name}: "
+            f"{self.refused[name]}; if it is that video, write its path below the video root"
+            for name in refused[:1]
+        ]
 
     def length_s(self, path: str) -> float | None:
         """Return the length of a video, given its path; None if it does not say."""
         return self._length(path).length_s
 
-    def frame_rate(self, name: str, *, default: float | None = None) -> float:
+    def frame_rate(self, name: str) -> float:
         """Return how many frames per second annotations count in a video: by default those that it has."""
         path = self.find(name)
-        if rate := self.frames_per_s or default:
+        if rate := self.frames_per_s:
             return rate
         if path is None:
             return 25.0  # Events of a video that is missing are counted, whenever they are.
@@ -119,38 +81,12 @@ class SourceVideos:
         return self._lengths[path]
 
 
-def _clip_names(name: str) -> list[str]:
-    """Return how copies of AudioSet call a clip of ten seconds; empty if the name is not that of one.
+@dataclass(frozen=True, kw_only=True, slots=True)
+class MarkedEvent(Event):
+    """An event of annotations."""
 
-    >>> _clip_names("-aaaaaaaaaa_30000")[:3]
-    ['y-aaaaaaaaaa_30000', '-aaaaaaaaaa_30000_40000', 'y-aaaaaaaaaa_30000_40000']
-    """
-    clip = re.fullmatch(SEGMENT, name)
-    if clip is None:
-        return []
-    video, start_ms = clip[1], int(clip[2])
-    spans = [f"_{start_ms}", f"_{start_ms}_{start_ms + 10_000}", f"_{start_ms // 1000}_{start_ms // 1000 + 10}", ""]
-    return [f"{prefix}{video}{span}" for span in spans for prefix in ("", "y")][1:]
-
-
-def path_of(name: str) -> str:
-    """Return the path in a URL. Label Studio has that of a local file behind ``?d=``."""
-    path, _, query = name.partition("?")
-    return parse_qs(query).get("d", [unquote(path)])[0]
-
-
-def _folded(name: str) -> str:
-    return normalize("NFC", name).casefold()
-
-
-def _rank(path: str, folders: list[str]) -> tuple[int, bool]:
-    """Return how many folders above a file agree with the annotated ones. A video is preferred to its audio."""
-    above = _folded(path).split("/")[:-1]
-    common = next(
-        (at for at, (one, other) in enumerate(zip(reversed(above), reversed(folders), strict=False)) if one != other),
-        min(len(above), len(folders)),
-    )
-    return common, not path.lower().endswith(AUDIO_EXTENSIONS)
+    marked_by: tuple[str, str] = field(compare=False)
+    """The file of the annotations, and the annotator, task or tier in it."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -164,9 +100,13 @@ class EventList:
     unclear: list[Event] = field(default_factory=list)
     """The time of these events, without labels. Something happens then, so it is no time between events."""
     notes: list[str] = field(default_factory=list)
+    duplicates: list[str] = field(default_factory=list)
+    """Video and span of the events that are left out because they repeat another one."""
 
-    def add(self, video: str, start_s: float, end_s: float, label: str, *, what: str, line: int = 0) -> None:
-        """Add an event, or a bad row if it is none. ``what`` and ``line`` say where it stands."""
+    def add(
+        self, video: str, start_s: float, end_s: float, label: str, *, what: str, line: int = 0, by: str = ""
+    ) -> None:
+        """Add an event, or a bad row if it is none. ``what`` and ``line`` say where it stands, ``by`` whose it is."""
         self.videos.setdefault(video, "")
         label = " ".join(label.split())
         if not label:
@@ -176,7 +116,7 @@ class EventList:
         elif not end_s > start_s:
             reason = f"end must be after start, got {start_s:g} and {end_s:g} s for {label!r}; mark a span of time"
         else:
-            self.events.append(Event(file=video, start_s=start_s, end_s=end_s, label=label))
+            self.events.append(MarkedEvent(file=video, start_s=start_s, end_s=end_s, label=label, marked_by=(what, by)))
             return
         if not (0 <= start_s < math.inf and end_s >= start_s):
             start_s, end_s = 0.0, math.inf  # It may be anywhere.
@@ -187,6 +127,10 @@ class EventList:
     ) -> None:
         """Add a bad row about a video. By default, its event may be anywhere in it."""
         self.bad.append(BadRow(source=what, line=line, reason=reason))
+        self.mark_unclear(video, start_s, end_s)
+
+    def mark_unclear(self, video: str, start_s: float = 0.0, end_s: float = math.inf) -> None:
+        """Note that something unknown happens in a span of a video; by default, anywhere in it."""
         self.unclear.append(Event(file=video, start_s=start_s, end_s=max(end_s, start_s + MOMENT_S), label=""))
 
     def join(self, other: "EventList") -> None:
@@ -213,7 +157,7 @@ def place_segments(found: EventList, videos: SourceVideos) -> None:
         if segment is None or path is None:
             continue
         video, start_s = segment[1].casefold(), int(segment[2]) / 1000
-        if _folded(path.rpartition("/")[2]).rpartition(".")[0] not in (video, f"y{video}"):
+        if path.rpartition("/")[2].casefold().rpartition(".")[0] not in (video, f"y{video}"):
             continue
         video_s = videos.length_s(path)
         unmeasured += video_s is None and start_s > 0

@@ -3,7 +3,8 @@ import json
 import pytest
 
 from gblend.pipelines.annotations import kinetics, sports1m, vggsound
-from gblend.pipelines.annotations.class_names import class_list
+from gblend.pipelines.annotations.class_names import class_list, class_notes
+from gblend.schemas.task import Task
 
 NAMES = ("abseiling", "air drumming", "playing cards, poker", "3 point shot")
 
@@ -70,3 +71,12 @@ def test_classes_that_occur_in_no_row_are_noted():
 
 def test_a_header_in_the_class_list_of_vggsound_is_no_class():
     assert vggsound.read_classes("class,count,group\nyodelling,9,people\n", what="stat.csv") == ("yodelling",)
+
+
+@pytest.mark.parametrize(
+    ("classes", "is_joined"),
+    [(("dog#cat", "cow"), True), (("a", "b", "a#b"), True), (("3#5", "4"), True), (("C#", "F#m", "take #2"), False)],
+)
+def test_labels_that_a_hash_sign_joins_get_a_note(classes, is_joined):
+    notes = class_notes(Task(name="x", kind="single", classes=classes), {})
+    assert any("is taken as one class" in note for note in notes) == is_joined

@@ -344,7 +344,7 @@ BAD = {
     "a.eaf": (SAMPLES["a.eaf"][:900], r"not a whole XML file"),
     "b.eaf": (SAMPLES["a.eaf"].replace('"2500"', '"2.5 s"'), r"b\.eaf: the time slot ts2 has the time '2.5 s'"),
     "a.TextGrid": (SAMPLES["a.TextGrid"][:500], r"not a whole TextGrid"),
-    "c.csv": ("file,start,end,label\na.mp4,,,\n", r"has no label in any row"),
+    "c.csv": ("file,start,end,label\na.mp4,,,\n", r"has no event with a start, an end and a label"),
 }
 
 

@@ -302,3 +302,14 @@ def test_a_column_for_each_class_is_refused_with_what_to_write_instead():
         ValueError, match=r"if dog, cat are classes, marked by 1 and 0, write the names of those with a 1"
     ):
         parse_table("path,split,dog,cat\na.mp4,train,1,0\n", what="x.csv")
+
+
+@pytest.mark.parametrize(
+    "above",
+    ["Clips of May\n", '"Birds; May",,\n,,\n', "# columns: path, split, label\n# by me\n", 'A 5" screen, and more\n\n'],
+)
+def test_titles_and_comments_above_the_header_are_skipped(above):
+    clips = parse_table(f"{above}path,split,label\na.mp4,train,dog\nb.mp4,x,dog\n", what="x.csv", bad_rows="report")
+    assert clips.table["name"].to_pylist() == ["a.mp4"]
+    assert clips.bad[0].line == above.count("\n") + 3
+    assert "what is above it is skipped" in clips.notes[0]

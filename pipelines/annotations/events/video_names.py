@@ -1,0 +1,225 @@
+"""Match the names of videos in annotations to files. Every reader of events does it here.
+
+Annotation tools name a video as their server or the annotator's machine has it: ``/data/upload/1/0a1b2c3d-match.mp4``,
+``file:///C:/Users/me/match.mp4``, ``/data/local-files/?d=videos/match.mp4``, or the name without its extension. So the
+file with the same name is meant, and of several the one whose folders agree best.
+
+The video may also be missing, and then a file with a similar name must not get its events. So a file is not taken if
+
+- it lies in another folder, and folders count: the name is a relative path, its folder exists, or the folders of other
+  names agree with their files
+- the annotations name another video that fits the file at least as well
+"""
+
+import re
+from collections import defaultdict
+from collections.abc import Iterable
+from dataclasses import dataclass
+from unicodedata import normalize
+from urllib.parse import parse_qs, unquote
+
+from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS, MEDIA_EXTENSIONS, is_media
+
+UPLOADED = r"[0-9a-f]{8}-(?=.)"
+"""Matches what Label Studio writes before the name of an uploaded file, and dates such as ``20240131-``."""
+
+SEGMENT = r"([\w-]{11})_(\d+)"
+"""Matches what AudioSet calls a segment of a video: its YouTube id, and the start in milliseconds."""
+
+SUFFIX = r"(?i)\.(table\.\d+\.selections|[a-z]{2,}([-_][a-z]+)*)$"
+"""Matches what the name of an annotation file adds to that of its video: ``match.en.srt``, ``match.labels.txt``."""
+
+OF_SAME_VIDEO = r"(?i)(\.([a-z]{2}(-[a-z]+)?|table\.\d+\.selections))*"
+"""Matches suffixes that never name another video: languages, and Raven's."""
+
+ELSEWHERE = r"/|\.\./|[A-Za-z][\w+.-]*:"
+"""Matches the start of paths that are not below the video root."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Match:
+    """The file that fits a name best."""
+
+    path: str
+    folders: tuple[str, ...]
+    """Folders of the name, the innermost first."""
+    stem: str
+    """The part of the name that stands for the video."""
+    extension: str
+    """That of the name, if it is one of a video file."""
+    is_shortened: bool
+    """Whether a suffix was dropped that may also belong to the name of another video."""
+    fit: tuple[int, bool, bool, bool]
+    """Folders that agree, and whether the name is complete, has the letter case of the file, and its extension."""
+    is_in_other_folder: bool
+
+    def may_be_same_video(self, other: "Match") -> bool:
+        """Whether two names can be spellings of one video."""
+        return (
+            all(one == two for one, two in zip(self.folders, other.folders, strict=False))
+            and (self.stem, self.is_shortened) == (other.stem, other.is_shortened)
+            and len({self.extension, other.extension} - {""}) < 2
+        )
+
+
+class VideoNames:
+    """Finds the media files below a video root by the names that annotations give them."""
+
+    def __init__(self, paths: Iterable[str], *, root: str = "") -> None:
+        self.ambiguous: dict[str, tuple[str, str]] = {}  # Names that two files fit equally well.
+        self.refused: dict[str, str] = {}  # Names whose most similar file is another video -> the reason.
+        self._root = _folders(f"{root}/")
+        self._matches: dict[str, Match | None] = {}
+        self._by_stem: dict[str, list[str]] = defaultdict(list)
+        self._by_upload: dict[str, list[str]] = defaultdict(list)
+        self._folders: set[str] = set()
+        for path in sorted(filter(is_media, paths)):
+            stem = _folded(_split_name(path)[0])
+            self._by_stem[stem].append(path)
+            self._by_upload[_as_uploaded(stem)].append(path)
+            self._folders.update(_folders(path)[:1])
+
+    def find(self, name: str) -> str | None:
+        """Return the path of the video that annotations call ``name``; None if there is none.
+
+        >>> videos = VideoNames(["a/match 1.mp4", "b/match 1.mp4", "a/match 1.wav"])
+        >>> videos.find("file:///C:/x/b/match%201.MP4"), videos.find("/data/local-files/?d=v/a/match 1.mp4")
+        ('b/match 1.mp4', 'a/match 1.mp4')
+        >>> videos.find("a/match 1.wav"), videos.find("a/match 1.2.mp4")
+        ('a/match 1.wav', None)
+        >>> videos.find("match 1"), videos.ambiguous
+        (None, {'match 1': ('a/match 1.mp4', 'b/match 1.mp4')})
+        """
+        match = self._match(name)
+        return None if match is None or name in self.refused else match.path
+
+    def compare_names(self, names: Iterable[str]) -> None:
+        """Take from names the files that the other names of the annotations show to be other videos.
+
+        >>> videos = VideoNames(["monday/cam.mp4"])
+        >>> videos.compare_names(["C:/monday/cam.mp4", "C:/tuesday/cam.mp4"])
+        >>> videos.find("C:/monday/cam.mp4"), videos.find("C:/tuesday/cam.mp4")
+        ('monday/cam.mp4', None)
+        """
+        matches = {name: match for name in names if (match := self._match(name)) and name not in self.refused}
+        # Where the annotator had the tree that is now below the root.
+        trees = {match.folders[match.fit[0] :] for match in matches.values() if match.fit[0] and "/" in match.path}
+        by_path: dict[str, dict[str, Match]] = defaultdict(dict)
+        for name, match in matches.items():
+            if match.is_in_other_folder and match.folders[match.path.count("/") :] in trees:
+                self.refused[name] = f"{match.path} lies in another folder"
+            else:
+                by_path[match.path][name] = match
+        for path, rivals in by_path.items():
+            for name, match in rivals.items():
+                for other_name, other in rivals.items():
+                    if other.fit >= match.fit and not match.may_be_same_video(other) and name != path:
+                        how = "is" if other.fit > match.fit else "may as well be"
+                        self.refused[name] = f"{path} {how} {other_name} of the annotations"
+
+    def _match(self, name: str) -> Match | None:
+        if name not in self._matches:
+            spellings = dict.fromkeys((name.replace("\\", "/"), path_of(name).replace("\\", "/")))
+            match = self._matches[name] = next(filter(None, (self._best(name, each) for each in spellings)), None)
+            if match is not None and match.is_in_other_folder:
+                # A name without an extension may be that of an annotation file, whose folders are not the video's.
+                is_relative = is_media(name) and not re.match(ELSEWHERE, name.replace("\\", "/"))
+                if is_relative or (match.folders[0] in self._folders and not match.fit[0]):
+                    self.refused[name] = f"{match.path} lies in another folder"
+        return self._matches[name]
+
+    def _best(self, name: str, spelling: str) -> Match | None:
+        whole, extension = _split_name(spelling)
+        stem, candidates, is_upload = self._candidates(whole, spelling, has_extension=bool(extension))
+        if not candidates:
+            return None
+        folders = () if is_upload else _folders(spelling)
+
+        def rank(path: str) -> tuple[bool, int, bool, bool, bool]:
+            own_stem, own_extension = _split_name(path)
+            agreeing = _common(folders, (*_folders(path), *self._root))
+            return path == spelling, agreeing, own_stem == stem, own_extension == extension, _is_video(own_extension)
+
+        path, *others = sorted(candidates, key=rank, reverse=True)
+        if others and rank(path) == rank(others[0]):
+            self.ambiguous[name] = (path, others[0])
+            return None
+        _, agreeing, has_same_case, has_same_extension, _ = rank(path)
+        is_shortened = whole.startswith(stem) and not re.fullmatch(OF_SAME_VIDEO, whole[len(stem) :])
+        is_segment = re.fullmatch(SEGMENT, stem) is not None  # A whole video can have several.
+        return Match(
+            path=path,
+            folders=folders,
+            stem=_split_name(path)[0] if is_upload or is_segment or not extension else stem,
+            extension=extension if _is_video(extension) else "",
+            is_shortened=is_shortened,
+            fit=(agreeing, not is_shortened, has_same_case, has_same_extension),
+            is_in_other_folder=agreeing < min(len(folders), path.count("/")),
+        )
+
+    def _candidates(self, stem: str, spelling: str, *, has_extension: bool) -> tuple[str, list[str], bool]:
+        """Return the part of a stem that files have, these files, and whether it is that of an upload."""
+        if paths := self._by_stem.get(_folded(stem)):
+            return stem, paths, False
+        prefix = re.match(UPLOADED, stem)
+        if prefix and ("upload/" in spelling or not stem[:8].isdecimal()):
+            stem = stem[prefix.end() :]
+            return stem, self._by_upload.get(_as_uploaded(_folded(stem)), []), True
+        if has_extension:
+            return stem, self._of_downloaders(stem), False
+        while not (paths := self._by_stem.get(_folded(stem)) or self._of_downloaders(stem)):
+            stem, dropped = re.subn(rf"{SUFFIX}|\.mp[34]$", "", stem)
+            if not dropped:
+                break
+        return stem, paths, False
+
+    def _of_downloaders(self, stem: str) -> list[str]:
+        """Return the files of a YouTube video, as the downloaders of ActivityNet and AudioSet call them."""
+        names = [f"v_{stem}"]
+        if clip := re.fullmatch(SEGMENT, stem):
+            video, start_ms = clip[1], int(clip[2])
+            start_s = start_ms // 1000
+            spans = [f"_{start_ms}", f"_{start_ms}_{start_ms + 10_000}", f"_{start_s}_{start_s + 10}", ""]
+            names += [f"{prefix}{video}{span}" for span in spans for prefix in ("", "y")]
+        return next(filter(None, (self._by_stem.get(_folded(name)) for name in names)), [])
+
+
+def path_of(name: str) -> str:
+    """Return the path in a URL. Label Studio has that of a local file behind ``?d=``."""
+    path, _, query = name.partition("?")
+    return parse_qs(query).get("d", [unquote(path)])[0]
+
+
+def _split_name(path: str) -> tuple[str, str]:
+    """Return the name of a file without its extension, and the extension. Only those of media files count."""
+    name = normalize("NFC", path.rpartition("/")[2])
+    stem, dot, ending = name.rpartition(".")
+    extension = f"{dot}{ending}".lower()
+    return (stem, extension) if extension in MEDIA_EXTENSIONS else (name, "")
+
+
+def _is_video(extension: str) -> bool:
+    return extension not in AUDIO_EXTENSIONS
+
+
+def _as_uploaded(stem: str) -> str:
+    """Return a name as Django stores it for Label Studio.
+
+    >>> _as_uploaded("garden day (1)")
+    'garden_day_1'
+    """
+    return re.sub(r"[^-\w.]", "", stem.strip().replace(" ", "_"))
+
+
+def _folded(name: str) -> str:
+    return normalize("NFC", name).casefold()
+
+
+def _folders(path: str) -> tuple[str, ...]:
+    """Return the folders of a file, the innermost first."""
+    return tuple(folder for folder in reversed(_folded(path).split("/")[:-1]) if folder not in ("", "."))
+
+
+def _common(one: tuple[str, ...], other: tuple[str, ...]) -> int:
+    differing = (at for at, pair in enumerate(zip(one, other, strict=False)) if pair[0] != pair[1])
+    return next(differing, min(len(one), len(other)))
