@@ -12,6 +12,7 @@ from pathlib import Path
 
 from gblend.schemas.layout import DatasetInfo
 from gblend.schemas.tables import (
+    AUDIO_FILE_COLUMNS,
     IDENTITY_COLUMNS,
     LEDGER_COLUMNS,
     LOGMEL_COLUMNS,
@@ -66,6 +67,7 @@ def escape(text: str) -> str:
 
 TABLES = {
     "manifest": lambda: columns_table(IDENTITY_COLUMNS),
+    "audio": lambda: columns_table(AUDIO_FILE_COLUMNS),
     "clips": lambda: columns_table(PRESENCE_COLUMNS),
     "rgb": lambda: feature_table(RGB_COLUMNS),
     "logmel": lambda: feature_table(LOGMEL_COLUMNS),

@@ -31,6 +31,7 @@ def evaluate(
     over_time: EventsFlag = False,
     annotations: str = "",
     videos: str = "",
+    follow_links: bool = False,
     bad_rows: Literal["refuse", "report"] = "refuse",
     every: StrideFlag[float] = 1.0,
     threshold: float | None = None,
@@ -60,6 +61,7 @@ def evaluate(
         annotations: For --events, the events: the table that `gblend manifest events` writes beside the manifest, or
             any other file that this job reads.
         videos: For --events, the root directory of the videos.
+        follow_links: For --events, follow links that lead out of that directory.
         bad_rows: For --events, refuse annotations with unusable events, or leave these events, and their time, out.
         every: For --events, the step in seconds.
         threshold: For --events, the smallest probability of an event. Without this flag and the next two, all three
@@ -95,6 +97,7 @@ def evaluate(
         events = finished.evaluate_events(
             annotations,
             videos=videos,
+            follow_links=follow_links,
             split=split,
             stride_s=every,
             threshold=threshold,
@@ -111,6 +114,7 @@ def evaluate(
     refuse_unused(
         evaluate,
         "without --events",
+        follow_links=follow_links,
         bad_rows=bad_rows,
         every=every,
         threshold=threshold,

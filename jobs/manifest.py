@@ -17,7 +17,7 @@ from typing import Any
 import gblend
 from gblend.jobs.cli import Flat, main, prints_log
 from gblend.jobs.terminal import Result
-from gblend.pipelines.build_manifest import report_path
+from gblend.pipelines.manifest_report import report_path
 from gblend.pipelines.sources import SOURCES
 
 

@@ -43,6 +43,7 @@ def predict(
     out: str = "",
     device: Literal["cpu", "cuda"] = "cpu",
     raft_weights: str | None = None,
+    follow_links: bool = False,
     limits: DecodeLimits = LIMITS,
 ) -> Result:
     """Decode video files like the run's dataset, and print the most likely classes by every head of the run.
@@ -74,6 +75,7 @@ def predict(
             each file: the most likely class, and the probability of every class. With --stride-s, a file of events.
         device: Device of the network.
         raft_weights: Path or URL of RAFT's weights, for a run on RAFT flow if this machine cannot download them.
+        follow_links: Follow links that lead out of a folder in FILES.
         limits: Limits for one file. A file that exceeds one gives an error.
     """
     # Not at the top, so that `--help` responds at once.
@@ -86,7 +88,7 @@ def predict(
     if not run or not files:
         raise InputError("name a run and at least one file: gblend predict --run RUN FILE...")
     require(top >= 1, "top", "at least 1", top)
-    sources, total = find_sources(_with_standard_input(files) if "-" in files else files)
+    sources, total = find_sources(_with_standard_input(files) if "-" in files else files, follow_links=follow_links)
     sources = iter(sources) if total is None else sources
     options: dict[str, Any] = {"device": device, "data": data, "limits": limits, "raft_weights": raft_weights}
     if every is None:

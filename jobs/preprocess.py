@@ -29,6 +29,7 @@ def preprocess(
     max_error_rate: float = 0.05,
     clips_per_shard: int | None = None,
     on_change: Literal["refuse", "redo"] = "refuse",
+    follow_links: bool = False,
     rgb: RgbSpec = RGB,
     flow: FlowSpec = FLOW,
     logmel: LogmelSpec = LOGMEL,
@@ -53,6 +54,7 @@ def preprocess(
             that all cores have work until the end.
         on_change: What to do with shards that were made from other rows or features, or with other settings. redo also
             makes the clips of newer media files again.
+        follow_links: Read files behind links that lead out of the video root. Otherwise their clips fail.
         rgb: Frame sampling. Optical flow is computed on the same frames.
         flow: Optical flow.
         logmel: Log-mel spectrogram.
@@ -68,6 +70,7 @@ def preprocess(
         "clips_per_shard": clips_per_shard,
         "on_change": on_change,
         "limits": limits,
+        "follow_links": follow_links,
     }
     if dry_run:
         from gblend.api.preprocessing import feature_spec

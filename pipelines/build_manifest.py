@@ -1,13 +1,10 @@
 """Build a clip manifest from annotations and the files below a video root.
 
 Missing files are counted and listed, not an error, because real datasets lose videos all the time. Whole columns are
-compared at once, so two million clips take seconds and less than a gigabyte. The report says which annotated clips the
-manifest contains, and what is missing, repeated or suspicious.
+compared at once, so two million clips take seconds and less than a gigabyte.
 """
 
-import json
 from collections.abc import Iterable, Mapping
-from dataclasses import asdict, dataclass
 from typing import Any, Literal
 
 import numpy as np
@@ -15,6 +12,7 @@ import pyarrow as pa
 
 from gblend.errors import InputError
 from gblend.pipelines.annotations import Annotations, BadRow, BadRows
+from gblend.pipelines.annotations.audio_files import pair_audio
 from gblend.pipelines.annotations.class_names import class_notes
 from gblend.pipelines.annotations.columns import fill_missing, make_clip_ids, release_memory, to_array
 from gblend.pipelines.annotations.files import (
@@ -33,96 +31,10 @@ from gblend.pipelines.annotations.table import FIELDS, OWN_PREFIX
 from gblend.pipelines.annotations.text_files import counted
 from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS
 from gblend.pipelines.manifest import repeated_rows
+from gblend.pipelines.manifest_report import ManifestReport
 from gblend.pipelines.settings import TENSOR_EXTENSIONS, is_table
-from gblend.schemas.tables import SPLITS, manifest_schema, pc
+from gblend.schemas.tables import AUDIO_REPLACES, AUDIO_URI, SPLITS, manifest_schema, pc
 from gblend.schemas.task import Task
-from gblend.storage.files import write_bytes
-
-MAX_NAMES = 20
-"""Names per list in the printed report. The report file has all of them."""
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class ManifestReport:
-    """What a manifest covers. ``annotated`` is the sum of ``found``, ``missing_clips``, ``duplicates`` and ``bad``."""
-
-    annotated: int
-    found: int
-    missing_clips: int
-    """Number of rows whose file does not exist."""
-    missing: tuple[str, ...]
-    """Annotated files that do not exist, sorted and without repetitions."""
-    similar: dict[str, str]
-    """Missing files -> existing files that are probably meant, with another letter case, extension or folder."""
-    duplicates: tuple[str, ...]
-    """Clip ids of the rows that were left out because they repeat an earlier row, or an earlier event."""
-    ignored: tuple[str, ...]
-    """Media files below the video root that no row names, sorted."""
-    other_files: dict[str, int]
-    """Number of other files below the video root that no row names, by extension. They are not media."""
-    bad: tuple[BadRow, ...]
-    """Rows that were left out because they cannot be used."""
-    window_s: float
-    short: tuple[str, ...]
-    """Ids of clips in the manifest whose annotated length is below ``window_s``."""
-    ambiguous: tuple[str, ...]
-    """Files that were chosen although others match the clip equally well."""
-    shared_videos: dict[str, tuple[str, ...]]
-    """Source videos that have clips in several splits -> these splits."""
-    histogram: dict[str, dict[str, dict[str, int]]]
-    """Task -> split -> class -> number of clips."""
-    notes: tuple[str, ...]
-
-    def lines(self) -> list[str]:
-        """Return the report as text, with long lists shortened."""
-        of_files = f" (of {len(self.missing)} files)" if self.missing_clips != len(self.missing) else ""
-        lines = [
-            f"annotated {self.annotated}: found {self.found}, missing {self.missing_clips}{of_files}, "
-            f"duplicates {len(self.duplicates)}, bad rows {len(self.bad)}",
-            f"clips shorter than {self.window_s:g} s {len(self.short)}, ignored media files {len(self.ignored)}, "
-            f"ambiguous files {len(self.ambiguous)}, videos in several splits {len(self.shared_videos)}",
-        ]
-        lines += [f"note: {note}" for note in self.notes]
-        if self.other_files:
-            kinds = ", ".join(f"{kind} {count}" for kind, count in list(self.other_files.items())[:MAX_NAMES])
-            lines.append(f"files that are not media: {kinds}")
-        missing = [f"{name} (there is {self.similar[name]})" if name in self.similar else name for name in self.missing]
-        shared_videos = [f"{video} ({', '.join(splits)})" for video, splits in self.shared_videos.items()]
-        for title, names in (
-            ("missing", missing),
-            ("duplicate", self.duplicates),
-            ("ignored", self.ignored),
-            ("bad row", self.bad),
-            ("ambiguous", self.ambiguous),
-            ("in several splits", shared_videos),
-        ):
-            lines += [f"{title}: {name}" for name in names[:MAX_NAMES]]
-            if len(names) > MAX_NAMES:
-                lines.append(f"{title}: ... and {len(names) - MAX_NAMES} more")
-        for task, splits in self.histogram.items():
-            for split, classes in splits.items():
-                counts = ", ".join(f"{name} {count}" for name, count in list(classes.items())[:MAX_NAMES])
-                more = f", ... {len(classes) - MAX_NAMES} more classes" if len(classes) > MAX_NAMES else ""
-                lines.append(f"{task}, {split}: {sum(classes.values())} labels: {counts}{more}")
-        return lines
-
-    def to_json(self) -> str:
-        """Return the complete report as JSON."""
-        return json.dumps(asdict(self), indent=1) + "\n"
-
-
-def report_path(out: str) -> str:
-    """Return the path of the report on a manifest.
-
-    >>> report_path("s3://b/clips.parquet")
-    's3://b/clips.report.json'
-    """
-    return out.removesuffix(".parquet") + ".report.json"
-
-
-def write_report(report: ManifestReport, path: str) -> None:
-    """Write a report as JSON. The file appears only when it is complete."""
-    write_bytes(path, report.to_json().encode())
 
 
 def find_conflicts(
@@ -246,7 +158,6 @@ def build_manifest(
     if annotations.left_out:
         names = stems(paths) if annotations.matched_by == "stem" else paths
         used |= pc.is_in(names, pa.array(annotations.left_out, pa.string())).to_numpy(zero_copy_only=False)
-    unused = ~used & are_clips(paths)
     missing = _sorted_names(pc.unique(uri.filter(pa.array(unique & ~exists))))
     ambiguous = _sorted_names(uri.filter(pa.array(matches.ambiguous & unique)))
     duplicates = clip_id.take(pa.array([p for p in repeats.tolist() if p not in conflicts], pa.int64())).to_pylist()
@@ -257,6 +168,13 @@ def build_manifest(
     release_memory()
     has_stems = annotations.matched_by == "stem"
     manifest = _make_manifest(annotations, kept, clip_id=kept_id, uri=kept_uri, source=kept_source)
+    audio = pair_audio(annotations, kept, kept_uri, paths)
+    if (has_audio := audio.position >= 0).any():
+        used[audio.position[has_audio]] = True
+        manifest = manifest.append_column(AUDIO_URI, paths.take(pa.array(audio.position, mask=~has_audio)))
+        replaces = pa.array(np.full(len(kept), audio.replace_track), mask=~has_audio)
+        manifest = manifest.append_column(AUDIO_REPLACES, replaces)
+    unused = ~used & are_clips(paths)
     length_s = to_array(table["length_s"]).to_numpy(zero_copy_only=False)[kept]
     histogram = count_clips(annotations.tasks, manifest)
     report = ManifestReport(
@@ -274,7 +192,7 @@ def build_manifest(
         ambiguous=ambiguous,
         shared_videos=splits_by_video,
         histogram=histogram,
-        notes=(*annotations.notes, *_notes(annotations, manifest, histogram, copies or {})),
+        notes=(*annotations.notes, *audio.notes, *_notes(annotations, manifest, histogram, copies or {})),
     )
     return manifest, report
 

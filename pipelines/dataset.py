@@ -9,12 +9,13 @@ import logging
 import time
 from collections import Counter
 from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, ExitStack, nullcontext
 from dataclasses import replace
 
 from gblend.durations import Step, periodic_log
 from gblend.errors import InputError
 from gblend.logs import PROGRESS, redirect_log
+from gblend.pipelines.decoding.local_media import no_root_text
 from gblend.pipelines.engines import Engine, ShardError, ShardTask, open_engine
 from gblend.pipelines.job_estimate import JobEstimate, estimate_job
 from gblend.pipelines.manifest import CheckedManifest, read_manifest
@@ -84,11 +85,15 @@ def _preprocess(
     tally = Tally.of_kept(dataset_plan)
     if dataset_plan.todo and not tally.has_too_many_failures(dataset_plan):
         job_config = replace(dataset_plan.config, features=_resolve_features(dataset_plan))
-        with open_engine(job_config, cluster=cluster) as engine:
+        with ExitStack() as downloads, open_engine(job_config, cluster=cluster) as engine:
             by_gpus = engine.cpu_features != job_config.features
             if is_on_cluster() and job_config.features.wants_gpu and not by_gpus:
                 logger.info("preprocess: no GPU is known on this cluster, so CPUs compute the flow")
-            estimate = None if is_table(config.videos) else estimate_job(dataset_plan, engine.cpu_features)
+            estimate = (
+                None
+                if is_table(config.videos)
+                else estimate_job(dataset_plan, engine.cpu_features, downloads=downloads)
+            )
             work_s = 0.0
             if estimate is not None:
                 work_s = estimate.work_s.high
@@ -132,8 +137,9 @@ def _plan(config: PreprocessConfig) -> DatasetPlan:
     """Read the manifest, find the shards that can stay, and log what changes."""
     manifest = read_manifest(config.manifest, videos=config.videos)
     config = _with_kind_of_files(config, manifest)
-    if not (is_table(config.videos) or Store(config.videos).is_directory()):
-        raise FileNotFoundError(f"there is no video root at {config.videos}")
+    # A web server need not list its directories to send their files.
+    if not (is_table(config.videos) or (root := Store(config.videos)).is_web or root.is_directory()):
+        raise FileNotFoundError(no_root_text(root))
     dataset_plan = plan_dataset(manifest, config)
     work = Counter(plan.work for plan in dataset_plan.shards)
     more = f", {work['extend']} to get more modalities" if work["extend"] else ""

@@ -8,7 +8,7 @@ import random
 import tempfile
 import time
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
@@ -22,7 +22,7 @@ from gblend.pipelines.decoding.errors import DecodeError
 from gblend.pipelines.decoding.subprocess_client import shared_decoder
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.dataset_plan import DatasetPlan
-from gblend.pipelines.shards.finished_shards import rows_hash, stored_modalities
+from gblend.pipelines.shards.finished_shards import audio_file, rows_hash, stored_modalities
 from gblend.pipelines.shards.plan import TYPICAL_CLIP_MS, clip_lengths_ms
 from gblend.pipelines.shards.write_shard import write_shard
 from gblend.schemas.features import FeatureSpec
@@ -36,6 +36,9 @@ MAX_TRIED = 8
 
 MAX_TRY_S = 30.0
 """No further clip is tried after this time."""
+
+FEW_SOURCES = 10 * MAX_TRIED
+"""With fewer videos, downloading those that were tried again would add more than a tenth to a job's traffic."""
 
 WORTH_TRYING = 300
 """A job for fewer clips of typical length is not estimated. It takes a minute or two; trying clips takes seconds."""
@@ -100,11 +103,13 @@ def estimate_total(amounts: Sequence[float], lengths: Sequence[float], *, total_
     return Range(low=float(max(ratio - margin, ratio / 4) * total_length), high=float((ratio + margin) * total_length))
 
 
-def estimate_job(dataset_plan: DatasetPlan, features: FeatureSpec, *, always: bool = False) -> JobEstimate | None:
+def estimate_job(
+    dataset_plan: DatasetPlan, features: FeatureSpec, *, always: bool = False, downloads: ExitStack | None = None
+) -> JobEstimate | None:
     """Try a few of the clips to make, in this process, with the features that CPUs compute.
 
     None: there are no clips, GPUs do all of the work, or it is too little to be worth the time. ``always`` tries them
-    all the same in the last case.
+    all the same in the last case. ``downloads`` keeps the remote videos that were tried for the job, if it has few.
     """
     if dataset_plan.features.modalities and not features.modalities:
         return None
@@ -121,6 +126,9 @@ def estimate_job(dataset_plan: DatasetPlan, features: FeatureSpec, *, always: bo
     if config.features.modalities:
         shared_decoder().versions()  # Its start does not count.
     chosen = _choose(positions, manifest.table["uri"], seed=rows_hash(manifest.table.slice(0, 1)))
+    if downloads is not None and not is_on_cluster() and pc.count_distinct(manifest.table["uri"]).as_py() < FEW_SOURCES:
+        for position in chosen:
+            downloads.enter_context(hold_download(config.videos, manifest.table["uri"][position].as_py()))
     tried: list[tuple[float, float, str]] = []
     end_s = time.monotonic() + MAX_TRY_S
     while len(tried) < len(chosen) and time.monotonic() < end_s:
@@ -152,6 +160,8 @@ def _try_clip(row: pa.Table, config: PreprocessConfig, *, clips_of_source: int) 
         if config.features.modalities and not is_local(config.videos):
             with suppress(DecodeError):  # `write_shard` tries again, and has the reason in its ledger.
                 download.fetch(config.limits)
+                if audio := audio_file(row.to_pylist()[0]):
+                    download.fetch(config.limits, audio_uri=audio.uri)
         fetched_s = time.monotonic()
         shard = write_shard("train/00000", row, replace(config, out=out))
         work_s = time.monotonic() - fetched_s + (fetched_s - start_s) / clips_of_source

@@ -16,7 +16,7 @@ from gblend.aliases import old_names
 from gblend.errors import InputError
 from gblend.pipelines.settings import is_table
 from gblend.schemas.checks import require_schema
-from gblend.schemas.tables import SPLITS, manifest_schema, own_columns, pc
+from gblend.schemas.tables import AUDIO_FILE_COLUMNS, AUDIO_URI, SPLITS, arrow_fields, manifest_schema, own_columns, pc
 from gblend.schemas.task import Task, decode_tasks
 from gblend.storage.files import Store, exists, is_directory
 from gblend.storage.open_file import open_file
@@ -32,11 +32,11 @@ class CheckedManifest:
     """A clip manifest that has passed all checks."""
 
     table: pa.Table
-    """The columns of `gblend.schemas.manifest_schema`, in this order."""
+    """The columns of `gblend.schemas.manifest_schema`, in this order, and `AUDIO_FILE_COLUMNS` if it has them."""
     tasks: tuple[Task, ...]
     """Tasks of the label columns."""
     columns: pa.Table = dataclasses.field(default_factory=lambda: pa.table({}))
-    """The user's own columns, such as folds. Preprocessing copies them into the dataset."""
+    """The user's own columns, such as folds, and `AUDIO_FILE_COLUMNS`. Preprocessing copies them into the dataset."""
 
 
 def read_manifest(path: str, *, videos: str = "") -> CheckedManifest:
@@ -82,6 +82,8 @@ def check_manifest(table: pa.Table, *, what: str, are_paths: bool = True) -> Che
     """Check schema, ids, splits, spans, labels and paths. ``what`` names the manifest in errors."""
     tasks = decode_tasks(table.schema.metadata, what=what)
     schema = manifest_schema(tasks)
+    if AUDIO_URI in table.column_names:
+        schema = pa.schema([*schema, *arrow_fields(AUDIO_FILE_COLUMNS)], metadata=schema.metadata)
     require_schema(table.schema, schema, what=what, remedy="write it with `gblend manifest`")
     if table.num_rows == 0:
         raise InputError(f"{what} has no rows")
@@ -104,9 +106,12 @@ def check_manifest(table: pa.Table, *, what: str, are_paths: bool = True) -> Che
     start, end = pc.fill_null(table["start_s"], 0.0), table["end_s"]
     bad_span = pc.or_kleene(pc.less(start, 0.0), pc.less_equal(end, start))
     _refuse_rows(table, bad_span, what, "has a span that is empty or begins before 0")
-    if are_paths:
-        bad_path = pc.match_substring_regex(table["uri"], r"^/|^$|(^|[/\\])\.\.([/\\]|$)|^[A-Za-z][A-Za-z0-9+.-]*://")
-        _refuse_rows(table, bad_path, what, "has a uri that is not a plain path below the video root")
+    for name in ("uri", AUDIO_URI):
+        if are_paths and name in schema.names:
+            bad_path = pc.match_substring_regex(
+                table[name], r"^/|^$|(^|[/\\])\.\.([/\\]|$)|^[A-Za-z][A-Za-z0-9+.-]*://"
+            )
+            _refuse_rows(table, bad_path, what, f"has a {name} that is not a plain path below the video root")
     for task in tasks:
         _check_labels(table, task, what)
     return CheckedManifest(table=table, tasks=tasks, columns=columns)

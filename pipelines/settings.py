@@ -45,6 +45,8 @@ class PreprocessConfig:
     """Whether to refuse or replace finished shards that were made from other rows or with other settings."""
     limits: DecodeLimits = field(default_factory=DecodeLimits)
     """Limits on size, length, time and memory for each clip."""
+    follow_links: bool = False
+    """Whether links may lead out of the video root."""
 
     def __post_init__(self) -> None:
         for url in (self.manifest, self.videos, self.out):

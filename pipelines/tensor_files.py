@@ -73,8 +73,8 @@ def modality_name(array: str) -> str:
 class TensorFiles:
     """A directory with a file of tensors for each clip. It has the methods of `gblend.pipelines.feature_table`."""
 
-    def __init__(self, root: str, limits: DecodeLimits) -> None:
-        self._root, self._limits = root, limits
+    def __init__(self, root: str, limits: DecodeLimits, *, follow_links: bool = False) -> None:
+        self._root, self._limits, self._follow_links = root, limits, follow_links
         self._shapes: dict[str, tuple[int, ...]] = {}
 
     def clip_bytes(self, clips: pa.ChunkedArray) -> float:
@@ -88,7 +88,7 @@ class TensorFiles:
         errors, notes, shapes = dict[int, DecodeError](), dict[int, str](), dict[int, dict[str, tuple[int, ...]]]()
         for position, uri in enumerate(clips):
             try:
-                tensors, left_out = read_tensors_of_clip(self._root, uri, self._limits)
+                tensors, left_out = read_tensors_of_clip(self._root, uri, self._limits, follow_links=self._follow_links)
             except DecodeError as error:
                 errors[position] = error
                 continue
@@ -110,7 +110,7 @@ class TensorFiles:
         """Yield the tensors of neighbouring clips by modality, with the positions of these clips: one at a time."""
         for position, uri in enumerate(clips):
             try:
-                tensors, _ = read_tensors_of_clip(self._root, uri, self._limits)
+                tensors, _ = read_tensors_of_clip(self._root, uri, self._limits, follow_links=self._follow_links)
             except DecodeError as error:
                 raise InputError(f"{uri} changed while it was read ({error}); run the job again") from None
             forms = {name: TensorForm.of(tensor.shape) for name, tensor in tensors.items()}
@@ -138,7 +138,9 @@ def other_form_text(name: str, shape: tuple[int, ...], other: tuple[int, ...]) -
     return f"{text}; all clips need the same one but for the time, the first axis"
 
 
-def read_tensors_of_clip(videos: str, uri: str, limits: DecodeLimits) -> tuple[dict[str, np.ndarray], list[str]]:
+def read_tensors_of_clip(
+    videos: str, uri: str, limits: DecodeLimits, *, follow_links: bool = False
+) -> tuple[dict[str, np.ndarray], list[str]]:
     """Return the tensors in a file as float32, by modality, and the names of the arrays that are left out.
 
     Text, single whole numbers and arrays with names such as ``label`` say what people know about a clip. A network that
@@ -148,7 +150,7 @@ def read_tensors_of_clip(videos: str, uri: str, limits: DecodeLimits) -> tuple[d
     from gblend.pipelines.annotations.column_names import is_annotation
 
     most_bytes = int(limits.max_memory_gib * 2**30)
-    with local_media(videos, uri, max_bytes=most_bytes) as path, open(path, "rb") as file:
+    with local_media(videos, uri, max_bytes=most_bytes, follow_links=follow_links) as path, open(path, "rb") as file:
         start = file.read(100)
         file.seek(0)
         try:

@@ -95,6 +95,18 @@ IDENTITY_COLUMNS = (
 
 IDENTITY_FIELDS = arrow_fields(IDENTITY_COLUMNS)
 
+AUDIO_URI, AUDIO_REPLACES = "audio.uri", "audio.replaces_track"
+
+AUDIO_FILE_COLUMNS = (
+    Column(name=AUDIO_URI, type=pa.string(), meaning="path of the clip's audio file below the video root"),
+    Column(
+        name=AUDIO_REPLACES,
+        type=pa.bool_(),
+        meaning="true: it replaces the audio of the video; false: it is used where that is missing or silent",
+    ),
+)
+"""Further columns of a manifest, and of ``clips.arrow``, if some of its clips have their audio in another file."""
+
 PRESENCE_COLUMNS = (
     Column(name="duration_s", type=pa.float64(), nullable=False, meaning="length in seconds, as found in the file"),
     Column(name="frames", type=pa.int32(), nullable=False, meaning="frames at the stored rate; 0 without video"),

@@ -62,8 +62,9 @@ def to_manifest(folder: Path) -> None:
     import pyarrow as pa
 
     from gblend.pipelines.annotations import audioset, name_files, open_texts
-    from gblend.pipelines.build_manifest import build_manifest, write_report
+    from gblend.pipelines.build_manifest import build_manifest
     from gblend.pipelines.manifest import write_manifest
+    from gblend.pipelines.manifest_report import write_report
 
     report_stage("manifest: start")
     with pa.OSFile(str(folder / "listing.arrow"), "rb") as source:

@@ -14,8 +14,8 @@ import pyarrow.parquet as pq
 
 from gblend.api.tabular import Tabular
 from gblend.errors import InputError
-from gblend.pipelines.build_manifest import ManifestReport, report_path, write_report
 from gblend.pipelines.manifest import read_manifest, write_manifest
+from gblend.pipelines.manifest_report import ManifestReport, report_path, write_report
 from gblend.pipelines.sources import SOURCES
 from gblend.schemas import SPLITS, Task, decode_tasks
 from gblend.schemas.checks import require, require_choices
@@ -55,6 +55,7 @@ class Manifest(Tabular):
         test: float = 0.1,
         seed: int = 0,
         groups: str = "names",
+        follow_links: bool = False,
     ) -> "Manifest":
         """List a tree SPLIT/CLASS/FILE or CLASS/SPLIT/FILE, or CLASS/FILE with a random split.
 
@@ -68,8 +69,10 @@ class Manifest(Tabular):
             groups: Which clips stay in one split: parts of one video, by their names (``names``), clips in one folder
                 below the class (``folders``), clips in whose paths a regular expression finds the same text, or none
                 (``files``).
+            follow_links: Follow links that lead out of ``videos``. `preprocess` needs it then, too.
         """
-        return cls.from_dataset("folder", videos, out=out, task=task, val=val, test=test, seed=seed, groups=groups)
+        options = {"val": val, "test": test, "seed": seed, "groups": groups, "follow_links": follow_links}
+        return cls.from_dataset("folder", videos, out=out, task=task, **options)
 
     @classmethod
     def from_table(cls, table: Any, *, videos: PathLike, out: PathLike | None = None, **options: Any) -> "Manifest":
@@ -124,7 +127,8 @@ class Manifest(Tabular):
         checked = read_manifest(absolute(path), videos=absolute(videos))
         table = checked.table
         for name in checked.columns.column_names:
-            table = table.append_column(name, checked.columns[name])
+            if name not in table.column_names:
+                table = table.append_column(name, checked.columns[name])
         manifest = cls(table, videos=videos)
         manifest.path = absolute(path)
         return manifest

@@ -56,6 +56,7 @@ def preprocess(
     max_error_rate: float = 0.05,
     clips_per_shard: int | None = None,
     on_change: Literal["refuse", "redo"] = "refuse",
+    follow_links: bool = False,
 ) -> Dataset:
     """Decode every clip of a manifest into Arrow shards: on this machine, or with Ray Data if a cluster is connected.
 
@@ -74,6 +75,7 @@ def preprocess(
         max_error_rate: It is a `JobError` if a larger fraction of the clips fails.
         clips_per_shard: Most clips per shard, the unit of work and of resuming. Default: chosen for the manifest.
         on_change: What to do with shards that were made from other rows or with other settings.
+        follow_links: Read files behind links that lead out of ``videos``. Otherwise their clips fail.
     """
     if isinstance(manifest, Manifest):
         videos = videos or manifest.videos
@@ -92,6 +94,7 @@ def preprocess(
             clips_per_shard=clips_per_shard,
             on_change=on_change,
             limits=limits,
+            follow_links=follow_links,
         )
         summary = make_dataset(config, step=bar.step, cluster=connect)
     _log_summary(summary, embedded)

@@ -166,6 +166,7 @@ class Run:
         data: PathLike | None = None,
         limits: DecodeLimits = LIMITS,
         raft_weights: PathLike | None = None,
+        follow_links: bool = False,
     ) -> Iterator[Prediction]:
         """Yield the prediction for each file as soon as it is there.
 
@@ -177,8 +178,12 @@ class Run:
             data: The dataset of the run. Only runs of release 0.1.0 may need it.
             limits: Limits for one file. A file that exceeds one fails.
             raft_weights: RAFT's weights, for a run on RAFT flow if this machine cannot download them.
+            follow_links: Follow links that lead out of a folder.
         """
-        windows, (sources, total) = Views(windows_in_time=views, crops=crops), find_sources(files)
+        windows, (sources, total) = (
+            Views(windows_in_time=views, crops=crops),
+            find_sources(files, follow_links=follow_links),
+        )
         _require_device(device, may_be_remote=False)
         trained, job = self._load(data, limits, raft_weights)
         return predict_files(sources, trained, job, total=total, views=windows, device=device)
@@ -203,6 +208,7 @@ class Run:
         data: PathLike | None = None,
         limits: DecodeLimits = LIMITS,
         raft_weights: PathLike | None = None,
+        follow_links: bool = False,
     ) -> Iterator[Detection]:
         """Slide a window over each video, and yield its events. On a cluster, videos are predicted in parallel.
 
@@ -218,13 +224,14 @@ class Run:
             data: As for `iter_predictions`.
             limits: As for `iter_predictions`.
             raft_weights: As for `iter_predictions`.
+            follow_links: As for `iter_predictions`.
         """
         require(0 < stride_s < float("inf"), "stride_s", "a positive number of seconds", stride_s)
         require_suffix(os.fspath(page or ""), ".html", ".htm", holds="a page")
         if page:
             require_writable_file(absolute(page))
         _require_device(device, may_be_remote=True)
-        sources, total = find_sources(files)
+        sources, total = find_sources(files, follow_links=follow_links)
         trained, job = self._load(data, limits, raft_weights)
         window_s(trained)  # Rejects runs that read whole texts, before any encoder is loaded.
         rules, text = rules_for(
@@ -247,6 +254,7 @@ class Run:
         bad_rows: Literal["refuse", "report"] = "refuse",
         device: Literal["cpu", "cuda"] = "cpu",
         out: PathLike | None = None,
+        follow_links: bool = False,
     ) -> EventEvaluation:
         """Detect events in the annotated videos of a split, and score them by average precision.
 
@@ -264,6 +272,7 @@ class Run:
             bad_rows: Reject annotations with unusable events, or leave these events and their time out.
             device: Device of the model.
             out: JSON file to write. Default: in ``evaluation/`` of the run directory.
+            follow_links: Follow links that lead out of ``videos``.
         """
         require_suffix(os.fspath(out or ""), ".json", holds="JSON")
         require_useful(self._finished)
@@ -272,6 +281,7 @@ class Run:
             annotations=os.fspath(annotations),
             videos=os.fspath(videos),
             bad_rows=bad_rows,
+            follow_links=follow_links,
             split=split,
             stride_s=stride_s,
             threshold=threshold,

@@ -59,6 +59,8 @@ class ClipEncoder:
     """Of a custom `Extractor`: returns the features of a decoded clip."""
     encode_spans: Callable[[StoredClip, Sequence[range]], list[np.ndarray | None]] | None = None
     """Of an encoder of images: returns the features of some spans of a clip's frames, as if each were a clip."""
+    of_no_speech: np.ndarray | None = None
+    """Of an encoder of transcripts: the features of a clip in which nobody speaks."""
 
 
 def load_clip_encoder(
@@ -159,7 +161,7 @@ def load_encoder_of(source: EmbeddingSource, features: FeatureSpec, *, device: s
         phrases = recogniser.transcribe_clips(clips, batch_size=1)
         return words.encode(None if transcript is None else spoken_text(transcript) for transcript in phrases)
 
-    return replace(words, reads="waveform", encode=encode)
+    return replace(words, reads="waveform", encode=encode, of_no_speech=next(words.encode([spoken_text([])])))
 
 
 def _require(features: FeatureSpec, modality: StoredModality, name: str, flags: str) -> None:

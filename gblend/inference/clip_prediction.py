@@ -133,6 +133,16 @@ def _embed(
     return embedded
 
 
+def without_speech(clip: StoredClip, encoders: Mapping[str, ClipEncoder]) -> bool:
+    """Whether a modality of a clip was made of a transcript without any word."""
+    return any(
+        encoder.of_no_speech is not None
+        and name in clip.columns
+        and np.array_equal(clip.columns[name], encoder.of_no_speech)
+        for name, encoder in encoders.items()
+    )
+
+
 def predict(trained: TrainedNetwork, clip: StoredClip, views: Views) -> HeadProbabilities:
     """Predict one clip from some of its windows."""
     predictions = predict_clips(trained, [clip], views=views, spec=trained.inputs.features)

@@ -17,7 +17,7 @@ from gblend.embedding.clip_encoder import ClipEncoder
 from gblend.errors import InputError
 from gblend.inference.clip_prediction import DIVERGED, predict_clips, required_modalities, why_missing
 from gblend.inference.video_parts import SlidingWindow, VideoPart, cut_windows, decode_video, frames_read
-from gblend.pipelines.decoding.clip_types import CUT_AT_END, ClipFailure, DecodeJob, EncodedClip
+from gblend.pipelines.decoding.clip_types import CUT_AT_END, AudioFile, ClipFailure, DecodeJob, EncodedClip
 from gblend.pipelines.decoding.errors import DecodeError
 from gblend.runs.finished_runs import TrainedNetwork
 from gblend.schemas import Task
@@ -72,6 +72,7 @@ def predict_curves(
     *,
     every_s: float = 1.0,
     name: str = "",
+    audio: AudioFile | None = None,
     report: Callable[[float, float | None], object] = lambda *_: None,
     watch: Callable[[VideoPart], object] | None = None,
 ) -> Curves | ClipFailure:
@@ -90,7 +91,7 @@ def predict_curves(
     predictions: dict[int, StepPrediction] = {}
     notes, failures = dict[str, None](), dict[float, ClipFailure]()
     try:
-        for part in decode_video(uri, job, window):
+        for part in decode_video(uri, job, window, audio=audio):
             if isinstance(part.outcome, ClipFailure):
                 failures[part.start_s] = part.outcome
                 continue

@@ -15,12 +15,13 @@ from gblend.errors import InputError, JobError
 from gblend.inference.curves import Curves, window_s
 from gblend.inference.file_prediction import LIMITS, decode_job
 from gblend.inference.find_events import ChosenRules, choose_rules, find_events, rules_for
-from gblend.inference.sources import Source
+from gblend.inference.sources import sources_below
 from gblend.inference.video_workers import VideoPredictor, predict_videos
 from gblend.pipelines.annotations import BadRows, events_by_video, read_events
 from gblend.pipelines.annotations.text_files import counted, shorten
 from gblend.pipelines.decoding.clip_types import ClipFailure
-from gblend.pipelines.sources.build import list_videos, measured_videos
+from gblend.pipelines.sources.build import measured_videos
+from gblend.pipelines.sources.listing import list_videos
 from gblend.progress import progress
 from gblend.results.text_format import aligned, decimal
 from gblend.runs.finished_runs import load_trained
@@ -64,6 +65,7 @@ def evaluate_events(
     min_duration_s: float | None,
     device: Literal["cpu", "cuda"],
     out: str,
+    follow_links: bool = False,
 ) -> EventEvaluation:
     """Let a run predict the events of all annotated videos of a split, and compare them with the annotations.
 
@@ -75,7 +77,8 @@ def evaluate_events(
     if device == "cuda" and not (torch.cuda.is_available() or is_on_cluster()):
         raise InputError("gpus_per_worker: there is no GPU here that CUDA can use; leave it out")
     flags: Any = {"threshold": threshold, "smooth": smooth, "shortest_s": min_duration_s}
-    source_videos = measured_videos(videos, list_videos(videos).to_pylist())
+    files = list_videos(videos, follow_links=follow_links).files
+    source_videos = measured_videos(videos, files.to_pylist(), follow_links=follow_links)
     found = read_events(annotations, videos=source_videos, bad_rows=bad_rows)
     has_splits = any(found.videos.values())
     out = choose_output(out, f"{run}/evaluation/{split if has_splits else 'all'}-over-time.json")
@@ -122,7 +125,7 @@ def evaluate_events(
         if path in scored | on_val
     }
     predictor = VideoPredictor(trained=trained, job=decode_job(trained, limits=LIMITS), every_s=stride_s, device=device)
-    sources = [Source(name=path, root=absolute(videos), uri=path) for path in truth]
+    sources = list(sources_below(absolute(videos), list(truth), files, follow_links=follow_links))
     curves: dict[str, Curves] = {}
     failed: dict[str, str] = {}
     with progress("evaluate", "videos", total=len(sources)) as bar:

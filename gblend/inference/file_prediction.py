@@ -19,6 +19,7 @@ from gblend.inference.clip_prediction import (
     load_encoders,
     predict as predict_clip,
     required_modalities,
+    without_speech,
 )
 from gblend.inference.sources import EMPTY_FOLDER, Source
 from gblend.pipelines.annotations.text_beside import read_text_beside
@@ -127,6 +128,8 @@ class Prediction:
 LIMITS = DecodeLimits()
 
 
+NO_SPEECH = "nobody speaks, so the transcript that is classified is empty"
+
 AHEAD = 1
 """Number of files that are decoded while the network computes. Of standard input, no file waits for the next one."""
 
@@ -163,8 +166,8 @@ def decode(source: Source, job: DecodeJob) -> EncodedClip | ClipFailure:
     if not source.uri:
         return EMPTY_FOLDER
     clip = ClipRequest(clip_id=source.uri, start_s=None, end_s=None)
-    request = SourceRequest(uri=source.uri, clips=(clip,), modalities=job.features.modalities)
-    (result,) = shared_decoder().clips(request, replace(job, videos=source.root))
+    request = SourceRequest(uri=source.uri, clips=(clip,), modalities=job.features.modalities, audio=source.audio)
+    (result,) = shared_decoder().clips(request, source.in_job(job))
     return result.outcome
 
 
@@ -175,7 +178,7 @@ def predict_files(
     trained.to(torch.device(device))
     encoders = load_encoders(trained, device=device)
     threads = min(torch.get_num_threads(), count_cores())  # PyTorch knows no quota of a cgroup.
-    good = bad = 0
+    good = bad = speechless = 0
     lacking = Counter[str]()  # Modalities that files lack, with the reason.
     with progress("predict", "files", total=total) as bar:
         for source, outcome in decode_ahead(sources, job, most=0 if total is None else AHEAD):
@@ -185,8 +188,11 @@ def predict_files(
             lacking.update(
                 f"{name}: {why}" for name, why in prediction.missing.items() if name in trained.model.modalities
             )
+            speechless += NO_SPEECH in prediction.note
             yield prediction
             bar.step(good + bad, total, f"{bad} failed" if bad else "")
+    if speechless:
+        logger.warning(f"in {speechless} of {good} files {NO_SPEECH}")
     for lack, count in lacking.items():
         logger.warning(f"{count} of {good} files have no prediction by {lack}")
 
@@ -207,10 +213,12 @@ def _predict_source(
     text, note = None, outcome.note
     if any(encoder.reads == "text" for encoder in encoders.values()):
         try:
-            text = read_text_beside(*source.root_and_name)
+            text = read_text_beside(*source.root_and_name, follow_links=source.follow_links)
         except (ValueError, DecodeError) as error:
             note = "; ".join(filter(None, [note, f"the text beside it cannot be read: {error}"]))
     clip = clip_from_rows(rows, trained, frames=outcome.presence["frames"], encoders=encoders, text=text)
+    if without_speech(clip, encoders):
+        note = "; ".join(filter(None, [note, NO_SPEECH]))
     prediction = predict_clip(trained, clip, views)
     if not prediction.probabilities:
         why = "; ".join(f"{name}: {reason}" for name, reason in prediction.missing.items())

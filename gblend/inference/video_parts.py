@@ -14,6 +14,7 @@ decoder reads the video once and gives every frame to all parts that need it.
 import math
 import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -26,6 +27,7 @@ from gblend.data.decoded_clip import decode_clip
 from gblend.data.stored_clip import Encoded, StoredClip
 from gblend.embedding.clip_encoder import ClipEncoder
 from gblend.pipelines.decoding.clip_types import (
+    AudioFile,
     ClipFailure,
     ClipRequest,
     ClipResult,
@@ -105,7 +107,9 @@ class VideoPart:
     """Length that the video states, if it does. It may be wrong."""
 
 
-def decode_video(uri: str, job: DecodeJob, window: SlidingWindow) -> Iterator[VideoPart]:
+def decode_video(
+    uri: str, job: DecodeJob, window: SlidingWindow, *, audio: AudioFile | None = None
+) -> Iterator[VideoPart]:
     """Yield the parts of a video, each while the next one is decoded. A remote video is downloaded once.
 
     Frames that no window reads are empty, except one for every second, which the page of a video shows.
@@ -113,17 +117,26 @@ def decode_video(uri: str, job: DecodeJob, window: SlidingWindow) -> Iterator[Vi
     Raises:
         DecodeError: There is no such file, or it cannot be fetched.
     """
-    with local_media(job.videos, uri, max_bytes=job.limits.max_file_bytes) as path:
-        folder, name = os.path.split(path)
-        parts = _decode_local(shared_decoder(), name, replace(job, videos=folder), window)
-        yield from read_ahead(parts)
+    with ExitStack() as files:
+
+        def fetch(root: str, path: str) -> tuple[str, str]:
+            file = local_media(root, path, max_bytes=job.limits.max_file_bytes, follow_links=job.follow_links)
+            return os.path.split(files.enter_context(file))
+
+        folder, name = fetch(job.videos, uri)
+        if audio is not None:
+            audio_folder, audio_name = fetch(audio.root or job.videos, audio.uri)
+            audio = replace(audio, root=audio_folder, uri=audio_name)
+        yield from read_ahead(_decode_local(shared_decoder(), name, replace(job, videos=folder), window, audio))
 
 
-def _decode_local(decoder: DecoderClient, uri: str, job: DecodeJob, window: SlidingWindow) -> Iterator[VideoPart]:
+def _decode_local(
+    decoder: DecoderClient, uri: str, job: DecodeJob, window: SlidingWindow, audio: AudioFile | None
+) -> Iterator[VideoPart]:
     video_s, seen_s, longest_s = decoder.measure(uri, job.videos).length_s, 0.0, job.limits.max_duration_s
     if window.every_s > longest_s and (video_s is None or video_s < window.every_s / 2):
         # The video may end before the first window, and no part is long enough to tell. Shorter steps show about where.
-        for part in _decode_local(decoder, uri, job, replace(window, every_s=longest_s / 2)):
+        for part in _decode_local(decoder, uri, job, replace(window, every_s=longest_s / 2), audio):
             if isinstance(part.outcome, EncodedClip):
                 video_s = seen_s = part.start_s + part.outcome.presence["duration_s"]
     steps = max(1, round(max(PART_S, WINDOWS_PER_PART * window.length_s) / window.every_s))
@@ -132,7 +145,9 @@ def _decode_local(decoder: DecoderClient, uri: str, job: DecodeJob, window: Slid
     while goes_on:
         parts = [range(at * steps, (at + 1) * steps) for at in range(first, first + count)]
         clips = tuple(_request(part, job, window, video_s=video_s, seen_s=seen_s) for part in parts)
-        request = SourceRequest(uri=uri, clips=clips, modalities=job.features.modalities, threads=DECODER_THREADS)
+        request = SourceRequest(
+            uri=uri, clips=clips, modalities=job.features.modalities, threads=DECODER_THREADS, audio=audio
+        )
         goes_on = False
         for result in decoder.clips(request, job):
             clip, outcome = clips[result.index], result.outcome

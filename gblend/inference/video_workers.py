@@ -78,10 +78,11 @@ class VideoPredictor:
         curves = predict_curves(
             source.uri,
             self.trained,
-            replace(self.job, videos=source.root),
+            source.in_job(self.job),
             self.encoders,
             every_s=self.every_s,
             name=source.name,
+            audio=source.audio,
             report=report,
             watch=None if timeline is None else timeline.add,
         )
@@ -151,7 +152,7 @@ def _predict_on_cluster(
     from gblend.cluster.embed_workers import spread_rows
 
     rows = [
-        {"at": at, "name": each.name, "root": absolute(each.root), "uri": each.uri} for at, each in enumerate(sources)
+        {"at": at, "source": pickle.dumps(replace(each, root=absolute(each.root)))} for at, each in enumerate(sources)
     ]
     results = spread_rows(
         rows,
@@ -184,7 +185,7 @@ class PredictVideo:
             prediction = VideoPrediction(curves=failure, timeline=None)
         else:
             try:
-                prediction = self.predictor.predict(Source(name=row["name"], root=row["root"], uri=row["uri"]))
+                prediction = self.predictor.predict(pickle.loads(row["source"]))
             except (RuntimeError, ValueError) as error:  # Such as an encoder that this machine lacks.
                 failure = ClipFailure(stage="encode", reason="internal-error", message=str(error))
                 prediction = VideoPrediction(curves=failure, timeline=None)

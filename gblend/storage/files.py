@@ -14,13 +14,16 @@ import errno
 import hashlib
 import os
 import posixpath
+import tarfile
 import tempfile
 import uuid
+import zipfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, TypeVar
+from urllib.parse import quote, unquote
 
 import fsspec
 import fsspec.config
@@ -60,6 +63,8 @@ def open_fs(url: str) -> tuple[Any, str]:
         return fsspec.core.url_to_fs(url, use_listings_cache=False, **_fs_options(url.partition("://")[0]))
     except ImportError as error:
         raise StoreError(missing_client_text(url, error)) from error
+    except (tarfile.TarError, zipfile.BadZipFile) as error:
+        raise StoreError(f"{url} cannot be read as an archive ({error}); unpack it") from error
 
 
 def _fs_options(scheme: str) -> dict[str, Any]:
@@ -90,14 +95,24 @@ class Store:
             scheme = self.url.split("://")[0]
             raise InputError(f"{self.url} names no bucket; give {scheme}://BUCKET or {scheme}://BUCKET/DIRECTORY")
         self.root = root.rstrip("/") or "/"
+        if self.fs.protocol == "tar" and not root and all(name.partition("/")[0] == "." for name in self.fs.index):
+            self.root = "."  # As `tar -C FOLDER .` writes it.
 
     @property
     def is_local(self) -> bool:
         """Whether the directory is on a file system of this machine."""
         return isinstance(self.fs, LocalFileSystem)
 
+    @property
+    def is_web(self) -> bool:
+        """Whether the directory is on a web server, whose paths are URLs and whose directories look like files."""
+        return self.root.startswith(("http://", "https://"))
+
     def path(self, name: str) -> str:
         """Return the path of a file in the file system."""
+        if name and self.root == "/" and self.fs.root_marker == "":  # The top of an archive.
+            return name
+        name = quote(name) if self.is_web else name
         return posixpath.join(self.root, name) if name else self.root
 
     def request(self, name: str, request: Callable[[Any, str], Response]) -> Response:
@@ -139,6 +154,13 @@ class Store:
         types = {entry["name"].rstrip("/"): _type(entry) for entry in entries}
         types.pop(self.path(name), None)  # The listing of a file is the file itself.
         return {posixpath.basename(path): kind for path, kind in sorted(types.items())}
+
+    def find_files(self) -> list[str]:
+        """Return the names of all files below the directory."""
+        paths = self.request("", lambda fs, root: fs.find(root))
+        names = [path.lstrip("/").removeprefix(self.root.strip("/")).lstrip("/") for path in paths]
+        # The pages of a web server also link to themselves in other orders.
+        return [unquote(name) for name in names if name and "?" not in name] if self.is_web else names
 
     def directories(self, name: str = "") -> list[str]:
         """Return the sorted names of the directories in a directory."""

@@ -14,7 +14,7 @@ import pyarrow as pa
 
 from gblend.errors import InputError
 from gblend.pipelines.annotations.columns import pc, release_memory, to_array
-from gblend.pipelines.annotations.files import MEDIA_EXTENSIONS, media_paths
+from gblend.pipelines.annotations.files import MEDIA_EXTENSIONS, are_audio, explain_files, media_paths
 from gblend.pipelines.annotations.match_files import stems
 from gblend.pipelines.annotations.table import Annotations
 
@@ -49,7 +49,10 @@ def name_files(
     Without a template, the ``official`` one or that of `TEMPLATES` that finds most files is used. Start and end are
     kept only if the files hold whole source videos.
     """
-    template = template or _best_template(annotations.table, paths, [official, *TEMPLATES] if official else TEMPLATES)
+    templates = [official, *TEMPLATES] if official else TEMPLATES
+    if not template and holds == "clips" and (named := _name_both_kinds(annotations, paths, templates)):
+        return named
+    template = template or _best_template(annotations.table, paths, templates)
     if template == official and holds == "clips":
         return annotations
     stem, extension = os.path.splitext(template)
@@ -66,16 +69,44 @@ def name_files(
     return replace(annotations, table=table, extension=extension or None, notes=notes)
 
 
-def _best_template(table: pa.Table, paths: Any, templates: Sequence[str]) -> str:
+def _name_both_kinds(annotations: Annotations, paths: Any, templates: Sequence[str]) -> Annotations | None:
+    """Name the files of clips if videos and audio files have different templates; None otherwise."""
+    table, is_audio = annotations.table, are_audio(paths)
+    if not is_audio.any():
+        return None
+    videos, audio = (stems(media_paths(paths.filter(pa.array(mask)))) for mask in (~is_audio, is_audio))
+    of_video = _fitting_template(table, videos, templates) if len(videos) else ""
+    of_audio = of_video and _fitting_template(table, audio, templates)
+    if of_audio in ("", of_video):
+        return None
+    video_name, audio_name = _fill_template(of_video, table), _fill_template(of_audio, table)
+    is_audio_alone = pc.and_not(pc.is_in(audio_name, audio), pc.is_in(video_name, videos))
+    no_times = dict.fromkeys(("start_s", "end_s"), pa.nulls(table.num_rows, pa.float64()))
+    for name, column in {"name": pc.if_else(is_audio_alone, audio_name, video_name), **no_times}.items():
+        table = table.set_column(table.column_names.index(name), name, column)
+    note = f"videos are named {of_video!r} and audio files {of_audio!r}; both are taken as clips"
+    return replace(annotations, table=table.append_column("audio_name", audio_name), notes=(*annotations.notes, note))
+
+
+def _fitting_template(table: pa.Table, existing: Any, templates: Sequence[str]) -> str:
+    """Return the template that finds most of the existing stems; empty if none finds any."""
     table = table.take(pa.array(range(0, table.num_rows, max(1, table.num_rows // SAMPLE_ROWS))))
-    existing = stems(media_paths(paths))
     hits = {
         template: pc.sum(pc.is_in(existing, _fill_template(template, table))).as_py() or 0 for template in templates
     }
     best = max(hits, key=lambda template: hits[template])
-    if not hits[best]:
+    return best if hits[best] else ""
+
+
+def _best_template(table: pa.Table, paths: Any, templates: Sequence[str]) -> str:
+    existing = stems(media_paths(paths))
+    best = _fitting_template(table, existing, templates)
+    if not len(existing) and (others := explain_files(paths)):
+        raise InputError(f"the video root holds no media file but {others}")
+    if not best:
         raise InputError(
-            f"no media file below the video root is named like {', '.join(hits)} with an id of the annotations; "
+            f"no media file below the video root is named like {', '.join(dict.fromkeys(templates))} "
+            f"with an id of the annotations; "
             f"say how with --template (found, for example: {', '.join(existing.slice(0, 3).to_pylist()) or 'none'})"
         )
     return best

@@ -8,10 +8,9 @@ whatever their extension: the resource forks of macOS (``._a.mp4``, ``__MACOSX/`
 of network drives.
 """
 
-import os
 import re
 import shlex
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from fnmatch import fnmatchcase
 from typing import Any
 
@@ -21,10 +20,12 @@ import pyarrow as pa
 from gblend.errors import InputError
 from gblend.pipelines.annotations.column_names import find_table_columns
 from gblend.pipelines.annotations.columns import pc, to_mask
+from gblend.pipelines.annotations.local_tree import PassedOver, walk
 from gblend.pipelines.annotations.table_files import open_table, to_text
 from gblend.pipelines.annotations.text_files import shorten
 from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS
-from gblend.pipelines.settings import is_table
+from gblend.pipelines.decoding.local_media import no_root_text
+from gblend.pipelines.settings import TENSOR_EXTENSIONS, is_table
 from gblend.storage.files import Store, list_directory
 
 VIDEO_EXTENSIONS_BY_FORMAT = {
@@ -76,12 +77,15 @@ MEDIA_EXTENSIONS = frozenset(VIDEO_EXTENSIONS + AUDIO_EXTENSIONS)
 IMAGES_AND_GIF = (*IMAGE_EXTENSIONS, ".gif")
 """A GIF is an image or a video."""
 
+ARCHIVE_EXTENSIONS = (".zip", ".tar", ".gz", ".tgz", ".bz2", ".xz", ".zst", ".rar", ".7z", ".001", ".z01", ".partaa")
+"""Extensions of archives, and of the first part of one that is split."""
+
 OTHER_FILES = {
     "images of other formats": (
         ".heic .heif .jxl .svg .psd .dcm .dicom .dng .cr2 .nef .arw",
         "save them as .jpg or .png",
     ),
-    "archives": (".zip .tar .gz .tgz .bz2 .xz .zst .rar .7z", "unpack them"),
+    "archives": (" ".join(ARCHIVE_EXTENSIONS), "unpack them"),
     "files of PyTorch, pickle, HDF5 or MATLAB": (
         ".pt .pth .pkl .pickle .h5 .hdf5 .mat .safetensors",
         "save the features of each clip as .npy or .npz",
@@ -108,6 +112,12 @@ def are_media(paths: Any, extensions: Iterable[str] = MEDIA_EXTENSIONS) -> np.nd
     return to_mask(pc.match_substring_regex(paths, _pattern(extensions))) & ~are_hidden(paths)
 
 
+def are_audio(paths: Any) -> np.ndarray:
+    """Tell which paths are those of audio files. Downloaders also save audio as .webm or .mp4, in a folder for it."""
+    pattern = rf"{_pattern(AUDIO_EXTENSIONS)}|(^|/)audios?/.*\.(webm|mp4)$"
+    return to_mask(pc.match_substring_regex(paths, pattern)) & ~are_hidden(paths)
+
+
 def media_paths(paths: Any) -> Any:
     """Return the media files of a column of paths."""
     return paths.filter(pa.array(are_media(paths)))
@@ -126,6 +136,23 @@ def are_clips(paths: Any) -> np.ndarray:
 def clip_paths(paths: Any) -> Any:
     """Return the files of a folder that are clips (`are_clips`)."""
     return paths.filter(pa.array(are_clips(paths)))
+
+
+def explain_left_out(paths: Any) -> list[str]:
+    """Return a note if a few media files keep many images or files of features from being the clips of a folder.
+
+    >>> explain_left_out(pa.array(["a.mov", "a.jpg", "b.jpg", "c.jpg"]))
+    ['3 images are left out, because 1 files are video or audio, such as a.mov; to use the images, move those away']
+    """
+    media = paths.filter(pa.array(are_media(paths, MEDIA_EXTENSIONS - {".gif"})))
+    if not 0 < 2 * len(media) < len(paths):
+        return []
+    return [
+        f"{count} {kind} are left out, because {len(media)} files are video or audio, such as {media[0]}; to use the "
+        f"{kind}, move those away"
+        for kind, extensions in (("images", IMAGE_EXTENSIONS), ("files of features", TENSOR_EXTENSIONS))
+        if (count := int(are_media(paths, extensions).sum())) > len(media)
+    ]
 
 
 def are_hidden(paths: Any) -> np.ndarray:
@@ -183,31 +210,36 @@ def _pattern(extensions: Iterable[str]) -> str:
     return rf"(?i)[^/]\.({endings})$"
 
 
-def list_files(videos: str, *, note: Callable[[str], object] = lambda _: None) -> pa.Array:
+def list_files(
+    videos: str,
+    *,
+    note: Callable[[str], object] = lambda _: None,
+    follow_links: bool = False,
+    passed: PassedOver | None = None,
+) -> pa.Array:
     """List all files below a video root, relative to it and sorted. The "files" of a table of features are its clips.
 
-    Links to directories are not followed, because they may lead out of the root. Names that are not UTF-8 are left out,
-    because Arrow cannot store them. ``note`` gets a line about each kind.
+    Links to directories may lead out of the root, so they need ``follow_links``. Folders that cannot be read are left
+    out, and so are names that are not UTF-8, because Arrow cannot store them. ``note`` gets a line about each kind, and
+    ``passed`` the paths.
     """
     if is_table(videos):
         names = _clip_names(videos)
         return names.take(pc.sort_indices(names))
-    store = Store(videos)
+    store, passed = Store(videos), passed or PassedOver()
     if not store.request("", lambda fs, root: fs.isdir(root)):
-        raise FileNotFoundError(f"there is no video root at {videos}")
-    # fsspec makes a dictionary per file, which takes 2 GB for two million files. Local files are listed without it.
-    links: list[str] = []
-    directories = (
-        _walk(store.root, links)
-        if store.is_local
-        else ([path[len(store.root) :] for path in store.request("", lambda fs, root: fs.find(root))],)
-    )
+        raise FileNotFoundError(no_root_text(store))
+    directories = walk(store.root, passed, follow_links=follow_links) if store.is_local else [store.find_files()]
     chunks, not_utf8 = [], list[str]()
     for paths in directories:
-        not_utf8 += [path for path in paths if not _is_utf8(path)]
-        chunks.append(pa.array([path.lstrip("/") for path in paths if _is_utf8(path)], pa.string()))
-    if links:
-        note(f"{len(links)} links to folders are not followed: {shorten(sorted(links))}")
+        not_utf8 += [path for path in paths if not is_utf8(path)]
+        chunks.append(pa.array([path for path in paths if is_utf8(path)], pa.string()))
+    if links := sorted(passed.folder_links):
+        note(f"{len(links)} links to folders are not followed without --follow-links: {shorten(links)}")
+    if links := sorted(filter(is_media, passed.outside_links)):
+        note(f"{len(links)} links lead out of the video root, and need --follow-links: {shorten(links)}")
+    if folders := sorted(folder for folder in passed.unreadable if not re.search(HIDDEN, f"{folder}/")):
+        note(f"{len(folders)} folders are left out, because you may not read them: {shorten(folders)}")
     if not_utf8:
         names = [path.encode("utf-8", "surrogateescape").decode("utf-8", "replace") for path in sorted(not_utf8)]
         note(
@@ -265,22 +297,6 @@ def to_paths(files: Iterable[str] | pa.Array) -> Any:
     return files if isinstance(files, pa.Array) else pa.array(list(files), pa.string())
 
 
-def _walk(root: str, links: list[str]) -> Iterator[list[str]]:
-    """Yield the files of each directory below a local root, relative to it. Links to directories go to ``links``."""
-    pending = [""]
-    while pending:
-        directory = pending.pop()
-        files = []
-        with os.scandir(os.path.join(root, directory)) as entries:
-            for entry in entries:
-                path = f"{directory}/{entry.name}" if directory else entry.name
-                if entry.is_dir(follow_symlinks=False):
-                    pending.append(path)
-                else:
-                    (links if entry.is_symlink() and entry.is_dir() else files).append(path)
-        yield files
-
-
-def _is_utf8(path: str) -> bool:
+def is_utf8(path: str) -> bool:
     """Whether Arrow can store a path. Python has other bytes of a file name as surrogates."""
     return path.isascii() or not re.search("[\ud800-\udfff]", path)

@@ -11,19 +11,19 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-import numpy as np
 import pyarrow as pa
 
 from gblend.errors import InputError
+from gblend.pipelines.annotations.audio_files import lie_beside_video, without_media_folders
 from gblend.pipelines.annotations.class_names import class_names
 from gblend.pipelines.annotations.columns import pc, to_mask
 from gblend.pipelines.annotations.files import (
-    AUDIO_EXTENSIONS,
     are_media,
     clip_paths,
     count_other_files,
     explain_files,
     explain_frames,
+    explain_left_out,
     to_paths,
 )
 from gblend.pipelines.annotations.source_names import are_frames, join_groups, source_names, unclear_name
@@ -65,8 +65,7 @@ def from_folder(
 
     Files of features are clips if there are no media files, and images if there is neither. Images that are the
     frames of videos are an error, unless ``groups`` says what they are. Files outside of a class folder get no
-    annotation, nor does audio beside a video of the same name; `gblend.pipelines.build_manifest.build_manifest` reports
-    them.
+    annotation. Nor does audio beside a video of the same name, which `gblend.pipelines.build_manifest` pairs with it.
 
     >>> from_folder(["train/dog/a.mp4", "valid/dog/b.mp4"]).table["split"].to_pylist()
     ['train', 'val']
@@ -79,7 +78,10 @@ def from_folder(
     files = files.take(pc.sort_indices(files))
     if not len(files) and (others := explain_files(every_file)):
         raise InputError(f"the folder holds no media file but {others}")
-    folders = pc.replace_substring_regex(files, r"[^/]*$", "").dictionary_encode()  # Few, even of millions of files.
+    beside_video = lie_beside_video(files)
+    # Folders that only keep videos and their audio apart are no classes.
+    folders = pc.replace_substring_regex(without_media_folders(files) if beside_video.any() else files, r"[^/]*$", "")
+    folders = folders.dictionary_encode()  # Few, even of millions of files.
     levels = find_levels(folders.dictionary.to_pylist())
     label = pa.array(levels.label, pa.string()).take(folders.indices)
     in_class = pc.not_equal(label, "")
@@ -93,13 +95,13 @@ def from_folder(
             f"the folder holds no media file as SPLIT/CLASS/FILE or CLASS/FILE ({found_text}); put the files of each "
             "class into a folder named for it, or list them in a table: gblend manifest csv"
         )
-    beside_video = lie_beside_video(files)
     kept = pa.array(to_mask(in_class) & ~beside_video)
     files, label = files.filter(kept), label.filter(kept)
     if groups == "names":
         _refuse_frames(files, label)
     notes = list(levels.notes) if groups == "names" else []
     notes += counted(int(beside_video.sum()), "audio files beside a video of the same name are no clips")
+    notes += explain_left_out(every_file)
     names = class_names(pc.unique(label).to_pylist())
     labels = [names[folder] for folder in label.to_pylist()]
     classes = sorted(set(labels))
@@ -143,16 +145,6 @@ def _refuse_frames(files: Any, labels: Any) -> None:
             f"the folder holds no video but {explain_frames(files)}; if each is an image of its own, add --groups "
             "folders or --groups files"
         )
-
-
-def lie_beside_video(files: Any) -> np.ndarray:
-    """Tell which files are the audio of a video: they have its name, in the same folder or in one called ``audio``."""
-    is_audio = are_media(files, AUDIO_EXTENSIONS)
-    if not is_audio.any():
-        return is_audio
-    clips = pc.replace_substring_regex(files, r"\.[^./]*$", "")
-    clips = pc.replace_substring_regex(clips, r"(?i)/(audio|audio|wav|mp3|video|mp4)s?/", "/")
-    return is_audio & to_mask(pc.is_in(clips, clips.filter(pa.array(~is_audio))))
 
 
 def _groups(uris: Sequence[str], folders: Sequence[str], groups: str) -> list[str]:

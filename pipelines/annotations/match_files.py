@@ -12,8 +12,8 @@ files have this stem, the best one is the first in this order:
 3. in a folder that is not named after a split
 4. in a folder named after another split
 
-Video is preferred to audio in the same kind of folder. If several files are equally good, the first path is used and
-the clip is reported as ambiguous.
+Any video is preferred to audio, which is then paired with it (audio_files.py). If several files are equally good, the
+first path is used and the clip is reported as ambiguous.
 """
 
 import os
@@ -25,7 +25,7 @@ import numpy as np
 import pyarrow as pa
 
 from gblend.pipelines.annotations.columns import pc, release_memory, to_array, to_mask
-from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS, MEDIA_EXTENSIONS, are_media, media_paths, to_paths
+from gblend.pipelines.annotations.files import MEDIA_EXTENSIONS, are_audio, are_media, media_paths, to_paths
 from gblend.pipelines.annotations.splits import SPLIT_ALIASES
 from gblend.pipelines.annotations.table import Annotations
 from gblend.schemas.tables import SPLITS
@@ -166,7 +166,11 @@ def match_files(annotations: Annotations, paths: Any) -> FileMatches:
             position=find_paths(names, paths, root=annotations.root), ambiguous=np.zeros(len(names), bool)
         )
     extensions = MEDIA_EXTENSIONS if annotations.extension is None else {annotations.extension.lower()}
-    candidates = np.flatnonzero(are_media(paths, extensions))
+    return match_stems(names, annotations.table["split"], paths, np.flatnonzero(are_media(paths, extensions)))
+
+
+def match_stems(names: Any, splits: Any, paths: Any, candidates: np.ndarray) -> FileMatches:
+    """Find the files with some stems, for clips of these splits, among the paths at the positions ``candidates``."""
     media = paths if len(candidates) == len(paths) else paths.take(pa.array(candidates))
     candidate_stems = stems(media)
     distinct = pc.count_distinct(candidate_stems).as_py()
@@ -175,7 +179,7 @@ def match_files(annotations: Annotations, paths: Any) -> FileMatches:
         index = index_in(names, candidate_stems)
         position = np.where(index >= 0, candidates[index], -1) if len(candidates) else index
         return FileMatches(position=position, ambiguous=np.zeros(len(names), bool))
-    return _best_matches(names, annotations.table["split"], candidate_stems, media, candidates)
+    return _best_matches(names, splits, candidate_stems, media, candidates)
 
 
 def _best_matches(names: Any, splits: Any, candidate_stems: Any, paths: Any, candidates: np.ndarray) -> FileMatches:
@@ -187,13 +191,13 @@ def _best_matches(names: Any, splits: Any, candidate_stems: Any, paths: Any, can
     in_replacement = to_mask(pc.match_substring_regex(folders, REPLACEMENT))
     in_split = {split: to_mask(pc.match_substring_regex(folders, _folder_pattern(split))) for split in SPLITS}
     in_any_split = np.logical_or.reduce(list(in_split.values()))
-    is_audio = are_media(paths, AUDIO_EXTENSIONS)
+    is_audio = are_audio(paths)
     position = np.full(len(names), -1, np.int64)
     ambiguous = np.zeros(len(names), bool)
     for split in SPLITS:
         rows = np.flatnonzero(to_mask(pc.equal(to_array(splits), split)) & (stem_of_clip >= 0))
         folder = np.where(in_replacement, 0, np.where(in_split[split], 1, np.where(in_any_split, 3, 2)))
-        rank = 2 * folder + is_audio
+        rank = folder + 4 * is_audio
         order = np.lexsort((np.arange(len(codes)), rank, codes))
         best = order[np.flatnonzero(np.diff(codes[order], prepend=-1))]  # The best file of every stem.
         ties = np.bincount(codes[rank == rank[best][codes]], minlength=len(best)) > 1

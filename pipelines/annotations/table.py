@@ -65,6 +65,7 @@ class Annotations:
     - ``group``, ``video``: null means that the path is used
     - ``source``, ``line``: index of the annotation file in ``sources``, and line number
     - ``label.TASK``: class indices of each task
+    - ``audio_name``, optional: stem of the audio file, if it is not ``name``
     - ``own.NAME``: text of the user's own columns
     """
     tasks: tuple[Task, ...]
@@ -78,6 +79,8 @@ class Annotations:
     notes: tuple[str, ...] = ()
     left_out: tuple[str, ...] = ()
     """Names of clips that are left out on purpose, as the notes say. The report does not list their files."""
+    audio_column: str = ""
+    """The user's column that may name the audio file of each video."""
     duplicates: tuple[str, ...] = ()
     """Rows that the reader has left out because they repeat an earlier one."""
 

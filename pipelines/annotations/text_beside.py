@@ -30,17 +30,19 @@ REQUESTS = 16
 """Texts that are read at the same time, because a remote store takes long to respond."""
 
 
-def read_text_beside(videos: str, uri: str) -> str | None:
+def read_text_beside(videos: str, uri: str, *, follow_links: bool = False) -> str | None:
     """Return the text beside a file; None if there is none. One that cannot be read is an `InputError`."""
     for ending in ENDINGS:
         try:
-            return _read(videos, f"{uri.rpartition('.')[0]}{ending}")
+            return _read(videos, f"{uri.rpartition('.')[0]}{ending}", follow_links=follow_links)
         except MissingFileError:
             continue
     return None
 
 
-def add_texts_beside(annotations: Annotations, *, videos: str, files: pa.Array) -> Annotations:
+def add_texts_beside(
+    annotations: Annotations, *, videos: str, files: pa.Array, follow_links: bool = False
+) -> Annotations:
     """Add a column with the texts beside the annotated files, if there are any. ``files`` are all of the root."""
     names, existing = annotations.table["name"].to_pylist(), set(files.filter(pa.array(~are_hidden(files))).to_pylist())
     there = {
@@ -55,7 +57,7 @@ def add_texts_beside(annotations: Annotations, *, videos: str, files: pa.Array) 
 
     def read(name: str) -> str | None:
         try:
-            return _read(videos, there[name]) if name in there else None
+            return _read(videos, there[name], follow_links=follow_links) if name in there else None
         except (ValueError, DecodeError) as error:
             bad.append(f"{there[name]} ({error})")
             return None
@@ -72,9 +74,9 @@ def add_texts_beside(annotations: Annotations, *, videos: str, files: pa.Array) 
     return replace(annotations, table=table, notes=(*annotations.notes, *notes))
 
 
-def _read(videos: str, uri: str) -> str | None:
+def _read(videos: str, uri: str, *, follow_links: bool) -> str | None:
     """Return a text without the times of subtitles; None if it is blank or holds labels of Audacity."""
-    with local_media(videos, uri, max_bytes=MAX_BYTES) as path:
+    with local_media(videos, uri, max_bytes=MAX_BYTES, follow_links=follow_links) as path:
         if Path(path).stat().st_size > MAX_BYTES:
             raise InputError(f"it has more than {MAX_BYTES:,} bytes")
         try:

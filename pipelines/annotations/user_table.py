@@ -180,7 +180,8 @@ def _to_annotations(
     table, notes = check_cells(rows, columns, videos=videos)
     notes = [*columns.notes, *notes]
     labels = [read_labels(rows, name, task, notes) for name, task in columns.tasks.items()]
-    return rows.to_annotations(table, labels, matched_by="path", root=videos, notes=notes)
+    annotations = rows.to_annotations(table, labels, matched_by="path", root=videos, notes=notes)
+    return replace(annotations, audio_column=columns.details.get("audio", ""))
 
 
 def check_cells(rows: AnnotationRows, columns: Columns, *, videos: str = "") -> tuple[dict[str, Any], list[str]]:

@@ -103,6 +103,22 @@ class ClipRequest:
         return sorted(number for number in numbers if number < stored)
 
 
+IN_AUDIO_FILE = "its audio file: "
+"""Start of the message of a clip that failed because of its `AudioFile`."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class AudioFile:
+    """A file with the audio of a video, which begins at the same time."""
+
+    uri: str
+    """Path below ``root``."""
+    replaces_track: bool = False
+    """Whether it is used even where the video has audio that is not silent."""
+    root: str = ""
+    """Default: the video root."""
+
+
 @dataclass(frozen=True, kw_only=True, slots=True)
 class SourceRequest:
     """The clips wanted from one media file."""
@@ -115,6 +131,7 @@ class SourceRequest:
     threads: int = 1
     """Threads that decode images. With several, a clip is encoded while the next one is decoded. They help if the
     other cores have no clips of their own to decode."""
+    audio: AudioFile | None = None
 
     @property
     def media(self) -> tuple[Medium, ...]:
@@ -134,6 +151,8 @@ class DecodeJob:
     """Root of the media files: path or fsspec URL."""
     features: FeatureSpec
     limits: DecodeLimits = field(default_factory=DecodeLimits)
+    follow_links: bool = False
+    """Whether links may lead out of the root."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

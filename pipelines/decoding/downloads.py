@@ -19,16 +19,20 @@ class Download:
     def __init__(self, videos: str, uri: str) -> None:
         self.holders = 0
         self._videos, self._uri = videos, uri
-        self._path: str | None = None
+        self._paths: dict[str, str] = {}
         self._files, self._fetching = ExitStack(), threading.Lock()
 
-    def fetch(self, limits: DecodeLimits, *, on_chunk: Callable[[], object] = lambda: None) -> str:
-        """Return the local path, or raise a `DecodeError`. Other threads wait, and try again if this one fails."""
+    def fetch(self, limits: DecodeLimits, *, audio_uri: str = "", on_chunk: Callable[[], object] = lambda: None) -> str:
+        """Return the local path, or raise a `DecodeError`. Other threads wait, and try again if this one fails.
+
+        With ``audio_uri``, it is that of the video's audio file, which is kept as long as the video.
+        """
+        uri = audio_uri or self._uri
         with self._fetching:
-            if self._path is None:
-                media = local_media(self._videos, self._uri, max_bytes=limits.max_file_bytes, on_chunk=on_chunk)
-                self._path = self._files.enter_context(media)
-            return self._path
+            if uri not in self._paths:
+                media = local_media(self._videos, uri, max_bytes=limits.max_file_bytes, on_chunk=on_chunk)
+                self._paths[uri] = self._files.enter_context(media)
+            return self._paths[uri]
 
     def delete(self) -> None:
         """Delete the local copy, if there is one."""

@@ -1,7 +1,8 @@
 """Find a media file below the video root, and open it as a local file.
 
 Paths come from manifests, which may be wrong or malicious. They are checked before anything opens them: the real path
-must be a regular file below the root. A remote file is downloaded for as long as it is used.
+must be a regular file, and below the root unless the user lets links be followed. A remote
+file is downloaded for as long as it is used.
 """
 
 import errno
@@ -29,13 +30,23 @@ NO_SUCH_PATH = frozenset({errno.ENAMETOOLONG, errno.ENOTDIR, errno.ELOOP})
 """Errors of paths at which no file can exist, now or later."""
 
 
-def resolve(root: str, uri: str) -> str:
-    """Return the real path of a manifest's ``uri``, which must be a regular file below ``root``."""
+def no_root_text(root: Store) -> str:
+    """Say that a video root is no directory, and what to do if it is an archive or on a web server."""
+    hint = ""
+    if root.is_web:
+        hint = "; the server must list its directories"
+    elif root.url.lower().endswith((".zip", ".tar", ".gz", ".tgz")) and root.size("") is not None:
+        hint = "; it is an archive: unpack it"
+    return f"there is no video root at {root.url}{hint}"
+
+
+def resolve(root: str, uri: str, *, follow_links: bool = False) -> str:
+    """Return the real path of a manifest's ``uri``: a regular file, below ``root`` unless links are followed."""
     _require_plain_path(uri)
     base = os.path.realpath(root)
     path = os.path.realpath(os.path.join(base, uri))
-    if os.path.commonpath([base, path]) != base:
-        raise OutsideRootError(f"{uri!r} leads out of the video root through a link")
+    if not follow_links and os.path.commonpath([base, path]) != base:
+        raise OutsideRootError(f"{uri!r} leads out of the video root through a link; --follow-links allows that")
     try:
         mode = os.stat(path).st_mode
     except FileNotFoundError:
@@ -63,7 +74,12 @@ READ_BYTES = 16 << 20
 
 @contextmanager
 def local_media(
-    videos: str, uri: str, *, max_bytes: int | None = None, on_chunk: Callable[[], object] = lambda: None
+    videos: str,
+    uri: str,
+    *,
+    max_bytes: int | None = None,
+    follow_links: bool = False,
+    on_chunk: Callable[[], object] = lambda: None,
 ) -> Iterator[str]:
     """Yield the local path of a media file, or raise a `DecodeError`.
 
@@ -72,7 +88,7 @@ def local_media(
     """
     root = Store(videos)
     if root.is_local:
-        yield resolve(root.root, uri)
+        yield resolve(root.root, uri, follow_links=follow_links)
         return
     _require_plain_path(uri)
     if "?versionId=" in uri and is_object_store(root.fs):
@@ -85,7 +101,7 @@ def local_media(
         path = os.path.join(folder, "media" + (extension if extension.isascii() and extension[1:].isalnum() else ""))
         try:
             with one_line_no_space(folder, "make room or set TMPDIR to where there is some, and run again"):
-                _download(root.fs, root.path(uri), path, uri=uri, max_bytes=max_bytes, on_chunk=on_chunk)
+                _download(root, uri, path, max_bytes=max_bytes, on_chunk=on_chunk)
         except (TooLargeError, NotAFileError, UnavailableError, DecoderStartError):
             raise
         except StoreError as error:
@@ -97,13 +113,13 @@ def local_media(
         yield resolve(folder, os.path.basename(path))
 
 
-def _download(
-    fs: Any, path: str, target: str, *, uri: str, max_bytes: int | None, on_chunk: Callable[[], object]
-) -> None:
+def _download(root: Store, uri: str, target: str, *, max_bytes: int | None, on_chunk: Callable[[], object]) -> None:
     """Copy a remote file to the local path ``target``; fail if it does not arrive whole."""
-    # Without a cache, because fsspec would read up to 50 MB ahead of what is asked for.
-    with fs.open(path, "rb", cache_type="none") as source, open(target, "wb") as file:
-        info: dict[str, Any] = getattr(source, "details", None) or fs.info(path)
+    fs, path = root.fs, root.path(uri)
+    # Without a cache, because fsspec would read up to 50 MB ahead. As a stream from web servers, which may lack ranges.
+    options = {"block_size": 0} if root.is_web else {"cache_type": "none"}
+    with fs.open(path, "rb", **options) as source, open(target, "wb") as file:
+        info: dict[str, Any] = (not root.is_web and getattr(source, "details", None)) or fs.info(path)
         if info["type"] != "file":
             raise NotAFileError(f"{uri!r} is not a file")
         size: int | None = info.get("size")

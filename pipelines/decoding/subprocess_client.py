@@ -14,12 +14,14 @@ import threading
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import asdict, replace
+from functools import partial
 from typing import Any
 
 import pyarrow as pa
 
 from gblend.errors import InputError
 from gblend.pipelines.decoding.clip_types import (
+    IN_AUDIO_FILE,
     ClipFailure,
     ClipResult,
     DecodeJob,
@@ -56,12 +58,19 @@ class DecoderClient(ChildProcess):
             yield from self._local_clips(request, job)
             return
         with hold_download(job.videos, request.uri) as download:
+            audio, which = request.audio if "audio" in request.media else None, ""
+            fetch = partial(download.fetch, job.limits, on_chunk=self._require_not_stopped)
             try:
-                folder, name = os.path.split(download.fetch(job.limits, on_chunk=self._require_not_stopped))
+                folder, name = os.path.split(fetch())
+                if audio is not None:
+                    which = IN_AUDIO_FILE
+                    audio_folder, audio_name = os.path.split(fetch(audio_uri=audio.uri))
+                    audio = replace(audio, root=audio_folder, uri=audio_name)
             except DecodeError as error:
-                yield from (_failed(index, error) for index in range(len(request.clips)))
+                failure = type(error)(f"{which}{error}")
+                yield from (_failed(index, failure) for index in range(len(request.clips)))
             else:
-                yield from self._local_clips(replace(request, uri=name), replace(job, videos=folder))
+                yield from self._local_clips(replace(request, uri=name, audio=audio), replace(job, videos=folder))
 
     def _local_clips(self, request: SourceRequest, job: DecodeJob) -> Iterator[ClipResult[EncodedClip]]:
         waiting = list(range(len(request.clips)))
@@ -129,6 +138,7 @@ class DecoderClient(ChildProcess):
             "videos": job.videos,
             "features": job.features.to_json(),
             "limits": asdict(job.limits),
+            "follow_links": job.follow_links,
         }
         timeout_s = job.limits.max_decode_s + GRACE_S
         ended = False

@@ -52,6 +52,7 @@ def response(message: dict[str, Any], results: BinaryIO) -> None:
         videos=message["videos"],
         features=FeatureSpec.from_json(message["features"]),
         limits=DecodeLimits(**message["limits"]),
+        follow_links=message["follow_links"],
     )
     request = request_from_json(message["request"])
     if "flow" in request.modalities:

@@ -26,7 +26,7 @@ from collections.abc import Callable, Sequence
 from threading import Lock
 from typing import Any
 
-from gblend.pipelines.decoding.clip_types import ClipRequest, SourceRequest
+from gblend.pipelines.decoding.clip_types import AudioFile, ClipRequest, SourceRequest
 from gblend.pipelines.decoding.errors import DecoderStartError
 from gblend.storage.system import grow_pipe, require_unix
 
@@ -55,7 +55,8 @@ def request_from_json(values: dict[str, Any]) -> SourceRequest:
     True
     """
     clips = tuple(ClipRequest(**clip) for clip in values["clips"])
-    return SourceRequest(**{**values, "clips": clips, "modalities": tuple(values["modalities"])})
+    audio = values["audio"] and AudioFile(**values["audio"])
+    return SourceRequest(**{**values, "clips": clips, "audio": audio, "modalities": tuple(values["modalities"])})
 
 
 START_S = 120.0

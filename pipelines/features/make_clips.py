@@ -30,6 +30,7 @@ from gblend.pipelines.decoding.frame_sampler import DecodedVideo
 from gblend.pipelines.decoding.image_file import decode_image, is_image
 from gblend.pipelines.decoding.local_media import local_media
 from gblend.pipelines.decoding.mono_audio import DecodedAudio
+from gblend.pipelines.decoding.paired_audio import is_silent, with_paired_audio
 from gblend.pipelines.features.flow import flow_images
 from gblend.pipelines.features.logmel import logmel
 from gblend.pipelines.read_ahead import read_ahead
@@ -43,8 +44,11 @@ def make_clips(request: SourceRequest, job: DecodeJob) -> Iterator[ClipResult[En
     """Decode and encode the clips of one file, and yield each as soon as it is complete."""
     features, limits = job.features, job.limits
     waiting = set(range(len(request.clips)))
+    audio = request.audio if "audio" in request.media else None
+    media = [medium for medium in request.media if medium == "video" or audio is None or not audio.replaces_track]
     try:
-        with local_media(job.videos, request.uri, max_bytes=limits.max_file_bytes) as path, at_stage("video"):
+        file = local_media(job.videos, request.uri, max_bytes=limits.max_file_bytes, follow_links=job.follow_links)
+        with file as path, at_stage("video"):
             if is_image(path, request.uri, format_version=features.format_version):
                 decoded = decode_image(path, request.clips, rgb=features.rgb, limits=limits)
             else:
@@ -55,10 +59,12 @@ def make_clips(request: SourceRequest, job: DecodeJob) -> Iterator[ClipResult[En
                     sample_rate_hz=features.logmel.sample_rate_hz,
                     waveform_rate_hz=features.waveform.sample_rate_hz if "waveform" in request.modalities else None,
                     limits=limits,
-                    media=request.media,
+                    media=media,
                     format_version=features.format_version,
                     threads=request.threads,
                 )
+                if audio is not None:
+                    decoded = with_paired_audio(decoded, request, job, video_path=path)
             # With a single thread, other clips need the cores.
             for result in read_ahead(decoded) if request.threads > 1 else decoded:
                 waiting.discard(result.index)
@@ -122,9 +128,6 @@ def _jpeg(image: np.ndarray, quality: int) -> bytes:
 STAGES: dict[StoredModality, Stage] = {"rgb": "encode", "flow": "flow", "logmel": "logmel", "waveform": "encode"}
 """The ledger's stage for errors in computing a modality."""
 
-SILENT_PEAK = 1e-4
-"""Audio that never exceeds this value (-80 dB of full scale) counts as silent."""
-
 Row = dict[str, Any]
 """Column name to value."""
 
@@ -160,7 +163,7 @@ def encode_clip(
         "frames": 0 if video is None else len(video.frames),
         "has_rgb": video is not None,
         "has_audio": audio is not None,
-        "silent": audio is not None and float(np.abs(audio.samples).max()) <= SILENT_PEAK,
+        "silent": is_silent(decoded),
         "still": video is not None and all(np.array_equal(video.frames[0], f) for f in video.frames[1:]),
     }
     return EncodedClip(presence=presence, batches=batches, note="; ".join(notes) or None)

@@ -39,7 +39,7 @@ from gblend.pipelines.shards.plan import ShardPlan, is_shard_name, plan_shards, 
 from gblend.pipelines.shards.tensors import find_changed_features
 from gblend.schemas.features import FeatureSpec
 from gblend.schemas.layout import CLIPS_FILE, DATASET_FILE, DONE_FILE, DatasetInfo
-from gblend.schemas.tables import SPLITS, manifest_schema, own_columns, pc
+from gblend.schemas.tables import AUDIO_URI, SPLITS, manifest_schema, own_columns, pc
 from gblend.schemas.task import Task, class_names
 from gblend.storage.dataset_files import (
     find_dataset_info,
@@ -109,7 +109,10 @@ def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig) -> Dataset
         more = f" (and {len(conflicts) - 1} more shards)" if len(conflicts) > 1 else ""
         raise ChangedDatasetError(f"{config.out} was made {how}: shard {name}{more}: {'; '.join(differences)}; {hint}")
     finished = read_ledgers(store, {name: done for name, done in documents.items() if name not in conflicts})
-    newer = find_newer_media(store, finished, config.videos) if config.features.modalities else {}
+    paired = AUDIO_URI in manifest.table.column_names
+    newer = (
+        find_newer_media(store, finished, config.videos, with_audio_files=paired) if config.features.modalities else {}
+    )
     if config.on_change == "redo":
         changed |= newer
         finished = {name: shard for name, shard in finished.items() if name not in newer}
@@ -127,9 +130,10 @@ def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig) -> Dataset
         held, plans = _plan_around(store, manifest, config, features, finished, retries)
         resumed = set[str]()
     if held and config.on_change == "refuse" and not any((plan.positions >= 0).any() for plan in held):
+        audio = " with their audio files" if paired else ""
         raise ChangedDatasetError(
-            f"{config.out} has none of the clips of {config.manifest}; write to another directory, or replace it with "
-            "--on-change redo"
+            f"{config.out} has none of the clips of {config.manifest}{audio}; write to another directory, or "
+            "replace it with --on-change redo"
         )
     shards = [*held]
     for plan in plans:

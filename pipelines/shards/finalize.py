@@ -2,6 +2,7 @@
 
 import hashlib
 import json
+import logging
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
@@ -20,10 +21,12 @@ from gblend.pipelines.shards.finished_shards import FinishedShard, is_made_of
 from gblend.pipelines.shards.plan import ShardPlan
 from gblend.pipelines.shards.shard_writer import make_ledger
 from gblend.pipelines.shards.tensors import (
+    MOST_STEPS,
     add_missing_files,
     columns_of,
     join_tensor_specs,
     kept_columns,
+    shortened_tensors,
     unchanged_columns,
 )
 from gblend.schemas.indexes import DATASET_INDEX_FILE
@@ -40,8 +43,18 @@ from gblend.schemas.layout import (
     ShardEntry,
     feature_file,
 )
-from gblend.schemas.tables import LEDGER_FIELDS, LEDGER_SCHEMA, SPLITS, annotations_schema, has_modality, pc
+from gblend.schemas.tables import (
+    LEDGER_FIELDS,
+    LEDGER_SCHEMA,
+    SPLITS,
+    annotations_schema,
+    has_modality,
+    manifest_schema,
+    pc,
+)
 from gblend.storage.dataset_files import read_shard_table
+
+logger = logging.getLogger(__name__)
 
 COPY = "the file is a copy of another"
 """Note on clips whose file has the same contents as that of another clip."""
@@ -104,6 +117,11 @@ def finalize_dataset(dataset_plan: DatasetPlan, tally: Tally, *, wall_s: float) 
     counts = _count_clips(dataset_plan, tally, ledger)
     done = {name: shard.done for name, shard in tally.finished.items()}
     of_files = join_tensor_specs(_without_unfinished(done, dataset_plan.info))
+    for name, steps in shortened_tensors(done, of_files).items():
+        logger.warning(
+            f"note: {name} has up to {steps} steps, and networks see every clip interpolated to {MOST_STEPS}; to keep "
+            "all steps, cut the clips shorter, or join neighbouring steps into one with more channels"
+        )
     added, incomplete = unchanged_columns(done, dataset_plan.info)
     done = add_missing_files(store, done, {**of_files, **added})
     columns = {**of_files, **kept_columns(store, done)}
@@ -209,7 +227,8 @@ def _without_unfinished(done: dict[str, ShardDone], info: DatasetInfo | None) ->
 
 def _join_annotations(manifest: CheckedManifest, ledger: pa.Table) -> pa.Table:
     """Return the table of annotations. Both arguments have one row per clip, in the same order."""
-    columns = [*manifest.table.columns, *(ledger[field.name] for field in LEDGER_FIELDS)]
+    of_manifest = manifest.table.select(manifest_schema(manifest.tasks).names)
+    columns = [*of_manifest.columns, *(ledger[field.name] for field in LEDGER_FIELDS)]
     table = pa.table(columns, schema=annotations_schema(manifest.tasks))
     for name in manifest.columns.column_names:
         table = table.append_column(manifest.columns.schema.field(name), manifest.columns[name])

@@ -1,12 +1,12 @@
 """Finished shards: which modalities and clips of a job they hold, and which failed clips may succeed now.
 
-A shard holds a clip if id, media file and span are the same, whatever the manifest was when the shard was made. A clip
+A shard holds a clip if id, media files and span are the same, whatever the manifest was when the shard was made. A clip
 that could not be decoded counts as held too, so that it is not tried in vain again.
 """
 
 import os
 import stat
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
@@ -17,6 +17,8 @@ import pyarrow as pa
 from jaxtyping import Bool, Int
 
 from gblend.config.settings import setting_differences
+from gblend.pipelines.decoding.clip_types import IN_AUDIO_FILE, AudioFile
+from gblend.pipelines.decoding.errors import OutsideRootError
 from gblend.pipelines.manifest import CheckedManifest
 from gblend.pipelines.settings import PreprocessConfig, is_table
 from gblend.schemas.features import (
@@ -31,7 +33,7 @@ from gblend.schemas.features import (
     fingerprint_of,
 )
 from gblend.schemas.layout import CLIPS_FILE, SHARD_LEDGER_FILE, ShardDone, feature_file
-from gblend.schemas.tables import BREAKS_OFF, REASONS, has_modality, make_clip_id, pc
+from gblend.schemas.tables import AUDIO_REPLACES, AUDIO_URI, BREAKS_OFF, REASONS, has_modality, make_clip_id, pc
 from gblend.schemas.task import decode_tasks
 from gblend.storage.dataset_files import read_shard_table
 from gblend.storage.files import Store
@@ -55,8 +57,17 @@ class FinishedShard:
 def rows_hash(rows: pa.Table) -> str:
     """Return the SHA-256 of manifest rows and their tasks. It does not depend on the file or the version of Arrow."""
     tasks = decode_tasks(rows.schema.metadata, what="manifest rows")
-    contents = {"rows": rows.to_pylist(), "tasks": [[t.name, t.kind, list(t.classes)] for t in tasks]}
+    values = rows.to_pylist()
+    if AUDIO_URI in rows.column_names:  # Whether other rows of the manifest have an audio file changes nothing.
+        for row in (row for row in values if row[AUDIO_URI] is None):
+            del row[AUDIO_URI], row[AUDIO_REPLACES]
+    contents = {"rows": values, "tasks": [[t.name, t.kind, list(t.classes)] for t in tasks]}
     return fingerprint_of(contents)
+
+
+def audio_file(row: Mapping[str, Any]) -> AudioFile | None:
+    """Return the audio file in a row of a manifest or of ``clips.arrow``, if it has one."""
+    return AudioFile(uri=row[AUDIO_URI], replaces_track=bool(row[AUDIO_REPLACES])) if row.get(AUDIO_URI) else None
 
 
 def stored_modalities(done: ShardDone, features: FeatureSpec) -> tuple[StoredModality, ...]:
@@ -134,15 +145,24 @@ def _same_clips(
     if is_made_of(shard, manifest, positions):
         return positions
     ledger = shard.ledger
-    rows = manifest.table.take(pa.array(np.maximum(positions, 0))).select(["clip_id", "uri", "start_s", "end_s"])
-    stored = iter(read_shard_table(store, shard.name, CLIPS_FILE).select(["start_s", "end_s"]).to_pylist())
+    rows = manifest.table.take(pa.array(np.maximum(positions, 0)))
+    stored = iter(read_shard_table(store, shard.name, CLIPS_FILE).to_pylist())
     same = []
     for row, status, uri in zip(rows.to_pylist(), ledger["status"].to_pylist(), ledger["uri"].to_pylist(), strict=True):
         span = {"start_s": row["start_s"], "end_s": row["end_s"]}
         # The span of a failed clip is only known from its id, if gblend has made that.
-        same_span = next(stored) == span if status == "ok" else row["clip_id"] == make_clip_id(uri, **span)
-        same.append(same_span and row["uri"] == uri)
+        is_same = _is_stored_as(next(stored), row) if status == "ok" else row["clip_id"] == make_clip_id(uri, **span)
+        same.append(is_same and row["uri"] == uri)
     return np.where(same, positions, -1)
+
+
+def _is_stored_as(stored: Mapping[str, Any], row: Mapping[str, Any]) -> bool:
+    """Whether a stored clip has the span and the audio of a manifest row. A file that it would not use is no change."""
+    had, has = audio_file(stored), audio_file(row)
+    is_unused = (
+        had is None and has is not None and not has.replaces_track and stored["has_audio"] and not stored["silent"]
+    )
+    return (stored["start_s"], stored["end_s"]) == (row["start_s"], row["end_s"]) and (had == has or is_unused)
 
 
 def is_made_of(shard: FinishedShard, manifest: CheckedManifest, positions: Int[np.ndarray, " rows"]) -> bool:
@@ -180,7 +200,7 @@ def clips_to_retry(store: Store, shard: FinishedShard, config: PreprocessConfig)
     ledger, media = shard.ledger, Store(config.videos)
     retry, has_other_limits = np.zeros(ledger.num_rows, dtype=bool), shard.done.limits != asdict(config.limits)
     failed = np.flatnonzero(~is_whole(ledger))
-    rows = ledger.take(failed).select(["uri", "reason"]).to_pylist()
+    rows = ledger.take(failed).select(["uri", "reason", "message"]).to_pylist()
     uris = [row["uri"] for row in rows]
     changed = changed_files(store, shard.name, config.videos, uris)
     if config.on_change == "refuse" and not shard.done.present.keys() <= {*STORED_MODALITIES}:
@@ -188,8 +208,14 @@ def clips_to_retry(store: Store, shard: FinishedShard, config: PreprocessConfig)
         changed &= is_failed | changed_files(store, shard.name, config.videos, uris, contents=True)
     for index, row, has_changed in zip(failed, rows, changed, strict=True):
         tried_again = "" if row["reason"] is None else REASONS[row["reason"]].tried_again
-        if tried_again == "always" or (tried_again == "with other limits" and has_other_limits):
+        if (
+            tried_again == "always"
+            or (tried_again == "with other limits" and has_other_limits)
+            or (row["reason"] == OutsideRootError.reason and config.follow_links)
+        ):
             retry[index] = True
+        elif row["reason"] is not None and (row["message"] or "").startswith(IN_AUDIO_FILE):
+            retry[index] = tried_again != "with other limits"  # The ledger does not tell whether that file has changed.
         elif row["reason"] == "missing-file" and not is_table(config.videos):
             with suppress(OSError):
                 retry[index] = media.size(row["uri"]) is not None
@@ -198,7 +224,9 @@ def clips_to_retry(store: Store, shard: FinishedShard, config: PreprocessConfig)
     return retry | _lacks_modality(store, shard)
 
 
-def find_newer_media(store: Store, finished: dict[str, FinishedShard], videos: str) -> dict[str, list[str]]:
+def find_newer_media(
+    store: Store, finished: dict[str, FinishedShard], videos: str, *, with_audio_files: bool = False
+) -> dict[str, list[str]]:
     """Return for each shard the media files of its whole clips that have changed since, if there are any.
 
     Only their times are compared, because decoding a file to compare it would take as long as making its clips again. A
@@ -208,6 +236,8 @@ def find_newer_media(store: Store, finished: dict[str, FinishedShard], videos: s
 
     def newer(shard: FinishedShard) -> list[str]:
         files = pc.unique(shard.ledger["uri"].filter(pa.array(is_whole(shard.ledger)))).to_pylist()
+        if with_audio_files and AUDIO_URI in (clips := read_shard_table(store, shard.name, CLIPS_FILE)).column_names:
+            files += pc.unique(clips[AUDIO_URI].drop_null()).to_pylist()
         found = [files[at] for at in np.flatnonzero(changed_files(store, shard.name, videos, files, contents=True))]
         return found if found and all(os.path.exists(media.path(file)) for file in files) else []
 

@@ -25,7 +25,15 @@ from gblend.pipelines.shards.finished_shards import rows_hash
 from gblend.schemas.features import STORED_MODALITIES
 from gblend.schemas.indexes import range_index_file
 from gblend.schemas.layout import CLIPS_FILE, DONE_FILE, SHARD_LEDGER_FILE, ShardDone, feature_file
-from gblend.schemas.tables import LEDGER_SCHEMA, PRESENCE_COLUMNS, Status, clips_schema
+from gblend.schemas.tables import (
+    AUDIO_FILE_COLUMNS,
+    AUDIO_URI,
+    LEDGER_SCHEMA,
+    PRESENCE_COLUMNS,
+    Status,
+    arrow_fields,
+    clips_schema,
+)
 from gblend.schemas.task import decode_tasks
 from gblend.storage.files import Store, sha256_of
 from gblend.storage.range_index import make_range_index
@@ -172,6 +180,8 @@ def _clips_table(rows: pa.Table, outcomes: Sequence[EncodedClip | ClipFailure]) 
     presence = {
         column.name: pa.array([clip[column.name] for clip in clips], column.type) for column in PRESENCE_COLUMNS
     }
+    if AUDIO_URI in stored.column_names and stored[AUDIO_URI].null_count < stored.num_rows:
+        schema = pa.schema([*schema, *arrow_fields(AUDIO_FILE_COLUMNS)], metadata=schema.metadata)
     return pa.table([presence[name] if name in presence else stored[name] for name in schema.names], schema=schema)
 
 

@@ -64,7 +64,7 @@ class TensorStatistics:
 
 def _open_source(config: PreprocessConfig) -> Any:
     if not is_table(config.videos):
-        return TensorFiles(config.videos, config.limits)
+        return TensorFiles(config.videos, config.limits, follow_links=config.follow_links)
     # Imported here, because datasets of videos do not need it.
     from gblend.pipelines.feature_table import open_features
 
@@ -197,6 +197,12 @@ def join_tensor_specs(done: dict[str, ShardDone]) -> dict[str, TensorSpec]:
         shape = shape if form["tensors"]["time"] == "none" else (steps, *shape)
         columns[name] = TensorSpec(shape=shape, mean=mean, sd=sd, sha256="")
     return columns
+
+
+def shortened_tensors(done: dict[str, ShardDone], columns: dict[str, TensorSpec]) -> dict[str, int]:
+    """Return the steps of the longest tensor of those modalities that have more than `MOST_STEPS`."""
+    steps = {name: max(each.specs.get(name, {}).get("steps", 0) for each in done.values()) for name in columns}
+    return {name: most for name, most in steps.items() if most > MOST_STEPS}
 
 
 def _moments(spec: dict[str, Any]) -> Moments:

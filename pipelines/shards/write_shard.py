@@ -21,7 +21,13 @@ from gblend.pipelines.decoding.clip_types import (
 )
 from gblend.pipelines.decoding.subprocess_client import shared_decoder
 from gblend.pipelines.settings import PreprocessConfig
-from gblend.pipelines.shards.finished_shards import FinishedShard, clips_to_retry, rows_hash, stored_modalities
+from gblend.pipelines.shards.finished_shards import (
+    FinishedShard,
+    audio_file,
+    clips_to_retry,
+    rows_hash,
+    stored_modalities,
+)
 from gblend.pipelines.shards.shard_writer import ShardWriter, write_modalities, write_new_shard
 from gblend.pipelines.shards.tensors import write_tensors
 from gblend.schemas.features import StoredModality
@@ -143,8 +149,10 @@ def _decode_clips(
     rows: list[dict[str, Any]], modalities: tuple[StoredModality, ...], config: PreprocessConfig
 ) -> Iterator[tuple[dict[str, Any], EncodedClip | ClipFailure]]:
     """Yield every row with its decoded clip or the reason why there is none. Each source file is decoded once."""
-    job = DecodeJob(videos=config.videos, features=config.features, limits=config.limits)
-    for uri, group in itertools.groupby(rows, key=lambda row: row["uri"]):
+    job = DecodeJob(
+        videos=config.videos, features=config.features, limits=config.limits, follow_links=config.follow_links
+    )
+    for (uri, audio), group in itertools.groupby(rows, key=lambda row: (row["uri"], audio_file(row))):
         source_rows = list(group)
         clips = tuple(
             ClipRequest(
@@ -152,7 +160,7 @@ def _decode_clips(
             )
             for row in source_rows
         )
-        responses = shared_decoder().clips(SourceRequest(uri=uri, clips=clips, modalities=modalities), job)
+        responses = shared_decoder().clips(SourceRequest(uri=uri, clips=clips, modalities=modalities, audio=audio), job)
         for row, response in zip(source_rows, _in_order(responses), strict=True):
             yield row, response.outcome
 

@@ -16,7 +16,7 @@ from gblend.pipelines.annotations import (
     ravdess,
     ucf101,
 )
-from gblend.pipelines.sources.build import BuiltManifest, ListFlags, ManifestPaths, build, list_videos
+from gblend.pipelines.sources.build import BuiltManifest, ListFlags, ManifestPaths, build
 
 
 def _crema_d(
@@ -39,11 +39,12 @@ def _crema_d(
         test_actors: Actors for testing.
         task: Name of the task.
     """
-    files = list_videos(flags.videos)
+    listing = flags.list_videos()
+    files = listing.files
     actors = {"val_actors": val_actors, "test_actors": test_actors}
     with open_texts(pick_files(annotations, crema_d.LISTS) if annotations else []) as texts:
         clips = crema_d.parse(files, split=split, texts=texts, task=task, bad_rows=flags.bad_rows, **actors)
-    return build(clips, flags, files=files)
+    return build(clips, flags, listing=listing)
 
 
 def _ravdess(
@@ -63,9 +64,10 @@ def _ravdess(
         test_actors: Actors for testing.
         task: Name of the task.
     """
-    files = list_videos(flags.videos)
+    listing = flags.list_videos()
+    files = listing.files
     clips = ravdess.parse(files, channel=channel, val_actors=val_actors, test_actors=test_actors, task=task)
-    return build(clips, flags, files=files)
+    return build(clips, flags, listing=listing)
 
 
 def _kinetics_sounds(
@@ -87,8 +89,9 @@ def _kinetics_sounds(
     """
     with open_texts(pick_files(annotations, kinetics_sounds.LISTS)) as texts:
         clips = kinetics_sounds.parse(texts, task=task, val=val, seed=seed, bad_rows=flags.bad_rows)
-    files = list_videos(flags.videos)
-    return build(name_files(clips, paths=files, holds="clips", official=kinetics.FILES), flags, files=files)
+    listing = flags.list_videos()
+    files = listing.files
+    return build(name_files(clips, paths=files, holds="clips", official=kinetics.FILES), flags, listing=listing)
 
 
 def _ave(*, annotations: tuple[str, ...], flags: ListFlags, task: str = "event") -> BuiltManifest:
@@ -171,10 +174,11 @@ def _meld(
         task: Label to read.
         split: Every episode in one split; or the official split, which has most episodes in train and in test.
     """
-    files = list_videos(flags.videos)
+    listing = flags.list_videos()
+    files = listing.files
     with open_texts(pick_files(annotations, meld.LISTS)) as texts:
         clips = meld.parse(texts, paths=files, task=task, split=split, bad_rows=flags.bad_rows)
-    return build(clips, flags, files=files)
+    return build(clips, flags, listing=listing)
 
 
 def _music21(

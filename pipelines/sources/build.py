@@ -1,24 +1,24 @@
 """What all manifests have in common: their flags, a list of the videos, and a report on the clips that were found."""
 
 import json
-import logging
+import os
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 import pyarrow as pa
 
-from gblend.pipelines.annotations import Annotations, BadRows, SourceVideos, find_copies, list_files
+from gblend.pipelines.annotations import Annotations, BadRows, SourceVideos, find_copies
 from gblend.pipelines.annotations.files import clip_paths
-from gblend.pipelines.build_manifest import ManifestReport, SharedVideos, build_manifest
+from gblend.pipelines.build_manifest import SharedVideos, build_manifest
 from gblend.pipelines.decoding.clip_types import VideoLength
 from gblend.pipelines.decoding.subprocess_client import shared_decoder
 from gblend.pipelines.manifest import DRAWN_KEY, earlier_splits
+from gblend.pipelines.manifest_report import ManifestReport
+from gblend.pipelines.sources.listing import Listing, list_videos
 from gblend.progress import progress
 from gblend.storage.files import Store
 from gblend.storage.paths import absolute
-
-logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -29,6 +29,12 @@ class ManifestPaths:
     """Root directory of the media files, which may lie in any folders below it. Path or fsspec URL."""
     out: str
     """Manifest to write (Parquet)."""
+    follow_links: bool = False
+    """Follow links to folders, and links that lead out of the video root. `gblend preprocess` needs it then, too."""
+
+    def list_videos(self) -> Listing:
+        """List the files below the video root."""
+        return list_videos(self.videos, follow_links=self.follow_links)
 
     def earlier_splits(self, drawn: Mapping[str, Any]) -> dict[str, str]:
         """Return the split of every group in ``out``, if the same settings have drawn it."""
@@ -57,24 +63,18 @@ CHECKS = ("bad_rows", "shared_videos", "window_s")
 """Flags that `build_manifest` takes."""
 
 
-def list_videos(videos: str) -> pa.Array:
-    """List the files below the video root, with a progress bar."""
-    with progress(f"list {videos}", "files") as bar:
-        notes: list[str] = []
-        files = list_files(videos, note=notes.append)
-        bar.step(len(files), None, "")
-    for note in notes:
-        logger.info(f"note: {note}")
-    return files
-
-
-def measured_videos(videos: str, files: list[str], *, frame_rate: float | None = None) -> SourceVideos:
+def measured_videos(
+    videos: str, files: list[str], *, frame_rate: float | None = None, follow_links: bool = False
+) -> SourceVideos:
     """Return the videos below a video root. Remote ones are not measured, because each would have to be downloaded."""
     root = absolute(videos)
     if not Store(root).is_local:
         return SourceVideos(files, frames_per_s=frame_rate, root=root)
 
     def measure(path: str) -> VideoLength:
+        if follow_links:
+            folder, name = os.path.split(os.path.realpath(os.path.join(Store(root).root, path)))
+            return shared_decoder().measure(name, folder)
         return shared_decoder().measure(path, root)
 
     return SourceVideos(files, measure=measure, frames_per_s=frame_rate, root=root)
@@ -100,18 +100,20 @@ def build(
     annotations: Annotations,
     flags: ManifestPaths,
     *,
-    files: pa.Array | None = None,
+    listing: Listing | None = None,
     copies: dict[str, str] | None = None,
     drawn: Mapping[str, Any] | None = None,
 ) -> BuiltManifest:
     """Match annotations with the files, and report what is missing.
 
-    ``files`` are those below the video root, if known. ``drawn`` are the settings of a random split.
+    ``listing`` has the files below the video root, if known. ``drawn`` are the settings of a random split.
     """
-    files = list_videos(flags.videos) if files is None else files
+    listing = listing or flags.list_videos()
     checks = {name: value for name, value in asdict(flags).items() if name in CHECKS}
     with progress(f"find {annotations.table.num_rows} clips", "clips"):
-        table, report = build_manifest(annotations, files=files, copies=copies, **checks)
+        table, report = build_manifest(annotations, files=listing.files, copies=copies, **checks)
+    listing.require_reachable(table, report)
+    report = replace(report, notes=(*report.notes, *listing.archive_notes(report)))
     if drawn is not None:
         table = table.replace_schema_metadata({**table.schema.metadata, DRAWN_KEY: json.dumps(drawn).encode()})
     return BuiltManifest(table=table, report=report)

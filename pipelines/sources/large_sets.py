@@ -16,7 +16,7 @@ from gblend.pipelines.annotations import (
     vggsound,
 )
 from gblend.pipelines.build_manifest import SharedVideos
-from gblend.pipelines.sources.build import BuiltManifest, SpanFlags, build, list_videos
+from gblend.pipelines.sources.build import BuiltManifest, SpanFlags, build
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -31,9 +31,10 @@ class FileFlags(SpanFlags):
 
 
 def _build_named(clips: Annotations, flags: FileFlags, *, official: str = "") -> BuiltManifest:
-    paths = list_videos(flags.videos)
+    listing = flags.list_videos()
+    paths = listing.files
     clips = name_files(clips, paths=paths, template=flags.template, holds=flags.files, official=official)
-    return build(clips, flags, files=paths)
+    return build(clips, flags, listing=listing)
 
 
 def _kinetics(

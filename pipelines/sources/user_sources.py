@@ -10,7 +10,6 @@ from gblend.pipelines.sources.build import (
     ManifestPaths,
     SpanFlags,
     build,
-    list_videos,
     look_for_copies,
     measured_videos,
 )
@@ -32,8 +31,9 @@ def _csv(*, annotations: str, flags: SpanFlags, task: str = "label") -> BuiltMan
         task: Name of the task of the column "label".
     """
     clips = from_csv(annotations, default_task=task, bad_rows=flags.bad_rows, videos=flags.videos)
-    files = list_videos(flags.videos)
-    return build(clips, flags, files=files, copies=look_for_copies(flags.videos, files))
+    listing = flags.list_videos()
+    files = listing.files
+    return build(clips, flags, listing=listing, copies=look_for_copies(flags.videos, files))
 
 
 def _folder(
@@ -61,14 +61,16 @@ def _folder(
             below the class ("folders"), clips in whose paths a regular expression finds the same text, or none
             ("files").
     """
-    files = list_videos(flags.videos)
+    listing = flags.list_videos()
+    files = listing.files
+    listing.require_no_linked_clips()
     copies = look_for_copies(flags.videos, files)
     drawn = {"val": val, "test": test, "seed": seed, "groups": groups}
     known = flags.earlier_splits(drawn)
     clips = from_folder(files, task=task, shares=(val, test), seed=seed, groups=groups, copies=copies, known=known)
     with progress("read the texts beside the files", "files"):
-        clips = add_texts_beside(clips, videos=flags.videos, files=files)
-    return build(clips, flags, files=files, copies=copies, drawn=drawn)
+        clips = add_texts_beside(clips, videos=flags.videos, files=files, follow_links=flags.follow_links)
+    return build(clips, flags, listing=listing, copies=copies, drawn=drawn)
 
 
 def _events(
@@ -94,8 +96,9 @@ def _events(
             task, or 24 as it has itself; for CVAT, the rate of each video.
         task: Name of the task.
     """
-    files = list_videos(flags.videos)
-    videos = measured_videos(flags.videos, files.to_pylist(), frame_rate=frame_rate)
+    listing = flags.list_videos()
+    files = listing.files
+    videos = measured_videos(flags.videos, files.to_pylist(), frame_rate=frame_rate, follow_links=flags.follow_links)
     found = read_events(annotations, videos=videos, tiers=tiers, bad_rows=flags.bad_rows)
     copies = look_for_copies(flags.videos, files)
     with progress(f"measure {len(found.videos)} videos", "videos") as bar:
@@ -107,7 +110,7 @@ def _events(
     known = flags.earlier_splits(drawn) if drawn else {}
     videos_cut = cut_clips(found, videos, config=cut, window_s=flags.window_s, task=task, copies=copies, known=known)
     return replace(
-        build(videos_cut.clips, flags, files=files, copies=copies, drawn=drawn), events=events_csv(videos_cut)
+        build(videos_cut.clips, flags, listing=listing, copies=copies, drawn=drawn), events=events_csv(videos_cut)
     )
 
 

@@ -163,7 +163,7 @@ def test_resource_forks_of_macos_are_no_clips(make):
 def test_audio_beside_a_video_is_no_clip_of_its_own(make):
     rows, report = make("folder_sound_beside_video")
     assert sorted(row["uri"] for row in rows) == ["cat/3.mp4", "dog/1.mp4", "dog/2.mp4"]
-    assert "ignored media files 3" in report
+    assert "3 of 3 clips have an audio file" in report
 
 
 def test_a_root_above_the_right_one_is_an_error_that_names_the_right_one(make):

@@ -154,6 +154,7 @@ def test_a_video_is_predicted_by_the_speech_in_it(made, data, tmp_path, capsys):
             by_class = [prediction["words"][name] for name in ACTION.classes]
             np.testing.assert_allclose(by_class, np.exp(outputs.log_probs[at][clip]), rtol=1e-4)
     assert json.loads(lines.splitlines()[2])["missing"]["words"] == "no audio"
+    assert ["nobody speaks" in json.loads(line).get("note", "") for line in lines.splitlines()] == [0, 1, 0, 0]
 
 
 def test_vectors_of_an_earlier_version_are_not_extended_and_their_run_predicts_as_before(made, data, tmp_path, capsys):

@@ -49,7 +49,7 @@ def read_events(
     """
     files, events = {path: path.rpartition("/")[2]}, EventList()
     if is_directory(path):
-        names = list_files(path)
+        names = list_files(path, note=events.notes.append, follow_links=True)
         names = names.filter(are_media(names, EXTENSIONS)).to_pylist()
         files = {f"{path.rstrip('/')}/{name}": name for name in names}
         if not files:

@@ -11,9 +11,10 @@ import pytest
 from gblend.pipelines.annotations import crema_d, from_folder, list_files, meld, parse_table, pick_files, ravdess
 from gblend.pipelines.annotations.columns import make_clip_ids
 from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS_BY_FORMAT, VIDEO_EXTENSIONS_BY_FORMAT, is_media
-from gblend.pipelines.build_manifest import build_manifest, report_path, write_report
+from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.decoding.media_file import SAFE_OPTIONS
 from gblend.pipelines.manifest import repeated_rows
+from gblend.pipelines.manifest_report import report_path, write_report
 from gblend.schemas.tables import make_clip_id, pc
 
 
@@ -48,7 +49,7 @@ def test_local_and_remote_roots_are_listed_alike(tmp_path):
     (tmp_path / "loop").symlink_to(tmp_path)
     notes = []
     assert list_files(str(tmp_path), note=notes.append).to_pylist() == sorted(names)
-    assert notes == ["1 links to folders are not followed: loop"]
+    assert notes == ["1 links to folders are not followed without --follow-links: loop"]
     assert list_files("memory://listed").to_pylist() == sorted(names)
 
 

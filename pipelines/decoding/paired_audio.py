@@ -1,0 +1,98 @@
+"""Give decoded clips the audio of another file. Both files begin at the same time, so a span means the same in each.
+
+As in a single file, a clip ends with its last frame, and its audio is cut or padded to that length.
+"""
+
+from collections.abc import Iterator
+from contextlib import ExitStack
+from dataclasses import replace
+
+import numpy as np
+
+from gblend.pipelines.decoding.clip_builder import DecodedClip
+from gblend.pipelines.decoding.clip_types import (
+    IN_AUDIO_FILE,
+    ClipFailure,
+    ClipRequest,
+    ClipResult,
+    DecodeJob,
+    SourceRequest,
+)
+from gblend.pipelines.decoding.decode_frames import decode_clips
+from gblend.pipelines.decoding.errors import DecodeError
+from gblend.pipelines.decoding.local_media import local_media
+from gblend.pipelines.decoding.media_file import MediaFile
+
+SILENT_PEAK = 1e-4
+"""Audio that never exceeds this value (-80 dB of full scale) counts as silent."""
+
+MAX_DIFFERENCE_S = 1.0
+"""If the lengths of the two files differ by more, one may be a part of the other, and the ledger says so."""
+
+
+def is_silent(clip: DecodedClip) -> bool:
+    """Whether a clip has audio, and all samples are nearly zero."""
+    return clip.audio is not None and float(np.abs(clip.audio.samples).max()) <= SILENT_PEAK
+
+
+def with_paired_audio(
+    results: Iterator[ClipResult[DecodedClip]], request: SourceRequest, job: DecodeJob, *, video_path: str
+) -> Iterator[ClipResult[DecodedClip]]:
+    """Add the audio of ``request.audio`` to the clips that need it. If that file cannot be read, they fail."""
+    assert request.audio is not None
+    audio, path, notes = request.audio, "", ()
+    with ExitStack() as files:
+        for result in results:
+            clip = result.outcome
+            if isinstance(clip, ClipFailure) or (clip.audio is not None and not is_silent(clip)):
+                yield result
+                continue
+            try:
+                if not path:
+                    opened = local_media(audio.root or job.videos, audio.uri, follow_links=job.follow_links)
+                    path = files.enter_context(opened)
+                    notes = _length_notes(video_path, path)
+                outcome = _add_audio(clip, request.clips[result.index], path, request, job)
+            except DecodeError as error:
+                outcome = ClipFailure.from_error(error)
+            if isinstance(outcome, ClipFailure):
+                yield replace(result, outcome=replace(outcome, message=f"{IN_AUDIO_FILE}{outcome.message}"))
+            else:
+                yield replace(result, outcome=replace(outcome, notes=(*outcome.notes, *notes)))
+
+
+def _add_audio(
+    clip: DecodedClip, wanted: ClipRequest, path: str, request: SourceRequest, job: DecodeJob
+) -> DecodedClip | ClipFailure:
+    features = job.features
+    (result,) = decode_clips(
+        path,
+        [wanted if clip.video is None else replace(wanted, duration_s=clip.duration_s)],
+        rgb=features.rgb,
+        sample_rate_hz=features.logmel.sample_rate_hz,
+        waveform_rate_hz=features.waveform.sample_rate_hz if "waveform" in request.modalities else None,
+        limits=job.limits,
+        media=("audio",),
+        format_version=features.format_version,
+    )
+    heard = result.outcome
+    if isinstance(heard, ClipFailure):
+        return heard
+    if heard.audio is None:
+        return clip
+    return replace(
+        clip,
+        duration_s=heard.duration_s,
+        audio=heard.audio,
+        waveform=heard.waveform,
+        no_audio=None,
+        notes=tuple(dict.fromkeys((*clip.notes, *heard.notes))),
+    )
+
+
+def _length_notes(video_path: str, audio_path: str) -> tuple[str, ...]:
+    with MediaFile(video_path, media=("video",)) as video, MediaFile(audio_path, media=("audio",)) as audio:
+        video_s, audio_s = video.length.length_s, audio.length.length_s
+    if video_s is None or audio_s is None or abs(video_s - audio_s) <= MAX_DIFFERENCE_S:
+        return ()
+    return (f"video and audio file differ in length, and may not begin together: {abs(video_s - audio_s):.1f} s",)

@@ -1,0 +1,101 @@
+"""The files below a video root, and what keeps clips out of reach: links that are not followed, and archives."""
+
+import logging
+from dataclasses import dataclass
+from itertools import chain, islice
+
+import pyarrow as pa
+
+from gblend.errors import InputError
+from gblend.pipelines.annotations.files import (
+    ARCHIVE_EXTENSIONS,
+    are_clips,
+    are_media,
+    clip_paths,
+    explain_files,
+    is_utf8,
+    list_files,
+)
+from gblend.pipelines.annotations.local_tree import PassedOver, walk
+from gblend.pipelines.annotations.match_files import base_names, stems
+from gblend.pipelines.annotations.text_files import shorten
+from gblend.pipelines.manifest_report import ManifestReport
+from gblend.pipelines.settings import TENSOR_EXTENSIONS, is_table
+from gblend.progress import progress
+from gblend.schemas.tables import AUDIO_URI, pc
+from gblend.storage.files import Store
+
+logger = logging.getLogger(__name__)
+
+FOLLOW = "add --follow-links, here and wherever you name this root, such as in gblend preprocess"
+
+PEEKED_FILES = 10_000
+"""Names that are read behind a link to tell whether clips lie there. It may lead to a whole disk."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Listing:
+    """The files below a video root."""
+
+    videos: str
+    files: pa.Array
+    passed: PassedOver
+
+    def require_no_linked_clips(self, wanted: tuple[str, ...] | None = None) -> None:
+        """Raise `InputError` if a link to a folder hides files with the ``wanted`` names; by default, any clips."""
+        for link in sorted(self.passed.folder_links):
+            names = chain.from_iterable(walk(Store(self.videos).path(link), PassedOver()))
+            try:
+                behind = pa.array(filter(is_utf8, islice(names, PEEKED_FILES)), pa.string())
+            except PermissionError:
+                continue  # Following it would find nothing.
+            behind = behind.filter(pa.array(are_clips(behind) | are_media(behind, TENSOR_EXTENSIONS)))
+            if wanted is not None:
+                missing = pa.array(wanted, pa.string())
+                behind = behind.filter(pc.is_in(stems(behind), pa.concat_arrays([stems(missing), base_names(missing)])))
+            if len(behind):
+                raise InputError(
+                    f"{link} in the video root is a link to a folder with clips, such as {behind[0]}; {FOLLOW}"
+                )
+
+    def require_reachable(self, manifest: pa.Table, report: ManifestReport) -> None:
+        """Raise `InputError` if missing clips lie behind a link, or if most files are links out of the root.
+
+        A few such links are only failed clips, as other bad files are.
+        """
+        if report.missing:
+            self.require_no_linked_clips(report.missing)
+        links = pa.array(filter(is_utf8, self.passed.outside_links), pa.string())
+        for column in ("uri", AUDIO_URI) if len(links) else ():
+            outside = (
+                manifest[column].filter(pc.is_in(manifest[column], links)) if column in manifest.column_names else ()
+            )
+            if 2 * len(outside) >= manifest.num_rows:
+                raise InputError(
+                    f"{len(outside)} of {manifest.num_rows} clips are links that lead out of the video root, such as "
+                    f"{outside[0]}; {FOLLOW}"
+                )
+
+    def archive_notes(self, report: ManifestReport) -> list[str]:
+        """Return a note about archives if clips are missing, which may lie in them."""
+        archives = self.files.filter(pa.array(are_media(self.files, ARCHIVE_EXTENSIONS))) if report.missing else ()
+        if not len(archives):
+            return []
+        return [f"missing clips may be in archives, which are not read; unpack them: {shorten(archives.to_pylist())}"]
+
+
+def list_videos(videos: str, *, follow_links: bool = False) -> Listing:
+    """List the files below the video root, with a progress bar."""
+    notes, passed = list[str](), PassedOver()
+    with progress(f"list {videos}", "files") as bar:
+        files = list_files(videos, note=notes.append, follow_links=follow_links, passed=passed)
+        bar.step(len(files), None, "")
+    listing = Listing(videos=videos, files=files, passed=passed)
+    is_packed = not is_table(videos) and are_media(files, ARCHIVE_EXTENSIONS).any()
+    if (passed.folder_links or is_packed) and not (len(clip_paths(files)) or are_media(files, TENSOR_EXTENSIONS).any()):
+        listing.require_no_linked_clips()
+        if is_packed:
+            raise InputError(f"the video root holds no media file but {explain_files(files)}")
+    for note in notes:
+        logger.info(f"note: {note}")
+    return listing
