@@ -63,7 +63,7 @@ def read_events(
             continue
         is_blank = len(files) > 1 and _is_blank(file)
         of_file = EventList() if is_blank else _read_file(file, video=video, videos=videos, tiers=tiers)
-        is_empty = not (of_file.videos or of_file.bad or of_file.unclear)
+        is_empty = not (of_file.videos or of_file.bad or of_file.unclear or _reasons(of_file))
         if is_empty and (name.lower().endswith(OF_ONE_VIDEO) or videos.find(video)):
             events.videos.setdefault(video, "")  # Somebody has looked through it, and nothing happens.
             continue
@@ -94,12 +94,17 @@ def read_events(
     ]
     check_bad_rows(events.bad, sources=list(files), has_good=bool(events.events), bad_rows=bad_rows)
     if not events.events:
-        why = "".join(f"; {note}" for note in events.notes if not note.startswith("columns "))
+        why = "".join(f"; {note}" for note in _reasons(events))
         raise InputError(f"{path} has no event with a start, an end and a label{why}")
     videos.compare_names(events.videos)
     place_segments(events, videos)
     remove_repeats(events, videos)
     return events
+
+
+def _reasons(events: EventList) -> list[str]:
+    """Return the notes that may tell why there is no event."""
+    return [note for note in events.notes if not note.startswith("columns ")]
 
 
 def _is_blank(path: str) -> bool:

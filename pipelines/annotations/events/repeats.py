@@ -13,8 +13,8 @@ from gblend.schemas.task import Event
 SAME_EVENT = 0.8
 """Intersection over union from which two events of a class are one, whoever has marked them."""
 
-SAME_EVENT_OF_OTHERS = 0.5
-"""Fraction of the shorter event that must lie in the other, if they are of different annotators, files or tiers."""
+SAME_EVENT_OF_OTHERS = 0.3
+"""The same for events of different annotators, files or tiers."""
 
 
 def remove_repeats(found: EventList, videos: SourceVideos) -> None:
@@ -52,9 +52,8 @@ def _are_same(one: Event, other: Event) -> bool:
     if (one.start_s, one.end_s) == (other.start_s, other.end_s):
         return True
     shared_s = min(one.end_s, other.end_s) - max(one.start_s, other.start_s)
-    if _marked_by(one) != _marked_by(other):
-        return shared_s >= SAME_EVENT_OF_OTHERS * min(one.end_s - one.start_s, other.end_s - other.start_s)
-    return shared_s >= SAME_EVENT * (max(one.end_s, other.end_s) - min(one.start_s, other.start_s))
+    least = SAME_EVENT if _marked_by(one) == _marked_by(other) else SAME_EVENT_OF_OTHERS
+    return shared_s >= least * (max(one.end_s, other.end_s) - min(one.start_s, other.start_s))
 
 
 def _marked_by(event: Event) -> tuple[str, str]:

@@ -52,11 +52,14 @@ class Match:
     fit: tuple[int, bool, bool, bool]
     """Folders that agree, and whether the name is complete, has the letter case of the file, and its extension."""
     is_in_other_folder: bool
+    origin: str
+    """Whose folders these are. Two annotators keep the same video in different ones."""
 
     def may_be_same_video(self, other: "Match") -> bool:
         """Whether two names can be spellings of one video."""
+        have_same_folders = all(one == two for one, two in zip(self.folders, other.folders, strict=False))
         return (
-            all(one == two for one, two in zip(self.folders, other.folders, strict=False))
+            (have_same_folders or (self.origin != other.origin and self.fit[0] == other.fit[0]))
             and (self.stem, self.is_shortened) == (other.stem, other.is_shortened)
             and len({self.extension, other.extension} - {""}) < 2
         )
@@ -155,6 +158,7 @@ class VideoNames:
             is_shortened=is_shortened,
             fit=(agreeing, not is_shortened, has_same_case, has_same_extension),
             is_in_other_folder=agreeing < min(len(folders), path.count("/")),
+            origin=_origin(spelling, has_extension=bool(extension)),
         )
 
     def _candidates(self, stem: str, spelling: str, *, has_extension: bool) -> tuple[str, list[str], bool]:
@@ -196,6 +200,13 @@ def _split_name(path: str) -> tuple[str, str]:
     stem, dot, ending = name.rpartition(".")
     extension = f"{dot}{ending}".lower()
     return (stem, extension) if extension in MEDIA_EXTENSIONS else (name, "")
+
+
+def _origin(path: str, *, has_extension: bool) -> str:
+    """Return the home directory or top folder of an absolute path, or the folder of an annotation file."""
+    if top := re.match(r"(?i).*?/(users|home)/[^/]+/|([\w+.-]+:)?/+([a-z]:/)?[^/]+/", path):
+        return top[0]
+    return "" if has_extension else path.rpartition("/")[0]
 
 
 def _is_video(extension: str) -> bool:

@@ -49,6 +49,8 @@ NAMES = {
     "folder exists": (["mon/a.mp4", "tue/b.mp4"], {"/x/tue/a.mp4": None}),
     "upper folder": (["s1/day/a.mp4"], {"/x/s1/day/a.mp4": "s1/day/a.mp4", "/x/s2/day/a.mp4": None}),
     "two for one file": (["cam.mp4"], {"mon/cam.mp4": None, "tue/cam.mp4": None}),
+    "two in one tree": (["cam.mp4"], {"/x/mon/cam.mp4": None, "/x/tue/cam.mp4": None}),
+    "two machines": (["a.mp4"], {"C:/Users/anna/a.mp4": "a.mp4", "C:/Users/ben/a.mp4": "a.mp4", "/x/a.mp4": "a.mp4"}),
     "root tells": (["cam.mp4"], {"site/cam.mp4": "cam.mp4", "tue/cam.mp4": None}),
     "date": (["cam.mp4"], {"20240131-cam.mp4": None, "/data/upload/1/12345678-cam.mp4": "cam.mp4"}),
     "letter case": (["cam.mp4", "b.mp4"], {"cam.mp4": "cam.mp4", "CAM.mp4": None, "B.MP4": "b.mp4"}),
@@ -149,6 +151,7 @@ REPEATS = {
     "nearly": (HEADER + "a.mp4,2.2,8.1,x\na.mp4,2,8,x\n", [(2.2, 8.1)]),
     "annotators": ("file,start,end,label,rater\na,2,8,x,1\na,4,9,x,2\na,20,22,x,2\n", [(2, 8), (20, 22)]),
     "files": ({"a.txt": "2\t8\tx\n", "all.csv": HEADER + "a.mp4,4,9,x\n"}, [(2, 8)]),
+    "folders": ({"anna/a.txt": "2\t8\tx\n", "ben/a.txt": "3\t9\tx\n"}, [(2, 8)]),
     "two events": (HEADER + "a.mp4,2,8,x\na.mp4,4,9,x\na.mp4,9,12,x\n", [(2, 8), (4, 9), (9, 12)]),
     "two classes": (HEADER + "a.mp4,2,8,x\na.mp4,2,8,y\n", [(2, 8), (2, 8)]),
 }
@@ -206,10 +209,11 @@ def test_tables_and_subtitles_are_about_the_video_with_their_name(read):
         "d.csv": "file,start,end,class,probability\n",
         "e.json": "[]\n",
         "f.srt": "\ufeff\n",
+        "waiting.json": [{"data": {"video": "waiting.mp4"}, "annotations": []}],
         "g.csv": HEADER + "g.mp4,,,\n",
     }
     videos = [f"{name}.mp4" for name in ("north", "south", *"abcdefg")]
-    events, _, seen = read(texts, videos)
+    events, _, seen = read(texts, [*videos, "waiting.mp4"])
     assert events == [(None, 1, 2, "gull"), ("north.mp4", 2, 8, "gull"), ("south.mp4", 12, 19, "tern")]
     assert seen == {*videos, None}
 
