@@ -36,6 +36,7 @@ from gblend.schemas.tables import pc
 from gblend.storage.files import Store, is_local
 from gblend.storage.machine_limits import count_cores, is_on_cluster
 from gblend.storage.outputs import claim_output
+from gblend.storage.system import require_unix
 
 logger = logging.getLogger(PROGRESS)
 
@@ -84,6 +85,8 @@ def _preprocess(
     dataset_plan = _plan(config)
     tally = Tally.of_kept(dataset_plan)
     if dataset_plan.todo and not tally.has_too_many_failures(dataset_plan):
+        if dataset_plan.config.features.modalities:
+            require_unix("decoding media files")
         job_config = replace(dataset_plan.config, features=_resolve_features(dataset_plan))
         with ExitStack() as downloads, open_engine(job_config, cluster=cluster) as engine:
             by_gpus = engine.cpu_features != job_config.features

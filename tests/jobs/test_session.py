@@ -42,6 +42,18 @@ def test_only_the_processes_of_a_private_cluster_are_told_to_use_one_thread(init
         assert "OMP_NUM_THREADS" not in os.environ
 
 
+def test_a_private_cluster_has_the_cores_and_the_memory_of_the_allocation(init, monkeypatch, tmp_path):
+    (tmp_path / "memory.max").write_text(str(10**9))
+    monkeypatch.setattr("gblend.storage.system.CGROUP", tmp_path)
+    cores = os.sched_getaffinity(0)
+    os.sched_setaffinity(0, [min(cores)])
+    try:
+        with connect():
+            assert (init["num_cpus"], init["object_store_memory"] + init["_memory"]) == (1, 10**9)
+    finally:
+        os.sched_setaffinity(0, cores)
+
+
 def mode() -> str | None:
     return os.environ.get("RAY_AUTH_MODE")
 

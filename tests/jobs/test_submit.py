@@ -99,3 +99,11 @@ def test_a_training_submitted_from_the_users_own_folders_has_two_workers_on_two_
     assert (result.method, result.workers, result.train_clips + result.heldout_clips) == ("equal", 2, 12)
     assert result.scores["test"]["fused"].count == 2
     assert (root / "run" / "report.html").is_file()
+
+
+@pytest.mark.slow
+def test_a_relative_output_of_a_submitted_job_is_refused(job_server, preprocessed, root):
+    line = f"-m gblend preprocess --manifest {root}/clips.parquet --videos {root}/videos --out data --modalities logmel"
+    ended = job_server.ended(*line.split())
+    assert ended.returncode == 1
+    assert "is in Ray's temporary copy of the working directory" in ended.stdout

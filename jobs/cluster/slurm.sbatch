@@ -1,0 +1,65 @@
+#!/bin/bash
+# Starts Ray on the nodes of a Slurm allocation, and runs one gblend job on it. It has not been run on a real cluster.
+#
+#   sbatch jobs/cluster/slurm.sbatch train small-cpu --data /shared/data --out /shared/run --workers 4
+#
+# `gblend` and `ray` must be on PATH on all nodes, and all nodes need the same ~/.ray/auth_token, which
+# `ray get-auth-token --generate` writes once. Flags of sbatch replace the sizes below: sbatch --nodes 4 --gpus-per-node 4
+#SBATCH --job-name=gblend
+#SBATCH --nodes=2
+#SBATCH --ntasks-per-node=1
+#SBATCH --cpus-per-task=16
+#SBATCH --mem=64G
+#SBATCH --time=04:00:00
+#SBATCH --signal=B:USR1@120
+#SBATCH --requeue
+#SBATCH --open-mode=append
+
+set -u
+
+# Other users can reach the nodes, and other jobs on them may run Ray, too.
+export RAY_AUTH_MODE=${RAY_AUTH_MODE:-token} RAY_USAGE_STATS_ENABLED=0
+port=$((20000 + SLURM_JOB_ID % 10000))
+head=$(scontrol show hostnames "$SLURM_JOB_NODELIST" | head -n 1)
+address=$(getent ahostsv4 "$head" | awk '{print $1; exit}'):$port
+
+# Ray would take the cores and the memory of the whole node. The paths of its sockets are too long for most TMPDIRs.
+memory=$((SLURM_MEM_PER_NODE * 1024 * 1024))
+node=(ray start --block --num-cpus="$SLURM_CPUS_PER_TASK" --num-gpus="${SLURM_GPUS_ON_NODE:-0}"
+    --memory=$((memory * 8 / 10)) --object-store-memory=$((memory / 10)) --min-worker-port=0 --max-worker-port=0
+    --dashboard-agent-listen-port=0 --temp-dir="/tmp/ray-$SLURM_JOB_ID")
+step=(srun --ntasks-per-node=1 --cpus-per-task="$SLURM_CPUS_PER_TASK")
+
+"${step[@]}" --nodes=1 --ntasks=1 --nodelist="$head" \
+    "${node[@]}" --head --node-ip-address="${address%:*}" --port="$port" --include-dashboard=false &
+
+wait_for_nodes() {
+    for _ in $(seq 60); do
+        count=$(timeout 60 ray status --address="$address" 2> /dev/null | sed -n '/^Active:/,/^Pending:/p' | grep -c node_)
+        [ "$count" -ge "$1" ] && return
+        sleep 5
+    done
+    echo "error: only $count of $1 nodes have joined the Ray cluster at $address" >&2
+    exit 1
+}
+
+wait_for_nodes 1
+if [ "$SLURM_JOB_NUM_NODES" -gt 1 ]; then
+    others=$((SLURM_JOB_NUM_NODES - 1))
+    "${step[@]}" --nodes="$others" --ntasks="$others" --exclude="$head" "${node[@]}" --address="$address" &
+    wait_for_nodes "$SLURM_JOB_NUM_NODES"
+fi
+
+# This script runs on the first node. Two minutes before the time limit, it gets USR1 while Ray still runs: the job
+# saves its runs and exits, and the same command continues them in the next allocation.
+RAY_ADDRESS=$address gblend "$@" &
+job=$! is_out_of_time=
+trap 'is_out_of_time=yes; kill -TERM $job' USR1
+wait $job
+status=$?
+if [ -n "$is_out_of_time" ]; then
+    wait $job # The signal has ended the first wait.
+    status=$?
+    [ $status -eq 143 ] && scontrol requeue "$SLURM_JOB_ID"
+fi
+exit $status

@@ -1,0 +1,44 @@
+"""The batch script for Slurm, among stand-ins for the programs that it calls."""
+
+import os
+import signal
+import subprocess
+
+import pytest
+
+from tests.paths import ROOT
+
+PROGRAMS = {
+    "scontrol": '[ "$1" = show ] && echo localhost && echo other; true',
+    "srun": "",
+    "ray": r"printf 'Active:\n 1 node_a\n 1 node_b\nPending:\n'",
+    "gblend": """[ "$1" = fails ] && exit 1
+        trap 'sleep 0.2; exit 143' TERM; echo "$RAY_ADDRESS"; for _ in $(seq 600); do sleep 0.05; done""",
+}
+SLURM = {"JOB_ID": "7", "JOB_NODELIST": "n[1-2]", "JOB_NUM_NODES": "2", "CPUS_PER_TASK": "4", "MEM_PER_NODE": "1000"}
+
+
+@pytest.fixture
+def sbatch(tmp_path):
+    for name, text in PROGRAMS.items():
+        (tmp_path / name).write_text(f'#!/bin/bash\necho {name} "$@" >> {tmp_path}/calls\n{text}\n')
+        (tmp_path / name).chmod(0o755)
+    environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}", **{f"SLURM_{k}": v for k, v in SLURM.items()}}
+    command = ["bash", ROOT / "jobs/cluster/slurm.sbatch"]
+    return lambda *arguments: subprocess.Popen([*command, *arguments], env=environment, stdout=subprocess.PIPE)
+
+
+def test_before_the_time_limit_the_job_saves_and_is_requeued(sbatch, tmp_path):
+    with sbatch("train", "small-cpu") as script:
+        assert script.stdout.readline() == b"127.0.0.1:20007\n"
+        script.send_signal(signal.SIGUSR1)
+    calls = (tmp_path / "calls").read_text().splitlines()
+    assert (script.returncode, calls[-1]) == (143, "scontrol requeue 7")
+    assert "gblend train small-cpu" in calls
+    assert sum("ray start --block --num-cpus=4" in call for call in calls) == 2
+
+
+def test_a_job_that_fails_is_not_requeued(sbatch, tmp_path):
+    with sbatch("fails") as script:
+        assert script.wait() == 1
+    assert "requeue" not in (tmp_path / "calls").read_text()
