@@ -3,7 +3,7 @@
 #
 #   sbatch jobs/cluster/slurm.sbatch train small-cpu --data /shared/data --out /shared/run --workers 4
 #
-# `gblend` and `ray` must be on PATH on all nodes, and all nodes need the same ~/.ray/auth_token, which
+# `gblend`, `ray` and `python3` must be on PATH on all nodes, and all need the same ~/.ray/auth_token, which
 # `ray get-auth-token --generate` writes once. Flags of sbatch replace the sizes below: sbatch --nodes 4 --gpus-per-node 4
 #SBATCH --job-name=gblend
 #SBATCH --nodes=2
@@ -21,7 +21,7 @@ set -u
 export RAY_AUTH_MODE=${RAY_AUTH_MODE:-token} RAY_USAGE_STATS_ENABLED=0
 port=$((20000 + SLURM_JOB_ID % 10000))
 head=$(scontrol show hostnames "$SLURM_JOB_NODELIST" | head -n 1)
-address=$(getent ahostsv4 "$head" | awk '{print $1; exit}'):$port
+address=$(python3 -c 'import socket, sys; print(socket.gethostbyname(sys.argv[1]))' "$head"):$port
 
 # Ray would take the cores and the memory of the whole node. The paths of its sockets are too long for most TMPDIRs.
 memory=$((SLURM_MEM_PER_NODE * 1024 * 1024))
@@ -52,9 +52,10 @@ fi
 
 # This script runs on the first node. Two minutes before the time limit, it gets USR1 while Ray still runs: the job
 # saves its runs and exits, and the same command continues them in the next allocation.
+is_out_of_time=
+trap 'is_out_of_time=yes; kill -TERM $!' USR1
 RAY_ADDRESS=$address gblend "$@" &
-job=$! is_out_of_time=
-trap 'is_out_of_time=yes; kill -TERM $job' USR1
+job=$!
 wait $job
 status=$?
 if [ -n "$is_out_of_time" ]; then

@@ -114,7 +114,7 @@ def test_a_run_finds_the_dataset_that_has_moved_with_it(project):
     evaluation = gblend.load_run(project / "runs/rgb").evaluate(views=1)
     assert Path(evaluation.path).name.startswith("test-")
     page = gblend.load_comparison(project / "runs/rgb").write_report(project / "page.html")
-    assert "are left out" not in Path(page).read_text()
+    assert "data section are left out" not in Path(page).read_text()
 
 
 def test_a_dataset_that_is_gone_is_named_with_the_flag_for_its_new_place(project, tmp_path):

@@ -3,6 +3,7 @@
 import os
 import signal
 import subprocess
+import sys
 
 import pytest
 
@@ -23,7 +24,8 @@ def sbatch(tmp_path):
     for name, text in PROGRAMS.items():
         (tmp_path / name).write_text(f'#!/bin/bash\necho {name} "$@" >> {tmp_path}/calls\n{text}\n')
         (tmp_path / name).chmod(0o755)
-    environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}", **{f"SLURM_{k}": v for k, v in SLURM.items()}}
+    path = f"{tmp_path}:{os.path.dirname(sys.executable)}:{os.environ['PATH']}"
+    environment = {"PATH": path, **{f"SLURM_{k}": v for k, v in SLURM.items()}}
     command = ["bash", ROOT / "jobs/cluster/slurm.sbatch"]
     return lambda *arguments: subprocess.Popen([*command, *arguments], env=environment, stdout=subprocess.PIPE)
 
