@@ -4,6 +4,7 @@ The driver unwinds as after Ctrl-C, by `Terminated`. On the way, it asks its tra
 (`gblend.cluster.run_queue.at_work`). A worker saves its run after the current step (`gblend.runs.trainer`).
 """
 
+import logging
 import os
 import signal
 import threading
@@ -11,10 +12,12 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-GRACE_S = 25.0
+logger = logging.getLogger(__name__)
+
+GRACE_S = 22.0
 """Time that workers have to save. Slurm and Kubernetes kill a job 30 s after SIGTERM by default."""
 
-EXIT_S = 60.0
+EXIT_S = 28.0
 """Time after which a job exits even if it still waits, as for a cluster that the same signal has ended."""
 
 STATUS = 128 + signal.SIGTERM
@@ -33,6 +36,7 @@ class RunStoppedError(RuntimeError):
 
 
 _requested_s: float | None = None
+_timers: list[threading.Timer] = []
 
 
 def request_stop() -> None:
@@ -52,12 +56,19 @@ def grace_left_s() -> float:
     return 0.0 if _requested_s is None else max(0.0, _requested_s + GRACE_S - time.monotonic())
 
 
-def _exit_after(seconds: float) -> threading.Timer:
-    """End this process after some time, unless the returned timer is cancelled."""
-    timer = threading.Timer(seconds, os._exit, [STATUS])
+def exit_after(seconds: float) -> None:
+    """End this process after some time, unless `stop_on_sigterm` is left before. Calls of Ray cannot be interrupted."""
+    timer = threading.Timer(seconds, _exit)
     timer.daemon = True
+    _timers.append(timer)
     timer.start()
-    return timer
+
+
+def _exit() -> None:
+    try:
+        logger.error("stopped by SIGTERM, without waiting any longer; the same command continues from the last save")
+    finally:
+        os._exit(STATUS)
 
 
 def defer_sigterm() -> None:
@@ -72,7 +83,7 @@ def is_sigterm_deferred() -> bool:
 
 def _defer(*_: object) -> None:
     request_stop()
-    _exit_after(EXIT_S)
+    exit_after(EXIT_S)
 
 
 @contextmanager
@@ -84,26 +95,27 @@ def stop_on_sigterm() -> Iterator[None]:
     if not is_default or threading.current_thread() is not threading.main_thread():
         yield
         return
-    timers: list[threading.Timer] = []
 
     def handle(*_: object) -> None:
         if not is_stop_requested():  # Slurm and a batch script may both send it.
             request_stop()
-            timers.append(_exit_after(EXIT_S))
+            exit_after(EXIT_S)
             raise Terminated
 
     signal.signal(signal.SIGTERM, handle)
     try:
         yield
     except BaseException as error:
-        if timers:  # Ray wraps what a handler raises, and processes that got the same signal cause other errors.
+        if (
+            is_stop_requested()
+        ):  # Ray wraps what a handler raises, and processes that got the same signal cause other errors.
             raise Terminated from error
         raise
     finally:
         signal.signal(signal.SIGTERM, before)
-        for timer in timers:
-            timer.cancel()
-            _requested_s = None
+        _requested_s = None
+        while _timers:
+            _timers.pop().cancel()
 
 
 @contextmanager

@@ -26,7 +26,7 @@ from gblend.cluster.worker import error_text
 from gblend.config import ComputeConfig
 from gblend.durations import LINE_EVERY_S, Report, Timer
 from gblend.storage.outputs import held_claims
-from gblend.termination import is_stop_requested, request_stop
+from gblend.termination import exit_after, is_stop_requested, request_stop
 
 logger = logging.getLogger(__name__)
 
@@ -36,6 +36,8 @@ POLL_S = 0.5
 
 STOP_POLL_S = 1.0
 """Seconds between two looks of a worker for the request to stop."""
+LOST_CLUSTER_S = 3.0
+"""Time that a job gets to end in order after SIGTERM, if its cluster no longer responds."""
 
 PROCESS_LOST = "its process was lost: killed, out of memory, or with its node"
 """Reason for a failure that the machine may have caused, and not the program."""
@@ -217,7 +219,12 @@ def listen_to_workers(compute: ComputeConfig) -> Iterator[Listener]:
             except Empty:
                 listener.hear_nothing()
             except RayError as error:
-                logger.info(f"output of the workers is no longer shown; training continues ({type(error).__name__})")
+                if is_stop_requested():  # The signal has ended the cluster, too, so no worker will save.
+                    exit_after(LOST_CLUSTER_S)
+                else:
+                    logger.info(
+                        f"output of the workers is no longer shown; training continues ({type(error).__name__})"
+                    )
                 return
 
     thread = threading.Thread(target=forward, daemon=True)
