@@ -45,7 +45,9 @@ def make_clips(request: SourceRequest, job: DecodeJob) -> Iterator[ClipResult[En
     features, limits = job.features, job.limits
     waiting = set(range(len(request.clips)))
     audio = request.audio if "audio" in request.media else None
-    media = [medium for medium in request.media if medium == "video" or audio is None or not audio.replaces_track]
+    media = set(request.media)
+    if audio is not None and audio.replaces_track:
+        media.remove("audio")
     try:
         file = local_media(job.videos, request.uri, max_bytes=limits.max_file_bytes, follow_links=job.follow_links)
         with file as path, at_stage("video"):

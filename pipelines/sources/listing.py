@@ -66,10 +66,8 @@ class Listing:
         if report.missing:
             self.require_no_linked_clips(report.missing)
         links = pa.array(filter(is_utf8, self.passed.outside_links), pa.string())
-        for column in ("uri", AUDIO_URI) if len(links) else ():
-            outside = (
-                manifest[column].filter(pc.is_in(manifest[column], links)) if column in manifest.column_names else ()
-            )
+        for column in (name for name in manifest.column_names if name in ("uri", AUDIO_URI) and len(links)):
+            outside = manifest[column].filter(pc.is_in(manifest[column], links))
             if 2 * len(outside) >= manifest.num_rows:
                 raise InputError(
                     f"{len(outside)} of {manifest.num_rows} clips are links that lead out of the video root, such as "
@@ -78,7 +76,9 @@ class Listing:
 
     def archive_notes(self, report: ManifestReport) -> list[str]:
         """Return a note about archives if clips are missing, which may lie in them."""
-        archives = self.files.filter(pa.array(are_media(self.files, ARCHIVE_EXTENSIONS))) if report.missing else ()
+        if not report.missing:
+            return []
+        archives = self.files.filter(pa.array(are_media(self.files, ARCHIVE_EXTENSIONS)))
         if not len(archives):
             return []
         return [f"missing clips may be in archives, which are not read; unpack them: {shorten(archives.to_pylist())}"]
