@@ -32,7 +32,7 @@ def auto(
     made = gblend.auto(source, out=out, videos=videos or None, device=device)
     # Loaded again, it has no commands for the next steps, which are done.
     echo(f"\n{gblend.load_comparison(made.comparison.path).to_text(columns=terminal_columns())}")
-    echo(f"\nReport: {made.report}\nTo classify a file:\n  {as_typed_here(made.command)}")
+    echo(f"\nReport: {made.report}\nTo use the model:\n  {as_typed_here(made.command)}")
     summary = {"report": made.report, "command": made.command, "advice": made.comparison.advice}
     return Result(path=made.model.path, data={**summary, **made.model.to_json()})
 

@@ -17,7 +17,8 @@ from gblend.api.run import Run, load_run
 from gblend.api.training import compare
 from gblend.embedding.clip_encoder import load_clip_encoder
 from gblend.embedding.presets import FOR_CPU, FOR_GPU, FPS, Preset, PresetEncoder
-from gblend.errors import InputError, JobError
+from gblend.errors import InputError
+from gblend.methods.linear import Linear
 from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS, are_media
 from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS
 from gblend.pipelines.settings import TENSOR_EXTENSIONS, is_table
@@ -44,7 +45,7 @@ class AutoResult:
     """What `auto` has made."""
 
     model: Run
-    """The recommended run, copied to ``model`` in the directory."""
+    """The recommended run, or else logistic regression, copied to ``model`` in the directory."""
     comparison: Comparison
     """All runs, with their scores."""
     dataset: Dataset
@@ -85,9 +86,7 @@ def auto(source: Any, *, out: PathLike, videos: PathLike | None = None, device: 
             "which keeps the embeddings"
         ) from error
     report = f"{comparison.path}/{REPORT_FILE}"
-    if comparison.recommended is None:
-        raise JobError(f"there is no model to recommend; see {report}. {' '.join(comparison.advice)}")
-    model = _copy_run(comparison.recommended, f"{comparison.path}/{MODEL}")
+    model = _copy_run(comparison.recommended or _linear_run(comparison), f"{comparison.path}/{MODEL}")
     command = use_command(read_run(model.path), directory=f"{out}/{MODEL}", data=dataset.path)
     return AutoResult(model=model, comparison=comparison, dataset=dataset, report=report, command=command)
 
@@ -129,11 +128,16 @@ def _manifest(source: Any, videos: PathLike | None, *, out: str) -> Manifest:
 
 def _embedded_dataset(manifest: Manifest, preset: Preset, *, out: str, device: Device) -> tuple[Dataset, bool]:
     """Return the dataset with the embeddings of what its clips have, and whether every clip has all of them."""
-    data, stored = f"{out}/{DATA}", _stored_features(manifest, preset)
+    data = f"{out}/{DATA}"
+    places = ["--manifest", f"{out}/{MANIFEST_FILE}", "--videos", manifest.videos, "--out", data]
+    if is_table(manifest.videos) or are_media(manifest.table["uri"], TENSOR_EXTENSIONS).any():
+        _log_command("preprocess", *places)  # Features need no encoder.
+        dataset = preprocess(manifest, out=data)
+        return dataset, set(dataset.counts["present"].values()) == {len(dataset)}
+    stored = _stored_features(manifest, preset)
     encoders = {name: by for name, by in preset.items() if by.reads in stored.modalities}
     for by in encoders.values():
         _download(by, stored)
-    places = ["--manifest", f"{out}/{MANIFEST_FILE}", "--videos", manifest.videos, "--out", data]
     size = ["--rgb.fps", f"{stored.rgb.fps:g}", "--rgb.short-side-px", str(stored.rgb.short_side_px)]
     _log_command("preprocess", *places, "--modalities", *stored.modalities, *size)
     dataset = preprocess(manifest, out=data, modalities=stored.modalities, rgb=stored.rgb)
@@ -152,11 +156,6 @@ def _embedded_dataset(manifest: Manifest, preset: Preset, *, out: str, device: D
 def _stored_features(manifest: Manifest, preset: Preset) -> FeatureSpec:
     """Return what to decode for the encoders. Images have no audio, and audio files no frames."""
     uris = manifest.table["uri"]
-    if is_table(manifest.videos) or are_media(uris, TENSOR_EXTENSIONS).any():
-        raise InputError(
-            f"{manifest.videos} has features, which need no encoder; run `gblend preprocess` with {manifest.path}, and "
-            "then `gblend compare features`"
-        )
     only = {"rgb": IMAGE_EXTENSIONS, "waveform": AUDIO_EXTENSIONS}
     modalities: Sequence[Any] = [name for name, endings in only.items() if are_media(uris, endings).all()] or [*only]
     side_px = max(by.options.size_px or 0 for by in preset.values())
@@ -172,6 +171,12 @@ def _download(by: PresetEncoder, stored: FeatureSpec) -> None:
         raise InputError(
             f"{error}; then repeat the command. `gblend compare small-cpu` needs no pre-trained encoder"
         ) from error
+
+
+def _linear_run(comparison: Comparison) -> Run:
+    """Return the model to keep without a recommendation. A few test clips give none, even if all are right."""
+    logger.warning("warning: the scores recommend no method, so the model is logistic regression; it may only guess")
+    return next(run for run in comparison.runs if run.method == Linear().name)
 
 
 def _copy_run(run: Run, directory: str) -> Run:

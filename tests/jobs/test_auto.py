@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 
 import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 from PIL import Image
 
@@ -124,6 +125,15 @@ def test_a_table_of_audio_files_needs_no_encoder_of_images(caplog):
     assert made.dataset.modalities == ("waveform", "acoustic")
     assert "dinov2" not in caplog.text
     assert made.command == "gblend predict --run made/model audio.wav"
+
+
+def test_a_table_of_features_needs_no_encoder_and_too_few_test_clips_still_give_a_model(caplog):
+    rows = [{"id": str(i), "split": split, "label": f"c{y}", "x": [y, i / 99]} for i, (split, y, _) in enumerate(CLIPS)]
+    pq.write_table(pa.Table.from_pylist([row for row in rows if row["split"] != "test"] + rows[-7:-5]), "x.parquet")
+    made = gblend.auto("x.parquet", videos="x.parquet", out="made")
+    assert (made.comparison.recommended, made.model.method) == (None, "linear")
+    assert "recommend no method" in caplog.text
+    assert made.command.startswith("gblend evaluate --run made/model")
 
 
 @pytest.mark.parametrize("lacking", ["weights", "package"])
