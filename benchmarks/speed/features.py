@@ -32,7 +32,7 @@ from benchmarks.shared.table import table
 from benchmarks.speed.turns import AfterStep, in_turns
 from gblend.api.settings import resolve_config
 from gblend.config import TrainConfig
-from gblend.data.batches import Batch, measuring_loader
+from gblend.data.batches import Batch, measuring_loader, passes_per_epoch
 from gblend.data.run_data import RunData, load_run_data
 from gblend.data.shared_loader import LoaderSettings
 from gblend.data.stored_clip_dataset import WindowDataset
@@ -87,11 +87,11 @@ def plain_loop(data: RunData, config: TrainConfig, heads: tuple[str, ...], after
     measured = [all_clips(data.train, list(data.train_slice)), all_clips(data.heldout, range(len(data.heldout)))]
     optim = config.optim
     optimizer = torch.optim.AdamW(model.parameters(), optim.learning_rate, weight_decay=optim.weight_decay, fused=True)
-    steps = round(len(data.train) / config.batch_size)
-    schedule = torch.optim.lr_scheduler.CosineAnnealingLR(optimizer, config.epochs * steps)
+    steps, passes = round(len(data.train) / config.batch_size), passes_per_epoch(len(data.train), config)
+    schedule = torch.optim.lr_scheduler.CosineAnnealingLR(optimizer, config.epochs * passes * steps)
     for _ in range(config.epochs):
         model.train()
-        for chosen in torch.randperm(len(data.train)).tensor_split(steps):
+        for chosen in (batch for _ in range(passes) for batch in torch.randperm(len(data.train)).tensor_split(steps)):
             outputs = logits({name: values[chosen] for name, values in train.arrays.items()}, model, heads)
             losses = [F.cross_entropy(values, train.labels[""][chosen]) for values in outputs.values()]
             optimizer.zero_grad()
@@ -120,9 +120,7 @@ def gblend_loop(
     data: RunData, config: TrainConfig, method: str, data_path: str, out: str, after_epoch: AfterStep
 ) -> None:
     """Train as a worker does."""
-    runner = Runner(
-        data=data, config=config, data_path=data_path, say=lambda _: None, after_epoch=lambda _: after_epoch()
-    )
+    runner = Runner(data=data, config=config, data_path=data_path, after_epoch=lambda _: after_epoch())
     runner.run(RunSpec(method=method, seed=0), out)
 
 

@@ -53,7 +53,8 @@ def transcribe(config: TranscribeConfig, device: Device) -> dict[str, Any]:
         if source.column == name and have_texts_changed(config.data, info, name, modality=modality):
             command = source.embed_command(data=config.data, name=modality)
             logger.info(f"clips with a new {name} lack {modality}: run `{command}`")
-    return {"text": name, **asdict(summary)}
+    counts = asdict(summary)
+    return {"text": name, "with_sound": counts.pop("with_audio"), **counts}  # The key of earlier releases.
 
 
 def with_absolute_folder(model: str) -> str:

@@ -69,7 +69,6 @@ def export_webdataset(source: ExportSource, out: str) -> None:
 def export_huggingface(source: ExportSource, out: str) -> None:
     """Write a dataset for Hugging Face ``datasets`` to a new directory, a path or fsspec URL."""
     datasets = _import("datasets", "datasets", kind="huggingface")
-    datasets.disable_progress_bars()
     columns = dict(datasets.Features.from_arrow_schema(source.table_schema()))
     for task in source.info.tasks:
         names = datasets.ClassLabel(names=list(task.classes))
@@ -103,7 +102,13 @@ def export_huggingface(source: ExportSource, out: str) -> None:
     def name(split: str, number: int, count: int) -> str:
         return f"data/{HUGGINGFACE_SPLITS.get(split, split)}-{number:05d}-of-{count:05d}.parquet"
 
-    _write_files(source, out, name, write)
+    had_bars = not datasets.are_progress_bars_disabled()
+    datasets.disable_progress_bars()
+    try:
+        _write_files(source, out, name, write)
+    finally:
+        if had_bars:
+            datasets.enable_progress_bars()
 
 
 def export_lance(source: ExportSource, out: str) -> None:

@@ -9,6 +9,7 @@ that drew it. So the shares of different settings need not have the sum 1.
 """
 
 import importlib.util
+import logging
 import math
 import warnings
 from collections.abc import Collection, Mapping, Sequence
@@ -17,6 +18,7 @@ from typing import Any
 
 from matplotlib.ticker import MaxNLocator
 
+from gblend.global_state import log_levels
 from gblend.report.page import INK, MUTED, RULE, Figure, head_ink, panel
 from gblend.results.text_format import decimal
 from gblend.search.sampling import Domain
@@ -69,9 +71,9 @@ def _variance_shares(
     """Return the share of the objective's variance that each setting explains alone."""
     import optuna
 
-    optuna.logging.set_verbosity(optuna.logging.WARNING)
     distributions = {name: _distribution([domains[trial.number][name] for trial in trials]) for name in names}
-    study = optuna.create_study(direction="maximize")
+    with log_levels({"optuna": logging.WARNING}):
+        study = optuna.create_study(direction="maximize")
     for trial in trials:
         params = {name: trial.point[name] for name in names}
         study.add_trial(optuna.trial.create_trial(params=params, distributions=distributions, value=trial.objective))

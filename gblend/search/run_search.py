@@ -15,6 +15,7 @@ import os
 import time
 from collections.abc import Mapping, Sequence
 from functools import partial
+from importlib import import_module
 from typing import Any, cast
 
 import ray
@@ -122,10 +123,8 @@ def make_optuna_search(search: Search, known: Mapping[int, Sample]) -> Searcher:
 
     The ``known`` points, of trials that have begun, are suggested first, so that Optuna learns their results.
     """
-    import optuna  # An optional package.
-    from ray.tune.search.optuna import OptunaSearch
+    from ray.tune.search.optuna import OptunaSearch  # Optuna is an optional package.
 
-    optuna.logging.set_verbosity(optuna.logging.WARNING)
     first = [
         known[number] if number in known else random_point(search.draw_trial, seed=search.seed, number=number)
         for number in range(max(known, default=-1) + 1)
@@ -196,6 +195,8 @@ def run_search(
     runs in parallel. If some trials have not ended, that is a ``RuntimeError``.
     """
     variables = {name: os.environ.get(name, value) for name, value in TUNE_ENVIRONMENT.items()}
+    if options.search == "optuna":
+        import_module("optuna")  # It sets the level of its logger when it is imported.
     # `TrialCallback` reports failed trials in one line.
     with environment_variables(variables), log_levels({"ray.tune": logging.CRITICAL, "optuna": logging.WARNING}):
         return _run_search(search, options, step, workers)
