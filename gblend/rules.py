@@ -92,7 +92,7 @@ def noise_share(weights: Float[np.ndarray, " heads"], resampled: Weights, alive:
     and adds up to 5 % to a small one. With three heads it is not proven to help in every case.
 
     >>> measured = np.array([0.8, 0.2])
-    >>> noise_share(measured, np.array([[0.9, 0.1], [0.7, 0.3]]), np.array([True, True]))  # .02 over .18
+    >>> noise_share(measured, np.array([[0.9, 0.1], [0.7, 0.3]]), np.array([True, True]))  # 0.02 over 0.18
     0.111...
     >>> noise_share(measured, np.array([[1.0, 0.0], [0.2, 0.8]]), np.array([True, True]))
     1.0

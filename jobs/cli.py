@@ -30,6 +30,7 @@ from gblend import __version__
 from gblend.aliases import old_names
 from gblend.errors import GblendError, InputError, JobError
 from gblend.invocation import invoked_as
+from gblend.jobs.help import common_flags, unwrap_arguments
 from gblend.jobs.hints import did_you_mean, refuse_misspelt_methods, refuse_unknown_subcommand, shorten_complaint
 from gblend.jobs.terminal import (
     OutputOptions,
@@ -69,19 +70,19 @@ EventsFlag = Annotated[bool, tyro.conf.arg(name="events", aliases=("--over-time"
 
 JOBS = {
     "auto": "from labelled videos to the best model, in one command",
-    "manifest": "list the clips of a dataset",
-    "preprocess": "decode the clips into training data",
+    "manifest": "list the clips of a dataset with their labels and splits",
+    "preprocess": "decode the clips into Arrow shards",
     "column": "add your own tensors to a dataset",
     "transcribe": "transcribe the speech in the clips of a dataset",
-    "embed": "add features of a pre-trained encoder to a dataset",
+    "embed": "add embeddings of a pre-trained encoder to a dataset",
     "inspect": "show what a dataset contains",
-    "train": "train one network",
+    "train": "train one model",
     "compare": "train several methods and compare them",
-    "tune": "search for loss weights and their schedule",
-    "evaluate": "score a trained network on a split",
-    "predict": "classify video files",
+    "tune": "search hyperparameters: loss weights, their schedule, learning rates",
+    "evaluate": "score a trained model on a split",
+    "predict": "classify media files, or detect events in them",
     "report": "write a report about finished runs",
-    "export": "write datasets and networks for other tools",
+    "export": "write datasets and models for other tools",
     "demo": "try everything on clips of Atari games",
 }
 """Job name to a line of help. A job is imported only when it runs."""
@@ -110,10 +111,13 @@ def run(job: Job, argv: Sequence[str] | None = None, *, prog: str | None = None,
     so that the job can tell what flags have changed.
     """
     output_options, arguments = split_output_flags(sys.argv[1:] if argv is None else argv)
+    name = getattr(job, "__name__", "")
     try:
         if recipes is not None:
             assert callable(job)
             job, arguments, prog = _with_recipe(job, arguments, prog, recipes)
+        if {"-h", "--help"} & {*arguments}:
+            print(common_flags(name), end="")
         with stop_on_sigterm(), using_output_options(output_options) as out:
             result = _call(job, arguments, prog)
     except Terminated:
@@ -252,7 +256,8 @@ def _with_output_flags(job: Callable[..., object], begin: Callable[[], object]) 
         return job(*given, **named)
 
     plain: Any = inspect.unwrap(job.func if isinstance(job, functools.partial) else job)
-    call.__doc__, call.__module__, call.__qualname__ = plain.__doc__, plain.__module__, plain.__qualname__
+    call.__doc__ = unwrap_arguments(plain.__doc__)
+    call.__module__, call.__qualname__ = plain.__module__, plain.__qualname__
     call.__annotations__ = {
         **typing.get_type_hints(plain, include_extras=True),
         "output_options": OutputFlags,

@@ -234,10 +234,7 @@ def result_text(result: RunResult) -> str:
         return f"{run}: not scored, {result.seconds:.0f} s"
     metric = metric_text(next(iter(by_split.values())).metric)
     others = {split: f" {text}" for split, score in by_split.items() if (text := metric_text(score.metric)) != metric}
-    scores = ", ".join(
-        f"{split}{others.get(split, '')} {format(score.value, '.3f').removeprefix('0')}"
-        for split, score in by_split.items()
-    )
+    scores = ", ".join(f"{split}{others.get(split, '')} {score.value:.3f}" for split, score in by_split.items())
     together = " of all tasks together" if len(heads_by_task(result.heads)) > 1 else ""
     kept = "" if result.kept_epoch is None else f", epoch {result.kept_epoch} of {result.epochs}"
     return f"{run}: {result.primary} {metric}{together} {scores}{kept}, {result.seconds:.0f} s"

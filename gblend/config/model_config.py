@@ -4,7 +4,7 @@ An encoder is one of the built-in residual networks, a pre-trained network by na
 a list of blocks exclude each other, because one of them would be ignored.
 
 ``visual_grid`` exists because global average pooling discards positions. On the demo's clips of 36 px, frames alone
-reached an accuracy of .21 to .24 with global pooling (chance is .17) and .31 with a grid of 5 x 5 cells.
+reached an accuracy of 0.21 to 0.24 with global pooling (chance is 0.17) and 0.31 with a grid of 5 x 5 cells.
 """
 
 import math

@@ -36,9 +36,9 @@ BY_FLAG = " (--blend.holdout-share)"
 UNSTABLE_SHARE = 0.2
 """If resamples move more than this share of the weight to other heads, the weights say little about the heads.
 
-For comparison: between the published weights of the paper and equal weights, the share is .09 to .49. In simulations
-with known O and G, the share that resamples move is about the share that the choice of V has misplaced (.27 and .20
-with 30 clips, .11 and .10 with 250). An interval around one weight would be no substitute, because it may include the
+For comparison: between the published weights of the paper and equal weights, the share is 0.09 to 0.49. In simulations
+with known O and G, the share that resamples move is about the share that the choice of V has misplaced (0.27 and 0.20
+with 30 clips, 0.11 and 0.10 with 250). An interval around one weight would be no substitute, because it may include the
 equal weight simply because that weight is right.
 """
 

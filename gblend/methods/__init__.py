@@ -4,7 +4,7 @@
     uni:<modality>   the branch of this modality                               N
     linear           logistic regression on feature vectors                    1
     naive            the branch of the fused head                              N
-    dropout          naive with dropout .5 on the joined features              N
+    dropout          naive with dropout 0.5 on the joined features              N
     early-stop       naive; keeps the epoch that is best on V                  N
     pretrain         naive, from the encoders of the unimodal runs             N + k N
     umt              naive; features also follow the unimodal runs             N + k N  (Du et al., ICML 2023)

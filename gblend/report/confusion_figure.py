@@ -192,7 +192,7 @@ def confusion_figure(confusion: Confusion | None, *, name: str = "confusion") ->
                     continue
                 cells.append(Rectangle((column - 0.5, row - 0.5), 1, 1))
                 colours.append(to_rgba(INK if row == column else WRONG, 0.12 + 0.88 * share))
-                if rows <= CLASSES_WITH_NUMBERS and share >= 0.005:  # A smaller share would read .00.
+                if rows <= CLASSES_WITH_NUMBERS and share >= 0.005:  # A smaller share would read 0.00.
                     ink = PAPER if share > 0.45 else INK
                     axes.annotate(decimal(share, 2), (column, row), color=ink, ha="center", va="center", fontsize=9)
         axes.add_collection(PatchCollection(cells, facecolors=colours, edgecolors="none"))

@@ -61,7 +61,7 @@ def epoch_ratios(curve: LossCurve) -> EpochRatios:
     ...     heldout=np.array([[1.8, 1.4, 1.3, 1.3]]),
     ... )
     >>> ratios = epoch_ratios(curve)
-    >>> ratios.ogr.round(2).tolist()  # .2 / .4, .2 / .1, .3 / 0
+    >>> ratios.ogr.round(2).tolist()  # 0.2 / 0.4, 0.2 / 0.1, 0.3 / 0
     [0.5, 2.0, inf]
     >>> ratios.overfitting.round(2).tolist(), ratios.costly_epoch
     ([0.0, 0.2, 0.4, 0.7], 2)

@@ -267,7 +267,7 @@ def _comparison(table: ComparisonTable, text: str, detail: str, difference: floa
     Neither word is used if a part of the noise is unknown that may be larger than the difference.
     """
     amount = decimal(difference, signed=True)
-    if amount == ".000":
+    if amount == "0.000":
         return f"level with {text} ({detail})" if detail else f"level with {text}"
     sure = "" if table.noise is None or table.clips_95 is None else "clearly "
     if table.noise is not None and abs(difference) < table.noise:
@@ -374,7 +374,7 @@ def _noise(table: ComparisonTable) -> str:
         if table.clips_95 is not None:
             text += f"; {table.clips_text} alone may make two methods differ by {decimal(table.clips_95)}"
         return f"{text}."
-    if len(table.rows) == 1 or decimal(table.noise) == ".000":  # Nothing varies if all predictions are right.
+    if len(table.rows) == 1 or decimal(table.noise) == "0.000":  # Nothing varies if all predictions are right.
         return ""
     seeds = seeds_text(table.min_seeds, table.repeat)
     if table.noise >= LARGEST_DIFFERENCE:

@@ -197,9 +197,9 @@ def bars(advice: Advice) -> str:
     ...     ShownScore(name="equal weights", value=0.2, branch_epochs=10, recommended=True))
     >>> print(bars(Advice(
     ...     sentence="", explanation="", reasons=(), method="equal", scores=scores, guess=0.05, noise=0.0)))
-      rgb alone      10 epochs  ███ .100
-      equal weights  10 epochs  ██████ .200 (recommended)
-      guessing                  ██ .050
+      rgb alone      10 epochs  ███ 0.100
+      equal weights  10 epochs  ██████ 0.200 (recommended)
+      guessing                  ██ 0.050
     """
     lines = [(s.name, s.cost_text, s.value, " (recommended)" * s.recommended) for s in advice.scores]
     if lines and advice.guess is not None:

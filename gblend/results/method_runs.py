@@ -234,8 +234,8 @@ def _head_estimate(estimates: Sequence[EstimateRecord], head: str) -> HeadEstima
 def _reason_texts(seeds_by_reason: Mapping[str, Sequence[int]], *, seeds: int) -> tuple[str, ...]:
     """Name the seeds that a reason applies to, unless it applies to all.
 
-    >>> _reason_texts({"G is 0: rgb": [0, 1], "shrunk by .3": [1]}, seeds=2)
-    ('G is 0: rgb', 'seed 1: shrunk by .3')
+    >>> _reason_texts({"G is 0: rgb": [0, 1], "shrunk by 0.3": [1]}, seeds=2)
+    ('G is 0: rgb', 'seed 1: shrunk by 0.3')
     """
     return tuple(
         reason

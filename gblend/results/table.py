@@ -136,7 +136,7 @@ class ComparisonTable:
     def known_val_noise(self) -> float | None:
         """`val_noise` as far as it is known.
 
-        If neither seeds nor clips tell, it is that of the clips for an accuracy of .5. None without clips.
+        If neither seeds nor clips tell, it is that of the clips for an accuracy of 0.5. None without clips.
         """
         if self.val_noise is not None or self.val_clips_95 is not None:
             return self.val_clips_95 if self.val_noise is None else self.val_noise

@@ -93,24 +93,24 @@ def head_order(heads: Iterable[str]) -> tuple[str, ...]:
 
 
 def decimal(value: float | None, digits: int = 3, *, signed: bool = False) -> str:
-    """Format a number without a leading zero. A value that is missing or not finite gives a dash.
+    """Format a number with a fixed number of decimals. A value that is missing or not finite gives a dash.
 
     >>> decimal(0.5237), decimal(-0.03, 2, signed=True), decimal(1.0, 2), decimal(float("nan"))
-    ('.524', '−.03', '1.00', '–')
+    ('0.524', '−0.03', '1.00', '–')
     """
     if value is None or not math.isfinite(value):
         return "–"
     text = f"{abs(value):.{digits}f}"
     zero = float(text) == 0
     sign = "−" if value < 0 and not zero else "+" if signed and not zero else ""
-    return sign + text.removeprefix("0")
+    return sign + text
 
 
 def with_sd(mean: float, sd: float | None, *, signed: bool = False) -> str:
     """Format a mean with its standard deviation, if there is one.
 
     >>> with_sd(0.5, 0.012), with_sd(0.02, None, signed=True)
-    ('.500 ± .012', '+.020')
+    ('0.500 ± 0.012', '+0.020')
     """
     return decimal(mean, signed=signed) + ("" if sd is None else f" ± {decimal(sd)}")
 
@@ -131,10 +131,10 @@ def ogr_text(value: float) -> str:
 def aligned(titles: Sequence[str], lines: Sequence[Sequence[str]]) -> str:
     """Align the columns of a table: the first one to the left, the others to the right.
 
-    >>> print(aligned(["method", "fused"], [["equal", ".5"]]))
+    >>> print(aligned(["method", "fused"], [["equal", "0.5"]]))
     method  fused
     ------  -----
-    equal      .5
+    equal      0.5
     """
     widths = [max(len(line[i]) for line in [titles, *lines]) for i in range(len(titles))]
     pads: list[Callable[..., str]] = [str.ljust, *[str.rjust] * (len(titles) - 1)]

@@ -140,7 +140,7 @@ def mean(log_probs: Array, usable: Array) -> Array:
 def stack(log_probs: Array, usable: Array, weights: Array) -> Array:
     """Return the log-softmax of the weighted sum of log-probabilities, with the weights of `weights_per_clip`.
 
-    >>> log_probs = np.log([[[0.8, 0.2]], [[0.5, 0.5]]])  # combined: sqrt(.4) and sqrt(.1), normalised
+    >>> log_probs = np.log([[[0.8, 0.2]], [[0.5, 0.5]]])  # combined: sqrt(0.4) and sqrt(0.1), normalised
     >>> np.exp(stack(log_probs, np.ones((2, 1), dtype=bool), np.array([0.5, 0.5]))).round(3).tolist()
     [[0.667, 0.333]]
     """

@@ -134,7 +134,7 @@ def joint_top_k_right(
     comes after the prod(r_t + 1) - 1 combinations whose ranks are nowhere worse. So this product must be at most k.
     With three tasks and k = 5, 16 combinations remain.
 
-    >>> verb, noun = np.log([[0.6, 0.4]]), np.log([[0.3, 0.5, 0.2]])  # .30 .20 .18 .12 .12 .08
+    >>> verb, noun = np.log([[0.6, 0.4]]), np.log([[0.3, 0.5, 0.2]])  # 0.30 0.20 0.18 0.12 0.12 0.08
     >>> [bool(joint_top_k_right([verb, noun], [np.array([1]), np.array([1])], k=k)[0]) for k in (1, 2)]
     [False, True]
     """
@@ -213,7 +213,7 @@ def rank_clips(scores: Scores, truth: Truth) -> ClassRanking:
 def d_prime(auc: float) -> float:
     """Return the distance, in standard deviations, of two normal distributions whose ROC curve has the area ``auc``.
 
-    >>> d_prime(0.5), round(d_prime(0.973), 3), d_prime(1.0)  # the paper's naive AudioSet network: mAUC .973
+    >>> d_prime(0.5), round(d_prime(0.973), 3), d_prime(1.0)  # the paper's naive AudioSet network: mAUC 0.973
     (0.0, 2.725, inf)
     """
     return math.sqrt(2.0) * float(torch.special.ndtri(torch.tensor(auc, dtype=torch.float64)))

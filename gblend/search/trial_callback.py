@@ -188,7 +188,7 @@ def trial_text(trial: Trial) -> str:
         return f"trial {trial.number} {trial.state}{reason}"
     return (
         f"trial {trial.number} {trial.state} after {trial.last.epoch} epochs: {trial.trial_config.method}, "
-        f"val {metric_text(trial.metric)} {format(trial.objective, '.3f').removeprefix('0')}, "
+        f"val {metric_text(trial.metric)} {trial.objective:.3f}, "
         f"{trial.branch_epochs:g} branch epochs, "
         f"{trial.last.seconds:.0f} s{reason}"
     )

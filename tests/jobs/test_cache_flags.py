@@ -2,14 +2,16 @@ import os
 
 import pytest
 
+from gblend.api.settings import resolve_compute
 from gblend.config import ComputeConfig
-from gblend.storage.paths import with_cache
 
 
-def test_workers_get_the_directory_of_the_cache_as_it_is_seen_from_the_job(tmp_path, monkeypatch, capsys):
+def test_workers_get_the_directory_of_the_cache_as_it_is_seen_from_the_job(tmp_path, monkeypatch, lines):
     monkeypatch.chdir(tmp_path)
-    assert with_cache(ComputeConfig(cache_dir="copies"), "memory://data").cache_dir == os.path.join(tmp_path, "copies")
-    assert capsys.readouterr().out == ""
+    assert resolve_compute(ComputeConfig(cache_dir="copies"), "memory://data").cache_dir == os.path.join(
+        tmp_path, "copies"
+    )
+    assert lines == []
 
 
 @pytest.mark.parametrize(
@@ -21,15 +23,15 @@ def test_workers_get_the_directory_of_the_cache_as_it_is_seen_from_the_job(tmp_p
         ({}, ""),
     ],
 )
-def test_a_cache_that_is_asked_for_and_has_no_use_is_told_of(tmp_path, capsys, given, message):
-    assert with_cache(ComputeConfig(**given), str(tmp_path)) == ComputeConfig(**given)
-    line = f"{message}{tmp_path} is a path, which is read in place\n"
-    assert capsys.readouterr().out == (line if message else "")
+def test_a_cache_that_is_asked_for_and_has_no_use_is_told_of(tmp_path, lines, given, message):
+    assert resolve_compute(ComputeConfig(**given), str(tmp_path)) == ComputeConfig(**given)
+    line = f"{message}{tmp_path} is a path, which is read in place"
+    assert lines == ([line] if message else [])
 
 
-def test_the_size_of_a_cache_that_is_used_is_not_told_of(capsys):
-    assert with_cache(ComputeConfig(cache_gib=2.5), "memory://data") == ComputeConfig(cache_gib=2.5)
-    assert capsys.readouterr().out == ""
+def test_the_size_of_a_cache_that_is_used_is_not_told_of(lines):
+    assert resolve_compute(ComputeConfig(cache_gib=2.5), "memory://data") == ComputeConfig(cache_gib=2.5)
+    assert lines == []
 
 
 def test_a_cache_is_no_url():

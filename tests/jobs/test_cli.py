@@ -1,3 +1,4 @@
+import re
 import runpy
 import sys
 from dataclasses import dataclass
@@ -10,6 +11,7 @@ from ray.exceptions import RayTaskError, WorkerCrashedError
 import gblend
 from gblend.errors import JobError
 from gblend.jobs.cli import JOBS, Flat, Unchanged, main, run
+from gblend.jobs.help import COMMON_FLAGS
 
 
 def work(*, clips: int, rate: float = 0.5) -> str:
@@ -202,3 +204,12 @@ def test_a_job_may_be_told_the_recipe_as_it_was_before_any_flag(capsys):
     assert run(count, ["few", "--name", "mine", "--clips", "5"], recipes={"few": lambda: Counted(name="few")}) == 0
     assert capsys.readouterr().out.strip() == f"mine 5 {Counted(name='few')}"
     assert run(count, ["few", "--recipe.clips", "5"], recipes={"few": lambda: Counted(name="few")}) == 2
+
+
+@pytest.mark.parametrize("job", COMMON_FLAGS)
+def test_help_begins_with_common_flags_that_the_job_has(job, capsys):
+    assert main([job, "--help"]) == 0
+    common, _, listed = capsys.readouterr().out.partition("╭")
+    flags = re.findall(r"^  (--[\w.-]+)", common, flags=re.MULTILINE)
+    assert 3 <= len(flags) <= 12
+    assert set(flags) <= set(re.findall(r"--[\w.-]+", listed))

@@ -58,7 +58,7 @@ def concluded(tmp_path):
 def test_terminal_report_document_and_commands_name_the_same_method(concluded, tmp_path):
     done, printed = concluded(0.5)
     sentence = done.advice[0]
-    assert sentence.startswith("Use equal weights: .805 accuracy on 200 test clips, clearly above")
+    assert sentence.startswith("Use equal weights: 0.805 accuracy on 200 test clips, clearly above")
     assert printed.lstrip().startswith(sentence)
     page = (tmp_path / "cmp" / "report.html").read_text()
     assert page.count(sentence) == 1
@@ -72,7 +72,7 @@ def test_the_figure_is_a_file_of_its_own_with_every_score_and_that_of_guessing(c
     concluded(0.5)
     figure = (tmp_path / "cmp" / "comparison.svg").read_text()
     assert figure.startswith('<svg xmlns="http://www.w3.org/2000/svg" viewBox=')
-    for text in (".805", ".455", ".405", "guessing .500", "equal weights", "naive joint training", "rgb alone"):
+    for text in ("0.805", "0.455", "0.405", "guessing 0.500", "equal weights", "naive joint training", "rgb alone"):
         assert f">{text}</text>" in figure
     assert len(figure) < 12_000
 

@@ -9,8 +9,7 @@ import sys
 
 import pytest
 
-from gblend.durations import RECENT_S, Rate
-from gblend.progress import LINE_EVERY_S, in_words, periodic_log
+from gblend.durations import LINE_EVERY_S, RECENT_S, Rate, in_words, periodic_log
 from tests.paths import ROOT
 
 pytestmark = pytest.mark.slow

@@ -98,7 +98,7 @@ def test_repeated_source_frames_are_counted_once(tmp_path):
 
 def test_drift_compares_classes_and_numbers_of_every_pair_of_splits(data):
     drifts = {drift.quantity: drift for drift in take_inventory(str(data)).drifts}
-    # .6 .4 0 and 0 .5 .5
+    # 0.6 0.4 0 and 0 0.5 0.5
     assert drifts["classes of action"].distance == pytest.approx((0.6 + 0.1 + 0.5) / 2)
     assert drifts["classes of action"].clips == (5, 2)
     assert drifts["brightness"].clips == (6, 1)
@@ -122,7 +122,7 @@ def test_clips_with_none_of_the_classes_count_in_shares_and_drift(tmp_path):
     write_dataset(tmp_path, splits, spec=RAW, tasks=(task,))
     inventory = take_inventory(str(tmp_path))
     text = to_text(inventory).splitlines()
-    assert next(line.split() for line in text if line.startswith("  dog ")) == ["dog", "20", ".500", "1", ".025"]
+    assert next(line.split() for line in text if line.startswith("  dog ")) == ["dog", "20", "0.500", "1", "0.025"]
     assert "  clips with none of the classes: 10 in train, 38 in val" in text
     (drift,) = (drift for drift in inventory.drifts if drift.quantity == "classes of event")
     assert drift.distance == pytest.approx(38 / 40 - 10 / 50)

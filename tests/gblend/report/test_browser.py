@@ -177,7 +177,7 @@ def test_a_click_on_a_column_title_sorts_the_table_and_the_next_one_reverses_the
     header = browser.find_element("xpath", "//section[@id='methods']//th[normalize-space()='test accuracy']")
     header.find_element("tag name", "button").click()
     assert header.get_attribute("aria-sort") == "descending"
-    best = ["equal", "offline", "uni:logmel", "naive", "uni:rgb"]  # .600, .560, .500, .460, .410
+    best = ["equal", "offline", "uni:logmel", "naive", "uni:rgb"]  # 0.600, 0.560, 0.500, 0.460, 0.410
     assert methods(browser) == best
     header.find_element("tag name", "button").click()
     assert header.get_attribute("aria-sort") == "ascending"

@@ -10,7 +10,7 @@ from tests.gblend.report.test_figures import make_run, offline
 
 @pytest.mark.parametrize(("error", "apart"), [(0.01, True), (0.2, False)])
 def test_a_difference_between_ogrs_within_their_errors_is_marked(error, apart):
-    # ln 3 is 1.10. With an error of .01: .01/.2 + .01/.4 and .01/.6 + .01/.4, together .085; with .2: 1.71.
+    # ln 3 is 1.10. With an error of 0.01: 0.01/.2 + 0.01/.4 and 0.01/.6 + 0.01/.4, together 0.085; with 0.2: 1.71.
     run = offline(o=(0.2, 0.6, 0.4), g=(0.4, 0.4, 0.5))
     errors = {"overfitting_se": (error,) * 3, "generalization_se": (error,) * 3}
     run = replace(run, estimates=tuple(replace(estimate, **errors) for estimate in run.estimates))
@@ -60,4 +60,4 @@ def test_a_single_rule_is_named_and_several_are_left_to_the_table():
     several = [offline(reason="O = 0: flow"), offline(1, reason="O = 0: rgb")]
     assert "the table above lists them" in weights_figure(several).caption
     assert "O = 0" not in weights_figure(several).caption
-    assert "gives the largest weight to rgb (.60)" in weights_figure([offline()]).caption
+    assert "gives the largest weight to rgb (0.60)" in weights_figure([offline()]).caption

@@ -16,7 +16,7 @@ CLASSES = ("clap", "dig", "sing")
 
 
 def outputs(predicted, labels, *, head, missing=()):
-    """One head that gives .9 to one class for every clip."""
+    """One head that gives 0.9 to one class for every clip."""
     log_probs = np.full((1, len(labels), len(CLASSES)), np.log(0.05), dtype=np.float32)
     log_probs[0, np.arange(len(labels)), predicted] = np.log(0.9)
     counted = np.ones((1, len(labels)), dtype=bool)
@@ -97,8 +97,8 @@ def test_without_such_a_clip_the_figure_says_so(tmp_path):
 @pytest.mark.parametrize(
     ("predictor", "right"),
     # Head a is right about the first clip and b about the second. b gives higher probabilities, so it decides the mean.
-    # The stack with weights .75 and .25 is right about both: .6^.75 .3^.25 > .4^.75 .7^.25 and .6^.75 .1^.25 < .4^.75
-    # .9^.25. The other stack has weights 0 and 1.
+    # The stack with weights 0.75 and 0.25 is right about both: 0.6^.75 0.3^.25 > 0.4^.75 0.7^.25 and 0.6^.75 0.1^.25 <
+    # 0.4^.75 0.9^.25. The other stack has weights 0 and 1.
     [("best-head", (1.0, 0.0)), ("mean", (0.0, 1.0)), ("stack", (1.0, 1.0)), ("other stack", (0.0, 1.0))],
 )
 @pytest.mark.parametrize("task", ["", "verb"])
@@ -181,11 +181,11 @@ def test_of_many_classes_those_that_gain_or_lose_most_are_drawn_and_the_rest_is_
 
 
 def test_the_caption_names_who_gains_and_who_loses_most():
-    text = class_figure(many(4)).caption  # +.02, +.01, 0, -.01
+    text = class_figure(many(4)).caption  # +0.02, +0.01, 0, -0.01
     assert "Of 4 classes, 2 gain and 1 loses." in text
-    assert "Largest gains: c00 (+.02), c01 (+.01)." in text
-    assert "Largest losses: c03 (−.01)." in text
-    assert "The smallest class has 5 clips, so one clip can change its accuracy by .200." in text
+    assert "Largest gains: c00 (+0.02), c01 (+0.01)." in text
+    assert "Largest losses: c03 (−0.01)." in text
+    assert "The smallest class has 5 clips, so one clip can change its accuracy by 0.200." in text
 
 
 def test_every_class_is_a_row_of_the_figure():

@@ -100,15 +100,15 @@ def test_classes_without_clips_and_predictions_are_left_out():
 def test_a_cell_is_as_dark_as_the_share_of_its_row():
     (svg,) = confusion_figure(confusion([[3, 1, 0], [0, 4, 0], [0, 0, 4]])).panels
     assert svg.count("var(--wrong") == 1
-    assert ".25" in svg
+    assert "0.25" in svg
     assert all(name in svg for name in CLASSES)
 
 
 def test_the_caption_names_the_largest_confusions_with_their_clips():
     text = confusion_figure(confusion([[10, 3, 2], [0, 12, 1], [1, 0, 9]])).caption
     assert "Equal weights with the fused head are wrong for 7 of 38 test clips." in text
-    assert "clap predicted as dig (3 of 15, .20), clap predicted as sing (2 of 15, .13)," in text
-    assert "together .86 of all mistakes" in text
+    assert "clap predicted as dig (3 of 15, 0.20), clap predicted as sing (2 of 15, 0.13)," in text
+    assert "together 0.86 of all mistakes" in text
 
 
 def test_a_method_without_mistakes_has_a_caption_and_a_figure():

@@ -55,7 +55,7 @@ def test_every_epoch_has_the_ogr_that_the_weights_formula_would_measure_between_
 
 
 def test_seeds_are_averaged_before_the_division():
-    # G is .4 and .0 (a ratio of infinity by itself), O .1 and .3: together .2 / .2.
+    # G is 0.4 and 0.0 (a ratio of infinity by itself), O 0.1 and 0.3: together 0.2 / 0.2.
     ratios = epoch_ratios(curve([[1.0, 0.5], [1.0, 0.7]], [[1.0, 0.6], [1.0, 1.0]]))
     assert ratios.ogr == pytest.approx([1.0])
 

@@ -111,7 +111,7 @@ def test_a_diverging_head_is_cut_and_the_figure_says_so():
 def test_offline_ogr_bars_are_labelled_with_the_ratio_of_the_means():
     runs = [offline(0, o=(0.2, 0.6, 0.4), g=(0.4, 0.4, 0.5)), offline(1, o=(0.4, 0.6, 0.4), g=(0.2, 0.4, 0.5))]
     bars, _ = ogr_figure(runs).panels
-    assert {"1.0", "1.5", "0.80"} <= set(texts(bars))  # .3 / .3, .6 / .4, .4 / .5
+    assert {"1.0", "1.5", "0.80"} <= set(texts(bars))  # 0.3 / 0.3, 0.6 / 0.4, 0.4 / 0.5
     assert estimated_super_epochs(runs)[0].heads[0].seed_ogr == pytest.approx((0.5, 2.0))
 
 
@@ -153,7 +153,7 @@ def test_weights_are_stacked_per_super_epoch_with_the_means_written_in():
         for s in (0, 1)
     ]
     (svg,) = weights_figure(runs).panels
-    assert {".50", ".20", ".30", ".10", ".80"} <= set(texts(svg))
+    assert {"0.50", "0.20", "0.30", "0.10", "0.80"} <= set(texts(svg))
     assert [(step.epoch, step.end_epoch) for step in estimated_super_epochs(runs)] == [(0, 6), (6, 12)]
 
 
@@ -168,7 +168,7 @@ def test_a_figure_with_nothing_to_show_says_why():
 def test_one_run_alone_has_an_accuracy_figure():
     table = comparison_table([result("naive", 0, {"fused": 0.25})])
     (svg,) = accuracy_figure(table).panels
-    assert {"naive", ".250"} <= set(texts(svg))
+    assert {"naive", "0.250"} <= set(texts(svg))
 
 
 def test_the_accuracy_axis_ends_where_accuracy_does():

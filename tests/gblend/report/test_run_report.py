@@ -184,7 +184,7 @@ def test_predictors_have_a_section(tmp_path):
     ]
     page = Page(Path(write_report(compare_runs(chosen), out=str(tmp_path / "r.html"), title="t")).read_text("utf-8"))
     assert list(page.sections)[:2] == ["methods", "ways"]
-    assert ".620" in page.sections["ways"]
+    assert "0.620" in page.sections["ways"]
     assert "Test accuracy of the same networks with every predictor" in page.sections["ways"]
 
 
@@ -202,10 +202,10 @@ def test_every_method_row_has_its_hand_computed_numbers(text):
     # Columns after the method: test accuracy, differences from naive, equal and best single, branch epochs, borrowed,
     # seconds, rgb, logmel. The fused head has no column, because its score is always the primary one.
     expected = {
-        "uni:rgb": ".410 ± .014|−.050 ± .000|−.190 ± .014|−.090 ± .014|12||30|.410 ± .014|",
-        "naive": ".460 ± .014||−.140 ± .014|−.040 ± .014|12||30||",
-        "equal": ".600 ± .000|+.140 ± .014||+.100 ± .000|12||30|.410 ± .000|.480 ± .000",
-        "offline": ".560 ± .014|+.100 ± .000|−.040 ± .014|+.060 ± .014|48|36|30|.390 ± .000|.470 ± .000",
+        "uni:rgb": "0.410 ± 0.014|−0.050 ± 0.000|−0.190 ± 0.014|−0.090 ± 0.014|12||30|0.410 ± 0.014|",
+        "naive": "0.460 ± 0.014||−0.140 ± 0.014|−0.040 ± 0.014|12||30||",
+        "equal": "0.600 ± 0.000|+0.140 ± 0.014||+0.100 ± 0.000|12||30|0.410 ± 0.000|0.480 ± 0.000",
+        "offline": "0.560 ± 0.014|+0.100 ± 0.000|−0.040 ± 0.014|+0.060 ± 0.014|48|36|30|0.390 ± 0.000|0.470 ± 0.000",
     }
     assert {method: "|".join(rows[method][1:]) for method in expected} == expected
     assert {"uni:rgb", "uni:logmel", "naive", "equal", "offline"} <= set(rows)
@@ -240,11 +240,11 @@ def test_captions_carry_the_numbers_of_these_runs(text):
     sections = Page(text).sections
     assert "rgb overfits 4.0 times faster than logmel (OGR 1.0 against 0.25)" in sections["ogr"]
     assert "Eq. 3" in sections["ogr"]
-    assert "gives the largest weight to logmel (.80)" in sections["weights"]
+    assert "gives the largest weight to logmel (0.80)" in sections["weights"]
     assert "Proposition 1" in sections["weights"]
     assert "O = 0: none" in sections["weights"]
     assert (
-        "Inside joint networks, the logmel head reaches .480 at most (equal weights); trained alone, it reaches .500."
+        "Inside joint networks, the logmel head reaches 0.480 at most (equal weights); trained alone, it reaches 0.500."
         in sections["accuracy"]
     )
     assert re.search(r"widest for fused \(\d\.\d\d nats after 12 epochs", sections["losses"])
@@ -253,18 +253,18 @@ def test_captions_carry_the_numbers_of_these_runs(text):
 def test_the_page_begins_with_what_to_use_a_figure_and_the_commands_for_it(text):
     head = " ".join(text[: text.index('id="methods"')].split())
     sentence = (
-        "Use equal weights: .600 accuracy on 200 test clips, perhaps above the best single modality (logmel, +.100) "
-        "and clearly above naive joint training (+.140)."
+        "Use equal weights: 0.600 accuracy on 200 test clips, perhaps above the best single modality (logmel, +0.100) "
+        "and clearly above naive joint training (+0.140)."
     )
     assert head.count(sentence) == 1
     assert head.index(sentence) < head.index("<svg") < head.index("gblend train small-cpu")
-    assert all(f">{number}</text>" in head for number in (".600", ".500", ".460"))
-    assert "With 2 seeds, differences under .102 may be chance" in head
+    assert all(f">{number}</text>" in head for number in ("0.600", "0.500", "0.460"))
+    assert "With 2 seeds, differences under 0.102 may be chance" in head
 
 
 def test_the_estimate_table_lists_every_head_with_g_o_ogr_and_weight(text):
     flat = " ".join(re.sub(r"<[^>]*>", " ", text[text.index('data-estimates="offline"') :]).split())
-    for row in ("rgb .400 ± .040 .400 ± .030 1.0 .100", "logmel .800 ± .040 .200 ± .030 0.25 .800"):
+    for row in ("rgb 0.400 ± 0.040 0.400 ± 0.030 1.0 0.100", "logmel 0.800 ± 0.040 0.200 ± 0.030 0.25 0.800"):
         assert row in flat
 
 
@@ -352,11 +352,11 @@ def test_one_run_alone_makes_a_whole_page(tmp_path: Path):
         "words",
         "settings",
     ]
-    assert page.rows["naive"] == ["naive", ".250", "12", "", "30"]
+    assert page.rows["naive"] == ["naive", "0.250", "12", "", "30"]
     assert page.svgs == {"accuracy": 1, "losses": 1, "epochs": 2}
     assert "No run estimated loss weights" in page.sections["ogr"]
     assert "No run estimated loss weights" in page.sections["weights"]
-    assert "Naive joint training reaches .250 accuracy on 200 test clips." in text
+    assert "Naive joint training reaches 0.250 accuracy on 200 test clips." in text
 
 
 def test_settings_that_differ_are_listed_with_every_value_and_those_not_set_left_out():

@@ -16,7 +16,7 @@ from tests.gblend.synthetic_data import write_dataset
 
 
 def outputs(predicted, labels):
-    """Two heads: rgb gives .7 to ``predicted``, logmel gives .5 to class 0 and has no prediction for the last clip."""
+    """Two heads: rgb gives 0.7 to ``predicted``, logmel gives 0.5 to class 0 and none for the last clip."""
     probabilities = np.full((2, len(labels), 3), 0.15)
     probabilities[0, np.arange(len(labels)), predicted] = 0.7
     probabilities[1] = [0.5, 0.25, 0.25]

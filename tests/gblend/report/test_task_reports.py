@@ -25,7 +25,7 @@ pytestmark = pytest.mark.slow
 
 
 def two_tasks(method, seed, verb, noun, action, *, heads=("rgb", "fused")):
-    """A run with these scores for its last head, and .1 for the others."""
+    """A run with these scores for its last head, and 0.1 for the others."""
     scores = {
         **{f"verb/{head}": verb if head == heads[-1] else 0.1 for head in heads},
         **{f"noun/{head}": noun if head == heads[-1] else 0.1 for head in heads},
@@ -89,12 +89,12 @@ def test_for_map_only_the_noise_of_the_seeds_is_known():
 
 def test_the_headline_of_several_tasks_is_about_all_of_them_together():
     sentence = advise(comparison_tables(RUNS)[0], None).sentence
-    assert sentence.startswith("Use equal weights: .250 accuracy of verb and noun together on 200 test clips")
+    assert sentence.startswith("Use equal weights: 0.250 accuracy of verb and noun together on 200 test clips")
 
 
 def test_the_progress_line_names_the_metric():
-    assert "fused mAP val .400, test .400" in result_text(MULTI[2])
-    assert "fused accuracy of all tasks together val .250" in result_text(RUNS[2])
+    assert "fused mAP val 0.400, test 0.400" in result_text(MULTI[2])
+    assert "fused accuracy of all tasks together val 0.250" in result_text(RUNS[2])
 
 
 def verbs_and_events(method, seed, verbs, *, heads=("fused",)):
@@ -198,7 +198,7 @@ def test_the_report_of_two_tasks_has_tables_and_panels_of_each(tmp_path):
     for title in ("naive, verb", "naive, noun", "offline, verb: OGR = |O / G|", "offline, noun: O against G"):
         assert title in text, title
     assert "For verb, trained alone" in text
-    assert "Offline G-Blend for noun gives the largest weight to rgb (.70)" in text
+    assert "Offline G-Blend for noun gives the largest weight to rgb (0.70)" in text
     assert "no training clip of 12 noun classes; no training clip of 1 verb class<" in text
     ids = re.findall(r'\bid="([^"]*)"', text)
     assert len(ids) == len(set(ids))

@@ -84,7 +84,7 @@ def test_an_empty_figure_has_a_reason():
 def test_a_note_explains_lines_below_an_axis():
     figure = parallel_figure(trials(), ("online",))
     assert figure.note == "If a line passes below an axis, the trial did not draw that setting."
-    assert ".900" in texts(figure)
+    assert "0.900" in texts(figure)
 
 
 def final_table(winner=(0.9, 0.8, 0.85), paper=(0.8, 0.75, 0.7), equal=(0.85, 0.75, 0.8)):
@@ -97,14 +97,16 @@ def final_table(winner=(0.9, 0.8, 0.85), paper=(0.8, 0.75, 0.7), equal=(0.85, 0.
 
 def test_the_winner_is_compared_with_the_baselines_seed_by_seed():
     against_paper, against_equal = compare_with(final_table(), WINNER, BASELINES)
-    # Differences .1, .05, .15 and three times .05, with their standard deviations (n - 1).
-    assert against_paper.startswith("Against the paper's schedule (10, 5): +.100 ± .050, ")
-    assert against_equal.startswith("Against equal weights: +.050 ± .000, ")
+    # Differences 0.1, 0.05, 0.15 and three times 0.05, with their standard deviations (n - 1).
+    assert against_paper.startswith("Against the paper's schedule (10, 5): +0.100 ± 0.050, ")
+    assert against_equal.startswith("Against equal weights: +0.050 ± 0.000, ")
 
 
 def test_the_headline_has_the_objective_and_the_score_of_new_seeds():
     text = headline(trials()[2], [final_table()], "accuracy")
-    assert text == ("Trial 2 is best: online, .900 accuracy on val; with 3 new seeds it reaches .850 ± .050 on test.")
+    assert text == (
+        "Trial 2 is best: online, 0.900 accuracy on val; with 3 new seeds it reaches 0.850 ± 0.050 on test."
+    )
     assert headline(None, [], "accuracy") == "No trial was finished."
 
 

@@ -73,7 +73,7 @@ def test_within_noise_the_cheapest_method_is_recommended():
 
 def test_no_lead_is_claimed_for_additional_epochs():
     assert advise(pretrained(0.9), None).sentence == (
-        "Use pretrain+equal: .900 accuracy on 200 test clips; it had 36 epochs and the controls 12, so a lead may be "
+        "Use pretrain+equal: 0.900 accuracy on 200 test clips; it had 36 epochs and the controls 12, so a lead may be "
         "due to that."
     )
 
@@ -87,8 +87,8 @@ def test_no_lead_is_claimed_for_a_predictor_that_naive_training_lacks():
     rows = tuple(stacked(row) if row.method == "equal" else row for row in table().rows)
     advice = advise(replace(table(), rows=rows), None)
     assert advice.sentence == (
-        "Use equal weights with the stack of all heads: .800 accuracy on 200 test clips; its fused head alone is "
-        "clearly above the best single modality (rgb, +.150) and clearly above naive joint training (+.120)."
+        "Use equal weights with the stack of all heads: 0.800 accuracy on 200 test clips; its fused head alone is "
+        "clearly above the best single modality (rgb, +0.150) and clearly above naive joint training (+0.120)."
     )
     shown = {score.name: (round(score.value, 3), score.recommended) for score in advice.scores}
     assert (shown["equal weights"], shown["equal weights with the stack of all heads"]) == ((0.6, False), (0.8, True))
@@ -106,7 +106,7 @@ def test_the_test_split_has_no_part_in_the_choice():
 
 
 def test_with_one_seed_the_lead_must_exceed_the_noise_of_the_clips():
-    # MMPareto leads by .07, which is more than one standard error.
+    # MMPareto leads by 0.07, which is more than one standard error.
     one_seed = comparison_table([result("equal", 0, {"fused": 0.58}), *(r for r in runs(0) if r.method != "equal")])
     assert one_seed.val_noise is None
     assert one_seed.val_clips_95 == pytest.approx(0.097, abs=1e-3)
@@ -150,8 +150,8 @@ def test_a_network_has_learned_something_if_it_is_better_than_a_lucky_guess(gues
 
 def test_the_first_sentence_says_what_to_use_how_good_it_is_and_how_sure_that_is():
     assert advise(table(noise=0.13), guess(0.2)).sentence == (
-        "Use equal weights: .600 accuracy on 200 test clips, clearly above the best single modality (rgb, +.150) and "
-        "perhaps above naive joint training (+.120)."
+        "Use equal weights: 0.600 accuracy on 200 test clips, clearly above the best single modality (rgb, +0.150) and "
+        "perhaps above naive joint training (+0.120)."
     )
 
 
@@ -169,12 +169,12 @@ def test_the_explanation_says_what_guessing_is_and_why_a_higher_score_was_not_ch
 
 
 def test_a_recommended_network_that_may_only_guess_is_called_so():
-    assert advise(table(), guess(0.58, 0.62)).sentence.endswith("; it may be no better than guessing (.580).")
+    assert advise(table(), guess(0.58, 0.62)).sentence.endswith("; it may be no better than guessing (0.580).")
 
 
 def test_one_seed_is_called_no_proof():
     sentence = advise(comparison_table(runs(0)), guess(0.2)).sentence
-    assert sentence.endswith("naive joint training (+.120); one seed cannot show whether that is chance.")
+    assert sentence.endswith("naive joint training (+0.120); one seed cannot show whether that is chance.")
 
 
 def test_few_held_out_clips_are_named_if_the_recommended_network_depends_on_them():
@@ -193,7 +193,7 @@ def test_few_held_out_clips_are_named_if_the_recommended_network_depends_on_them
 def test_networks_that_only_guess_are_not_recommended():
     nothing = advise(table(), guess(0.66, 0.7))
     assert nothing.sentence == (
-        "No network learned anything that 200 test clips can show: the best reaches .680 accuracy, and guessing .660."
+        "No network learned anything that 200 test clips can show: the best reaches 0.680 accuracy, and guessing 0.660."
     )
     assert nothing.method is None
     assert "More clips" in nothing.explanation
@@ -202,8 +202,8 @@ def test_networks_that_only_guess_are_not_recommended():
 def test_networks_that_only_guess_several_tasks_together_may_have_learned_one():
     advice = advise(replace(table(), tasks=("verb", "noun")), guess(0.66, 0.7))
     assert advice.sentence == (
-        "By accuracy of verb and noun together, no network is clearly better than guessing (.660): "
-        "the best reaches .680 on 200 test clips."
+        "By accuracy of verb and noun together, no network is clearly better than guessing (0.660): "
+        "the best reaches 0.680 on 200 test clips."
     )
     assert advice.explanation.startswith("The tables of the single tasks show")
 
@@ -234,8 +234,8 @@ def test_networks_on_fewer_and_easier_clips_are_not_set_against_the_others():
     compared = comparison_table([*runs(0), replace(easier, scores=fewer)])
     assert compared.best_single == "uni:rgb"
     advice = advise(compared, guess(0.2))
-    assert "the best single modality that all clips have (rgb, +.150)" in advice.sentence
-    assert "logmel alone reaches .900 accuracy on 90 test clips." in advice.explanation
+    assert "the best single modality that all clips have (rgb, +0.150)" in advice.sentence
+    assert "logmel alone reaches 0.900 accuracy on 90 test clips." in advice.explanation
     assert [shown.name for shown in advice.scores] == ["rgb alone", *JOINT]
     # Without another modality, it is still the best one, but no score to compare with.
     alone = comparison_table([*runs(0)[1:], replace(easier, scores=fewer)])
@@ -246,7 +246,7 @@ def test_networks_on_fewer_and_easier_clips_are_not_set_against_the_others():
 def test_a_single_method_has_its_score_and_is_the_one_to_use():
     one = advise(comparison_table([result("naive", seed, {"fused": 0.5 + 0.2 * seed}) for seed in (0, 1)]), guess(0.2))
     assert (one.sentence, one.method, one.scores, one.reasons) == (
-        "Naive joint training reaches .600 accuracy on 200 test clips, above guessing (.200).",
+        "Naive joint training reaches 0.600 accuracy on 200 test clips, above guessing (0.200).",
         "naive",
         (),
         (),
@@ -258,7 +258,7 @@ def test_networks_that_tell_rare_classes_apart_are_not_called_useless():
     rows = [replace(row, others={"balanced_accuracy": Spread(values=(0.8,), mean=0.8, sd=None)}) for row in rare.rows]
     advice = advise(replace(rare, rows=tuple(rows)), Guess(score=0.9, limit=0.92, balanced_limit=0.6))
     assert advice.sentence.startswith("By accuracy, no network is clearly better than naming the most frequent class")
-    assert "apart: .800 balanced accuracy." in advice.sentence
+    assert "apart: 0.800 balanced accuracy." in advice.sentence
     assert "--measure-by balanced-accuracy" in advice.explanation
 
 
@@ -289,13 +289,13 @@ def test_the_reasons_say_how_the_method_was_chosen_and_what_gradient_blending_ga
     why, longer, blending, noise = advise(table(val_noise=0.03), None).reasons
     assert why == "The choice was made on the validation clips, where no other network is better."
     assert "--epochs" in longer
-    assert blending == "Gradient-Blending did not clearly beat equal weights: offline +.020 for 4.0 times the epochs."
-    assert noise.startswith("With 2 seeds, differences under .050 may be chance (95 %).")
+    assert blending == "Gradient-Blending did not clearly beat equal weights: offline +0.020 for 4.0 times the epochs."
+    assert noise.startswith("With 2 seeds, differences under 0.050 may be chance (95 %).")
 
 
 def test_the_reasons_say_why_a_better_network_on_val_was_not_chosen():
     assert advise(table(), None).reasons[0] == (
-        "On the validation clips, MMPareto is .040 better, which may be chance, and costs more."
+        "On the validation clips, MMPareto is 0.040 better, which may be chance, and costs more."
     )
 
 

@@ -78,7 +78,7 @@ def test_networks_with_several_heads_are_compared_by_their_primary_predictor():
     assert row.test["fused"].values == (0.30, 0.32)
     assert row.differences["best single"].values == pytest.approx((0.10, 0.14))
     assert row.differences["naive"].values == pytest.approx((0.20, 0.24))
-    # The noise is that of the primary scores: three pairs of seeds, of which two differ by .02 and one by .06.
+    # The noise is that of the primary scores: three pairs of seeds, of which two differ by 0.02 and one by 0.06.
     pooled = math.sqrt((2 * 0.0002 + 0.0018) / 3)
     assert table.seeds_95 == pytest.approx(scipy.stats.t.ppf(0.975, 3) * pooled, rel=1e-3)
     assert table.to_json()["noise_95"] == table.seeds_95
@@ -183,7 +183,7 @@ def test_without_a_test_split_the_validation_split_is_compared_and_named():
     val_only = type(run)(**{**{f: getattr(run, f) for f in run.__slots__}, "scores": {"val": {"fused": score(0.4)}}})
     table = tables.comparison_table([val_only])
     assert table.split == "val"
-    assert ".400" in table_to_text(table)
+    assert "0.400" in table_to_text(table)
     assert table_to_text(table).splitlines()[0].split() == ["method", "val", "accuracy", "epochs"]
 
 

@@ -57,8 +57,8 @@ def test_there_is_no_difference_from_a_run_that_was_scored_on_other_clips():
 def test_columns_without_values_are_left_out():
     cells = {column.title: str(column.cells[0]) for column in predictor_columns(rows()[:1])}
     assert list(cells)[:4] == ["fused", "best-head", "mean", "stack"]
-    assert list(cells.values())[:4] == [".510 ± .014", ".510 ± .014", ".560 ± .028", ".560 ± .057"]
-    assert cells["stack vs best single"] == "+.110 ± .014"
+    assert list(cells.values())[:4] == ["0.510 ± 0.014", "0.510 ± 0.014", "0.560 ± 0.028", "0.560 ± 0.057"]
+    assert cells["stack vs best single"] == "+0.110 ± 0.014"
 
 
 def test_methods_with_one_head_have_no_row():
@@ -78,10 +78,10 @@ def test_what_is_left_without_a_modality_is_the_mean_over_seeds_by_the_main_pred
         for seed in (0, 1)
     ]
     table = comparison_table(runs)
-    logged = "Without frames (rgb), equal weights reach .450 accuracy and without pose .300."
+    logged = "Without frames (rgb), equal weights reach 0.450 accuracy and without pose 0.300."
     assert left_without(runs, table, "equal").startswith(f"{logged} If clips may lack one, try --modality-dropout 0.3")
     near = [replace(run, without={"rgb": {"test": {"stack": score(0.55)}}}) for run in runs]
-    assert left_without(near, table, "equal") == "Without frames (rgb), equal weights reach .550 accuracy."
+    assert left_without(near, table, "equal") == "Without frames (rgb), equal weights reach 0.550 accuracy."
     fused = [replace(run, predict_by="fused") for run in runs]
     assert "only for clips that have all modalities" in left_without(fused, comparison_table(fused), "equal")
     assert left_without(RESULTS, table, "equal") == ""
@@ -92,5 +92,5 @@ def test_what_is_left_without_a_modality_is_not_said_of_a_part_of_the_clips():
     easier, all_clips = {"test": {"fused": score(0.95, count=70)}}, {"test": {"fused": score(0.45)}}
     run = replace(result("equal", 0, {"fused": 0.5}), without={"watch": easier, "phone": all_clips})
     table = comparison_table([run])
-    assert left_without([run], table, "equal") == "Without phone, equal weights reach .450 accuracy."
+    assert left_without([run], table, "equal") == "Without phone, equal weights reach 0.450 accuracy."
     assert left_without([replace(run, without={"watch": easier})], table, "equal") == ""

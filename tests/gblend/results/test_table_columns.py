@@ -19,7 +19,7 @@ def test_the_table_has_the_scores_on_both_splits_and_the_cost_of_every_method():
     titles, _, *lines = table_to_text(comparison_table(RESULTS)).splitlines()
     assert re.split("  +", titles) == ["method", "test accuracy", "val accuracy", "epochs"]
     online = next(line for line in lines if line.startswith("online"))
-    assert re.split("  +", online)[1] == ".540 ± .028"
+    assert re.split("  +", online)[1] == "0.540 ± 0.028"
 
 
 def test_columns_are_aligned_and_text_fits_the_terminal():

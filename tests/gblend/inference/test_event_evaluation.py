@@ -7,8 +7,8 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
+from gblend.inference import event_evaluation
 from gblend.inference.curves import Curves
-from gblend.jobs import evaluate_over_time as job
 from gblend.jobs.evaluate import evaluate as evaluate_job
 from gblend.pipelines.annotations import SourceVideos
 from gblend.pipelines.decoding.clip_types import VideoLength
@@ -42,23 +42,24 @@ def evaluate(tmp_path, monkeypatch):
         "predict_videos": prediction,
         "measured_videos": lambda *_, **__: videos,
     }.items():
-        monkeypatch.setattr(job, name, value)
+        monkeypatch.setattr(event_evaluation, name, value)
 
     def evaluate(text, name="events.csv", bad_rows="refuse", every=1.0):
         (tmp_path / name).write_text(text)
-        flags = {"threshold": None, "smooth": None, "shortest": None, "device": "cpu", "out": ""}
+        flags = {"threshold": None, "smooth": None, "min_duration_s": None, "device": "cpu", "out": ""}
         places = {"run": str(tmp_path / "run"), "annotations": str(tmp_path / name), "videos": str(tmp_path)}
-        return job.evaluate_over_time(**places, bad_rows=bad_rows, split="test", every=every, **flags).data
+        scored = event_evaluation.evaluate_events(**places, bad_rows=bad_rows, split="test", stride_s=every, **flags)
+        return {**scored.scores, "summary": scored.summary}
 
     return evaluate
 
 
-def test_a_run_of_several_tasks_is_scored_on_those_that_are_annotated(evaluate, tmp_path, capsys):
+def test_a_run_of_several_tasks_is_scored_on_those_that_are_annotated(evaluate, tmp_path, lines):
     scores = evaluate("file,split,start,end,label\na.mp4,val,1,3,low\nb.mp4,test,1,3,low\nb.mp4,test,0,1,car\n")
     assert scores["average_precision"]["classes"]["tone/low"]["0.7"] == 1.0
     assert scores["right_seconds"] == 0.75
     assert json.loads((tmp_path / "run/evaluation/event-rules.json").read_text())["films"] == 1
-    logged = "".join(capsys.readouterr())
+    logged = "\n".join(lines)
     assert "the run has no class car" in logged
     assert "no event is annotated for size" in logged
 
@@ -73,11 +74,11 @@ def test_labels_that_name_no_class_are_refused(label, reason, evaluate, tmp_path
     assert not (tmp_path / "run").exists()
 
 
-def test_what_is_doubtful_about_the_annotations_is_said(evaluate, capsys):
+def test_what_is_doubtful_about_the_annotations_is_said(evaluate, lines):
     regions = [{"ranges": [{"start": at, "end": at + 48}], "timelinelabels": ["low"]} for at in (25, 2401)]
     result = [{"value": region} for region in regions]
     evaluate(json.dumps([{"data": {"video": "a.mp4"}, "annotations": [{"result": result}]}]), name="export.json")
-    logged = "".join(capsys.readouterr())
+    logged = "\n".join(lines)
     assert "note: frames are counted at 24 a second" in logged
     assert "note: 1 events begin after the end of their video" in logged
 
@@ -87,15 +88,18 @@ def test_rules_are_not_chosen_on_events_that_the_run_cannot_find(evaluate, tmp_p
     assert not (tmp_path / "run/evaluation/event-rules.json").exists()
 
 
-def test_the_time_of_events_that_are_left_out_is_not_scored(evaluate, capsys):
+def test_the_time_of_events_that_are_left_out_is_not_scored(evaluate, lines):
     rows = "file,split,start,end,label\nb.mp4,test,1,2,low\nb.mp4,test,2,3,\na.mp4,val,1,3,low\n"
     with pytest.raises(ValueError, match="--bad-rows report"):
         evaluate(rows)
     assert "bad_rows" in signature(evaluate_job).parameters
     scores = evaluate(rows, bad_rows="report")
     assert (scores["right_seconds"], scores["left_out_s"]) == (1.0, 1.0)
-    logged = "".join(capsys.readouterr())
-    assert "1 video of test, 4 s without 1 s in which events are left out: 100.0% of the seconds are right" in logged
+    logged = "\n".join(lines)
+    assert (
+        scores["summary"]
+        == "1 video of test, 4 s without 1 s in which events are left out: 100.0% of the seconds are right"
+    )
     assert "1 events cannot be used, and are left out" in logged
     scores = evaluate(rows.replace("2,3,", "3,2,low"), bad_rows="report")  # It may be anywhere.
     assert (scores["right_seconds"], scores["left_out_s"]) == (None, 4.0)
