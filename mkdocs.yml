@@ -10,7 +10,7 @@ exclude_docs: |
 theme:
   name: material
   font: false # nothing is fetched from elsewhere
-  features: [content.code.copy, navigation.footer, navigation.top, toc.follow]
+  features: [content.code.copy, navigation.footer, navigation.sections, navigation.top, toc.follow]
   palette:
     - media: "(prefers-color-scheme: light)"
       scheme: default
@@ -26,19 +26,29 @@ extra:
 nav:
   - Start: index.md
   - Quickstart: quickstart.md
-  - Data: data.md
-  - Events: events.md
-  - Method: method.md
-  - Encoders: encoders.md
-  - Training: training.md
-  - Tuning: tuning.md
-  - Clusters: clusters.md
-  - Library: library.md
-  - Other tools: other-tools.md
-  - Reports: reports.md
-  - Benchmarks: benchmarks.md
-  - Glossary: glossary.md
-  - API:
+  - Guides:
+      - Kinetics: guides/kinetics.md
+      - AudioSet: guides/audioset.md
+      - EPIC-KITCHENS: guides/epic-kitchens.md
+      - Shared steps: guides/large-datasets.md
+      - Event detection: events.md
+  - Prepare data:
+      - Datasets: data.md
+      - Pre-trained encoders: encoders.md
+  - Train and compare:
+      - Training: training.md
+      - Methods and results: method.md
+      - Hyperparameter search: tuning.md
+      - Reports: reports.md
+      - Clusters: clusters.md
+  - Use from Python:
+      - Python API: python-api.md
+      - Extending gblend: extending.md
+      - Your own loop: library.md
+      - Export to other tools: other-tools.md
+  - Reference:
+      - Benchmarks: benchmarks.md
+      - Glossary: glossary.md
       - gblend: api/gblend.md
       - Formulas: api/method.md
       - gblend.schemas: api/schemas.md

@@ -22,7 +22,7 @@ def commands_in(text: str) -> list[list[str]]:
     """
     plain = re.sub(r"\|\w+", "", re.sub(r"[\[\]]", "", text)).replace("\\\n", " ")
     found = (
-        re.match(r"(?:ray job submit .* -- +)?gblend (.*)|.*\bpython -m jobs\.(.*)", line.strip())
+        re.match(r"(?:ray job submit (?:.* )?-- +)?gblend (.*)|.*\bpython -m jobs\.(.*)", line.strip())
         for line in plain.splitlines()
     )
     words = [shlex.split(match[1] or match[2], comments=True) for match in found if match]
