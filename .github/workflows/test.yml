@@ -1,0 +1,32 @@
+name: test
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: true
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
+      - name: Free disk space for the environment of 8 GB
+        run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet
+      - name: Install the speech synthesizer for the tests of transcripts
+        run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends espeak-ng
+      - run: make test
+        env:
+          PIP_NO_CACHE_DIR: "1"
