@@ -1,11 +1,12 @@
 """Compares what `gblend compare features` recommends with scikit-learn's logistic regression.
 
-    python -m benchmarks.baselines DATA [--embedded NAME=DATASET[:FOLDS] ...] [--out DIR] [--check]     (15 minutes)
+    python -m benchmarks.baselines DATA [--embedded NAME=DATASET[:FOLDS] ...] [--methods NAME ...] [--out DIR]
 
 DATA is a folder with the feature datasets of docs/method.md. ``--embedded`` adds datasets of `gblend embed`. gblend
 runs with its default flags: three seeds, or one for each fold. The regression has the same clips and standardized
 features, and its C is chosen on val. It reads sequences both as their mean over time and flattened; the table has the
 better of the two *on test*, which favors it. ``--out`` keeps the runs, so that a second call only prints the table.
+``--methods`` trains more methods, which cannot be recommended. The script takes 15 minutes without them.
 """
 
 import argparse
@@ -22,6 +23,8 @@ from sklearn.preprocessing import StandardScaler
 import gblend as gb
 from benchmarks.shared.table import table
 from gblend.data.stored_clip_dataset import WindowDataset
+from gblend.methods.planning import default_methods
+from gblend.storage.dataset_files import read_dataset_info
 from gblend.training.feature_pass import read_features
 
 TABLES = {
@@ -36,7 +39,7 @@ STRENGTHS = (1e-4, 1e-3, 1e-2, 0.1, 1.0, 10.0)
 MAX_FLAT_VALUES = 8192
 """Longer sequences are not flattened."""
 
-METHODS = ("naive", "equal", "offline", "linear")
+GAIN = "its gain over scikit-learn"
 MAX_LOSS, MIN_MEAN_GAIN = 0.01, 0.02
 
 
@@ -64,11 +67,15 @@ def regression(data: gb.RunData, *, flat: bool) -> float:
     return max(scores, key=lambda pair: pair[0])[1]
 
 
-def measure(data: gb.Dataset, folds: str, out: Path) -> list:
-    """Return the scores of a row: the best unimodal model, `METHODS`, the recommendation, and scikit-learn."""
-    comparison = gb.compare(data, "features", folds=folds, out=out)
+def measure(data: gb.Dataset, folds: str, out: Path, more: list[str]) -> dict[str, str]:
+    """Return the cells of a dataset's column by the titles of their rows."""
+    defaults = default_methods(sorted(read_dataset_info(data.path).columns), gb.recipes.features())
+    runs = gb.compare(data, "features", methods=[*defaults, *more], folds=folds, out=out).runs
+    comparison = gb.load_comparison(*(run for run in runs if run.method in defaults))
     assert comparison.recommended is not None
-    test = dict(zip(*(comparison.table[name].to_pylist() for name in ("method", "test")), strict=True))
+    test: dict[str, list[float]] = {}
+    for run in sorted(runs, key=lambda run: run.seed):
+        test.setdefault(run.method, []).append(run.scores["test"])
     scores: dict[bool, list[float]] = {}
     for config in {run.config.fold: run.config for run in comparison.runs}.values():
         run_data = gb.load_run_data(data.path, config)
@@ -76,9 +83,27 @@ def measure(data: gb.Dataset, folds: str, out: Path) -> list:
         has_time = any(len(shape) > 1 for shape in run_data.shapes.values())
         for flat in (False, True) if has_time and values <= MAX_FLAT_VALUES else (False,):
             scores.setdefault(flat, []).append(regression(run_data, flat=flat))
-    method, unimodal = comparison.recommended.method, test[comparison.to_json()["best_single"]]
-    theirs = max(float(np.mean(each)) for each in scores.values())
-    return [unimodal, *(test[name] for name in METHODS), method, test[method], theirs, test[method] - theirs]
+    theirs, method = max(float(np.mean(each)) for each in scores.values()), comparison.recommended.method
+    rows = {"best unimodal": test[comparison.to_json()["best_single"]]}
+    rows |= {name: values for name, values in test.items() if not name.startswith("uni:")}
+    return {
+        "scikit-learn": f"{theirs:.3f}",
+        **{name: marked(values, test["equal"]) for name, values in rows.items()},
+        "recommended": method,
+        GAIN: f"{np.mean(test[method]) - theirs:+.3f}",
+    }
+
+
+def marked(values: list[float], equal: list[float]) -> str:
+    """Format a mean: bold if it is above that of ``equal`` by two standard errors, and italic if it is below.
+
+    >>> marked([0.7, 0.72], [0.5, 0.5]), marked([0.3, 0.32], [0.5, 0.5]), marked([0.4, 0.7], [0.5, 0.5])
+    ('**0.710**', '*0.310*', '0.550')
+    """
+    differences = np.subtract(values, equal)
+    is_clear = abs(differences.mean()) > 2 * differences.std(ddof=1) / len(differences) ** 0.5
+    mark = "" if not is_clear else "**" if differences.mean() > 0 else "*"
+    return f"{mark}{np.mean(values):.3f}{mark}"
 
 
 def main() -> int:
@@ -86,23 +111,25 @@ def main() -> int:
     parser.add_argument("data", type=Path, help="folder with the datasets")
     parser.add_argument("--sets", nargs="*", default=list(TABLES), choices=TABLES, help="those of the folder to use")
     parser.add_argument("--embedded", nargs="*", default=[], help="more datasets, each as NAME=DATASET[:FOLDS]")
+    parser.add_argument("--methods", nargs="*", default=[], help="methods besides the default ones")
     parser.add_argument("--out", type=Path, help="directory that keeps datasets and runs")
     parser.add_argument("--check", action="store_true", help="exit with 1 if the recommendation does not win")
     args = parser.parse_args()
     warnings.simplefilter("ignore", ConvergenceWarning)
-    rows = []
+    columns: dict[str, dict[str, str]] = {}
     with tempfile.TemporaryDirectory() as folder:
         out = args.out or Path(folder)
         for name in args.sets:
             annotations, features, folds = TABLES[name]
             clips = gb.Manifest.from_table(args.data / annotations, videos=args.data / features)
-            rows.append([name, *measure(gb.preprocess(clips, out=out / name / "data"), folds, out / name / "runs")])
+            data = gb.preprocess(clips, out=out / name / "data")
+            columns[name] = measure(data, folds, out / name / "runs", args.methods)
         for name, _, place in (each.partition("=") for each in args.embedded):
             path, _, folds = place.partition(":")
-            rows.append([name, *measure(gb.Dataset(path), folds, out / name / "runs")])
-    titles = ["test accuracy", "best unimodal", *METHODS, "recommended", "its score", "scikit-learn", "difference"]
-    print(table(titles, [[cell if isinstance(cell, str) else f"{cell:.3f}" for cell in row] for row in rows]))
-    gains = [row[-1] for row in rows]
+            columns[name] = measure(gb.Dataset(path), folds, out / name / "runs", args.methods)
+    titles = next(iter(columns.values()))
+    print(table(["test accuracy", *columns], [[row, *(by[row] for by in columns.values())] for row in titles]))
+    gains = [float(by[GAIN]) for by in columns.values()]
     print(f"least {min(gains):+.3f} (limit {-MAX_LOSS}), mean {np.mean(gains):+.3f} (limit {MIN_MEAN_GAIN})")
     return int(args.check and (min(gains) < -MAX_LOSS or np.mean(gains) < MIN_MEAN_GAIN))
 

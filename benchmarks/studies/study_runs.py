@@ -10,7 +10,7 @@ from typing import Any
 import torch
 
 from gblend.api.settings import resolve_config
-from gblend.config import EncodersConfig, TrainConfig
+from gblend.config import EncodersConfig, ModelConfig, TrainConfig
 from gblend.data.annotations import read_folds, with_annotations
 from gblend.data.run_data import load_run_data
 from gblend.methods import RunSpec, needed_runs
@@ -35,6 +35,19 @@ EPOCHS = {"small-cpu": 40, "features": 60, "fine-tuned": 40}
 
 SHORT_EPOCHS = {"small-cpu": 8, "features": 10, "fine-tuned": 8}
 """Epochs by recipe if all runs train the same number (patience 0)."""
+
+CONV_ENCODERS = {
+    "model.tensor_encoder": "conv",
+    "model.tensor_width": 64,
+    "model.tensor_dropout": ModelConfig().tensor_dropout,
+    "model.fused_layers": ModelConfig().fused_layers,
+    "model.fused_dropout": 0.5,
+    "min_epoch_steps": 0,
+    "blend.holdout_share": 0.2,
+    "blend.refit_epochs": 2,
+    "predict_by": "stack",
+}
+"""Changes of the recipe ``features`` for these studies: early stopping needs val, so V comes from train."""
 
 ENCODER = "timm:resnet18.a1_in1k"
 """Pre-trained encoder of frames, whose last block the recipe ``fine-tuned`` trains."""
@@ -111,7 +124,7 @@ class StudySet:
             model = replace(base.model, encoders=EncodersConfig(rgb=ENCODER, size_px=112))
             base = replace(base, modalities=("rgb", "logmel"), input=window, model=model)
         else:
-            base = resolve_config(features(), data=self.data, out=self.data)
+            base = resolve_config(features().with_settings(CONV_ENCODERS), data=self.data, out=self.data)
         if self.recipe.endswith(SGD):
             base = replace(base, optim=replace(base.optim, name="sgd", weight_decay=1e-4))
         return replace(
