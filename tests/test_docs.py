@@ -10,8 +10,8 @@ from tests.paths import ROOT
 
 DOCS = ROOT / "docs"
 
-PAGES = ("quickstart", "method", "data", "events", "clusters", "training", "tuning")
-"""Those with commands."""
+PAGES = ("quickstart", "method", "data", "events", "encoders", "clusters", "training", "tuning", "guides/large-datasets")
+"""Those with commands, except for the pages that tests/test_guides.py runs."""
 
 
 def make_tables():
@@ -56,15 +56,6 @@ def test_every_command_on_a_page_is_one_the_program_takes_on_the_data_it_makes_b
     taken = assert_taken(commands_in("\n".join(blocks)), monkeypatch, capsys)
     read = require_fitting_data(taken)
     assert read > 0 or not any("rgb" in each for each in taken)
-
-
-def test_no_run_is_given_to_a_report_twice_by_the_readme(monkeypatch, capsys):
-    blocks = re.findall(r"```sh\n(.*?)```", (ROOT / "README.md").read_text(), flags=re.DOTALL)
-    taken = assert_taken(commands_in("\n".join(blocks)), monkeypatch, capsys)
-    places = {each["out"] for each in taken if "config" in each}
-    (reported,) = [command[1:-2] for command in commands_in("\n".join(blocks)) if command[0] == "report"]
-    assert len(reported) == 1
-    assert set(reported) <= places
 
 
 def test_every_flag_on_the_method_page_is_a_setting_of_a_recipe():

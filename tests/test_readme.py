@@ -1,4 +1,4 @@
-"""The README's library example runs as it is printed, and the commands it names exist."""
+"""The commands of the README exist. tests/jobs/test_auto.py runs its Python example."""
 
 import os
 import re
@@ -12,13 +12,6 @@ from tests.paths import ROOT
 README = (ROOT / "README.md").read_text()
 
 
-def test_the_library_example_runs():
-    (example,) = re.findall(r"```python\n(.*?)```", README, flags=re.DOTALL)
-    names: dict = {}
-    exec(compile(example, "README.md", "exec"), names)
-    assert names["estimate"].weights.sum() == pytest.approx(1.0)
-
-
 def test_every_job_the_readme_runs_exists():
     named = set(re.findall(r"python -m jobs\.([a-z]+)|^gblend ([a-z]+) ", README, flags=re.MULTILINE))
     assert named
@@ -28,8 +21,9 @@ def test_every_job_the_readme_runs_exists():
 def test_what_its_commands_write_is_not_offered_to_git():
     if not (ROOT / ".git").exists():
         pytest.skip("no git checkout")
-    named = re.findall(r"--(?:out|contact-sheet|videos) ([a-z][\w.]*)(?=\s|$)", README, flags=re.MULTILINE)
-    assert {"run", "data", "comparison", "clips.parquet", "sheet.png", "report.html", "videos"} <= set(named)
+    text = README + (ROOT / "docs" / "quickstart.md").read_text()
+    named = re.findall(r"--(?:out|contact-sheet|videos) ([a-z][\w.-]*)(?=\s|$)", text, flags=re.MULTILINE)
+    assert {"auto-out", "run", "data", "comparison", "clips.parquet", "sheet.png", "report.html", "videos"} <= set(named)
     ask = ["git", "-C", str(ROOT), "check-ignore", "--no-index", *named]
     assert subprocess.run(ask, capture_output=True, text=True, check=False).stdout.split() == named
 

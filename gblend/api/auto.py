@@ -32,6 +32,7 @@ from gblend.schemas.run import REPORT_FILE, RESULT_FILE
 from gblend.storage.documents import read_object, write_json
 from gblend.storage.files import Store, exists, is_directory, list_directory
 from gblend.storage.machine_limits import is_on_cluster
+from gblend.storage.outputs import claim_output
 from gblend.storage.paths import PathLike, absolute
 
 logger = logging.getLogger(__name__)
@@ -71,6 +72,11 @@ def auto(source: Any, *, out: PathLike, videos: PathLike | None = None, device: 
     require_one_of("device", device, get_args(Device))
     out = os.fspath(out).rstrip("/") or "."
     preset = _preset(absolute(out), device)
+    with claim_output(absolute(out)):
+        return _run_steps(source, preset, out=out, videos=videos, device=device)
+
+
+def _run_steps(source: Any, preset: Preset, *, out: str, videos: PathLike | None, device: Device) -> AutoResult:
     manifest = _manifest(source, videos, out=out)
     write_json(f"{absolute(out)}/{SETTINGS_FILE}", {"encoders": {name: by.to_json() for name, by in preset.items()}})
     dataset, is_complete = _embedded_dataset(manifest, preset, out=out, device=device)

@@ -12,14 +12,17 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from gblend.config import BlendConfig, ComputeConfig, TrainConfig
-from gblend.config.settings import parse_change, settings_to_hash
+from gblend.config.settings import parse_change, settings_to_hash, with_defaults
 from gblend.methods import Equal, Online, RunSpec
 from gblend.methods.planning import METHOD_SETTINGS
 from gblend.results.comparison_table import ComparisonTable, comparison_tables
 from gblend.runs.finished_runs import FinishedRun, read_run
 from gblend.runs.plan import Plan, make_plan
+from gblend.runs.run_files import identifying_settings
+from gblend.schemas.run import CONFIG_FILE
 from gblend.search.trial_config import TrialConfig
-from gblend.storage.documents import write_json
+from gblend.storage.documents import read_object, write_json
+from gblend.storage.files import exists, list_directory
 
 FINAL_DIRECTORY = "final"
 
@@ -81,10 +84,7 @@ def plan_rows(
     rows = []
     for name, row in winner_and_baselines(winner).items():
         config = row.config(recipe)
-        # The hash keeps the runs of another winner apart, which the search may find when it continues.
-        settings = json.dumps(settings_to_hash(replace(config, annotations_file="")), sort_keys=True)
-        digest = hashlib.sha256(f"{row.method} {settings}".encode()).hexdigest()
-        directory = f"{out}/{FINAL_DIRECTORY}/{name.translate(str.maketrans(' ', '-', '(),'))}-{digest[:8]}"
+        directory = _row_directory(f"{out}/{FINAL_DIRECTORY}", name, row.method, config)
 
         def run_directory(run: RunSpec, directory: str = directory) -> str:
             return f"{directory}/{run.name}"
@@ -92,6 +92,20 @@ def plan_rows(
         plan = make_plan(data, config, [row.method], seeds, compute=compute, directory_of=run_directory)
         rows.append(Row(name=name, method=row.method, plan=plan))
     return rows
+
+
+def _row_directory(final: str, name: str, method: str, config: TrainConfig) -> str:
+    """Return the directory of a row. A hash keeps apart the runs of another winner, which a longer search may find."""
+    prefix, config = name.translate(str.maketrans(" ", "-", "(),")), replace(config, annotations_file="")
+    wanted = identifying_settings(json.loads(json.dumps({**config.to_json(), "method": method})))
+    # Earlier releases had fewer settings, and so other hashes.
+    for row in (each for each in list_directory(final) if each.rpartition("-")[0] == prefix):
+        for file in filter(exists, (f"{final}/{row}/{run}/{CONFIG_FILE}" for run in list_directory(f"{final}/{row}"))):
+            stored = identifying_settings(with_defaults(read_object(file)))
+            if all(stored.get(key) == value for key, value in wanted.items()):
+                return f"{final}/{row}"
+    settings = json.dumps(settings_to_hash(config), sort_keys=True)
+    return f"{final}/{prefix}-{hashlib.sha256(f'{method} {settings}'.encode()).hexdigest()[:8]}"
 
 
 def compare_rows(

@@ -20,6 +20,8 @@ from gblend.jobs.cli import main
 from tests.gblend.audio_models import write_whisper
 from tests.gblend.image_models import write_dinov2
 from tests.media import gray_level, steady, tone, write_media
+import re
+from tests.paths import ROOT
 
 pytestmark = pytest.mark.slow
 
@@ -164,3 +166,12 @@ def test_wrong_paths_are_rejected_and_nothing_is_written(arguments, message, cap
     assert main(["auto", *arguments]) == 1
     assert message in capsys.readouterr().err
     assert [str(path) for path in sorted(Path().rglob("*"))] == ["mine", "mine/model"]
+
+
+def test_the_python_example_of_the_readme_prints_a_prediction(capsys):
+    write_tree(".mkv")
+    Path("my clips").rename("videos")
+    write_clip(Path("new.mkv"), 1, 0)
+    (example,) = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text(), flags=re.DOTALL)
+    exec(example.replace("new.mp4", "new.mkv"), {})
+    assert capsys.readouterr().out.splitlines()[-1].startswith("class1 ")

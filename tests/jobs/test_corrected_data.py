@@ -61,6 +61,15 @@ def test_a_correction_does_not_reach_the_trials_of_a_search_that_has_begun(tmp_p
     rows = plan_rows(winner, search.recipe, (1,), data=data, out=search.out, compute=compute)
     assert {row.plan.config.annotations_file for row in rows} == {search.recipe.annotations_file}
 
+    # An earlier release has stored this row with fewer settings, and so under another hash.
+    plan, former = rows[0].plan, f"{search.out}/final/found-0123abcd/equal-s1"
+    stored = run_settings(plan.runs[0].spec, plan.config, load_run_data(data, plan.config), data)
+    del stored["patience"], stored["blend"]["holdout_max_clips"]
+    write_json(f"{former}/config.json", stored)
+    for trial, is_kept in ((winner, True), (TrialConfig(method="equal", settings={"epochs": 3}), False)):
+        found, *_ = plan_rows(trial, search.recipe, (1,), data=data, out=search.out, compute=compute)
+        assert (found.plan.runs[0].directory == former) == is_kept
+
 
 def test_one_refusal_names_all_runs_that_were_trained_on_other_data(tmp_path):
     """`train` has the runs that a run builds on inside its directory, and `compare` all runs side by side."""
