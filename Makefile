@@ -46,7 +46,7 @@ lower-bounds:
 	$(PYTHON) -m venv --clear $(LOWER_VENV)
 	$(LOWER_VENV)/bin/python -m pip install --quiet uv
 	$(LOWER_VENV)/bin/uv pip install --quiet --python $(LOWER_VENV)/bin/python --resolution lowest-direct --editable .
-	$(LOWER_VENV)/bin/python -m tests.lower_bounds
+	$(LOWER_VENV)/bin/python -m tests.support.lower_bounds
 	rm -rf $(LOWER_VENV)
 
 lint: venv

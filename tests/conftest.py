@@ -19,8 +19,8 @@ from typing import Any
 
 import pytest
 
-from tests.paths import ROOT, SHARED
-from tests.type_checks import check_types
+from tests.support.paths import ROOT, SHARED
+from tests.support.type_checks import check_types
 
 # Python's own default: the tests start hundreds of processes, and without `__pycache__` each would compile gblend.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
@@ -197,7 +197,7 @@ def s3_server(s3_socket: socket.socket, tmp_path_factory: pytest.TempPathFactory
     descriptor = s3_socket.fileno()
     with log.open("w") as lines:
         server = subprocess.Popen(
-            [sys.executable, "-m", "tests.s3_server", str(descriptor)],
+            [sys.executable, "-m", "tests.support.s3_server", str(descriptor)],
             cwd=ROOT,
             pass_fds=[descriptor],
             stderr=lines,
@@ -227,7 +227,7 @@ def s3_bucket(s3_client: Any) -> str:
 def ray_session(s3_socket: socket.socket, tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     """A private local cluster with two CPUs, started once, whatever clusters run on the host."""
     from gblend.cluster.session import connect
-    from tests.ray_worker import can_fork, forked_workers
+    from tests.support.ray_worker import can_fork, forked_workers
 
     address = os.environ.pop("RAY_ADDRESS", None)
     forked = forked_workers(tmp_path_factory.mktemp("ray"), FORKED_IMPORTS) if can_fork() else nullcontext()
@@ -239,8 +239,8 @@ def ray_session(s3_socket: socket.socket, tmp_path_factory: pytest.TempPathFacto
 
 @pytest.fixture(scope="session")
 def job_server(s3_socket: socket.socket) -> Iterator[Any]:
-    """A cluster of two nodes to which jobs are submitted (`tests.jobs.job_server.JobServer`)."""
-    from tests.jobs.job_server import cluster_of_two
+    """A cluster of two nodes to which jobs are submitted (`tests.support.job_server.JobServer`)."""
+    from tests.support.job_server import cluster_of_two
 
     with cluster_of_two() as server:
         yield server

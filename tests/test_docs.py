@@ -5,12 +5,22 @@ import re
 import pytest
 
 from gblend.recipes import small_cpu
-from tests.commands import assert_taken, commands_in, require_fitting_data
-from tests.paths import ROOT
+from tests.support.commands import assert_taken, commands_in, require_fitting_data
+from tests.support.paths import ROOT
 
 DOCS = ROOT / "docs"
 
-PAGES = ("quickstart", "method", "data", "events", "encoders", "clusters", "training", "tuning", "guides/large-datasets")
+PAGES = (
+    "quickstart",
+    "method",
+    "data",
+    "events",
+    "encoders",
+    "clusters",
+    "training",
+    "tuning",
+    "guides/large-datasets",
+)
 """Those with commands, except for the pages that tests/test_guides.py runs."""
 
 

@@ -11,10 +11,10 @@ import pytest
 import gblend as gb
 from gblend.config.settings import to_flags
 from gblend.jobs.cli import main
-from tests.commands import commands_in
-from tests.gblend.api.tone_videos import RGB, SETTINGS, write_videos
-from tests.media import ordinary_clip
-from tests.paths import ROOT
+from tests.support.commands import commands_in
+from tests.support.media import ordinary_clip
+from tests.support.paths import ROOT
+from tests.support.tone_videos import RGB, SETTINGS, write_videos
 
 pytestmark = pytest.mark.slow
 

@@ -7,9 +7,9 @@ import pytest
 
 from gblend.jobs.cli import main
 from gblend.schemas import FeatureSpec, RgbSpec
-from tests.gblend.noisy_dataset import CONFIG, train_on
-from tests.gblend.shards import gradient_clip, write_dataset
-from tests.paths import ROOT
+from tests.support.noisy_dataset import CONFIG, train_on
+from tests.support.paths import ROOT
+from tests.support.shards import gradient_clip, write_dataset
 
 PAGE = ROOT / "docs" / "other-tools.md"
 SPEC = FeatureSpec(rgb=RgbSpec(fps=10.0, short_side_px=40))

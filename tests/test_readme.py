@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from gblend.jobs.cli import JOBS
-from tests.paths import ROOT
+from tests.support.paths import ROOT
 
 README = (ROOT / "README.md").read_text()
 
@@ -23,7 +23,9 @@ def test_what_its_commands_write_is_not_offered_to_git():
         pytest.skip("no git checkout")
     text = README + (ROOT / "docs" / "quickstart.md").read_text()
     named = re.findall(r"--(?:out|contact-sheet|videos) ([a-z][\w.-]*)(?=\s|$)", text, flags=re.MULTILINE)
-    assert {"auto-out", "run", "data", "comparison", "clips.parquet", "sheet.png", "report.html", "videos"} <= set(named)
+    assert {"auto-out", "run", "data", "comparison", "clips.parquet", "sheet.png", "report.html", "videos"} <= set(
+        named
+    )
     ask = ["git", "-C", str(ROOT), "check-ignore", "--no-index", *named]
     assert subprocess.run(ask, capture_output=True, text=True, check=False).stdout.split() == named
 

@@ -10,7 +10,7 @@ import tomllib
 import yaml
 
 import gblend
-from tests.paths import ROOT
+from tests.support.paths import ROOT
 
 
 def pages_in(nav: object) -> list[str]:

@@ -29,7 +29,7 @@ from benchmarks.shared.nodes import Nodes, simulated_nodes
 from benchmarks.shared.processes import descendants
 from benchmarks.shared.table import table
 from benchmarks.speed.blend_cost import write_clips
-from tests.gblend.interrupted_runs import assert_same_run
+from tests.support.interrupted_runs import assert_same_run
 
 Victim = Literal["worker", "driver", "node"]
 

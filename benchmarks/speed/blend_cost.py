@@ -44,7 +44,7 @@ from gblend.schemas import FeatureSpec, RgbSpec, Task
 from gblend.training.loop import make_optimizer
 from gblend.training.snapshots import LossSnapshot, take_snapshot
 from gblend.training.train_state import Learner, TrainState
-from tests.gblend.shards import Clip, write_dataset
+from tests.support.shards import Clip, write_dataset
 
 MAX_RATIO = 3.2
 """Limit for the CPU time of a super-epoch, relative to naive training."""

@@ -31,7 +31,7 @@ from gblend.embedding.embed_dataset import EmbedConfig, embed_dataset
 from gblend.embedding.image_encoder import load_encoder
 from gblend.schemas import FeatureSpec, RgbSpec, ShardDone
 from gblend.storage.dataset_files import read_dataset_info
-from tests.gblend.shards import Clip, write_dataset, write_done
+from tests.support.shards import Clip, write_dataset, write_done
 
 MIN_RATIO = 0.90
 """Lower limit for the clips per CPU second, relative to the plain loop."""

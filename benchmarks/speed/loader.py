@@ -49,7 +49,7 @@ from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.recipes import small_cpu
 from gblend.schemas import FeatureSpec, RgbSpec
 from gblend.windows import frame_indices, mel_positions
-from tests.gblend.shards import Clip, write_dataset
+from tests.support.shards import Clip, write_dataset
 
 MIN_RATIO = 0.90
 """Lower limit for the samples per CPU second, relative to the plain loop."""

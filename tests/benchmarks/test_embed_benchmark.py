@@ -11,7 +11,7 @@ pytestmark = pytest.mark.slow
 
 
 def test_a_plain_loop_makes_the_features_of_the_job(tmp_path):
-    data, encoder = write_clips(tmp_path, 8), "tests.jobs.tiny_encoder:TinyEncoder"
+    data, encoder = write_clips(tmp_path, 8), "tests.support.tiny_encoder:TinyEncoder"
     run_job(data, encoder, "look")
     info = read_dataset_info(data)
     reader = ClipReader(data, info, ("look",))

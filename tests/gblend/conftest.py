@@ -11,7 +11,7 @@ from huggingface_hub.errors import HfHubHTTPError
 
 from gblend.storage.files import delete
 from gblend.storage.shared_memory import leave_memory
-from tests.gblend.flaky_store import Flaky
+from tests.support.flaky_store import Flaky
 
 # Networks of a few hundred parameters lose more to threads than they gain, and more threads change the last bits.
 torch.set_num_threads(1)

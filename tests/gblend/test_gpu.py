@@ -21,11 +21,11 @@ from gblend.runs.runner import Runner
 from gblend.schemas.run import RunResult
 from gblend.training.loop import EpochRange, train
 from gblend.training.measure import measure
-from tests.gblend.custom_loop import HELDOUT, TRAINING, net
-from tests.gblend.interrupted_runs import stop_before
-from tests.gblend.memory_formats import OtherFormats
-from tests.gblend.noisy_dataset import train_on, write_noisy
-from tests.gblend.tiny import CLASSES, MODALITIES, tiny_config, tiny_data
+from tests.support.custom_loop import HELDOUT, TRAINING, net
+from tests.support.interrupted_runs import stop_before
+from tests.support.memory_formats import OtherFormats
+from tests.support.noisy_dataset import train_on, write_noisy
+from tests.support.tiny import CLASSES, MODALITIES, tiny_config, tiny_data
 
 pytestmark = [
     pytest.mark.gpu,

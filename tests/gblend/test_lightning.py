@@ -10,8 +10,8 @@ import torch.nn.functional as F
 from torch.utils.data import DataLoader
 
 from gblend import BlendConfig, OnlineBlend
-from tests.gblend.custom_loop import HELDOUT, TRAINING, net
-from tests.paths import ROOT
+from tests.support.custom_loop import HELDOUT, TRAINING, net
+from tests.support.paths import ROOT
 
 pytest.importorskip("lightning", reason="the callback needs lightning")
 pytestmark = pytest.mark.filterwarnings("ignore")  # Lightning's advice on workers and loggers

@@ -14,7 +14,7 @@ from torch.utils.data import DataLoader, TensorDataset
 from gblend import BlendConfig, BlendModel, OnlineBlend
 from gblend.estimation.custom_network import forward_batch, measure_samples
 from gblend.training.step import preserve_random_state
-from tests.gblend.custom_loop import HELDOUT, TRAINING, fit, net
+from tests.support.custom_loop import HELDOUT, TRAINING, fit, net
 
 HEADS = ("audio", "image", "fused")
 EPOCHS = 4

@@ -22,8 +22,8 @@ from gblend.training.loop import EpochRange, make_optimizer, train_networks
 from gblend.training.loss import blended_loss, class_weights_by_task, class_weights_of, clip_losses
 from gblend.training.measure import _rank_together, measure, measure_outputs
 from gblend.training.train_state import Learner, TrainState
-from tests.gblend.several_tasks import BRANCHES, HEADS, SOME, SOME_EVENTS, TWO
-from tests.gblend.tiny import EVENT, MODALITIES, TASK, VERB, tiny_config, tiny_data
+from tests.support.several_tasks import BRANCHES, HEADS, SOME, SOME_EVENTS, TWO
+from tests.support.tiny import EVENT, MODALITIES, TASK, VERB, tiny_config, tiny_data
 
 pytestmark = pytest.mark.slow
 

@@ -2,6 +2,7 @@
 
 import json
 import logging
+import re
 import shlex
 import shutil
 import sys
@@ -17,11 +18,10 @@ from PIL import Image
 import gblend
 from gblend.embedding.presets import FOR_CPU
 from gblend.jobs.cli import main
-from tests.gblend.audio_models import write_whisper
-from tests.gblend.image_models import write_dinov2
-from tests.media import gray_level, steady, tone, write_media
-import re
-from tests.paths import ROOT
+from tests.support.audio_models import write_whisper
+from tests.support.image_models import write_dinov2
+from tests.support.media import gray_level, steady, tone, write_media
+from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.slow
 

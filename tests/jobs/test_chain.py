@@ -19,8 +19,8 @@ from gblend.jobs.train import train
 from gblend.pipelines.sources.build import SpanFlags
 from gblend.runs.finished_runs import read_runs
 from gblend.schemas.features import FlowSpec, RgbSpec
-from tests.gblend.interrupted_runs import assert_same_files
-from tests.media import gray_level, steady, tone, write_media
+from tests.support.interrupted_runs import assert_same_files
+from tests.support.media import gray_level, steady, tone, write_media
 
 LABELS = ("low", "middle", "high")
 METHODS = (

@@ -15,8 +15,8 @@ from ray._private.runtime_env.packaging import create_package
 from ray.autoscaler._private.util import prepare_config, validate_config
 
 from gblend.recipes import RECIPES
-from tests.commands import assert_taken, commands_in, require_fitting_data
-from tests.paths import ROOT
+from tests.support.commands import assert_taken, commands_in, require_fitting_data
+from tests.support.paths import ROOT
 
 CLUSTER = ROOT / "jobs" / "cluster"
 DOCKERFILE = (CLUSTER / "Dockerfile").read_text()

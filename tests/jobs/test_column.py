@@ -6,7 +6,7 @@ import pytest
 
 from gblend.jobs.cli import main
 from gblend.schemas.layout import DatasetInfo
-from tests.gblend.shards import gradient_clip, write_dataset
+from tests.support.shards import gradient_clip, write_dataset
 
 
 @pytest.fixture

@@ -16,9 +16,9 @@ from gblend.report.commands import final_settings, next_commands, train_commands
 from gblend.runs.finished_runs import read_run
 from gblend.schemas import FeatureSpec, TensorSpec
 from gblend.storage.documents import write_json
-from tests.commands import assert_taken
-from tests.gblend.shards import gradient_clip, write_dataset
-from tests.gblend.synthetic import result, write_run
+from tests.support.commands import assert_taken
+from tests.support.shards import gradient_clip, write_dataset
+from tests.support.synthetic import result, write_run
 
 
 def trained(folder: Path, method: str, seed: int, config: TrainConfig, **more):

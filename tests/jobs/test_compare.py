@@ -18,9 +18,9 @@ from gblend.results.comparison import compare_runs
 from gblend.runs.finished_runs import read_runs
 from gblend.schemas.run import OUTPUTS_FILE
 from gblend.scoring.head_outputs import HeadOutputs, save_outputs
-from tests.gblend.synthetic import history, result, write_run
-from tests.gblend.synthetic_data import write_dataset
-from tests.jobs.tiny_search import CONFIG, write_data
+from tests.support.synthetic import history, result, write_run
+from tests.support.synthetic_data import write_dataset
+from tests.support.tiny_search import CONFIG, write_data
 
 SCORES = {"uni:rgb": 0.4, "naive": 0.45, "equal": 0.8}
 

@@ -5,9 +5,9 @@ import shlex
 
 from gblend.jobs.cli import main
 from gblend.storage.dataset_files import read_dataset_info
-from tests.media import ordinary_clip
+from tests.support.media import ordinary_clip
 
-ENCODER = "tests.jobs.tiny_encoder:TinyEncoder"
+ENCODER = "tests.support.tiny_encoder:TinyEncoder"
 
 
 def test_preprocess_names_the_command_that_embeds_new_clips(tmp_path, capsys):

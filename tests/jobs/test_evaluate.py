@@ -9,7 +9,7 @@ from gblend.data.choose_window import Views
 from gblend.jobs.cli import main
 from gblend.runs.evaluation import evaluate, open_evaluation
 from gblend.storage.documents import to_json
-from tests.gblend.noisy_dataset import train_on, write_noisy
+from tests.support.noisy_dataset import train_on, write_noisy
 
 
 @pytest.fixture(scope="module")
@@ -55,8 +55,8 @@ def test_a_wrong_setting_costs_one_line_and_no_cluster(equal, capsys, arguments,
 
 
 def test_a_split_without_clips_and_a_directory_that_is_no_run_are_named(equal, tmp_path, capsys):
-    from tests.gblend.noisy_dataset import SPEC, noisy_clip
-    from tests.gblend.shards import write_dataset
+    from tests.support.noisy_dataset import SPEC, noisy_clip
+    from tests.support.shards import write_dataset
 
     train_only = write_dataset(tmp_path / "train", {"train": [noisy_clip("a", 0)]}, spec=SPEC)
     assert main(["evaluate", "--run", equal, "--data", train_only]) == 1

@@ -8,9 +8,9 @@ import numpy as np
 import pytest
 
 from gblend.jobs.cli import main
-from tests.commands import commands_in
-from tests.event_videos import random_events, write_event_video
-from tests.paths import ROOT
+from tests.support.commands import commands_in
+from tests.support.event_videos import random_events, write_event_video
+from tests.support.paths import ROOT
 
 VIDEOS = ("sea", "wood", "lake", "town", "farm", "hill", "road")
 SECONDS = 30.0

@@ -17,9 +17,9 @@ from gblend.inference.onnx_export import average_pool
 from gblend.jobs.cli import main
 from gblend.schemas import TensorSpec
 from tests.gblend.data.test_tensor_column import SHAPE, tensor_of
-from tests.gblend.noisy_dataset import ACTION, CONFIG, EVENT, train_on, write_noisy
-from tests.gblend.shards import write_column
-from tests.paths import ROOT
+from tests.support.noisy_dataset import ACTION, CONFIG, EVENT, train_on, write_noisy
+from tests.support.paths import ROOT
+from tests.support.shards import write_column
 
 pytestmark = pytest.mark.slow
 

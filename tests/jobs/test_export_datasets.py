@@ -19,11 +19,11 @@ from gblend.jobs.cli import main
 from gblend.schemas import FeatureSpec, FlowSpec, RgbSpec
 from gblend.storage.files import UNFINISHED
 from tests.gblend.data.test_tensor_column import tensor_of, with_column
-from tests.gblend.noisy_dataset import ACTION, EVENT, write_noisy
-from tests.gblend.shards import gradient_clip, write_dataset, write_done
-from tests.pipelines.corrected_jobs import AFTER, BEFORE, config
-from tests.pipelines.one_process import write_in_one_process
-from tests.pipelines.small_jobs import run, write_videos
+from tests.support.corrected_jobs import AFTER, BEFORE, config
+from tests.support.noisy_dataset import ACTION, EVENT, write_noisy
+from tests.support.one_process import write_in_one_process
+from tests.support.shards import gradient_clip, write_dataset, write_done
+from tests.support.small_jobs import run, write_videos
 
 pytestmark = pytest.mark.slow
 

@@ -11,7 +11,7 @@ from gblend.jobs.cli import main, run
 from gblend.jobs.preprocess import FLOW, LOGMEL
 from gblend.schemas.flow import FlowSpec
 from gblend.schemas.logmel import LogmelParams, LogmelSpec
-from tests.media import ordinary_clip
+from tests.support.media import ordinary_clip
 
 
 def specs_of(*arguments: str) -> tuple[FlowSpec, LogmelSpec]:

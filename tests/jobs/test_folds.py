@@ -18,7 +18,7 @@ from gblend.pipelines.sources.build import SpanFlags
 from gblend.runs.finished_runs import read_runs
 from gblend.schemas.features import RgbSpec
 from gblend.storage.dataset_files import read_dataset_info
-from tests.media import ordinary_clip
+from tests.support.media import ordinary_clip
 
 CONFIG = TrainConfig(
     name="test",

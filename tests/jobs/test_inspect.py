@@ -4,7 +4,7 @@ import pytest
 
 from gblend.jobs.cli import main, run
 from gblend.jobs.inspect import inspect
-from tests.gblend.synthetic_data import write_dataset
+from tests.support.synthetic_data import write_dataset
 
 
 def test_tables_come_first_and_the_sheet_is_the_last_line(tmp_path, capsys):

@@ -6,7 +6,7 @@ import pytest
 
 from gblend.jobs.cli import main
 from gblend.pipelines.manifest import read_manifest
-from tests.media import gray_level, steady, write_media
+from tests.support.media import gray_level, steady, write_media
 
 
 def test_a_csv_becomes_a_manifest_and_a_report(tmp_path, capsys):

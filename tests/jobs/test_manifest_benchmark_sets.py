@@ -9,7 +9,7 @@ import pytest
 
 from gblend.jobs.cli import main
 from gblend.schemas.task import decode_tasks
-from tests.paths import SHARED
+from tests.support.paths import SHARED
 
 LISTS = SHARED / "fixtures" / "annotations"
 

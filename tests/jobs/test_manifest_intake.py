@@ -7,7 +7,7 @@ import pytest
 
 from gblend.jobs.cli import main
 from gblend.schemas.task import decode_tasks
-from tests.paths import SHARED
+from tests.support.paths import SHARED
 
 CASES = SHARED / "fixtures" / "intake" / "annotations"
 MEDIA = SHARED / "fixtures" / "intake" / "media"

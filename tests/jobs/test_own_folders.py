@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 
 from gblend.runs.finished_runs import read_run
-from tests.jobs.own_folders import LOSS, write_folders
-from tests.jobs.tiny_search import write_data
-from tests.paths import ROOT
+from tests.support.own_folders import LOSS, write_folders
+from tests.support.paths import ROOT
+from tests.support.tiny_search import write_data
 
 pytestmark = pytest.mark.slow
 

@@ -8,8 +8,8 @@ import pytest
 import gblend.jobs.evaluate
 import gblend.jobs.train
 from gblend.storage.paths import absolute, require_suffix
-from tests.gblend.noisy_dataset import CONFIG, write_noisy
-from tests.gblend.shards import write_done
+from tests.support.noisy_dataset import CONFIG, write_noisy
+from tests.support.shards import write_done
 
 
 def test_a_run_on_s3_is_found_again_whether_urls_end_with_a_slash_or_not(s3_client, s3_bucket, tmp_path: Path, capsys):

@@ -33,8 +33,8 @@ from gblend.schemas import (
     shard_name,
 )
 from gblend.scoring.predictors import predictors
-from tests.gblend.noisy_dataset import ACTION, CONFIG, EVENT, train_on
-from tests.media import gray_level, steady, tone, write_media
+from tests.support.media import gray_level, steady, tone, write_media
+from tests.support.noisy_dataset import ACTION, CONFIG, EVENT, train_on
 
 FEATURES = FeatureSpec(rgb=RgbSpec(fps=10.0, short_side_px=16), flow=FlowSpec(bound_px=4.0))
 TASKS = (ACTION, EVENT)

@@ -13,14 +13,14 @@ from gblend.data.choose_window import Views
 from gblend.jobs.cli import main
 from gblend.runs.evaluation import measure_views, open_evaluation
 from gblend.schemas import FeatureSpec, RgbSpec
-from tests.gblend.noisy_dataset import ACTION, CONFIG, train_on
-from tests.gblend.tone_dataset import write_tones
-from tests.jobs import tiny_encoder
+from tests.support import tiny_encoder
+from tests.support.noisy_dataset import ACTION, CONFIG, train_on
+from tests.support.tone_dataset import write_tones
 
 pytestmark = pytest.mark.slow
 
 FEATURES = FeatureSpec(modalities=("rgb", "logmel"), rgb=RgbSpec(fps=10.0, short_side_px=16))
-ENCODER = "tests.jobs.tiny_encoder:TinyEncoder"
+ENCODER = "tests.support.tiny_encoder:TinyEncoder"
 
 
 @pytest.fixture(scope="module")

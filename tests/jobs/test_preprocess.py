@@ -2,7 +2,7 @@ import json
 import re
 
 from gblend.jobs.cli import main
-from tests.media import ordinary_clip
+from tests.support.media import ordinary_clip
 
 
 def test_manifest_and_preprocess_make_a_dataset(ray_session, tmp_path, capsys):

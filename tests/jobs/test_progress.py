@@ -10,7 +10,7 @@ import sys
 import pytest
 
 from gblend.durations import LINE_EVERY_S, RECENT_S, Rate, in_words, periodic_log
-from tests.paths import ROOT
+from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.slow
 

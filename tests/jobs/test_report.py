@@ -8,8 +8,8 @@ from gblend.jobs.cli import run
 from gblend.jobs.report import report
 from gblend.recipes import small_cpu
 from gblend.storage.documents import write_json
-from tests.gblend.synthetic import history, result, write_run
-from tests.gblend.synthetic_data import write_dataset
+from tests.support.synthetic import history, result, write_run
+from tests.support.synthetic_data import write_dataset
 
 INPUT = {
     "frames": 2,

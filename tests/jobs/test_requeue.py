@@ -25,12 +25,12 @@ from gblend.schemas import FeatureSpec, RgbSpec
 from gblend.search.trial_files import require_same_search, write_search
 from gblend.search.trial_task import shared_runs_id
 from gblend.termination import Terminated
-from tests.gblend.shards import gradient_clip, write_dataset, write_done
-from tests.gblend.trained_runs import assert_same_parameters
-from tests.jobs.slow_losses import with_loss
-from tests.jobs.tiny_search import CONFIG
-from tests.other_systems import MACOS, NO_LOCKS, environment_with
-from tests.paths import ROOT
+from tests.support.other_systems import MACOS, NO_LOCKS, environment_with
+from tests.support.paths import ROOT
+from tests.support.shards import gradient_clip, write_dataset, write_done
+from tests.support.slow_losses import with_loss
+from tests.support.tiny_search import CONFIG
+from tests.support.trained_runs import assert_same_parameters
 
 SHORT = replace(CONFIG, epochs=1)
 
@@ -63,7 +63,7 @@ def test_a_job_that_slurm_ends_loses_no_step_and_goes_on_with_another_copy_of_it
     """All its processes get the signal. Its TMPDIR is long and has no locks, and there is no /proc."""
     first, run, waits = write_data(tmp_path / "job-1"), tmp_path / "run", tmp_path / "waits"
     (scratch := tmp_path / ("long" * 20)).mkdir()
-    line = f"-m gblend train tests.jobs.slow_losses:with_loss --method uni:rgb --data {first} --out {run}"
+    line = f"-m gblend train tests.support.slow_losses:with_loss --method uni:rgb --data {first} --out {run}"
     line += " --loader-processes 1"
     environment = environment_with(tmp_path, NO_LOCKS, MACOS, TMPDIR=str(scratch), WAIT_FILE=str(waits))
     options = {"env": environment, "cwd": ROOT, "stderr": subprocess.PIPE, "text": True, "start_new_session": True}

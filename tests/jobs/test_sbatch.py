@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from tests.paths import ROOT
+from tests.support.paths import ROOT
 
 PROGRAMS = {
     "scontrol": '[ "$1" = show ] && echo localhost && echo other; true',

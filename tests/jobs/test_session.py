@@ -11,7 +11,7 @@ import ray
 from ray.exceptions import AuthenticationError
 
 from gblend.cluster.session import connect
-from tests.paths import ROOT
+from tests.support.paths import ROOT
 
 
 @pytest.fixture

@@ -10,8 +10,8 @@ import pytest
 from gblend.jobs.manifest import manifest
 from gblend.pipelines.sources.build import ManifestPaths
 from gblend.runs.finished_runs import read_run
-from tests.jobs.own_folders import LOSS, write_folders
-from tests.media import ordinary_clip
+from tests.support.media import ordinary_clip
+from tests.support.own_folders import LOSS, write_folders
 
 WHERE = """
 import json, os, runpy, sys, time, urllib.request, ray

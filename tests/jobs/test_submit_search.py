@@ -20,8 +20,8 @@ from gblend.runs.finished_runs import read_run
 from gblend.runs.runner import Runner
 from gblend.search.trial_config import read_schedule
 from gblend.search.trial_files import REACHED_FILE, load_trials
-from tests.gblend.interrupted_runs import assert_same_run
-from tests.jobs.tiny_search import write_data
+from tests.support.interrupted_runs import assert_same_run
+from tests.support.tiny_search import write_data
 
 EPOCHS = 6
 SEED = 17

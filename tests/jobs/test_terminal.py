@@ -10,7 +10,7 @@ import pytest
 from gblend.errors import JobError
 from gblend.jobs.cli import main, run
 from gblend.jobs.terminal import Result, echo, echo_stderr, terminal_columns, using_output_options
-from tests.paths import ROOT
+from tests.support.paths import ROOT
 
 
 def work(*, clips: int, rate: float = 0.5) -> Result:

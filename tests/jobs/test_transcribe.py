@@ -19,10 +19,10 @@ from gblend.jobs.cli import main
 from gblend.runs.evaluation import measure_views, open_evaluation
 from gblend.schemas import FeatureSpec, RgbSpec
 from gblend.storage.dataset_files import read_dataset_info
-from tests.gblend.noisy_dataset import ACTION, CONFIG, train_on
-from tests.gblend.text_models import add_sentence_modules, write_bert
-from tests.gblend.tone_dataset import write_tones
 from tests.jobs.test_predict_embedded import predictions
+from tests.support.noisy_dataset import ACTION, CONFIG, train_on
+from tests.support.text_models import add_sentence_modules, write_bert
+from tests.support.tone_dataset import write_tones
 
 pytestmark = pytest.mark.slow
 

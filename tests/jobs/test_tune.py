@@ -29,8 +29,8 @@ from gblend.search.run_search import run_search
 from gblend.search.sampling import random_points
 from gblend.search.search_config import SearchOptions, require_not_drawn, require_settings_are_used
 from gblend.search.trial_config import TrialConfig
-from tests.gblend.interrupted_runs import assert_same_run
-from tests.jobs.tiny_search import COMPUTE, CONFIG, make_search, write_data
+from tests.support.interrupted_runs import assert_same_run
+from tests.support.tiny_search import COMPUTE, CONFIG, make_search, write_data
 
 SMALL = "--modalities rgb logmel --input.crop-px 8 --input.scale-px 8 --input.frames 2 --input.mel-frames 8 --workers 1"
 

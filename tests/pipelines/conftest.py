@@ -5,9 +5,9 @@ from collections.abc import Iterator
 import pytest
 
 from gblend.pipelines.decoding import subprocess_pipe
-from tests.pipelines.forked_decoder import FORKED
-from tests.pipelines.one_process import write_in_one_process
-from tests.pipelines.small_jobs import write_videos
+from tests.support.forked_decoder import FORKED
+from tests.support.one_process import write_in_one_process
+from tests.support.small_jobs import write_videos
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -15,7 +15,7 @@ from gblend.pipelines.shards.plan import ShardPlan
 from gblend.schemas.features import MODALITIES, FeatureSpec, FlowSpec, RgbSpec
 from gblend.schemas.layout import DatasetInfo
 from gblend.storage.files import Store
-from tests.pipelines.small_jobs import FEATURES, GOOD, config, contents, files_below, run
+from tests.support.small_jobs import FEATURES, GOOD, config, contents, files_below, run
 
 pytestmark = pytest.mark.slow
 

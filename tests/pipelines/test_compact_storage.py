@@ -19,8 +19,8 @@ from gblend.data.stored_clip import StoredClip
 from gblend.schemas.features import FeatureSpec, FlowSpec, RgbSpec
 from gblend.storage import h264
 from gblend.storage.h264 import H264Decoder, encode_h264
-from tests.media import moving_square, steady, tone, write_media
-from tests.pipelines.small_jobs import config, contents, run
+from tests.support.media import moving_square, steady, tone, write_media
+from tests.support.small_jobs import config, contents, run
 
 HEIGHT, WIDTH, FRAMES = 63, 95, 40
 RGB = RgbSpec(fps=25.0, fixed_size_px=(HEIGHT, WIDTH))

@@ -19,10 +19,10 @@ from gblend.pipelines.manifest import write_manifest
 from gblend.runs.run_files import finished_run, run_settings
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import write_json
-from tests.media import gray_level, steady, write_media
-from tests.paths import SHARED
-from tests.pipelines.corrected_jobs import AFTER, BEFORE, FEATURES, config, files, read
-from tests.pipelines.small_jobs import run
+from tests.support.corrected_jobs import AFTER, BEFORE, FEATURES, config, files, read
+from tests.support.media import gray_level, steady, write_media
+from tests.support.paths import SHARED
+from tests.support.small_jobs import run
 
 pytestmark = pytest.mark.slow
 

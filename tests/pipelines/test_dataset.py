@@ -22,7 +22,7 @@ from gblend.pipelines.shards.plan import plan_shards
 from gblend.pipelines.shards.write_shard import write_shard
 from gblend.schemas.features import FeatureSpec, RgbSpec
 from gblend.schemas.layout import DatasetInfo
-from tests.pipelines.small_jobs import FEATURES, GOOD, config, contents, run
+from tests.support.small_jobs import FEATURES, GOOD, config, contents, run
 
 pytestmark = pytest.mark.slow
 

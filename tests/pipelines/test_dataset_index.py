@@ -7,7 +7,7 @@ from fsspec.implementations.memory import MemoryFileSystem
 from gblend import ClipDataset
 from gblend.config import InputConfig
 from gblend.jobs.cli import main
-from tests.media import moving_square, steady, tone, write_media
+from tests.support.media import moving_square, steady, tone, write_media
 
 PRESENT = [{"rgb": i != 1, "logmel": i != 2} for i in range(6)]
 WINDOW = InputConfig(frames=2, crop_px=16, mel_frames=8)

@@ -25,7 +25,7 @@ from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.write_shard import write_shard
 from gblend.schemas import FeatureSpec, RgbSpec
 from gblend.storage.flac import from_flac
-from tests.media import steady, tone, write_media
+from tests.support.media import steady, tone, write_media
 
 RGB = RgbSpec(fps=5.0, short_side_px=16)
 SPEECH = np.concatenate([tone(300, seconds=1), tone(900, seconds=1), tone(1500, seconds=1)])

@@ -15,9 +15,9 @@ import pytest
 from gblend.embedding.column import ColumnConfig, add_column
 from gblend.pipelines.dataset import TooManyFailuresError
 from gblend.storage.dataset_files import read_dataset_info
-from tests.media import gray_level, steady, write_media
-from tests.pipelines.corrected_jobs import AFTER, BEFORE, FEATURES, config, files, read
-from tests.pipelines.small_jobs import run
+from tests.support.corrected_jobs import AFTER, BEFORE, FEATURES, config, files, read
+from tests.support.media import gray_level, steady, write_media
+from tests.support.small_jobs import run
 
 pytestmark = pytest.mark.slow
 
@@ -49,7 +49,7 @@ from gblend.pipelines import dataset
 from gblend.embedding.column import ColumnConfig, add_column
 from gblend.pipelines.dataset import PreprocessConfig, preprocess
 from gblend.schemas.features import FeatureSpec
-from tests.pipelines.one_process import ThisThread
+from tests.support.one_process import ThisThread
 
 def killed_at(moment, name):
     function, count = getattr(os, name), 0

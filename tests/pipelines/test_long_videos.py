@@ -18,8 +18,8 @@ from gblend.pipelines.decoding.errors import DecoderStartError
 from gblend.pipelines.decoding.subprocess_client import DecoderClient
 from gblend.pipelines.manifest import write_manifest
 from gblend.storage.scratch import process_scratch
-from tests.media import ordinary_clip
-from tests.pipelines.small_jobs import FEATURES, contents, run
+from tests.support.media import ordinary_clip
+from tests.support.small_jobs import FEATURES, contents, run
 
 pytestmark = pytest.mark.slow
 

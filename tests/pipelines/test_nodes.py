@@ -18,7 +18,7 @@ DRIVER = (Strike(kind="driver", moment=0.2),)
 CLUSTER = (Strike(kind="worker", moment=0.4), Strike(kind="node", moment=0.6))
 """The command has to overcome them by itself."""
 
-ENCODER = "tests.jobs.tiny_encoder:SlowEncoder"
+ENCODER = "tests.support.tiny_encoder:SlowEncoder"
 
 
 @pytest.fixture(scope="module")

@@ -16,7 +16,7 @@ from ray.core.generated.autoscaler_pb2 import ResourceRequestByCount
 
 from gblend.pipelines import ray_rows
 from gblend.pipelines.ray_rows import begin_row, count_attempts, make_rows, take_results
-from tests.paths import ROOT
+from tests.support.paths import ROOT
 
 SHARDS = 940
 WORK_S = SHARDS * 3600.0

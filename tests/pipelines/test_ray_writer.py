@@ -10,7 +10,7 @@ from torchvision.models.optical_flow import raft_small
 from benchmarks.shared.job import ROOT, checksums, make_manifest, preprocess_command
 from benchmarks.shared.media import write_clips
 from gblend.jobs.cli import main
-from tests.growing_cluster import growing_cluster
+from tests.support.growing_cluster import growing_cluster
 
 pytestmark = pytest.mark.slow
 

@@ -13,8 +13,8 @@ from gblend.pipelines.dataset import TooManyFailuresError
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.pipelines.manifest import write_manifest
 from gblend.storage.dataset_files import read_dataset_info
-from tests.media import steady, write_media
-from tests.pipelines.small_jobs import GOOD, config, contents, files_below, run
+from tests.support.media import steady, write_media
+from tests.support.small_jobs import GOOD, config, contents, files_below, run
 
 pytestmark = pytest.mark.slow
 

@@ -18,9 +18,9 @@ from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.write_shard import write_shard
 from gblend.storage.dataset_files import find_done, read_dataset_info
 from gblend.storage.files import Store
-from tests.pipelines.forked_decoder import FORKED
-from tests.pipelines.small_jobs import FEATURES, GOOD, contents
-from tests.s3_objects import objects, put
+from tests.support.forked_decoder import FORKED
+from tests.support.s3_objects import objects, put
+from tests.support.small_jobs import FEATURES, GOOD, contents
 
 pytestmark = pytest.mark.slow
 

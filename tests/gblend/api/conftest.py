@@ -3,7 +3,7 @@ from pathlib import Path
 import pytest
 
 import gblend as gb
-from tests.gblend.api.tone_videos import RGB, write_videos
+from tests.support.tone_videos import RGB, write_videos
 
 
 @pytest.fixture(scope="session")

@@ -14,14 +14,14 @@ import torch
 import gblend as gb
 from gblend.config.settings import to_flags
 from gblend.jobs.cli import main
-from tests.gblend.api.tone_videos import SETTINGS
-from tests.gblend.interrupted_runs import assert_same_run, files_below
-from tests.paths import ROOT
+from tests.support.interrupted_runs import assert_same_run, files_below
+from tests.support.paths import ROOT
+from tests.support.tone_videos import SETTINGS
 
 CELLS = [
     """
 import gblend as gb
-from tests.gblend.api.tone_videos import RGB, SETTINGS
+from tests.support.tone_videos import RGB, SETTINGS
 clips = gb.Manifest.from_folder("videos")
 data = gb.preprocess(clips, out="data", modalities=["rgb", "logmel", "waveform"], rgb=RGB)
 data = data.extract("examples.custom_extractor:Pitch", name="pitch")

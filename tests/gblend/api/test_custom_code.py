@@ -17,12 +17,12 @@ from examples.custom_method import DynamicWeightAverage
 from examples.custom_space import space
 from gblend.jobs.cli import main
 from gblend.methods import find_method, method_name
-from tests.gblend.api import custom_code
-from tests.gblend.api.tone_videos import PITCH_HZ, SETTINGS
-from tests.gblend.interrupted_runs import assert_same_run, stop_repeatedly
-from tests.gblend.tiny import tiny_config
-from tests.gblend.trained_runs import history_of, train_run
-from tests.paths import ROOT
+from tests.support import custom_code
+from tests.support.interrupted_runs import assert_same_run, stop_repeatedly
+from tests.support.paths import ROOT
+from tests.support.tiny import tiny_config
+from tests.support.tone_videos import PITCH_HZ, SETTINGS
+from tests.support.trained_runs import history_of, train_run
 
 DWA = "examples.custom_method:DynamicWeightAverage"
 CONFIG = gb.recipes.small_cpu().with_settings(SETTINGS)
@@ -64,7 +64,7 @@ def test_the_weights_of_the_example_follow_the_formula_of_its_paper(tmp_path):
     assert third.weights == pytest.approx(expected, rel=1e-5)
 
 
-@pytest.mark.parametrize("method", [DWA, "tests.gblend.api.custom_code:Normalized"])
+@pytest.mark.parametrize("method", [DWA, "tests.support.custom_code:Normalized"])
 def test_a_custom_method_that_is_stopped_at_every_moment_ends_with_the_same_files(method, tmp_path):
     config = tiny_config(batch_size=12).with_settings({"blend.refit_epochs": 0})
     train_run(tmp_path / "whole", method, config=config)
@@ -109,7 +109,7 @@ def test_mistakes_in_a_method_are_one_line(tone_data, tmp_path):
         (Local, "workers cannot import .*Local; define it at the top level of a module"),
         (type("InNotebook", (gb.Method,), {"__module__": "__main__"}), "from the running script or notebook"),
         (custom_code.TooShort, r"lengths whose sum is 3, got \[1\]"),
-        ("tests.gblend.api.custom_code:Brightness", "must be a subclass of gblend.Method"),
+        ("tests.support.custom_code:Brightness", "must be a subclass of gblend.Method"),
         (f"{DWA}(heat=1)", "unexpected keyword argument 'heat'"),
     ]:
         with pytest.raises(gb.InputError, match=message):
@@ -135,7 +135,7 @@ def test_an_extractor_gives_a_modality_to_train_on_and_is_called_again_for_new_f
 
 
 def test_an_extractor_resumes_and_other_arguments_make_another_modality(data, capsys):
-    flags = ["embed", "--data", data.path, "--name", "light", "--encoder", "tests.gblend.api.custom_code:Brightness"]
+    flags = ["embed", "--data", data.path, "--name", "light", "--encoder", "tests.support.custom_code:Brightness"]
     assert main([*flags, "--json"]) == 0
     first = json.loads(capsys.readouterr().out)
     again = data.extract(custom_code.Brightness, name="light").counts
@@ -151,7 +151,7 @@ def test_an_extractor_resumes_and_other_arguments_make_another_modality(data, ca
     [
         (custom_code.NotFinite, r"clip \S+: extractor \S+ must return finite numbers"),
         (custom_code.ChannelsFirst, "only time, the first axis, may differ"),
-        ("tests.gblend.api.custom_code:three_epochs", "must be a subclass of gblend.Extractor"),
+        ("tests.support.custom_code:three_epochs", "must be a subclass of gblend.Extractor"),
         (Pitch(window_s=5.0), "returns None for every clip"),
     ],
 )

@@ -9,7 +9,7 @@ from gblend.api.training import _default_method
 from gblend.recipes import RECIPES, small_cpu
 from gblend.search.trial_config import TrialConfig
 from gblend.storage.documents import write_json
-from tests.jobs.tiny_search import write_data
+from tests.support.tiny_search import write_data
 
 
 def default_method(folder, config):

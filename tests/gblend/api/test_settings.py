@@ -10,7 +10,7 @@ from gblend.jobs.compare import compare
 from gblend.jobs.train import train
 from gblend.recipes import features, small_cpu
 from gblend.search.trial_config import write_schedule
-from tests.gblend.api.custom_code import three_epochs
+from tests.support.custom_code import three_epochs
 
 TUNED = {"optim.learning_rate": 0.0086, "blend.first_epochs": 2}
 
@@ -69,7 +69,7 @@ def test_the_batch_size_of_features_follows_the_data_unless_it_is_chosen(planned
 
 
 def test_a_custom_recipe_is_a_function_or_its_name(planned, tone_data, tmp_path):
-    name = "tests.gblend.api.custom_code:three_epochs"
+    name = "tests.support.custom_code:three_epochs"
     by_command = planned(lambda: main(["train", name, "--data", tone_data.path, "--out", str(tmp_path)]))
     assert by_command[0] == three_epochs()
     for recipe in (name, three_epochs):

@@ -11,8 +11,8 @@ import ray
 import gblend
 from gblend.errors import GblendError
 from gblend.logs import handle_log
-from tests.jobs.tiny_search import CONFIG, write_data
-from tests.media import ordinary_clip
+from tests.support.media import ordinary_clip
+from tests.support.tiny_search import CONFIG, write_data
 
 pytestmark = pytest.mark.slow
 

@@ -17,7 +17,7 @@ from gblend.config import BlendConfig, ComputeConfig
 from gblend.durations import LINE_EVERY_S, Report, Timer
 from gblend.estimation.probes import ProbeTask
 from gblend.training.loop import EpochRange
-from tests.gblend.tiny import tiny_config
+from tests.support.tiny import tiny_config
 
 CONFIG = tiny_config(blend=BlendConfig(probes="spread"))
 BRANCHES = ("rgb", "fused")

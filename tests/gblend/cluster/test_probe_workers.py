@@ -23,9 +23,9 @@ from gblend.runs.runner import Runner
 from gblend.training.loop import EpochRange
 from gblend.training.snapshots import snapshots_to_state
 from gblend.training.train_state import State
-from tests.gblend.interrupted_runs import assert_same_files, killing
-from tests.gblend.shards import gradient_clip, write_dataset
-from tests.gblend.tiny import tiny_config
+from tests.support.interrupted_runs import assert_same_files, killing
+from tests.support.shards import gradient_clip, write_dataset
+from tests.support.tiny import tiny_config
 
 pytestmark = pytest.mark.slow
 

@@ -16,9 +16,9 @@ from gblend.methods import RunSpec
 from gblend.runs.plan import make_plan
 from gblend.runs.runner import Runner
 from gblend.storage.shard_cache import ShardCache
-from tests.gblend.interrupted_runs import assert_same_run
-from tests.gblend.shards import gradient_clip, write_dataset, write_done
-from tests.jobs.tiny_search import CONFIG
+from tests.support.interrupted_runs import assert_same_run
+from tests.support.shards import gradient_clip, write_dataset, write_done
+from tests.support.tiny_search import CONFIG
 
 pytestmark = pytest.mark.slow
 

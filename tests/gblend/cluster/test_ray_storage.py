@@ -7,7 +7,7 @@ from ray.train.v2._internal.execution.storage import StorageContext as TrainStor
 
 from gblend.cluster.ray_storage import ray_storage
 from gblend.storage.files import open_fs
-from tests.s3_objects import objects
+from tests.support.s3_objects import objects
 
 
 @pytest.fixture

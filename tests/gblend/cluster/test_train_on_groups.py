@@ -15,8 +15,8 @@ from gblend.methods import RunSpec
 from gblend.runs.finished_runs import read_run
 from gblend.runs.plan import make_plan
 from gblend.runs.runner import Runner
-from tests.gblend.interrupted_runs import assert_same_run, killing
-from tests.jobs.tiny_search import CONFIG, write_data
+from tests.support.interrupted_runs import assert_same_run, killing
+from tests.support.tiny_search import CONFIG, write_data
 
 UP_TO_THREE = ComputeConfig(workers=3, min_workers=2, restarts=1, checkpoint_every=1)
 """The cluster has room for two of them."""

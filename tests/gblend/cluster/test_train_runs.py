@@ -23,10 +23,10 @@ from gblend.data.run_data import load_run_data
 from gblend.methods import RunSpec
 from gblend.runs.plan import Plan, PlannedRun, make_plan
 from gblend.runs.runner import Runner
-from tests.gblend.interrupted_runs import assert_same_run
-from tests.gblend.synthetic import result
-from tests.jobs.tiny_search import CONFIG, write_data
-from tests.paths import ROOT
+from tests.support.interrupted_runs import assert_same_run
+from tests.support.paths import ROOT
+from tests.support.synthetic import result
+from tests.support.tiny_search import CONFIG, write_data
 
 METHODS = ("uni:rgb", "naive", "pretrain", "online", "ensemble")
 SETTINGS = replace(CONFIG, epochs=4)

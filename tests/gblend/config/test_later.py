@@ -14,8 +14,8 @@ from gblend.search.trial_files import begin_trial, load_trial, take_over, write_
 from gblend.search.trial_results import TrialEpoch
 from gblend.search.trial_task import PauseError
 from gblend.storage.documents import read_json, read_lines
-from tests.gblend.interrupted_runs import assert_same_run
-from tests.gblend.tiny import tiny_config, tiny_data
+from tests.support.interrupted_runs import assert_same_run
+from tests.support.tiny import tiny_config, tiny_data
 
 pytestmark = pytest.mark.slow
 

@@ -15,8 +15,8 @@ from gblend.networks.model import make_model
 from gblend.recipes import RECIPES
 from gblend.schemas import FeatureSpec, FlowSpec, RgbSpec
 from gblend.training.loop import EpochRange, train
-from tests.gblend.shards import Clip, gradient_clip, write_dataset
-from tests.gblend.tiny import tiny_config
+from tests.support.shards import Clip, gradient_clip, write_dataset
+from tests.support.tiny import tiny_config
 
 LEVEL = 204
 """Stored flow level: 204 * 40 / 255 - 20 = 12 px in the stored frame."""

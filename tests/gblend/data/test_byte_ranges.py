@@ -24,7 +24,7 @@ from gblend.storage import range_file, store_errors
 from gblend.storage.range_file import request_pool
 from gblend.storage.range_index import make_range_index, parse_range_index
 from gblend.storage.shard_cache import ShardCache
-from tests.gblend.shards import Clip, write_dataset, write_done
+from tests.support.shards import Clip, write_dataset, write_done
 
 FRAMES = 200
 WINDOW = InputConfig(frames=4, frame_step=2, crop_px=32, scale_px=40, mel_frames=20)

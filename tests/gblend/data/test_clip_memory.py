@@ -11,7 +11,7 @@ from gblend.data.shared_loader import LoaderSettings
 from gblend.schemas import FeatureSpec, RgbSpec, TensorSpec
 from gblend.storage.shared_memory import PREFIX
 from tests.gblend.data.test_shared_loader import CONFIG, assert_same
-from tests.gblend.shards import gradient_clip, write_column, write_dataset
+from tests.support.shards import gradient_clip, write_column, write_dataset
 
 pytestmark = pytest.mark.usefixtures("memory_folder")
 

@@ -10,8 +10,8 @@ from gblend.data.clip_index import resolve_modalities
 from gblend.data.run_data import load_run_data
 from gblend.schemas import FeatureSpec, RgbSpec
 from gblend.storage.dataset_files import read_dataset_info
-from tests.gblend.shards import gradient_clip, write_dataset
-from tests.gblend.tiny import tiny_config
+from tests.support.shards import gradient_clip, write_dataset
+from tests.support.tiny import tiny_config
 
 RATE_HZ = 16_000
 SPEC = FeatureSpec(modalities=("rgb", "logmel", "waveform"), rgb=RgbSpec(fps=10.0, short_side_px=20, codec="raw"))

@@ -10,7 +10,7 @@ from gblend.data.choose_window import Views, Window, choose_window, window_audio
 from gblend.data.inputs import RGB_MEAN, RGB_STD, cut_window, to_inputs, window_spec
 from gblend.data.stored_clip import StoredClip
 from gblend.schemas import FeatureSpec, FlowSpec, LogmelSpec, RgbSpec
-from tests.gblend.shards import encode_flow, encode_rgb
+from tests.support.shards import encode_flow, encode_rgb
 
 RAW = FeatureSpec(rgb=RgbSpec(codec="raw", fps=10.0), flow=FlowSpec(codec="raw"))
 JPEG = FeatureSpec(rgb=RgbSpec(fps=10.0))

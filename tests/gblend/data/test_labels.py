@@ -12,7 +12,7 @@ from gblend.data.run_data import load_run_data
 from gblend.data.split import left_out_notes, open_split, translate_labels, unknown_class_notes
 from gblend.schemas import FeatureSpec, RgbSpec, Task
 from gblend.storage.dataset_files import read_dataset_info
-from tests.gblend.shards import TASK, gradient_clip, write_dataset
+from tests.support.shards import TASK, gradient_clip, write_dataset
 
 EVENT = Task(name="event", kind="multi", classes=("x", "y"))
 CONFIG = TrainConfig(

@@ -18,8 +18,8 @@ from gblend.schemas import FeatureSpec, RgbSpec
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.shard_cache import ShardCache, StoredFile
 from gblend.storage.shard_files import ShardFiles
-from tests.gblend.shards import gradient_clip, write_dataset, write_done
-from tests.gblend.small_cache import make_cache, name, names, wait_for
+from tests.support.shards import gradient_clip, write_dataset, write_done
+from tests.support.small_cache import make_cache, name, names, wait_for
 
 CONFIG = TrainConfig(name="test", input=InputConfig(frames=3, crop_px=16, mel_frames=10), modalities=("rgb", "logmel"))
 

@@ -17,7 +17,7 @@ from gblend.recipes import with_begun_holdout
 from gblend.runs.run_files import describe_data_change
 from gblend.schemas import FeatureSpec, Task
 from gblend.search.trial_task import shared_config
-from tests.gblend.shards import Clip, write_dataset
+from tests.support.shards import Clip, write_dataset
 
 CLIPS = 1200
 SPEC = FeatureSpec(modalities=("logmel",))

@@ -11,7 +11,7 @@ from gblend.data.shared_loader import LoaderSettings
 from gblend.data.split import open_split
 from gblend.schemas import FeatureSpec, RgbSpec
 from gblend.storage.dataset_files import read_dataset_info
-from tests.gblend.shards import gradient_clip, write_dataset
+from tests.support.shards import gradient_clip, write_dataset
 
 
 def config(**changes) -> TrainConfig:

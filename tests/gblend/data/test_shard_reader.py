@@ -15,7 +15,7 @@ from gblend.data.stored_clip import StoredClip
 from gblend.schemas import FeatureSpec, FlowSpec, RgbSpec, Task
 from gblend.schemas.features import FORMAT_VERSION
 from gblend.storage.dataset_files import read_dataset_info
-from tests.gblend.shards import TASK, Clip, encode_flow, encode_rgb, gradient_clip, write_dataset
+from tests.support.shards import TASK, Clip, encode_flow, encode_rgb, gradient_clip, write_dataset
 
 EVERYTHING = ("rgb", "flow", "logmel")
 

@@ -16,7 +16,7 @@ from gblend.data.batches import Batch, measuring_loader, training_batches, train
 from gblend.data.run_data import load_run_data
 from gblend.data.shared_loader import LoaderSettings
 from gblend.schemas import FeatureSpec, RgbSpec
-from tests.gblend.shards import gradient_clip, write_dataset
+from tests.support.shards import gradient_clip, write_dataset
 
 CONFIG = TrainConfig(
     name="test",

@@ -23,8 +23,8 @@ from gblend.runs.runner import Runner
 from gblend.schemas import FeatureSpec, LogmelSpec, RgbSpec, TensorSpec
 from gblend.schemas.tensor import is_custom_name
 from gblend.storage.dataset_files import read_dataset_info
-from tests.gblend.shards import gradient_clip, write_column, write_dataset
-from tests.gblend.tiny import tiny_config
+from tests.support.shards import gradient_clip, write_column, write_dataset
+from tests.support.tiny import tiny_config
 
 SPEC = FeatureSpec(modalities=("rgb", "logmel"), rgb=RgbSpec(fps=10.0, fixed_size_px=(16, 16)), logmel=LogmelSpec())
 SHAPE = (4, 3)

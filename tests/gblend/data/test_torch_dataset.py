@@ -18,7 +18,7 @@ from gblend.schemas import FeatureSpec, FlowSpec, RgbSpec, Task
 from gblend.schemas.heads import tasks_by_key
 from gblend.storage.dataset_files import read_dataset_info
 from tests.gblend.data.test_tensor_column import tensor_of, with_column
-from tests.gblend.shards import gradient_clip, write_dataset, write_done
+from tests.support.shards import gradient_clip, write_dataset, write_done
 
 WINDOW = InputConfig(frames=3, crop_px=12, scale_px=16, mel_frames=9)
 RAW = FeatureSpec(rgb=RgbSpec(fps=10.0, short_side_px=20, codec="raw"), flow=FlowSpec(codec="raw"))

@@ -9,8 +9,8 @@ from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.dataset import PreprocessConfig, preprocess
 from gblend.pipelines.manifest import write_manifest
 from gblend.schemas.features import FeatureSpec, RgbSpec
-from tests.media import moving_square, steady, tone, write_media
-from tests.pipelines.one_process import write_in_one_process
+from tests.support.media import moving_square, steady, tone, write_media
+from tests.support.one_process import write_in_one_process
 
 RGB = RgbSpec(fps=10.0, short_side_px=40, codec="raw")
 

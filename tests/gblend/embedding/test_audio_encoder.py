@@ -8,8 +8,8 @@ from torchaudio.pipelines._wav2vec2 import utils as bundle_files
 from transformers import AutoFeatureExtractor, AutoModel, EncodecConfig, EncodecFeatureExtractor, EncodecModel
 
 from gblend.embedding.audio_encoder import load_audio_encoder
-from tests.gblend.audio_models import drop_weights, write_ast, write_clap, write_wav2vec2, write_whisper
-from tests.media import tone
+from tests.support.audio_models import drop_weights, write_ast, write_clap, write_wav2vec2, write_whisper
+from tests.support.media import tone
 
 pytestmark = pytest.mark.slow
 

@@ -20,7 +20,7 @@ from gblend.pipelines.shards.write_shard import write_shard
 from gblend.schemas import DatasetInfo, FeatureSpec, LogmelSpec, RgbSpec, require_schema, tensor_schema
 from gblend.storage.dataset_files import find_done
 from gblend.storage.files import Store
-from tests.media import ordinary_clip
+from tests.support.media import ordinary_clip
 
 FEATURES = FeatureSpec(modalities=("rgb",), rgb=RgbSpec(fps=10.0, fixed_size_px=(48, 64)))
 SPLITS = {"a": "train", "b": "train", "c": "train", "d": "val", "e": "test", "corrupt": "train"}

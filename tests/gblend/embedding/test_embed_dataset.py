@@ -25,7 +25,7 @@ from gblend.pipelines.dataset import PreprocessConfig, preprocess
 from gblend.schemas.features import FeatureSpec
 from gblend.storage.dataset_files import read_dataset_info
 from tests.gblend.embedding.conftest import RGB
-from tests.pipelines.one_process import write_in_one_process
+from tests.support.one_process import write_in_one_process
 
 pytestmark = pytest.mark.slow
 

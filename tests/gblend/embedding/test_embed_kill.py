@@ -16,7 +16,7 @@ pytestmark = pytest.mark.slow
 
 
 def embed(data, **settings):
-    config = EmbedConfig(data=str(data), encoder="tests.jobs.tiny_encoder:TinyEncoder", name="look", **settings)
+    config = EmbedConfig(data=str(data), encoder="tests.support.tiny_encoder:TinyEncoder", name="look", **settings)
     embed_dataset(config, step=lambda *_: None)
 
 

@@ -3,9 +3,9 @@
 import pytest
 
 from gblend.jobs.cli import main
-from tests.jobs import tiny_encoder
+from tests.support import tiny_encoder
 
-ENCODER = "tests.jobs.tiny_encoder:TinyEncoder"
+ENCODER = "tests.support.tiny_encoder:TinyEncoder"
 
 
 @pytest.fixture

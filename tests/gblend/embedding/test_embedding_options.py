@@ -30,11 +30,11 @@ from gblend.runs.evaluation import measure_views, open_evaluation
 from gblend.runs.finished_runs import load_trained
 from gblend.schemas import FeatureSpec, RgbSpec
 from gblend.storage.dataset_files import read_dataset_info
-from tests.gblend.audio_models import write_ast, write_wav2vec2, write_whisper
-from tests.gblend.image_models import write_dinov2
-from tests.gblend.noisy_dataset import CONFIG, train_on
-from tests.gblend.tone_dataset import write_tones
-from tests.media import gray_level, steady, tone, write_media
+from tests.support.audio_models import write_ast, write_wav2vec2, write_whisper
+from tests.support.image_models import write_dinov2
+from tests.support.media import gray_level, steady, tone, write_media
+from tests.support.noisy_dataset import CONFIG, train_on
+from tests.support.tone_dataset import write_tones
 
 pytestmark = pytest.mark.slow
 

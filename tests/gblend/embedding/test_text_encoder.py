@@ -7,7 +7,7 @@ from safetensors.numpy import load_file
 from transformers import AutoModel, AutoTokenizer
 
 from gblend.embedding.text_encoder import load_text_encoder
-from tests.gblend.text_models import add_sentence_modules, write_bert
+from tests.support.text_models import add_sentence_modules, write_bert
 
 TEXTS = ["a cat sleeps", "", "a dog barks a dog"]
 
@@ -68,7 +68,7 @@ def lengths(texts):
 
 
 def test_a_model_of_audio_is_refused(tmp_path):
-    from tests.gblend.audio_models import write_wav2vec2
+    from tests.support.audio_models import write_wav2vec2
 
     with pytest.raises(ValueError, match=r"transformers:.*(does not encode text|cannot be loaded)"):
         load(write_wav2vec2(tmp_path / "sound"))

@@ -11,7 +11,7 @@ from gblend.schemas.run import estimate_record
 from gblend.storage.documents import to_json
 from gblend.training.measure import HeadLosses
 from gblend.training.snapshots import LossSnapshot
-from tests.gblend.probe_losses import FLOOR, PAPER, flat, graded, losses, noisy, predictions, probe, run
+from tests.support.probe_losses import FLOOR, PAPER, flat, graded, losses, noisy, predictions, probe, run
 
 
 def test_weights_are_those_computed_by_hand():

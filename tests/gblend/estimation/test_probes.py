@@ -14,7 +14,7 @@ from gblend.networks.model import make_model
 from gblend.training.loop import EpochRange, make_optimizer, train, train_networks
 from gblend.training.snapshots import PARTS, take_snapshot
 from gblend.training.train_state import Learner, TrainState
-from tests.gblend.tiny import CLASSES, MODALITIES, tiny_config, tiny_data
+from tests.support.tiny import CLASSES, MODALITIES, tiny_config, tiny_data
 
 pytestmark = pytest.mark.slow
 

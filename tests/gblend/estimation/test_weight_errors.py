@@ -10,7 +10,7 @@ from gblend.config import BlendConfig
 from gblend.estimation import bootstrap
 from gblend.estimation.estimate_weights import ENDS, ProbeLosses
 from gblend.training.measure import HeadLosses
-from tests.gblend.probe_losses import FLOOR, PAPER, flat, graded, losses, noisy, probe, run
+from tests.support.probe_losses import FLOOR, PAPER, flat, graded, losses, noisy, probe, run
 
 
 def test_the_standard_error_of_g_is_that_of_the_paired_differences():

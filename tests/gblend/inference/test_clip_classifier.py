@@ -19,8 +19,8 @@ from gblend.schemas.tensor import TensorForm
 from gblend.scoring.predictors import predictors
 from gblend.storage.dataset_files import read_dataset_info
 from tests.gblend.data.test_tensor_column import SHAPE, with_column
-from tests.gblend.noisy_dataset import ACTION, CONFIG, EVENT, SPEC, noisy_clip, train_on, write_noisy
-from tests.gblend.shards import write_dataset
+from tests.support.noisy_dataset import ACTION, CONFIG, EVENT, SPEC, noisy_clip, train_on, write_noisy
+from tests.support.shards import write_dataset
 
 pytestmark = pytest.mark.slow
 

@@ -19,9 +19,9 @@ from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest, Decod
 from gblend.pipelines.decoding.subprocess_client import shared_decoder
 from gblend.runs.finished_runs import TrainedNetwork, load_trained
 from gblend.schemas import FeatureSpec, RgbSpec
-from tests.gblend.noisy_dataset import ACTION, CONFIG, train_on
-from tests.gblend.tone_dataset import write_tones
-from tests.media import gray_level, steady, tone, write_media
+from tests.support.media import gray_level, steady, tone, write_media
+from tests.support.noisy_dataset import ACTION, CONFIG, train_on
+from tests.support.tone_dataset import write_tones
 
 FEATURES = FeatureSpec(rgb=RgbSpec(fps=10.0, short_side_px=16))
 LEARNS = replace(CONFIG, epochs=30, modalities=("rgb", "logmel"), optim=OptimConfig(name="adamw", learning_rate=0.02))

@@ -10,7 +10,7 @@ from gblend.pipelines.decoding.clip_types import ClipRequest, DecodeJob, DecodeL
 from gblend.pipelines.decoding.subprocess_client import shared_decoder
 from gblend.schemas import FeatureSpec
 from gblend.storage.flac import from_flac
-from tests.media import tone, write_media
+from tests.support.media import tone, write_media
 
 
 def test_a_window_has_its_part_of_the_waveform_and_none_after_its_end(tmp_path):

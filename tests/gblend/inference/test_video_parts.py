@@ -8,7 +8,7 @@ from gblend.inference.timeline_page import Timeline
 from gblend.inference.video_parts import SlidingWindow, decode_video, frames_read
 from gblend.pipelines.decoding.clip_types import ClipFailure, DecodeJob, DecodeLimits, EncodedClip, VideoLength
 from gblend.schemas import FeatureSpec, RgbSpec
-from tests.media import moving_square, steady, write_media
+from tests.support.media import moving_square, steady, write_media
 
 FPS, SECONDS = 10.0, 37
 FEATURES = FeatureSpec(modalities=("rgb", "flow"), rgb=RgbSpec(fps=FPS))

@@ -20,8 +20,8 @@ from gblend.inspection.contact_sheet import (
     write_contact_sheet,
 )
 from gblend.schemas import FeatureSpec, FlowSpec, RgbSpec, Task
-from tests.gblend.shards import gradient_clip, write_dataset as write_shards
-from tests.gblend.synthetic_data import write_dataset
+from tests.support.shards import gradient_clip, write_dataset as write_shards
+from tests.support.synthetic_data import write_dataset
 
 LEFT = TEXT_WIDTH_PX + 2 * GAP_PX
 IMAGES_PX = IMAGES * (CELL_PX[1] + GAP_PX)

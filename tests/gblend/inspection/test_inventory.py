@@ -13,8 +13,8 @@ from gblend.inspection.inventory_text import NO_FINDINGS, NO_FINDINGS_BETWEEN_SP
 from gblend.inspection.media_statistics import recorded_logmel
 from gblend.schemas import FeatureSpec, RgbSpec, Task
 from gblend.schemas.layout import DatasetInfo
-from tests.gblend.shards import Clip, gradient_clip, write_dataset
-from tests.gblend.synthetic_data import write_dataset as write_with_losses
+from tests.support.shards import Clip, gradient_clip, write_dataset
+from tests.support.synthetic_data import write_dataset as write_with_losses
 
 RAW = FeatureSpec(rgb=RgbSpec(codec="raw"))
 

@@ -15,7 +15,7 @@ from gblend.methods import check_methods
 from gblend.methods.linear import STRENGTHS
 from gblend.recipes import features
 from gblend.storage.documents import write_json
-from tests.gblend.feature_tables import CLASSES, SPLITS, noisy_vectors, write_features
+from tests.support.feature_tables import CLASSES, SPLITS, noisy_vectors, write_features
 
 TRAIN, VAL, TEST = (split == SPLITS for split in ("train", "val", "test"))
 

@@ -3,7 +3,7 @@
 import ast
 
 from gblend.methods.names import BUILT_IN
-from tests.paths import ROOT
+from tests.support.paths import ROOT
 
 OTHER_MEANINGS = {
     "gblend/config/blend_config.py": {"offline"},  # A value of blend.reuse.

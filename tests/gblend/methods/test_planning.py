@@ -6,7 +6,7 @@ from gblend.config import BlendConfig, ModelConfig
 from gblend.methods import RunSpec, all_methods, check_methods, find_method, needed_runs, with_needed_runs
 from gblend.recipes import RECIPES
 from gblend.schemas.heads import tasks_by_key
-from tests.gblend.tiny import EVENT, MODALITIES, NOUN, VERB, tiny_config
+from tests.support.tiny import EVENT, MODALITIES, NOUN, VERB, tiny_config
 
 PAIR = ("rgb", "logmel")
 

@@ -20,7 +20,7 @@ from gblend.schemas.heads import FUSED
 from gblend.training.loop import EpochRange, make_optimizer, train_networks
 from gblend.training.step_hooks import StepHook
 from gblend.training.train_state import Learner, TrainState
-from tests.gblend.tiny import CLASSES, MODALITIES, tiny_config, tiny_data
+from tests.support.tiny import CLASSES, MODALITIES, tiny_config, tiny_data
 
 PLAIN_SGD = OptimConfig(learning_rate=0.1, momentum=0.0, weight_decay=0.0, schedule="constant")
 CONFIG = tiny_config(batch_size=24, optim=PLAIN_SGD, model=replace(tiny_config().model, fused_dropout=0.0))

@@ -15,8 +15,8 @@ from gblend.networks.model import make_model
 from gblend.networks.prepare import require_audio_rate
 from gblend.schemas import FeatureSpec
 from gblend.schemas.features import WaveformSpec
-from tests.gblend.audio_models import SMALL, write_ast, write_wav2vec2, write_whisper
-from tests.media import tone
+from tests.support.audio_models import SMALL, write_ast, write_wav2vec2, write_whisper
+from tests.support.media import tone
 
 pytestmark = pytest.mark.slow
 

@@ -12,7 +12,7 @@ from torch.autograd.graph import saved_tensors_hooks
 
 from gblend.networks.backbones.backbone import PatchLayer
 from gblend.networks.backbones.encoder import PretrainedEncoder, freeze, load_backbone
-from tests.gblend.image_models import encoder_of, images, rgb_input
+from tests.support.image_models import encoder_of, images, rgb_input
 
 pytestmark = pytest.mark.slow
 

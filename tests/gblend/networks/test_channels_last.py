@@ -9,7 +9,7 @@ from gblend.networks.fusion import MidConcat
 from gblend.networks.resnet import Trunk
 from gblend.networks.resnet2d import resnet2d
 from gblend.networks.resnet3d import resnet3d
-from tests.gblend.memory_formats import OtherFormats
+from tests.support.memory_formats import OtherFormats
 
 VISUAL = [(block, kind) for block in ("r3d", "r2plus1d", "mc3", "ip_csn", "ir_csn") for kind in ("basic", "bottleneck")]
 STEMS = ("small", "authors", "imagenet")

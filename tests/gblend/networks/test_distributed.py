@@ -1,7 +1,7 @@
 """Training and measurements with two workers give the results of one.
 
 All tests share two processes that communicate through a file, because starting processes takes most of the time. They
-do the work of `tests.gblend.distributed_work`.
+do the work of `tests.support.distributed_work`.
 """
 
 import numpy as np
@@ -12,7 +12,7 @@ from torch import nn
 
 from gblend.networks import distributed
 from gblend.schemas.run import REFIT
-from tests.gblend.distributed_work import (
+from tests.support.distributed_work import (
     BY_ACCURACY,
     HEADS,
     MICRO_BATCHED,

@@ -9,7 +9,7 @@ import torch.nn.functional as F
 from gblend.config import EncodersConfig, ModelConfig
 from gblend.networks.model import BlendModel, make_model
 from gblend.recipes import paper_r3d50
-from tests.gblend.tiny import CLASSES, FRAMES, MEL_FRAMES, MODALITIES, SIDE, tiny_config
+from tests.support.tiny import CLASSES, FRAMES, MEL_FRAMES, MODALITIES, SIDE, tiny_config
 
 HEADS = (*MODALITIES, "fused")
 

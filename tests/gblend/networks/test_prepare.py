@@ -6,7 +6,7 @@ import torch
 from gblend.config import ComputeConfig
 from gblend.networks.model import BlendModel, make_model
 from gblend.networks.prepare import prepare_for_training
-from tests.gblend.tiny import tiny_config
+from tests.support.tiny import tiny_config
 
 ON_GPUS = ComputeConfig(gpus_per_worker=1.0)
 

@@ -15,7 +15,7 @@ from gblend.results.comparison_table import comparison_table
 from gblend.runs.finished_runs import read_run
 from gblend.schemas.run import OUTPUTS_FILE
 from gblend.scoring.head_outputs import HeadOutputs, save_outputs
-from tests.gblend.synthetic import result, write_run
+from tests.support.synthetic import result, write_run
 
 CLASSES = ("clap", "dig", "sing")
 

@@ -9,7 +9,7 @@ from gblend.report.epoch_ogr_figure import epoch_figure, epoch_ratios
 from gblend.results.method_runs import LossCurve, loss_curves
 from gblend.runs.finished_runs import FinishedRun
 from gblend.schemas.run import EpochRecord
-from tests.gblend.synthetic import history, result, score
+from tests.support.synthetic import history, result, score
 
 
 def curve(train: list[list[float]], heldout: list[list[float]]) -> LossCurve:

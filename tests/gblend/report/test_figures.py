@@ -14,7 +14,7 @@ from gblend.results.method_runs import estimated_super_epochs
 from gblend.results.text_format import ogr_text
 from gblend.runs.finished_runs import FinishedRun
 from gblend.schemas.run import EpochRecord
-from tests.gblend.synthetic import estimate, history, result, score
+from tests.support.synthetic import estimate, history, result, score
 
 HEADS = ("rgb", "flow", "fused")
 

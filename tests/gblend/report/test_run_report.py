@@ -14,7 +14,7 @@ from gblend.results.comparison import compare_runs
 from gblend.runs.finished_runs import read_runs
 from gblend.schemas import Task
 from gblend.schemas.run import PredictionScores
-from tests.gblend.synthetic import estimate, history, result, score, write_run
+from tests.support.synthetic import estimate, history, result, score, write_run
 
 HEADS = ("rgb", "logmel", "fused")
 VOID = {"meta", "img", "br", "link", "input", "image", "use", "path"}

@@ -10,7 +10,7 @@ from gblend.config import InputConfig
 from gblend.data.dataset_summary import summarize_dataset
 from gblend.report.flow_colour import flow_image, flow_scale_px, flow_wheel
 from gblend.report.sample_clips import animation, load_samples, logmel_svg
-from tests.gblend.synthetic_data import FRAMES, MEL_FRAMES, write_dataset
+from tests.support.synthetic_data import FRAMES, MEL_FRAMES, write_dataset
 
 
 def image_of(uri: str) -> Image.Image:

@@ -10,9 +10,9 @@ from gblend.schemas import FeatureSpec, RgbSpec, Task
 from gblend.schemas.run import HOLDOUT_FILE, OUTPUTS_FILE
 from gblend.scoring.head_outputs import HELDOUT, HeadOutputs, save_outputs
 from gblend.storage.documents import write_json
-from tests.gblend.shards import gradient_clip, write_dataset as write_shards
-from tests.gblend.synthetic import result, write_run
-from tests.gblend.synthetic_data import write_dataset
+from tests.support.shards import gradient_clip, write_dataset as write_shards
+from tests.support.synthetic import result, write_run
+from tests.support.synthetic_data import write_dataset
 
 
 def outputs(predicted, labels):

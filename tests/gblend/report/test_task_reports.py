@@ -19,7 +19,7 @@ from gblend.schemas.run import OUTPUTS_FILE, HeadScore, PredictionScores, run_re
 from gblend.scoring.head_outputs import HeadOutputs, save_outputs
 from gblend.scoring.predictors import fit_and_score, score_heads
 from gblend.storage.documents import to_json
-from tests.gblend.synthetic import estimate, history, result, write_run
+from tests.support.synthetic import estimate, history, result, write_run
 
 pytestmark = pytest.mark.slow
 

@@ -19,7 +19,7 @@ from gblend.report.trial_figures import (
 from gblend.results.comparison_table import comparison_table
 from gblend.search.final_comparison import EQUAL, PAPER_SCHEDULE, WINNER
 from tests.gblend.search.test_trial_results import trial
-from tests.gblend.synthetic import result
+from tests.support.synthetic import result
 
 RATE, SHARE, RULE = "optim.learning_rate", "blend.floor", "blend.shrinkage"
 

@@ -9,7 +9,7 @@ from gblend.results.advice import advise
 from gblend.results.comparison_table import ComparisonTable, comparison_table
 from gblend.results.noise import Guess, Spread
 from gblend.schemas.run import HeadScore, RunResult
-from tests.gblend.synthetic import result, score
+from tests.support.synthetic import result, score
 
 JOINT = ["naive joint training", "equal weights", "offline Gradient-Blending"]
 

@@ -14,7 +14,7 @@ from gblend.runs.finished_runs import read_run, read_runs, unfinished_runs
 from gblend.schemas.run import PredictionScores
 from gblend.scoring.compared_by import with_predictor
 from gblend.storage.documents import to_json, write_json
-from tests.gblend.synthetic import estimate, history, result, score, write_run
+from tests.support.synthetic import estimate, history, result, score, write_run
 
 
 def both_seeds(method: str, *tests: dict[str, float], **kwargs):

@@ -12,7 +12,7 @@ from sklearn.metrics import average_precision_score, balanced_accuracy_score, f1
 from gblend.results.comparison_table import comparison_table
 from gblend.results.noise import guess, student_t_95
 from tests.gblend.results.test_comparison_table import RESULTS
-from tests.gblend.synthetic import result
+from tests.support.synthetic import result
 
 
 def test_seed_noise_is_the_least_significant_difference_of_a_pooled_t_test():

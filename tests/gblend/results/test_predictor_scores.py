@@ -6,7 +6,7 @@ from gblend.results.comparison_table import comparison_table
 from gblend.results.predictor_scores import left_without, predictor_rows
 from gblend.results.table_columns import predictor_columns
 from gblend.schemas.run import PredictionScores
-from tests.gblend.synthetic import result, score
+from tests.support.synthetic import result, score
 
 
 def with_predictors(run, **accuracies):

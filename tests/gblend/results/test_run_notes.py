@@ -11,7 +11,7 @@ from gblend.results.comparison import compare_runs
 from gblend.results.run_notes import divergence, has_diverged, name_by_settings, notes_on, require_useful
 from gblend.runs.finished_runs import FinishedRun
 from gblend.schemas.run import PredictionScores
-from tests.gblend.synthetic import history, result, score
+from tests.support.synthetic import history, result, score
 
 
 def run(

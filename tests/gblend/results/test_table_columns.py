@@ -5,7 +5,7 @@ from gblend.results.advice import advise
 from gblend.results.comparison_table import comparison_table
 from gblend.results.table_columns import table_to_text
 from tests.gblend.results.test_comparison_table import RESULTS
-from tests.gblend.synthetic import result
+from tests.support.synthetic import result
 
 
 def test_a_comparison_on_folds_speaks_of_folds():

@@ -20,11 +20,11 @@ from gblend.runs.evaluation import evaluate, open_evaluation
 from gblend.runs.runner import Runner
 from gblend.schemas import FeatureSpec, RgbSpec
 from gblend.schemas.run import OUTPUTS_FILE
-from tests.gblend.audio_models import write_wav2vec2
-from tests.gblend.interrupted_runs import assert_same_run, stop_repeatedly
-from tests.gblend.noisy_dataset import ACTION, CONFIG, train_on
-from tests.gblend.tone_dataset import write_tones
-from tests.gblend.trained_runs import parameters
+from tests.support.audio_models import write_wav2vec2
+from tests.support.interrupted_runs import assert_same_run, stop_repeatedly
+from tests.support.noisy_dataset import ACTION, CONFIG, train_on
+from tests.support.tone_dataset import write_tones
+from tests.support.trained_runs import parameters
 
 pytestmark = pytest.mark.slow
 

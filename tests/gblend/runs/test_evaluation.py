@@ -23,8 +23,8 @@ from gblend.runs.finished_runs import load_trained, read_run
 from gblend.schemas import Task
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.shard_cache import ShardCache
-from tests.gblend.noisy_dataset import ACTION, CONFIG, EVENT, SPEC, noisy_clip, train_on, write_noisy
-from tests.gblend.shards import write_dataset, write_done
+from tests.support.noisy_dataset import ACTION, CONFIG, EVENT, SPEC, noisy_clip, train_on, write_noisy
+from tests.support.shards import write_dataset, write_done
 
 pytestmark = pytest.mark.slow
 

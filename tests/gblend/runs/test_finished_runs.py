@@ -13,8 +13,8 @@ from gblend.runs.finished_runs import keep_choices, read_run
 from gblend.schemas.run import RunResult
 from gblend.scoring.compared_by import as_compared
 from gblend.scoring.head_outputs import HeadOutputs, save_outputs
-from tests.gblend.synthetic import result, write_run
-from tests.gblend.tiny import tiny_config, tiny_data
+from tests.support.synthetic import result, write_run
+from tests.support.tiny import tiny_config, tiny_data
 
 
 def make_comparison(root: Path, *, finished: tuple[str, ...], unfinished: tuple[str, ...] = ()) -> str:

@@ -14,10 +14,10 @@ from gblend.methods import RunSpec
 from gblend.runs import loggers
 from gblend.runs.loggers import RECORD_CURVE, RunLog, curve_points, open_log, require_packages
 from gblend.runs.runner import Runner
-from tests.gblend.interrupted_runs import stop_before
-from tests.gblend.synthetic import estimate, history
-from tests.gblend.tiny import tiny_config, tiny_data
-from tests.gblend.trained_runs import estimates_of, history_of
+from tests.support.interrupted_runs import stop_before
+from tests.support.synthetic import estimate, history
+from tests.support.tiny import tiny_config, tiny_data
+from tests.support.trained_runs import estimates_of, history_of
 
 HEADS = ("rgb", "logmel", "fused")
 EQUAL = dict.fromkeys(HEADS, 1 / 3)

@@ -10,9 +10,9 @@ from gblend.runs.plan import make_plan
 from gblend.runs.run_files import OtherRunsError, finished_run
 from gblend.storage.documents import write_json
 from tests.gblend.data.test_tensor_column import SPEC, run_config
-from tests.gblend.shards import gradient_clip, write_dataset
-from tests.gblend.tiny import CLASSES, MODALITIES, tiny_config, tiny_data
-from tests.gblend.trained_runs import estimates_of, history_of, train_run
+from tests.support.shards import gradient_clip, write_dataset
+from tests.support.tiny import CLASSES, MODALITIES, tiny_config, tiny_data
+from tests.support.trained_runs import estimates_of, history_of, train_run
 
 CONFIG = tiny_config(epochs=8, patience=2, predict_by="stack", optim=OptimConfig(learning_rate=0.05))
 

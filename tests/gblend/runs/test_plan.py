@@ -15,7 +15,7 @@ from gblend.runs.plan import PARAMETER_COPIES, PROCESS_BYTES, estimate_memory_by
 from gblend.runs.run_files import identifying_settings, run_settings
 from gblend.runs.runner import Runner
 from tests.gblend.data.test_tensor_column import run_config, with_column
-from tests.gblend.tiny import MEL_FRAMES, tiny_config, tiny_data
+from tests.support.tiny import MEL_FRAMES, tiny_config, tiny_data
 
 
 def plan(data: str, config, folder, methods=("naive",), *, workers: int = 1):

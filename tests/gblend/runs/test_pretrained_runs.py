@@ -21,11 +21,11 @@ from gblend.networks.model import make_model
 from gblend.runs.finished_runs import load_trained
 from gblend.runs.runner import Runner
 from gblend.training.loop import EpochRange, make_optimizer, train
-from tests.gblend.interrupted_runs import assert_same_files, assert_same_run, stop_repeatedly
-from tests.gblend.local_probes import LocalProbes
-from tests.gblend.noisy_dataset import CONFIG, train_on, write_noisy
-from tests.gblend.tiny import tiny_config, tiny_data
-from tests.gblend.trained_runs import parameters, train_run
+from tests.support.interrupted_runs import assert_same_files, assert_same_run, stop_repeatedly
+from tests.support.local_probes import LocalProbes
+from tests.support.noisy_dataset import CONFIG, train_on, write_noisy
+from tests.support.tiny import tiny_config, tiny_data
+from tests.support.trained_runs import parameters, train_run
 
 pytestmark = pytest.mark.slow
 

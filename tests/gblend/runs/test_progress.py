@@ -12,8 +12,8 @@ from gblend.runs import runner
 from gblend.runs.progress import ProgressReporter, branch_epochs
 from gblend.runs.runner import Runner
 from gblend.storage.documents import read_json
-from tests.gblend.interrupted_runs import stop_before
-from tests.gblend.tiny import tiny_config, tiny_data
+from tests.support.interrupted_runs import stop_before
+from tests.support.tiny import tiny_config, tiny_data
 
 BLEND = BlendConfig(first_epochs=2, next_epochs=1, refit_epochs=1)
 STEP_S = 29.0

@@ -13,7 +13,7 @@ from gblend.runs.runner import Runner
 from gblend.schemas.heads import FUSED
 from gblend.training.loop import refit
 from gblend.training.measure import measure
-from tests.gblend.tiny import CLASSES, MODALITIES, tiny_config, tiny_data
+from tests.support.tiny import CLASSES, MODALITIES, tiny_config, tiny_data
 
 
 def make_network(seed: int = 0):

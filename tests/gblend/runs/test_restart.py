@@ -19,8 +19,8 @@ from gblend.runs import checkpoints, runner
 from gblend.runs.checkpoints import CheckpointManager
 from gblend.runs.runner import Runner
 from gblend.storage.documents import read_json
-from tests.gblend.interrupted_runs import SAVED, assert_same_run, stop_before, stop_repeatedly, stop_when
-from tests.gblend.tiny import EVENT, TASK, VERB, tiny_config, tiny_data
+from tests.support.interrupted_runs import SAVED, assert_same_run, stop_before, stop_repeatedly, stop_when
+from tests.support.tiny import EVENT, TASK, VERB, tiny_config, tiny_data
 
 pytestmark = pytest.mark.slow
 

@@ -22,8 +22,8 @@ from gblend.runs.checkpoints import CheckpointManager
 from gblend.runs.runner import Runner
 from gblend.schemas.run import RunResult
 from gblend.training.train_state import State
-from tests.gblend.interrupted_runs import ON_WORKER_0, assert_same_run, stop_before, stop_repeatedly
-from tests.gblend.tiny import tiny_config, tiny_data
+from tests.support.interrupted_runs import ON_WORKER_0, assert_same_run, stop_before, stop_repeatedly
+from tests.support.tiny import tiny_config, tiny_data
 
 pytestmark = pytest.mark.slow
 

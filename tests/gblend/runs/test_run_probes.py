@@ -10,8 +10,8 @@ from gblend.runs.progress import branch_epochs
 from gblend.runs.trainer import Trainer
 from gblend.schemas.run import estimate_record
 from gblend.storage.documents import read_lines
-from tests.gblend.tiny import MODALITIES, tiny_config, tiny_data
-from tests.gblend.trained_runs import (
+from tests.support.tiny import MODALITIES, tiny_config, tiny_data
+from tests.support.trained_runs import (
     assert_same_parameters,
     estimates_of,
     train_offline,

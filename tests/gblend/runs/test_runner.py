@@ -21,8 +21,8 @@ from gblend.schemas.run import EpochRecord, HeadScore, epoch_record, estimate_re
 from gblend.scoring.head_outputs import load_outputs
 from gblend.storage.documents import read_lines
 from gblend.training.measure import measure, measure_outputs
-from tests.gblend.tiny import CLASSES, MODALITIES, tiny_config, tiny_data
-from tests.gblend.trained_runs import (
+from tests.support.tiny import CLASSES, MODALITIES, tiny_config, tiny_data
+from tests.support.trained_runs import (
     assert_same_parameters,
     estimates_of,
     history_of,

@@ -12,9 +12,9 @@ from gblend.config import BlendConfig, ComputeConfig, TrainConfig
 from gblend.data.run_data import RunData
 from gblend.methods import RunSpec
 from gblend.runs.runner import Runner
-from tests.gblend.interrupted_runs import SAVED, assert_same_files, stop_before, stop_repeatedly
-from tests.gblend.local_probes import LocalProbes
-from tests.gblend.tiny import tiny_config, tiny_data
+from tests.support.interrupted_runs import SAVED, assert_same_files, stop_before, stop_repeatedly
+from tests.support.local_probes import LocalProbes
+from tests.support.tiny import tiny_config, tiny_data
 
 pytestmark = pytest.mark.slow
 

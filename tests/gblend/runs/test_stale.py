@@ -12,10 +12,10 @@ from gblend.methods import RunSpec, check_methods
 from gblend.runs.runner import Runner
 from gblend.schemas.run import EstimateRecord, RunResult, estimate_record
 from gblend.storage.documents import read_json, to_json
-from tests.gblend.interrupted_runs import assert_same_files, stop_repeatedly
-from tests.gblend.local_probes import LocalProbes
-from tests.gblend.tiny import MODALITIES, tiny_config, tiny_data
-from tests.gblend.trained_runs import estimates_of, history_of, train_offline
+from tests.support.interrupted_runs import assert_same_files, stop_repeatedly
+from tests.support.local_probes import LocalProbes
+from tests.support.tiny import MODALITIES, tiny_config, tiny_data
+from tests.support.trained_runs import estimates_of, history_of, train_offline
 
 pytestmark = pytest.mark.slow
 

@@ -15,9 +15,9 @@ from gblend.schemas.heads import heads_by_task
 from gblend.schemas.run import epoch_record
 from gblend.scoring.head_outputs import load_outputs
 from gblend.storage.documents import read_lines
-from tests.gblend.several_tasks import BRANCHES, HEADS, SOME, SOME_EVENTS, TWO
-from tests.gblend.tiny import EVENT, MODALITIES, VERB, tiny_config, tiny_data
-from tests.gblend.trained_runs import estimates_of
+from tests.support.several_tasks import BRANCHES, HEADS, SOME, SOME_EVENTS, TWO
+from tests.support.tiny import EVENT, MODALITIES, VERB, tiny_config, tiny_data
+from tests.support.trained_runs import estimates_of
 
 pytestmark = pytest.mark.slow
 

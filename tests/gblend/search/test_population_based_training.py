@@ -8,8 +8,8 @@ from gblend.search.search_config import Search
 from gblend.search.trial_config import TrialConfig
 from gblend.search.trial_files import begin_trial, trial_directory, write_reached
 from gblend.search.trial_results import TrialEpoch
-from tests.gblend.tiny import tiny_config
-from tests.jobs.tiny_search import make_search
+from tests.support.tiny import tiny_config
+from tests.support.tiny_search import make_search
 
 
 @pytest.mark.parametrize("epochs", [1, 2, 3, 5, 7, 10, 12, 45])

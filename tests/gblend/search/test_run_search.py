@@ -20,7 +20,7 @@ from gblend.search.trial_config import TrialConfig
 from gblend.search.trial_files import begin_trial, end_trial, load_trials, trial_directory, write_reached
 from gblend.search.trial_results import TrialEpoch
 from gblend.search.trial_task import epoch_result
-from tests.jobs.tiny_search import CONFIG, make_search
+from tests.support.tiny_search import CONFIG, make_search
 
 EPOCHS = 9
 

@@ -13,7 +13,7 @@ from gblend.schedule import super_epochs
 from gblend.search import search_spaces
 from gblend.search.sampling import grid_points, random_points
 from gblend.search.search_spaces import SPACES, blends, schedules, weights
-from tests.paths import ROOT
+from tests.support.paths import ROOT
 
 HEADS = ("rgb", "logmel", "fused")
 TASKS = ("verb/rgb", "verb/logmel", "verb/fused", "noun/rgb", "noun/logmel", "noun/fused")

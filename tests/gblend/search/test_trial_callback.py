@@ -12,7 +12,7 @@ from gblend.search.trial_callback import TrialCallback
 from gblend.search.trial_config import TrialConfig
 from gblend.search.trial_files import begin_trial, load_trial, trial_directory
 from gblend.search.trial_task import TrialTask
-from tests.jobs.tiny_search import CONFIG, make_search
+from tests.support.tiny_search import CONFIG, make_search
 
 
 @pytest.mark.parametrize(

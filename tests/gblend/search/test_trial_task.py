@@ -12,7 +12,7 @@ from gblend.schemas.run import HeadScore
 from gblend.search.search_config import Search
 from gblend.search.trial_config import TrialConfig
 from gblend.search.trial_task import TrialEvaluator, add_trial, shared_config, shared_runs_id
-from tests.jobs.tiny_search import CONFIG, make_search, write_data
+from tests.support.tiny_search import CONFIG, make_search, write_data
 
 REUSE = TrialConfig(method="online", settings={"blend.reuse": "offline"})
 

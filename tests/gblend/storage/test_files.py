@@ -14,7 +14,7 @@ from gblend.config import TrainConfig
 from gblend.runs.run_files import finished_run
 from gblend.storage.documents import read_json, write_json, write_text
 from gblend.storage.files import UNFINISHED, Store, delete, new_directory
-from tests.paths import ROOT
+from tests.support.paths import ROOT
 
 
 def test_local_bytes_are_on_the_disk_before_the_file_has_its_name(tmp_path, monkeypatch):

@@ -15,7 +15,7 @@ from gblend.storage import outputs
 from gblend.storage.files import Store
 from gblend.storage.outputs import claim_output, find_unshared, held_claims, require_writable_file
 from gblend.storage.system import process_table_id
-from tests.paths import ROOT
+from tests.support.paths import ROOT
 
 JOB = """
 import sys

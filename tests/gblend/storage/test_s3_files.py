@@ -14,7 +14,7 @@ from gblend.errors import StoreError
 from gblend.pipelines.decoding.errors import UnavailableError
 from gblend.pipelines.decoding.local_media import local_media
 from gblend.storage.files import Store
-from tests.s3_objects import objects, put
+from tests.support.s3_objects import objects, put
 
 pytestmark = pytest.mark.slow
 

@@ -19,7 +19,7 @@ from gblend.config import ComputeConfig
 from gblend.errors import StoreError
 from gblend.storage import shard_cache
 from gblend.storage.shard_cache import SPARE_FRACTION, ShardCache, StoredFile
-from tests.gblend.small_cache import SIZE, content, make_cache, name, names, put, wait_for
+from tests.support.small_cache import SIZE, content, make_cache, name, names, put, wait_for
 
 FORK = multiprocessing.get_context("fork")
 

@@ -22,8 +22,8 @@ from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import read_json, read_lines, write_json, write_lines, write_text
 from gblend.storage.files import Store, exists, list_directory, read_bytes, with_retries, write_bytes
 from gblend.storage.shard_files import ShardFiles
-from tests.gblend.flaky_store import SECRET, ClientError
-from tests.gblend.shards import gradient_clip, write_dataset, write_done
+from tests.support.flaky_store import SECRET, ClientError
+from tests.support.shards import gradient_clip, write_dataset, write_done
 
 SCORES = HeadScore(loss_nats=1.0, metrics={"accuracy": 0.5}, count=2)
 OUTPUTS = HeadOutputs(

@@ -8,8 +8,8 @@ import pytest
 
 from gblend.storage import system
 from gblend.storage.shared_memory import memory_limit
-from tests.other_systems import NO_LOCKS, WINDOWS, environment_with
-from tests.paths import ROOT
+from tests.support.other_systems import NO_LOCKS, WINDOWS, environment_with
+from tests.support.paths import ROOT
 
 GB = 10**9
 
@@ -119,8 +119,8 @@ for line in (
 
 @pytest.mark.slow
 def test_on_windows_the_library_reads_clips_and_jobs_that_cannot_work_say_so(tmp_path):
-    from tests.jobs.tiny_search import write_data
-    from tests.media import ordinary_clip
+    from tests.support.media import ordinary_clip
+    from tests.support.tiny_search import write_data
 
     write_data(tmp_path / "tiny")
     for name in ("train/a/1", "train/b/2"):

@@ -12,7 +12,7 @@ from gblend.networks.model import BlendModel, make_model
 from gblend.schedule import learning_rate_at
 from gblend.training.loop import EpochRange, make_optimizer, train
 from gblend.training.loss import blended_loss
-from tests.gblend.tiny import CLASSES, MODALITIES, tiny_config, tiny_data
+from tests.support.tiny import CLASSES, MODALITIES, tiny_config, tiny_data
 
 HEADS = (*MODALITIES, "fused")
 EQUAL = dict.fromkeys(HEADS, 0.25)

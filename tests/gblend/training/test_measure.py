@@ -13,7 +13,7 @@ from gblend.schemas import FeatureSpec
 from gblend.scoring.predictors import score_heads
 from gblend.training import measure as measure_module
 from gblend.training.measure import measure, measure_outputs
-from tests.gblend.tiny import CLASSES, MODALITIES, MemoryClips, tiny_config
+from tests.support.tiny import CLASSES, MODALITIES, MemoryClips, tiny_config
 
 HEADS = (*MODALITIES, "fused")
 SPEC = FeatureSpec()

@@ -14,7 +14,7 @@ from gblend.networks.model import BlendModel, make_model
 from gblend.networks.prepare import prepare_for_training
 from gblend.training.loop import EpochRange, train
 from gblend.training.measure import measure
-from tests.gblend.tiny import CLASSES, MODALITIES, tiny_config, tiny_data
+from tests.support.tiny import CLASSES, MODALITIES, tiny_config, tiny_data
 
 HEADS = (*MODALITIES, "fused")
 PLAIN_SGD = OptimConfig(learning_rate=0.1, momentum=0.0, weight_decay=0.0, schedule="constant")

@@ -10,7 +10,7 @@ from gblend.networks.model import make_model
 from gblend.networks.prepare import prepare_for_training
 from gblend.training.loop import EpochRange, make_optimizer, train_networks
 from gblend.training.train_state import Learner, State, TrainState
-from tests.gblend.tiny import CLASSES, MODALITIES, tiny_config, tiny_data
+from tests.support.tiny import CLASSES, MODALITIES, tiny_config, tiny_data
 
 
 def train_epoch(config: TrainConfig, memory_format: str, state: State | None = None) -> State:

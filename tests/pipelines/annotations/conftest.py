@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.paths import SHARED
+from tests.support.paths import SHARED
 
 ANNOTATIONS = SHARED / "fixtures" / "annotations"
 

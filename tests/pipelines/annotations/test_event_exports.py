@@ -9,7 +9,7 @@ import pytest
 import gblend
 from gblend.pipelines.annotations import SourceVideos, read_events
 from gblend.pipelines.decoding.clip_types import VideoLength
-from tests.media import steady, write_media
+from tests.support.media import steady, write_media
 
 HEADER = "file,start,end,label\n"
 

@@ -13,8 +13,8 @@ from gblend.pipelines.decoding.decode_frames import decode_clips
 from gblend.pipelines.decoding.errors import DecodeError
 from gblend.pipelines.decoding.media_file import MediaFile
 from gblend.schemas.features import RgbSpec
-from tests.media import gray_level, steady, tone, write_media
-from tests.paths import SHARED
+from tests.support.media import gray_level, steady, tone, write_media
+from tests.support.paths import SHARED
 
 pytestmark = pytest.mark.slow
 

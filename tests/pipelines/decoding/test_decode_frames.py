@@ -14,8 +14,8 @@ from gblend.pipelines.decoding.errors import DecodeError, TooLargeError, Unreada
 from gblend.pipelines.decoding.local_media import resolve
 from gblend.pipelines.decoding.media_file import MediaFile
 from gblend.schemas.features import RgbSpec
-from tests.media import gray_level, steady, tone, write_media
-from tests.paths import SHARED
+from tests.support.media import gray_level, steady, tone, write_media
+from tests.support.paths import SHARED
 
 EXACT = RgbSpec(fps=10.0, fixed_size_px=(48, 64))
 

@@ -9,7 +9,7 @@ import pytest
 from gblend.pipelines.decoding.clip_types import ClipRequest
 from gblend.pipelines.decoding.decode_frames import decode_clips
 from gblend.schemas.features import RgbSpec
-from tests.media import write_video
+from tests.support.media import write_video
 
 GREEN = (40, 180, 60)
 

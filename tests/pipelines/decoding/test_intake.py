@@ -10,8 +10,8 @@ from gblend.pipelines.decoding.clip_types import ClipRequest
 from gblend.pipelines.decoding.decode_frames import decode_clips
 from gblend.pipelines.decoding.errors import UnreadableError
 from gblend.schemas.features import RgbSpec
-from tests.media import copy_video
-from tests.paths import SHARED
+from tests.support.media import copy_video
+from tests.support.paths import SHARED
 
 INTAKE = SHARED / "fixtures" / "intake" / "media"
 PLAIN = [i * 25 // 15 for i in range(30)]

@@ -15,8 +15,8 @@ from gblend.pipelines.decoding.errors import (
 )
 from gblend.pipelines.decoding.local_media import local_media, resolve
 from gblend.storage.scratch import process_scratch
-from tests.media import steady, write_media
-from tests.s3_objects import put
+from tests.support.media import steady, write_media
+from tests.support.s3_objects import put
 
 
 @pytest.mark.parametrize("uri", ["../secret.mp4", "a/../../secret.mp4", "{out}/secret.mp4", "a\\..\\b.mp4", "x\0.mp4"])

@@ -22,7 +22,7 @@ from gblend.pipelines.decoding.errors import DecoderStartError
 from gblend.pipelines.decoding.subprocess_client import DecoderClient
 from gblend.pipelines.decoding.subprocess_pipe import ChildDiedError, ChildProcess
 from gblend.schemas.features import MODALITIES, FeatureSpec, RgbSpec
-from tests.media import gray_level, ordinary_clip, steady, tone, write_media
+from tests.support.media import gray_level, ordinary_clip, steady, tone, write_media
 
 pytestmark = pytest.mark.slow
 

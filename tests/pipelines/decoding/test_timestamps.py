@@ -13,8 +13,8 @@ from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest
 from gblend.pipelines.decoding.decode_frames import decode_clips
 from gblend.pipelines.decoding.errors import DecodeError
 from gblend.schemas.features import RgbSpec
-from tests.media import copy_video, steady, tone, write_media, write_video
-from tests.paths import SHARED
+from tests.support.media import copy_video, steady, tone, write_media, write_video
+from tests.support.paths import SHARED
 
 EVERY_FRAME = RgbSpec(fps=25.0, fixed_size_px=(48, 64))
 LOW_HZ, HIGH_HZ = 500, 1500

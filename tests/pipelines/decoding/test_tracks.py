@@ -11,7 +11,7 @@ from av.stream import Disposition
 from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest
 from gblend.pipelines.decoding.decode_frames import decode_clips
 from gblend.schemas.features import RgbSpec
-from tests.media import gray_level, steady, tone, write_media, write_video
+from tests.support.media import gray_level, steady, tone, write_media, write_video
 
 RGB = RgbSpec(fps=25.0, fixed_size_px=(48, 64))
 

@@ -11,7 +11,7 @@ from gblend.pipelines.features.flow import dequantise, flow_images, quantise
 from gblend.schemas.features import SPEC_KEY, FeatureSpec, RgbSpec
 from gblend.schemas.flow import DIS, FARNEBACK, TVL1, FlowSpec
 from gblend.schemas.tables import feature_schema
-from tests.media import moving_square
+from tests.support.media import moving_square
 
 PRESETS = {
     "ultrafast": cv2.DISOPTICAL_FLOW_PRESET_ULTRAFAST,

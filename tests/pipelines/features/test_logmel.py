@@ -9,7 +9,7 @@ import torchaudio
 import gblend.pipelines.features.logmel
 from gblend.pipelines.features.logmel import logmel
 from gblend.schemas.logmel import LogmelParams, LogmelSpec
-from tests.media import tone
+from tests.support.media import tone
 
 SPEC = LogmelSpec()
 RECIPES = ("gblend-40", "vggish-64", "ast-128")

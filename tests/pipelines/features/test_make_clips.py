@@ -11,7 +11,7 @@ from gblend.pipelines.decoding.media_file import MediaFile
 from gblend.pipelines.features import make_clips as make_clips_module
 from gblend.pipelines.features.make_clips import encode_frame, encode_gray, make_clips
 from gblend.schemas.features import MODALITIES, FeatureSpec, RgbSpec
-from tests.media import gray_level, ordinary_clip, steady, tone, write_media
+from tests.support.media import gray_level, ordinary_clip, steady, tone, write_media
 
 RGB = RgbSpec(fps=10.0, fixed_size_px=(48, 64))
 

@@ -19,8 +19,8 @@ from gblend.schemas.layout import DatasetInfo
 from gblend.schemas.task import decode_tasks
 from gblend.storage.dataset_files import find_done, read_dataset_info
 from gblend.storage.files import Store
-from tests.media import ordinary_clip
-from tests.paths import SHARED
+from tests.support.media import ordinary_clip
+from tests.support.paths import SHARED
 
 NEW = FeatureSpec(rgb=RgbSpec(fps=10.0, fixed_size_px=(48, 64)))
 OLD = replace(NEW, format_version=3)

@@ -10,7 +10,7 @@ from gblend.pipelines.settings import PreprocessConfig
 from gblend.schemas.features import FeatureSpec, RgbSpec
 from gblend.storage.dataset_files import find_done
 from gblend.storage.files import Store
-from tests.media import ordinary_clip
+from tests.support.media import ordinary_clip
 
 
 @pytest.fixture

@@ -22,7 +22,7 @@ from gblend.schemas.tables import clips_schema, feature_schema
 from gblend.schemas.task import decode_tasks
 from gblend.storage.dataset_files import find_done
 from gblend.storage.files import Store
-from tests.media import ordinary_clip, steady, write_media
+from tests.support.media import ordinary_clip, steady, write_media
 
 pytestmark = pytest.mark.slow
 

@@ -34,7 +34,7 @@ from gblend.training.measure import measure, measure_outputs
 from gblend.training.snapshots import snapshots_to_state
 from gblend.training.step_hooks import StepHook
 from gblend.training.train_state import Learner, TrainState
-from tests.gblend.tiny import CLASSES, EVENT, MODALITIES, TASK, VERB, MemoryClips, tiny_config, tiny_data
+from tests.support.tiny import CLASSES, EVENT, MODALITIES, TASK, VERB, MemoryClips, tiny_config, tiny_data
 
 HEADS = (*MODALITIES, "fused")
 ABSENT = {"logmel": [0, 3, 4]}
@@ -232,7 +232,7 @@ class Careless(nn.Module):
 
 
 def train_careless_network() -> dict[str, torch.Tensor]:
-    encoders = EncodersConfig(rgb="tests.gblend.distributed_work:Careless")
+    encoders = EncodersConfig(rgb="tests.support.distributed_work:Careless")
     network = make_model(MODALITIES, len(CLASSES), replace(tiny_config().model, encoders=encoders), seed=0)
     train(network, odd_data(), tiny_config(), weights=dict.fromkeys(HEADS, 0.25), position=TWO_EPOCHS, seed=0)
     return network.state_dict()

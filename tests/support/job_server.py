@@ -17,7 +17,7 @@ from pathlib import Path
 
 from benchmarks.shared.processes import descendants
 from gblend.cluster.session import offline_head_environment
-from tests.paths import ROOT
+from tests.support.paths import ROOT
 
 RAY = str(Path(sys.executable).with_name("ray"))
 

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from gblend.schemas import Task
 from gblend.schemas.heads import head_names
-from tests.gblend.tiny import EVENT, MODALITIES, NOUN, VERB
+from tests.support.tiny import EVENT, MODALITIES, NOUN, VERB
 
 BRANCHES = (*MODALITIES, "fused")
 TWO = (VERB, NOUN)

@@ -12,8 +12,8 @@ import tomllib
 from importlib.metadata import version
 from pathlib import Path
 
-from tests.media import ordinary_clip
-from tests.paths import ROOT
+from tests.support.media import ordinary_clip
+from tests.support.paths import ROOT
 
 CHAIN = (
     "manifest folder --videos videos --out clips.parquet",

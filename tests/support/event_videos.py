@@ -5,7 +5,7 @@ from pathlib import Path
 
 import numpy as np
 
-from tests.media import steady, tone, write_media
+from tests.support.media import steady, tone, write_media
 
 CLASSES = {"bell": (170, 880.0), "car": (230, 220.0)}
 """Class -> gray level of the frame, and frequency of the tone."""

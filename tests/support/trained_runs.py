@@ -12,7 +12,7 @@ from gblend.methods import RunSpec, with_needed_runs
 from gblend.runs.runner import Runner
 from gblend.schemas.run import epoch_record, estimate_record
 from gblend.storage.documents import read_json, read_lines, write_json
-from tests.gblend.tiny import MODALITIES, tiny_config, tiny_data
+from tests.support.tiny import MODALITIES, tiny_config, tiny_data
 
 
 def train_run(directory: Path, method: str, *, config=None, needed=None, seed: int = 0, data=None):

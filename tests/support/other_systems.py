@@ -3,7 +3,7 @@
 import os
 from pathlib import Path
 
-from tests.paths import ROOT
+from tests.support.paths import ROOT
 
 NO_LOCKS = """
 import errno, fcntl, os

@@ -9,8 +9,8 @@ from gblend.data.run_data import load_run_data
 from gblend.methods import RunSpec
 from gblend.runs.runner import Runner
 from gblend.schemas import FeatureSpec, RgbSpec, Task
-from tests.gblend.shards import Clip, write_dataset
-from tests.gblend.tiny import CLASSES, tiny_config
+from tests.support.shards import Clip, write_dataset
+from tests.support.tiny import CLASSES, tiny_config
 
 ACTION = Task(name="action", kind="single", classes=CLASSES)
 EVENT = Task(name="event", kind="multi", classes=("x", "y"))

@@ -9,7 +9,7 @@ from pathlib import Path
 import torch.nn.functional as F
 
 from gblend.config import TrainConfig
-from tests.jobs.tiny_search import CONFIG
+from tests.support.tiny_search import CONFIG
 
 _steps = itertools.count(1)
 

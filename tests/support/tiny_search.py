@@ -7,7 +7,7 @@ from pathlib import Path
 from gblend.config import BlendConfig, ComputeConfig, InputConfig, ModelConfig, OptimConfig, TrainConfig
 from gblend.schemas import FeatureSpec, RgbSpec
 from gblend.search.search_config import Search
-from tests.gblend.shards import gradient_clip, write_dataset
+from tests.support.shards import gradient_clip, write_dataset
 
 CONFIG = TrainConfig(
     name="tiny",

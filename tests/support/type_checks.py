@@ -11,7 +11,7 @@ from beartype import BeartypeConf
 from beartype.claw import beartype_package
 from jaxtyping import install_import_hook
 
-from tests.paths import ROOT
+from tests.support.paths import ROOT
 
 ACTORS = ("gblend.cluster", "gblend.pipelines.ray_rows")
 """Modules with Ray actors. To beartype, a class is decorated as a whole, which Ray cannot handle."""

@@ -16,7 +16,7 @@ from pathlib import Path
 from benchmarks.shared.job import environment
 from benchmarks.shared.processes import descendants
 from gblend.cluster.session import offline_head_environment
-from tests.jobs.job_server import RAY, free_port
+from tests.support.job_server import RAY, free_port
 
 OBJECT_STORE_BYTES = 80 * 2**20
 HEAD_TYPE = "ray.head.default"

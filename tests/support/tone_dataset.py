@@ -8,8 +8,8 @@ import pyarrow as pa
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.write_shard import write_shard
 from gblend.schemas import DatasetInfo, FeatureSpec, ShardEntry, manifest_schema, shard_name
-from tests.gblend.noisy_dataset import ACTION
-from tests.media import gray_level, steady, tone, write_media
+from tests.support.media import gray_level, steady, tone, write_media
+from tests.support.noisy_dataset import ACTION
 
 
 def write_tones(

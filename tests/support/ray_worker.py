@@ -91,7 +91,7 @@ def order(name: str, *arguments: str) -> None:
 
 def serve(descriptor: str, *modules: str) -> None:
     """Fork a worker for each order, and kill it when the process that has ordered it ends."""
-    sys.path[0] = str(Path(__file__).parents[1])
+    sys.path[0] = str(Path(__file__).parents[2])
     for name in (*IMPORTED_BY_RAY, *modules):
         importlib.import_module(name)
     assert "ray" not in sys.modules, "when it is imported, it reads the environment, which each worker has for itself"

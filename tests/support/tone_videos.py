@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from gblend.schemas import RgbSpec
-from tests.media import gray_level, steady, tone, write_media
+from tests.support.media import gray_level, steady, tone, write_media
 
 PITCH_HZ = {"low": 400.0, "high": 1600.0}
 RGB = RgbSpec(short_side_px=16)
