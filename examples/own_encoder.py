@@ -51,7 +51,7 @@ class MotionEncoder(nn.Module):
 
 
 def make_model() -> BlendModel:
-    """Create a network with a linear head for each modality and a fused head, which reads the features of both."""
+    """Create a model with a linear head for each modality and a fused head, which reads the features of both."""
     return BlendModel(
         encoders={"wave": WaveEncoder(), "motion": MotionEncoder()},
         heads={
@@ -94,7 +94,7 @@ def train(network: nn.Module, weights: dict[str, float], optimizer: torch.optim.
 
 
 def train_probe(branch: nn.Module, probe: Probe) -> None:
-    """Train a probe: the branch of one head, with a new optimiser."""
+    """Train a probe: the branch of one head, with a new optimizer."""
     optimizer = torch.optim.Adam(branch.parameters(), lr=3e-3)
     for _ in range(probe.epochs):
         train(branch, probe.weights, optimizer)

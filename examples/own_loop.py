@@ -1,8 +1,8 @@
-"""Online Gradient-Blending in a plain PyTorch loop with your own network, which returns a dict of logits.
+"""Online Gradient-Blending in a plain PyTorch loop with your own model, which returns a dict of logits.
 
     python examples/own_loop.py
 
-The data are simulated so that joint training hurts: audio generalises, and video is nearly all noise, which a network
+The data are simulated so that joint training hurts: audio generalizes, and video is nearly all noise, which a model
 can memorise. With your own data, always compare with equal weights, which are hard to beat. The script takes seconds on
 one CPU core.
 """
@@ -72,7 +72,7 @@ def train_epoch(network: nn.Module, weights: dict[str, float], optimizer: torch.
 
 
 def train_probe(branch: nn.Module, probe: Probe) -> None:
-    """Train a probe with the same loop: a copy of the network, the loss of one head and a new optimiser."""
+    """Train a probe with the same loop: a copy of the model, the loss of one head and a new optimizer."""
     optimizer = make_optimizer(branch)
     for _ in range(probe.epochs):
         train_epoch(branch, probe.weights, optimizer)

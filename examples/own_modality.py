@@ -59,7 +59,7 @@ def train(network: nn.Module, weights: dict[str, float], optimizer: torch.optim.
 
 
 def train_probe(branch: nn.Module, probe: Probe) -> None:
-    """Train a probe: the branch of one head, with a new optimiser."""
+    """Train a probe: the branch of one head, with a new optimizer."""
     optimizer = torch.optim.Adam(branch.parameters(), lr=3e-3)
     for _ in range(probe.epochs):
         train(branch, probe.weights, optimizer)

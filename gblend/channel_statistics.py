@@ -1,6 +1,6 @@
-"""Mean and standard deviation of the channels of tensors, which are standardised before a network reads them.
+"""Mean and standard deviation of the channels of tensors, which are standardized before a model reads them.
 
-Most networks do not undo the scale of a channel: one with values in the thousands would drown the others, and O and G
+Most models do not undo the scale of a channel: one with values in the thousands would drown the others, and O and G
 would measure its scale.
 """
 

@@ -25,7 +25,7 @@ class OnlineBlendCallback(Callback):
 
     Args:
         blend: Estimates the weights. Its ``epochs`` must be the ``max_epochs`` of the trainer.
-        network: The network that the module trains. It must be a part of the module, because a `LightningModule` cannot
+        network: The model that the module trains. It must be a part of the module, because a `LightningModule` cannot
             be copied while it belongs to a trainer.
 
     Raises:
@@ -36,7 +36,7 @@ class OnlineBlendCallback(Callback):
     def __init__(self, blend: OnlineBlend, *, network: nn.Module) -> None:
         if isinstance(network, LightningModule):
             raise InputError(
-                f"network must be the torch.nn.Module inside {type(network).__name__}, not the LightningModule itself"
+                f"model must be the torch.nn.Module inside {type(network).__name__}, not the LightningModule itself"
             )
         self.blend = blend
         self.network = network

@@ -2,7 +2,7 @@
 
 A probe trains one branch alone for some epochs. Its losses before (start) and after (end) give the weight of its head:
 
-    G = L^V(start) - L^V(end)                      generalisation: how far the held-out loss fell
+    G = L^V(start) - L^V(end)                      generalization: how far the holdout loss fell
     O = (L^V - L^T)(end) - (L^V - L^T)(start)      overfitting: how far the gap to the training loss grew
     OGR = |O / G|                                  lower is better
     w = (G / O^2) / sum(G / O^2)                   weight of the head
@@ -42,7 +42,7 @@ class LossPair:
     train: Sequence[float] | np.ndarray
     """L^T: losses on training clips, measured in eval mode."""
     valid: Sequence[float] | np.ndarray
-    """L^V: losses on the held-out clips V, which is not the split val, measured in eval mode. Same order of heads."""
+    """L^V: losses on the holdout clips V, which is not the split val, measured in eval mode. Same order of heads."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

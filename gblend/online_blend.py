@@ -1,8 +1,8 @@
 """Online Gradient-Blending (Algorithm 3) for your own training loop, which asks for the loss weights of each epoch.
 
-At the start of every super-epoch, your training function trains a copy of the network for each head alone. The losses
-before and after give O, G and the weights (Algorithm 1, Eq. 3, Proposition 1). The network only has to return logits by
-head. Estimating does not change the run: the parameters, the optimiser and all random generators are restored, so the
+At the start of every super-epoch, your training function trains a copy of the model for each head alone. The losses
+before and after give O, G and the weights (Algorithm 1, Eq. 3, Proposition 1). The model only has to return logits by
+head. Estimating does not change the run: the parameters, the optimizer and all random generators are restored, so the
 run ends with the same bits as one that gets the same weights by hand.
 
 `gblend train` does not use this module: there, `gblend.estimation.weight_estimator.WeightEstimator` decides
@@ -94,18 +94,18 @@ class OnlineBlend:
     """Epochs of the whole run. The last super-epoch gets the epochs that remain."""
     train: Callable[[nn.Module, Probe], object]
     """Your function that trains a probe. It gets a copy of a branch and trains it on your training samples for
-    ``probe.epochs`` epochs, with the loss of ``probe.head`` alone and a new optimiser."""
+    ``probe.epochs`` epochs, with the loss of ``probe.head`` alone and a new optimizer."""
     train_batches: Iterable[Any]
     """Training samples on which losses are measured: all or a part, without augmentation and always in the same
     order."""
     valid_batches: Iterable[Any]
-    """V: held-out samples on which losses are measured, in the same form. Neither the run nor a probe trains on
+    """V: holdout samples on which losses are measured, in the same form. Neither the run nor a probe trains on
     them."""
     blend: BlendConfig = PAPER_RULES
     """Lengths of super-epochs and probes, and rules for the weights. Settings that only gblend's own training supports
     are refused."""
     forward: Forward = forward_batch
-    """Function from a network and a batch to logits and labels. By default, a batch is ``(*inputs, labels)``.
+    """Function from a model and a batch to logits and labels. By default, a batch is ``(*inputs, labels)``.
 
     Logits are a dict by head. Labels are int64 (batch), or float32 (batch, classes) for multi-label tasks. The label -1
     excludes a sample. Labels may be a dict by head, so that heads can exclude different samples."""
@@ -114,8 +114,8 @@ class OnlineBlend:
     is cross-entropy, or binary cross-entropy for multi-label tasks. A loss that is 1 for a wrong prediction and 0 for a
     right one gives O and G of error rates."""
     branch: Callable[[nn.Module, str], nn.Module] | None = None
-    """Function from the network and a head to a deep copy of the parts that this head needs. By default, a `BlendModel`
-    is copied in part, and any other network as a whole."""
+    """Function from the model and a head to a deep copy of the parts that this head needs. By default, a `BlendModel`
+    is copied in part, and any other model as a whole."""
     generators: Sequence[torch.Generator] = ()
     """Random generators of your own that training uses, such as that of a data loader. They are restored after each
     estimate, like the global ones."""
@@ -133,10 +133,10 @@ class OnlineBlend:
 
         Args:
             epoch: Number of finished epochs. Call this method for every epoch in turn, from 0.
-            network: The network after these epochs. It is copied, and neither changed nor kept.
+            network: The model after these epochs. It is copied, and neither changed nor kept.
 
         Raises:
-            InputError: The estimate of this super-epoch is missing, ``train`` changed the network of the run, or
+            InputError: The estimate of this super-epoch is missing, ``train`` changed the model of the run, or
                 batches had other samples after a probe than before.
         """
         if not 0 <= epoch < self.epochs:
@@ -163,13 +163,13 @@ class OnlineBlend:
         self.estimates = [estimate_record(values) for values in state["estimates"]]
 
     def _estimate(self, network: nn.Module, *, epoch: int, probe_epochs: int) -> EstimateRecord:
-        """Estimate weights from the current network (Algorithm 1)."""
+        """Estimate weights from the current model (Algorithm 1)."""
         versions = tensor_versions(network)
         with preserve_random_state(self.generators):
             start = self._measure(copy.deepcopy(network))
             if self.blend.fused_floor > 0 and FUSED not in start["valid"]:
                 raise InputError(
-                    f"blend.fused_floor is for a head called {FUSED!r}, and the network has {', '.join(start['valid'])}"
+                    f"blend.fused_floor is for a head called {FUSED!r}, and the model has {', '.join(start['valid'])}"
                     "; rename its fused head, or leave blend.fused_floor at 0"
                 )
             end = {
@@ -178,7 +178,7 @@ class OnlineBlend:
             }
         if tensor_versions(network) != versions:
             raise InputError(
-                "train changed the network of the run; it must train only the copy that it gets, with an optimiser for "
+                "train changed the model of the run; it must train only the copy that it gets, with an optimizer for "
                 "the parameters of this copy"
             )
         return gb_estimate(
@@ -202,7 +202,7 @@ class OnlineBlend:
             devices = {parameter.device for parameter in branch.parameters()}
             self.train(branch, probe)
             if len(devices) == 1:
-                branch.to(devices.pop())  # Some trainers, such as Lightning's, leave the network on the CPU.
+                branch.to(devices.pop())  # Some trainers, such as Lightning's, leave the model on the CPU.
             end = self._measure(branch)
         for part, heads in end.items():
             if probe.head not in heads:
@@ -215,7 +215,7 @@ class OnlineBlend:
         return {part: heads[probe.head] for part, heads in end.items()}
 
     def _measure(self, network: nn.Module) -> dict[Part, dict[str, MeasuredHead]]:
-        """Measure all heads of a network on the training samples and on V."""
+        """Measure all heads of a model on the training samples and on V."""
         parts: dict[Part, Iterable[Any]] = {"train": self.train_batches, "valid": self.valid_batches}
         return {
             part: measure_samples(network, batches, forward=self.forward, loss=self.loss)

@@ -11,7 +11,7 @@ from gblend.errors import InputError
 
 
 def small_cpu() -> TrainConfig:
-    """Train narrow networks on small frames, in minutes on two CPU cores.
+    """Train narrow models on small frames, in minutes on two CPU cores.
 
     Unlike in the paper, rules limit the effect of noise on the weights, and all heads together make the prediction.
     """
@@ -34,7 +34,7 @@ def demo() -> TrainConfig:
 
 
 UNTIL_LEARNED = {"epochs": 40, "patience": 8}
-"""Settings with which `small_cpu` and `demo` train a network to use. Their own epochs are for comparisons in minutes,
+"""Settings with which `small_cpu` and `demo` train a model to use. Their own epochs are for comparisons in minutes,
 and more of them gain much (docs/method.md)."""
 
 

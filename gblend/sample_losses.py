@@ -1,4 +1,4 @@
-"""Loss weights from losses that you measured yourself. The input is arrays, so it works with any network and data.
+"""Loss weights from losses that you measured yourself. The input is arrays, so it works with any model and data.
 
 `gb_estimate` computes what gblend's own training computes (`gblend.estimation.estimate_weights`): O, G and OGR (Eq. 3),
 the weights of Proposition 1, standard errors and the rules against noise. If you only have mean losses, use
@@ -45,13 +45,13 @@ class SampleLosses:
     """Losses of every head at one time, one per sample, measured in eval mode.
 
     All heads have the same samples in the same order. Mask a sample (``np.ma.masked_array``) for each head that cannot
-    predict for it, for example because its modality is missing. NaN means that the network has diverged.
+    predict for it, for example because its modality is missing. NaN means that the model has diverged.
     """
 
     train: Mapping[str, np.ndarray]
     """Loss of each training sample: float (samples) by head, the fused head last. Nats or any other common unit."""
     valid: Mapping[str, np.ndarray]
-    """Loss of each held-out sample, in the same form. No network was trained on these samples."""
+    """Loss of each holdout sample, in the same form. No model was trained on these samples."""
 
 
 def gb_estimate(
@@ -75,7 +75,7 @@ def gb_estimate(
 
     Returns:
         ``loss_weights`` by head; G, O and OGR; standard errors and 95 % intervals; and ``warnings``, for example if
-        there are too few held-out samples.
+        there are too few holdout samples.
 
     Raises:
         InputError: Heads, samples or masks differ between ``start`` and ``end``, or ``blend`` has a setting that only

@@ -1,4 +1,4 @@
-"""Index arithmetic for windows, on plain numbers: which frames and log-mel a network sees of a stored clip.
+"""Index arithmetic for windows, on plain numbers: which frames and log-mel a model sees of a stored clip.
 
     stored frames   0   1   2   3   4   5   6   7          at the stored frame rate, fps
     window              s       s+d     s+2d               frames = 3, step d = 2

@@ -93,7 +93,7 @@ minute."""
 
 
 ANSI = re.compile(r"\x1b\[[0-9;]*[A-Za-z]")
-"""Escape sequences for colours, which Ray puts into messages."""
+"""Escape sequences for colors, which Ray puts into messages."""
 
 
 Job = Callable[..., object] | Mapping[str, Callable[..., object]]
@@ -331,7 +331,7 @@ def _overview() -> str:
 def _failure(error: Exception) -> Exception | None:
     """Return the error to show as one line. None means a bug in the program, which needs a traceback.
 
-    Ray wraps an error raised in a task, with a coloured traceback as its message, so the original is unwrapped. Ray is
+    Ray wraps an error raised in a task, with a colored traceback as its message, so the original is unwrapped. Ray is
     not imported here: if no job has imported it, the error is not one of Ray's.
     """
     ray: Any = sys.modules.get("ray.exceptions")

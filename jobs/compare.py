@@ -50,7 +50,7 @@ def compare(
             of its own; the next fold is val, and the others train. Clips without a fold are left out.
         schedule: `best.json` of a search. Its settings replace those of the recipe, and flags replace both.
         compute: Workers and their resources.
-        video: A video to name in the command that uses the recommended network.
+        video: A video to name in the command that uses the recommended model.
         recipe: The configuration without flags.
     """
     below_flags = schedule_below_flags(schedule, config, recipe)

@@ -35,7 +35,7 @@ def embed(
 ) -> Result:
     """Run a frozen, pre-trained encoder over the stored frames, audio or text, and store its feature vectors there.
 
-    Networks then train on the features in seconds: `gblend compare --modalities NAME logmel`. If the job was stopped,
+    Models then train on the features in seconds: `gblend compare --modalities NAME logmel`. If the job was stopped,
     run it again to finish it.
 
     Args:

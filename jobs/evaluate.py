@@ -56,7 +56,7 @@ def evaluate(
         crops: Crops per window: the centre, or three along the longer side of the frame.
         missing: Clips that lack a modality: drop leaves them out; with zero, each head is scored on those that it can
             predict for. auto does what training did, but keeps them if no clip has all modalities.
-        without: Modalities to hide from the network, as if every clip lacked them.
+        without: Modalities to hide from the model, as if every clip lacked them.
         over_time: Score events in whole videos instead of clips: average precision, and the share of right seconds.
         annotations: For --events, the events: the table that `gblend manifest events` writes beside the manifest, or
             any other file that this job reads.

@@ -1,4 +1,4 @@
-r"""Write datasets and trained networks for programs without gblend.
+r"""Write datasets and trained models for programs without gblend.
 
 gblend export onnx --run run --out network.onnx
 gblend export webdataset --data data --out shards        # or huggingface, lance
@@ -14,7 +14,7 @@ from gblend.storage.paths import absolute
 
 @prints_log
 def _onnx(*, run: str, out: str) -> Result:
-    """Write the network of a finished run as an ONNX file, with preprocessing and class names.
+    """Write the model of a finished run as an ONNX file, with preprocessing and class names.
 
     The file takes batches of any size. Its metadata describe its inputs and outputs. Needs the extra `onnx`.
 

@@ -28,7 +28,7 @@ def inspect(
     Args:
         dataset: Dataset directory, written by `gblend preprocess`. Path or fsspec URL.
         data: The same as a flag, as other jobs take it.
-        contact_sheet: PNG file to draw, with a row per class: frames, optical flow as colours, log-mel.
+        contact_sheet: PNG file to draw, with a row per class: frames, optical flow as colors, log-mel.
         clips: Ids of clips to draw instead, one per row.
     """
     directory = dataset or data

@@ -73,7 +73,7 @@ def predict(
             it has one.
         out: File for the JSON lines, instead of standard output. For a name that ends with .csv, a table with a row for
             each file: the most likely class, and the probability of every class. With --stride-s, a file of events.
-        device: Device of the network.
+        device: Device of the model.
         raft_weights: Path or URL of RAFT's weights, for a run on RAFT flow if this machine cannot download them.
         follow_links: Follow links that lead out of a folder in FILES.
         limits: Limits for one file. A file that exceeds one gives an error.

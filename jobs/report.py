@@ -37,7 +37,7 @@ def report(
         title: Title of the page.
         data: Dataset directory for the sample clips and the data section. Default: that of the runs.
         clips_per_split: Number of sample clips per split.
-        predict_by: Main predictor of networks with several heads. Default: that of the runs.
+        predict_by: Main predictor of models with several heads. Default: that of the runs.
         measure_by: Metric by which methods are compared if clips have one label. Default: that of the runs.
     """
     require_suffix(out, ".html", ".htm", holds="an HTML page")

@@ -1,4 +1,4 @@
-r"""Train one network with one method.
+r"""Train one model with one method.
 
 ray job submit --working-dir . -- \
     gblend train small-cpu --data s3://b/data --out s3://b/run --workers 8
@@ -28,7 +28,7 @@ def train(
     compute: Flat[ComputeConfig] = COMPUTE,
     recipe: Unchanged[TrainConfig] = None,
 ) -> Result:
-    """Train one network and write its run directory.
+    """Train one model and write its run directory.
 
     Args:
         config: The recipe. Every field is a flag.
@@ -40,7 +40,7 @@ def train(
             module:Class. Default: the
             method of the schedule or of the run that has begun in OUT, or pretrain+equal (on features equal). Flags
             that only estimated weights need choose online.
-        seed: Seed of the initialisation, batches, windows and dropout.
+        seed: Seed of the initialization, batches, windows and dropout.
         schedule: `best.json` of a search. Its settings replace those of the recipe, and flags replace both.
         compute: Workers and their resources.
         recipe: The configuration without flags.

@@ -24,7 +24,7 @@ def transcribe(
     device: Device = "auto",
     on_change: Literal["refuse", "redo"] = "refuse",
 ) -> Result:
-    """Run a speech recogniser over the stored audio (`gblend preprocess --modalities waveform`).
+    """Run a speech recognizer over the stored audio (`gblend preprocess --modalities waveform`).
 
     Each shard gets a file NAME.arrow with the phrases of every clip and their times. Where nobody speaks, there are
     none. `gblend embed --text NAME` makes a modality of them. If the job was stopped, run it again to finish it.
@@ -32,9 +32,9 @@ def transcribe(
     Args:
         data: Dataset directory, written by `gblend preprocess`.
         name: Name of the column of text.
-        model: Speech recogniser: transformers:NAME or transformers:FOLDER of a Whisper, or your own module:callable
+        model: Speech recognizer: transformers:NAME or transformers:FOLDER of a Whisper, or your own module:callable
             from samples and their rate in Hz to a list of (start_s, end_s, text).
-        language: Language of the clips, such as en. By default, the model recognises it.
+        language: Language of the clips, such as en. By default, the model recognizes it.
         batch_size: Clips per batch.
         device: Device of the model. auto takes all GPUs of this machine, or of the Ray cluster in RAY_ADDRESS.
         on_change: What to do if the dataset has a text of this name from another model.

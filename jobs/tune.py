@@ -48,7 +48,7 @@ def tune(
         scheduler: What happens to trials that fall behind. asha (successive halving) and median stop them. pbt
             (population based training) continues them from the best trial, with slightly changed settings.
         search: How settings are chosen: at random, from a grid, or by Optuna (needs gblend[tune]).
-        space: What is searched: blends (schedules, estimators, their rules and the optimiser), schedules (and probes
+        space: What is searched: blends (schedules, estimators, their rules and the optimizer), schedules (and probes
             only), weights (fixed weights and the learning rate), or your own as module:function.
         seed: Seed of the search and of every trial.
         final_seeds: Seeds of the final trainings. They must differ from the seed of the search.

@@ -3,7 +3,7 @@
 Each CPU writes one shard at a time. The shards of one remote video are one row, so that one task downloads it; if its
 worker dies, the next one keeps the shards that are finished.
 
-If a network computes the flow, and the cluster has GPUs or can add some, there are two steps, so that GPU machines only
+If a model computes the flow, and the cluster has GPUs or can add some, there are two steps, so that GPU machines only
 do what needs them:
 
     shard -> [CPUs: frames, log-mel, audio] -> [GPUs: flow of the same clips] -> result
@@ -142,7 +142,7 @@ def write_first(row: dict[str, Any], config: PreprocessConfig, attempts: Any) ->
 
 
 class AddFlow:
-    """Adds flow to shards. An actor keeps its decoder, which has loaded the network."""
+    """Adds flow to shards. An actor keeps its decoder, which has loaded the model."""
 
     def __init__(self, config: PreprocessConfig, attempts: Any) -> None:
         self.config, self.attempts = config, attempts

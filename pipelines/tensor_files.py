@@ -143,7 +143,7 @@ def read_tensors_of_clip(
 ) -> tuple[dict[str, np.ndarray], list[str]]:
     """Return the tensors in a file as float32, by modality, and the names of the arrays that are left out.
 
-    Text, single whole numbers and arrays with names such as ``label`` say what people know about a clip. A network that
+    Text, single whole numbers and arrays with names such as ``label`` say what people know about a clip. A model that
     reads them would know the label.
     """
     # Imported here, because processes that decode videos do not need it.

@@ -18,7 +18,7 @@ from gblend.schemas.logmel import LogmelSpec
 Modality = Literal["rgb", "flow", "logmel"]
 
 MODALITIES: tuple[Modality, ...] = get_args(Modality)
-"""The modalities that networks read by default, in the order of heads, columns and tables."""
+"""The modalities that models read by default, in the order of heads, columns and tables."""
 
 StoredModality = Literal["rgb", "flow", "logmel", "waveform"]
 
@@ -29,7 +29,7 @@ FORMAT_VERSION = 5
 """Format of new datasets. Increase it when the code stores other values or another layout for the same spec.
 
     3    release 0.1.0
-    4    other time stamps, tracks, orientation and colours for files that format 3 misread
+    4    other time stamps, tracks, orientation and colors for files that format 3 misread
     5    other time stamps for copied videos, and other shapes for television, where format 4 misread them
 
 The format belongs to the dataset: whatever is added to a dataset is decoded in its format.
@@ -183,7 +183,7 @@ class FeatureSpec:
 
     @property
     def network_modalities(self) -> tuple[Modality, ...]:
-        """The stored modalities that networks read by default.
+        """The stored modalities that models read by default.
 
         >>> FeatureSpec(modalities=("rgb", "waveform")).network_modalities
         ('rgb',)

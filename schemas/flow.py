@@ -78,7 +78,7 @@ TVL1: dict[str, Any] = {
 """Parameters of ``tvl1``: the defaults of OpenCV's contrib modules."""
 
 RAFT: dict[str, Any] = {"updates": 12, "multiple_px": 8, "least_side_px": 128}
-"""Parameters of ``raft``: torchvision's number of flow updates, and the frame sizes that the network accepts. Other
+"""Parameters of ``raft``: torchvision's number of flow updates, and the frame sizes that the model accepts. Other
 frames are padded to such a size by repeating their border, and the flow is cropped."""
 
 MEANING = {
@@ -102,11 +102,11 @@ class FlowSpec:
     """Optical flow between stored frames, quantised to 8 bits. N frames give N - stride flow fields."""
 
     algorithm: Algorithm = "dis"
-    """``dis`` (dense inverse search), ``farneback`` and ``tvl1`` of OpenCV, or torchvision's network ``raft``."""
+    """``dis`` (dense inverse search), ``farneback`` and ``tvl1`` of OpenCV, or torchvision's model ``raft``."""
     preset: Preset = "fast"
     """Speed setting of ``dis``."""
     raft_model: Literal["small", "large"] = "small"
-    """Network of ``raft``."""
+    """Model of ``raft``."""
     raft_weights: str | None = field(default=None, compare=False)
     """Path or URL of weights for ``raft``, readable from every node; by default torchvision's are downloaded. The file
     is a torchvision state dict. A dataset names its checksum, not its path."""

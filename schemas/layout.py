@@ -175,7 +175,7 @@ class DatasetInfo:
 
     @property
     def modalities(self) -> tuple[str, ...]:
-        """The modalities that networks read by default, then custom ones in alphabetical order."""
+        """The modalities that models read by default, then custom ones in alphabetical order."""
         return (*self.features.network_modalities, *sorted(self.columns))
 
     @property

@@ -31,13 +31,13 @@ CONSTANTS: dict[Formula, dict[str, float]] = {
 MEAN_AND_SD: dict[Formula, tuple[float, float]] = {
     # Measured on the demo's clips: silence is 0, and audible audio is between 15 and 25.
     "gblend": (16.0, 8.0),
-    # VGGish itself does not standardise. Silence is -4.6, and loud audio reaches 2.6. The measured mean is 0.8 for
+    # VGGish itself does not standardize. Silence is -4.6, and loud audio reaches 2.6. The measured mean is 0.8 for
     # speech in noise and -3.4 for sample clips that are mostly silent.
     "vggish": (-1.5, 2.0),
-    # (x + 4.2677) / (2 * 4.5690), as the code released with AST standardises AudioSet.
+    # (x + 4.2677) / (2 * 4.5690), as the code released with AST standardizes AudioSet.
     "kaldi": (-4.2677, 2 * 4.5690),
 }
-"""Mean and standard deviation by formula. Readers standardise with them; the stored values do not depend on them."""
+"""Mean and standard deviation by formula. Readers standardize with them; the stored values do not depend on them."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -179,7 +179,7 @@ class LogmelSpec:
         """Centre of the window of frame 0. The centre of frame i is ``i * hop_s`` later.
 
         In ``gblend``, the window of frame i is centred at the start of hop i. In the other formulas it begins there, as
-        in the code with which these networks were trained.
+        in the code with which these models were trained.
         """
         return 0.0 if self.formula == "gblend" else self.window_samples / self.sample_rate_hz / 2
 
@@ -199,12 +199,12 @@ class LogmelSpec:
 
     @property
     def mean(self) -> float:
-        """Mean with which readers standardise the values."""
+        """Mean with which readers standardize the values."""
         return MEAN_AND_SD[self.formula][0]
 
     @property
     def sd(self) -> float:
-        """Standard deviation with which readers standardise the values."""
+        """Standard deviation with which readers standardize the values."""
         return MEAN_AND_SD[self.formula][1]
 
     def to_json(self) -> dict[str, Any]:

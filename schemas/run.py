@@ -3,7 +3,7 @@
     config.json      all settings of the run; written first, so that no run with other settings uses the directory
     data.json        where the dataset is now, and checksums of its contents (`gblend.runs.dataset_location`)
     state/           checkpoints while the run is not finished (`gblend.runs.checkpoints`)
-    inputs.json      inputs and classes of the network (`gblend.data.run_dataset_info`)
+    inputs.json      inputs and classes of the model (`gblend.data.run_dataset_info`)
     holdout.json     clip ids of V
     history.jsonl    losses of every head before training and after every epoch
     weights.jsonl    estimates of the loss weights, for methods that estimate them
@@ -16,7 +16,7 @@
 An ensemble trains nothing, so it has no history, losses or checkpoint. A comparison has ``table.json``, ``report.html``
 and a run directory ``runs/<name>/`` for each run.
 
-``history.jsonl`` holds one `EpochRecord` per line, from epoch 0 with the untrained network on. ``weights.jsonl`` holds
+``history.jsonl`` holds one `EpochRecord` per line, from epoch 0 with the untrained model on. ``weights.jsonl`` holds
 one `EstimateRecord` per line, and ``result.json`` one `RunResult`. All are JSON, so that other tools can read them.
 Numbers that are not finite are stored as null.
 """
@@ -64,7 +64,7 @@ class HeadScore:
 
     @property
     def lacks_classes(self) -> bool:
-        """Whether no clip has a class of a multi-label task. Then there is no mAP, whatever the network predicts."""
+        """Whether no clip has a class of a multi-label task. Then there is no mAP, whatever the model predicts."""
         return self.count > 0 and math.isnan(self.metrics.get("mAP", 0.0))
 
 
@@ -188,7 +188,7 @@ class RunResult:
     method: str
     """Name of the method, for example ``uni:rgb``, ``naive``, ``equal``, ``offline`` or ``online``."""
     seed: int
-    """Seed of the initialisation, the batches and the windows."""
+    """Seed of the initialization, the batches and the windows."""
     heads: tuple[str, ...]
     """Heads that the run trained. For an ensemble, which trains none: the predictor by which it is compared."""
     epochs: int
@@ -203,7 +203,7 @@ class RunResult:
     excluded_clips: dict[str, int]
     """Per split, number of clips that the missing-modality policy left out."""
     branch_epochs: float
-    """Training epochs of all networks, including probes. A probe of one branch counts as one network."""
+    """Training epochs of all models, including probes. A probe of one branch counts as one model."""
     borrowed_epochs: float
     """Part of ``branch_epochs`` that other runs of the comparison had already trained."""
     train_samples: int
@@ -215,7 +215,7 @@ class RunResult:
     earlier_workers: tuple[int, ...] = ()
     """Previous numbers of workers, in order, if the number changed during the run (``--min-workers``)."""
     predictions: PredictionScores | None = None
-    """Scores of the predictors on the same splits; None for a network with a single head."""
+    """Scores of the predictors on the same splits; None for a model with a single head."""
     kept_epoch: int | None = None
     """Best epoch, whose parameters were kept, with ``patience`` or the method ``early-stop``. None: the last one."""
     unlabelled_clips: dict[str, int] = field(default_factory=dict)
@@ -227,10 +227,10 @@ class RunResult:
     """Number of epochs that a new fused head was trained on the frozen trunks; 0 if there is none. They are not in
     ``branch_epochs``, because the trunks need only one forward pass per clip and no backward pass."""
     predict_by: str = FUSED
-    """Predictor by which a network with several heads is compared."""
+    """Predictor by which a model with several heads is compared."""
     without: dict[str, dict[str, dict[str, HeadScore]]] = field(default_factory=dict)
     """Per modality, what is left without it: scores on the same splits, by each predictor that still predicts. Empty
-    for a network that reads a single modality."""
+    for a model that reads a single modality."""
     fold: str = ""
     """Fold that is the test split, as "COLUMN=VALUE"; empty if the dataset decides the splits."""
     notes: tuple[str, ...] = ()
@@ -261,7 +261,7 @@ class RunResult:
 
 
 def main_predictor(predict_by: str, heads: Iterable[str], untrained: Iterable[str]) -> str:
-    """Return what a network with these heads is compared by: its only branch, or the predictor ``predict_by``.
+    """Return what a model with these heads is compared by: its only branch, or the predictor ``predict_by``.
 
     If the fused head was never trained, the stack of the other heads takes its place.
     """

@@ -145,11 +145,11 @@ class Event:
     label: str
     """Name of the class."""
     probability: float | None = None
-    """How sure the network is, on average over the span. None if a person annotated the event."""
+    """How sure the model is, on average over the span. None if a person annotated the event."""
 
 
 NO_EVENT = "none"
-"""Class of the clips between events. What a network takes for this class is no event."""
+"""Class of the clips between events. What a model takes for this class is no event."""
 
 UNCLEAR_EVENT = "?"
 """Label of times in which something happens, but nobody knows what. They are no class, and no time between events."""

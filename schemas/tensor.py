@@ -36,7 +36,7 @@ TORCH_ATTRIBUTES = (
     "register_state_dict_pre_hook requires_grad_ set_extra_state set_submodule share_memory smart_apply state_dict "
     "to to_empty train training type update values xpu zero_grad"
 )
-"""Attributes of torch's modules. A network stores each encoder under the name of its modality, which therefore must not
+"""Attributes of torch's modules. A model stores each encoder under the name of its modality, which therefore must not
 be one of these. They are listed here because schemas do not import torch. transformers adds `smart_apply`."""
 
 TORCH_NAMES = frozenset(TORCH_ATTRIBUTES.split())
@@ -44,12 +44,12 @@ TORCH_NAMES = frozenset(TORCH_ATTRIBUTES.split())
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class TensorSpec:
-    """Shape of a custom modality, statistics to standardise it, and checksum of its values."""
+    """Shape of a custom modality, statistics to standardize it, and checksum of its values."""
 
     shape: tuple[int, ...]
     """Shape of one clip's tensor, with the channels last."""
     mean: tuple[float, ...]
-    """Mean of each channel over the training clips. Readers standardise each channel with it."""
+    """Mean of each channel over the training clips. Readers standardize each channel with it."""
     sd: tuple[float, ...]
     """Standard deviation of each channel over the training clips; 1 if all values are the same."""
     sha256: str

@@ -3,7 +3,7 @@
 The ledger must have one row for every file, with a reason for each failure, and the memory of workers is limited.
 
 If strace is installed, a second run shows which files and sockets the job opens. Below the root of the videos, it may
-only open files of the manifest; elsewhere, only files that Python and the shard need; and it may not open a network
+only open files of the manifest; elsewhere, only files that Python and the shard need; and it may not open a model
 socket. Some broken files refer to `neighbour.ts`, so this file exists but is not in the manifest of the second run.
 """
 
@@ -105,7 +105,7 @@ def trace_hostile(videos: Path, names: Sequence[str], folder: Path) -> list[str]
 
 
 def offences(lines: Sequence[str], *, videos: Path, names: Sequence[str], out: Path) -> list[str]:
-    """Return the calls of a trace that open a file outside the manifest or a network socket.
+    """Return the calls of a trace that open a file outside the manifest or a model socket.
 
     >>> trace = ['7 openat(AT_FDCWD, "/v/a.mp4", O_RDONLY) = 5', '7 openat(AT_FDCWD, "/v/b.ts", O_RDONLY) = 6']
     >>> offences(trace, videos=Path("/v"), names=["a.mp4"], out=Path("/out"))
@@ -118,7 +118,7 @@ def offences(lines: Sequence[str], *, videos: Path, names: Sequence[str], out: P
     forbidden, started = [], False
     for line in lines:
         if re.search(r"\bsocket\(AF_INET6?,", line) or re.search(r"sa_family=AF_INET6?\b", line):
-            forbidden.append(f"network: {line[:120]}")
+            forbidden.append(f"model: {line[:120]}")
         opened = re.search(r"\bopen(?:at2?)?\((?:[^\"]*, )?\"([^\"]+)\"", line)
         if opened is None or re.search(r"= -1 ", line):
             continue

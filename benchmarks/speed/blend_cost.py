@@ -9,10 +9,10 @@ trains all heads, which costs as much again. Clips are decoded only twice, becau
 One column of the table contains the time for measuring losses and the other one does not. The run is measured after
 every epoch, as naive training is, and probes at their end. The last line has the highest ratio of both columns.
 
-The script makes shards with clips of 2 s: textured frames (JPEG), flow and log-mel. Networks, windows and optimiser are
+The script makes shards with clips of 2 s: textured frames (JPEG), flow and log-mel. Models, windows and optimizer are
 those of the recipe small-cpu. Everything runs in one process on one thread. Every training is compared with the mean of
 the naive trainings just before and after it, and the median of these ratios counts. Each random window that is cut from
-a clip for training counts as one decode, for any number of networks and modalities.
+a clip for training counts as one decode, for any number of models and modalities.
 """
 
 import argparse

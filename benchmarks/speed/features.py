@@ -3,8 +3,8 @@
     python -m benchmarks.features [--clips 6000] [--epochs 12] [--method equal] [--data DIR] [--check]     (one minute)
 
 gblend's side is what a worker of ``gblend train features`` does for a run: it reads a dataset directory, trains,
-measures losses on T' and V after every epoch, and writes its records and state. The plain loop has the same network,
-optimiser and batches in memory, and measures the same clips in one forward pass each. It cannot resume, and writes
+measures losses on T' and V after every epoch, and writes its records and state. The plain loop has the same model,
+optimizer and batches in memory, and measures the same clips in one forward pass each. It cannot resume, and writes
 nothing.
 
 Both train in one process and take turns, one epoch at a time. Each epoch of gblend is compared with the plain ones just

@@ -1,7 +1,7 @@
 """FLOPs of training, and the peaks of GPUs to compare them with.
 
 A multiply-add counts as 2 FLOPs. Only convolutions, matrix products and attention count. What BatchNorm, activations
-and the optimiser compute is little, although it takes time.
+and the optimizer compute is little, although it takes time.
 """
 
 import copy
@@ -45,10 +45,10 @@ def peak_tflops(gpu: str) -> float | None:
 def training_flops(model: BlendModel, arrays: Mapping[str, np.ndarray]) -> float:
     """Count the FLOPs per clip of a forward and a backward pass through all heads.
 
-    The network is copied to a device without values, so counting is fast and does not change it.
+    The model is copied to a device without values, so counting is fast and does not change it.
 
     Args:
-        model: A network that is not compiled.
+        model: A model that is not compiled.
         arrays: Per modality, two clips or more as they come from the loader.
     """
     network = copy.deepcopy(model).train().to("meta")

@@ -66,7 +66,7 @@ class Task:
     name: str
     """Name in the table."""
     modalities: tuple[str, ...]
-    """Modalities of the network."""
+    """Modalities of the model."""
     input: InputConfig
     """Length, size and augmentation of the windows."""
 

@@ -1,10 +1,10 @@
-"""Measures the training steps per second of gblend, relative to a plain PyTorch loop for the same networks.
+"""Measures the training steps per second of gblend, relative to a plain PyTorch loop for the same models.
 
     python -m benchmarks.step [--recipe small-cpu] [--device cpu] [--epochs 10] [--check]     (about three minutes)
     python -m benchmarks.step --recipe paper-r3d50 --device cuda --batch-size 8 --precision bf16 --modalities rgb logmel
 
 The plain loop is what one writes in a notebook: a DataLoader, a cosine schedule, a forward pass, a weighted sum of
-cross-entropies, a backward pass and an optimiser step. It does not support missing modalities, several workers or
+cross-entropies, a backward pass and an optimizer step. It does not support missing modalities, several workers or
 resuming. Both loops train in one process on windows in memory, so the time to read clips does not count.
 
 The loops run in turns, so that other programs on the machine slow down both. A turn is one step on a CPU, measured in
@@ -158,9 +158,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
     parser.add_argument("--recipe", choices=sorted(RECIPES), default="small-cpu")
     parser.add_argument("--batch-size", type=int, help="clips per step (default: that of the recipe)")
-    parser.add_argument(
-        "--modalities", nargs="+", help="modalities of the network (default: first two, then all three)"
-    )
+    parser.add_argument("--modalities", nargs="+", help="modalities of the model (default: first two, then all three)")
     parser.add_argument("--device", default="cpu", help="cpu or cuda")
     parser.add_argument("--precision", choices=["fp32", "bf16"], default="fp32")
     parser.add_argument("--memory-format", choices=["channels-last", "contiguous"], default="channels-last")

@@ -44,10 +44,10 @@ def measure_waiting(
 
     Args:
         data: Dataset directory, as `benchmarks.speed.loader.write_clips` makes it.
-        task: Windows to read. The network is that of the recipe small-cpu.
+        task: Windows to read. The model is that of the recipe small-cpu.
         processes: Number of loader processes.
         epochs: Number of measured epochs.
-        device: Device of the network.
+        device: Device of the model.
         epochs_before: Number of epochs whose windows are read before, and stay in memory. With 0, nothing does.
     """
     config = task.config()

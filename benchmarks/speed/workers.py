@@ -7,7 +7,7 @@ batches, which the workers share. Before training, the losses must be identical 
 
 With BatchNorm over all workers (``sync``), the results differ only by rounding. So the losses after training must agree
 in float64, and the row for float32 shows the effect of rounding. With BatchNorm over the clips of each worker
-(``local``), the results depend on the number of workers. The optimiser is SGD, because AdamW divides by small numbers,
+(``local``), the results depend on the number of workers. The optimizer is SGD, because AdamW divides by small numbers,
 which increases rounding errors.
 
 The cost is the CPU time of all workers together, relative to one worker. Elapsed time would be misleading with more
@@ -43,7 +43,7 @@ from gblend.training import loop, measure
 Norm = Literal["local", "sync"]
 
 MAX_DIFFERENCE_NATS = 1e-6
-"""Limit for the difference of held-out losses, in nats, after training in float64 with BatchNorm over all workers."""
+"""Limit for the difference of holdout losses, in nats, after training in float64 with BatchNorm over all workers."""
 
 CASES: tuple[tuple[Norm, torch.dtype], ...] = (
     ("local", torch.float32),
@@ -57,7 +57,7 @@ class RunSummary:
     """Losses and CPU time of one run."""
 
     losses: np.ndarray
-    """Held-out losses in nats, (epochs + 1, heads)."""
+    """Holdout losses in nats, (epochs + 1, heads)."""
     cpu_s: float
     """CPU time of all workers for the whole run, including reading, measuring and scoring."""
 

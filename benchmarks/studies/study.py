@@ -11,7 +11,7 @@ folds, each repeat tests on the next fold, so with fewer folds than repeats some
 
 On every dataset, the script first trains all variants with all learning rates and the first repeats. For each variant,
 it chooses the rate with the best accuracy on ``val`` and trains the other repeats with this rate. The predictor that
-reads a network is chosen on ``val`` too. Test accuracies are read for these choices only. The last row is the method
+reads a model is chosen on ``val`` too. Test accuracies are read for these choices only. The last row is the method
 that `gblend compare` would recommend after these runs. A summary of all datasets ends the output.
 
 Stopped and started again, the script keeps finished runs. So choose another ``--out`` after a change of code or recipe.
@@ -99,7 +99,7 @@ def main() -> int:
     parser.add_argument("data", nargs="+", help="datasets, each DATA[:RECIPE[:FOLDS]]")
     add_study_options(parser)
     parser.add_argument(
-        "--methods", nargs="+", default=(), help="joint networks besides naive and equal; default: all variants"
+        "--methods", nargs="+", default=(), help="joint models besides naive and equal; default: all variants"
     )
     parser.add_argument("--processes", type=int, default=2)
     parser.add_argument("--tables", action="store_true", help="print the tables without training")

@@ -31,7 +31,7 @@ RATES = {
 """Learning rates by recipe."""
 
 EPOCHS = {"small-cpu": 40, "features": 60, "fine-tuned": 40}
-"""Largest number of epochs by recipe, with either optimiser. Few runs should reach it."""
+"""Largest number of epochs by recipe, with either optimizer. Few runs should reach it."""
 
 SHORT_EPOCHS = {"small-cpu": 8, "features": 10, "fine-tuned": 8}
 """Epochs by recipe if all runs train the same number (patience 0)."""
@@ -78,7 +78,7 @@ class Variant:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class StudySet:
-    """A dataset and how networks are trained on it."""
+    """A dataset and how models are trained on it."""
 
     data: str
     """Dataset directory."""
@@ -91,7 +91,7 @@ class StudySet:
     patience: int = 0
     """Epochs without a better score on val after which a run ends. 0: it trains all epochs."""
     methods: tuple[str, ...] = ()
-    """Variants of joint networks to train besides ``naive`` and ``equal``. Empty: all."""
+    """Variants of joint models to train besides ``naive`` and ``equal``. Empty: all."""
     few_rates: tuple[float, ...] = ()
     """Learning rates to try. Empty: those of the recipe in `RATES`."""
 

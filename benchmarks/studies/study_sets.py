@@ -5,7 +5,7 @@ r"""Makes datasets for `benchmarks.studies.study`: clips of games, or a manifest
 
 ``games`` records clips of the demo's games (`gblend.demo.atari`, needs ``gblend[demo]``), with ``--train`` training
 clips per class and game, and writes a dataset with frames and log-mel to ``OUT/data``. ``part`` keeps a share of the
-training clips and all clips of the other splits. It chooses clips like the held-out set V: stratified by class, and
+training clips and all clips of the other splits. It chooses clips like the holdout set V: stratified by class, and
 only whole groups.
 """
 
@@ -27,7 +27,7 @@ VAL, TEST = 12, 24
 """Clips per class and game in val and test."""
 
 RGB = RgbSpec(fps=10.0, fixed_size_px=(32, 32), jpeg_quality=95)
-"""Frames at the input size of the networks. They are not cropped at random, because positions on the screen show the
+"""Frames at the input size of the models. They are not cropped at random, because positions on the screen show the
 action."""
 
 

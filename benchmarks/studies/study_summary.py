@@ -55,7 +55,7 @@ def _by_name(rows: Sequence[Row]) -> dict[str, Row]:
     """Return rows by names that all datasets share: one for the single modalities, and one for the recommendation."""
     single = max((row for row in rows if row.variant.startswith(SINGLE_RUN)), key=lambda row: row.val)
     others = {row.variant.partition(":")[0]: row for row in rows if not row.variant.startswith(SINGLE_RUN)}
-    return {"best single modality": single, **others}
+    return {"best unimodal model": single, **others}
 
 
 def _cell(row: Row, baseline: Row) -> str:

@@ -20,7 +20,7 @@ from gblend.schemas.run import HeadScore, PredictionScores, RunResult, run_resul
 from gblend.storage.documents import read_json
 
 SINGLE_RUN = "uni:"
-"""Start of the names of single-modality variants."""
+"""Start of the names of unimodal variants."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -52,7 +52,7 @@ class Cell:
     out: str
     """Directory of the study."""
     modalities: tuple[str, ...]
-    """Modalities of the joint networks."""
+    """Modalities of the joint models."""
     repeats: int
     """Number of repeats."""
     grid_repeats: int
@@ -130,7 +130,7 @@ class Cell:
 
 
 def predictor_scores(result: RunResult, split: str) -> dict[str, float]:
-    """Return the accuracy of a run by predictor. A network with one head has only one."""
+    """Return the accuracy of a run by predictor. A model with one head has only one."""
     predictions: PredictionScores | None = result.predictions
     if predictions is not None:
         return _values(predictions.scores[split])
@@ -166,7 +166,7 @@ def _best_row(
 
 
 def table_of(rows: Sequence[Row]) -> str:
-    """Return the table of a dataset, with paired differences from the best single modality and from equal weights."""
+    """Return the table of a dataset, with paired differences from the best unimodal model and from equal weights."""
     single = max((row for row in rows if row.variant.startswith(SINGLE_RUN)), key=lambda row: row.val)
     baselines = {"best single": single}
     baselines |= {row.variant: row for row in rows if row.variant in ("equal", f"equal{TWICE}")}

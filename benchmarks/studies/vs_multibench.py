@@ -3,12 +3,12 @@
     git clone https://github.com/pliang279/MultiBench
     python -m benchmarks.vs_multibench MultiBench [--seeds 5] [--clips 600] [--epochs 30]         (about five minutes)
 
-Two modalities of random vectors show the class: ``a`` has few dimensions, and ``b`` has so many that a network can
+Two modalities of random vectors show the class: ``a`` has few dimensions, and ``b`` has so many that a model can
 memorise the training clips. Both implementations have the same splits, size of V, encoders, heads, initial parameters,
-optimiser (SGD without momentum, constant rate) and super-epochs.
+optimizer (SGD without momentum, constant rate) and super-epochs.
 
 MultiBench runs as published and with its option ``delta``. Its V is the first part of the training set. After every
-super-epoch, it trains the fused head further on frozen features, and it keeps the network with the lowest validation
+super-epoch, it trains the fused head further on frozen features, and it keeps the model with the lowest validation
 loss. gblend runs with ``naive``, ``equal`` and ``online``, and with ``online`` and a fused head that is refitted for as
 many epochs as in MultiBench. gblend does not use the validation clips.
 
@@ -138,7 +138,7 @@ class Encoder(nn.Sequential):
 
 
 def make_network(seed: int) -> BlendModel:
-    """Make the initial network for both implementations."""
+    """Make the initial model for both implementations."""
     torch.manual_seed(seed)
     fused = nn.Sequential(nn.Linear(2 * HIDDEN, HIDDEN), nn.ReLU(), nn.Linear(HIDDEN, CLASSES))
     return BlendModel(
@@ -218,7 +218,7 @@ class ListConcat(Concat):
 def train_multibench(
     model: BlendModel, *, module: Any, train: Split, val: Split, test: Split, args: argparse.Namespace, delta: bool
 ) -> Outcome:
-    """Train with MultiBench and score the best network that it saves."""
+    """Train with MultiBench and score the best model that it saves."""
     weights: list[list[float]] = []
     module.delta = delta
     estimate = module.gb_estimate

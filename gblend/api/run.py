@@ -76,7 +76,7 @@ class Run:
 
     @property
     def history(self) -> pa.Table:
-        """A row for every epoch and head: its loss weight, and its losses on training and held-out clips."""
+        """A row for every epoch and head: its loss weight, and its losses on training and holdout clips."""
         return pa.Table.from_pylist(
             [
                 {

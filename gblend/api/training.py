@@ -160,7 +160,7 @@ def compare(
         comparison.save(out)
     trained = [run for run in runs if run.history]
     if trained and all(map(has_diverged, trained)):
-        raise JobError(f"no network is of any use: {divergence(trained[0])}")
+        raise JobError(f"no model is of any use: {divergence(trained[0])}")
     return comparison
 
 

@@ -24,7 +24,7 @@ from gblend.schemas.layout import ShardDone
 from gblend.storage.machine_limits import can_add_nodes, read_node_limits
 
 WORKER_BYTES = 2 * 1024**3
-"""Memory for a worker without a GPU: a network, and a batch of frames in it."""
+"""Memory for a worker without a GPU: a model, and a batch of frames in it."""
 
 
 def spread_rows(
@@ -71,7 +71,7 @@ def embed_on_cluster(
     """Yield each shard that the cluster has embedded with its new ``done.json``. Closing the generator ends the
     workers.
 
-    ``embedder`` is the encoder or recogniser of this process, which embeds nothing. ``device`` is as for `spread_rows`.
+    ``embedder`` is the encoder or recognizer of this process, which embeds nothing. ``device`` is as for `spread_rows`.
     """
     workers = spread_rows(
         [{"shard": shard} for shard in shards],

@@ -31,7 +31,7 @@ class EvaluationTask:
     missing: Literal["auto", "drop", "zero"] = "auto"
     """What to do with clips that lack a modality (`gblend.runs.evaluation.open_evaluation`)."""
     without: tuple[str, ...] = ()
-    """Modalities to hide from the network."""
+    """Modalities to hide from the model."""
 
     @property
     def title(self) -> str:

@@ -36,7 +36,7 @@ logger = logging.getLogger(__name__)
 
 
 PRELOAD = [__name__, "torch._dynamo"]
-"""Modules that the fork server imports. The first optimiser of a process would import the second."""
+"""Modules that the fork server imports. The first optimizer of a process would import the second."""
 
 STOP_TIMEOUT_S = 3.0
 """Time that a killed worker may take to end."""

@@ -34,7 +34,7 @@ class QueuedTask(WorkerTask, Protocol):
 
     @property
     def epochs(self) -> float:
-        """Expected time, in network epochs (`gblend.runs.progress.network_epochs`)."""
+        """Expected time, in model epochs (`gblend.runs.progress.network_epochs`)."""
         ...
 
 

@@ -106,7 +106,7 @@ def set_up_process(compute: ComputeConfig) -> None:
     """Let this process compute with the threads of a worker, and keep the memory that it frees.
 
     A step needs the same memory as the one before it. By default, the C library returns most of it to the system after
-    each step, and getting it back takes 7 % of the time of a small network.
+    each step, and getting it back takes 7 % of the time of a small model.
     """
     threads = max(1, int(compute.cpus_per_worker))
     torch.set_num_threads(threads)
@@ -188,7 +188,7 @@ class TrainRun:
 
     @property
     def epochs(self) -> float:
-        """Expected time, in network epochs."""
+        """Expected time, in model epochs."""
         return self.run.network_epochs
 
     def work(self, process: WorkerProcess) -> RunResult:

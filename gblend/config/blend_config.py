@@ -1,4 +1,4 @@
-"""Settings for the held-out clips and for the estimation of loss weights."""
+"""Settings for the holdout clips and for the estimation of loss weights."""
 
 import math
 from dataclasses import dataclass
@@ -19,7 +19,7 @@ PAPER: dict[str, Any] = {"probe_end": "last", "overfitting_floor": "none", "shri
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class BlendConfig:
-    """Held-out clips and estimation of loss weights. The defaults are those of the paper."""
+    """Holdout clips and estimation of loss weights. The defaults are those of the paper."""
 
     holdout_share: float = 0.2
     """Share of the training clips that are held out as V. No run trains on them, whatever its method.
@@ -60,7 +60,7 @@ class BlendConfig:
     The method ``fixed`` ignores this setting, and ``uncertainty`` only starts from this sum."""
     fixed_weights: tuple[float, ...] = ()
     """Weights of the method ``fixed``: one per modality, then the fused head; with several tasks, task by task.
-    They are not normalised, because their sum is a step size that you choose."""
+    They are not normalized, because their sum is a step size that you choose."""
     probes: Literal["shared", "sequential", "spread"] = "shared"
     """Where the k + 1 probes of a super-epoch train. The weights are the same in all cases.
     ``shared``: on the workers of the run, all at once on the same batches.
@@ -80,7 +80,7 @@ class BlendConfig:
     start: Literal["new", "uni"] = "new"
     """What a run of all heads starts from.
     ``new``: random parameters, and pre-trained weights if there are any.
-    ``uni``: encoders and heads of the finished single-modality runs, which a comparison trains once for all methods."""
+    ``uni``: encoders and heads of the finished unimodal runs, which a comparison trains once for all methods."""
     refit_epochs: int = 2
     """Epochs to train a new fused head on the frozen encoders after a run of all heads. 0 turns this off."""
     ogm_alpha: float = 0.5
@@ -88,7 +88,7 @@ class BlendConfig:
     pareto_gain: float = 1.5
     """Factor gamma of ``mmpareto`` for the gradients of encoders. Adam cancels it."""
     teacher_strength: float = 10.0
-    """Weight lambda of ``umt`` for the distance to the features of single-modality networks."""
+    """Weight lambda of ``umt`` for the distance to the features of unimodal models."""
 
     def __post_init__(self) -> None:
         require(0.0 <= self.holdout_share < 0.5, "blend.holdout_share", "in [0, 0.5)", self.holdout_share)

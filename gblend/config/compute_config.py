@@ -19,7 +19,7 @@ class ComputeConfig:
 
     workers: int | None = None
     """Number of training processes of each run, which share every batch.
-    None: the number that a run in the same directory was started with, otherwise one. Small networks train fastest with
+    None: the number that a run in the same directory was started with, otherwise one. Small models train fastest with
     one, because several runs then train side by side."""
     min_workers: int | None = None
     """Smallest number of workers with which training continues after the loss of nodes, until ``workers`` fit again.
@@ -49,7 +49,7 @@ class ComputeConfig:
     """How often a run continues on new workers, from its last save, after a worker or node was lost.
     With several ``workers``, the runs that a group of them trains one after another share this number."""
     checkpoint_every: int = 200
-    """Save a run after this many optimiser steps, including steps of probes and of the refitted head.
+    """Save a run after this many optimizer steps, including steps of probes and of the refitted head.
     A run is also saved after every epoch. With 0, it is saved only then."""
     compile: Literal["none", "inductor"] = "none"
     """``inductor`` compiles the encoders with `torch.compile` for training. The first step then takes minutes."""

@@ -1,6 +1,6 @@
-"""Settings of the network: encoders, fusion and fused head.
+"""Settings of the model: encoders, fusion and fused head.
 
-An encoder is one of the built-in residual networks, a pre-trained network by name or a module of your own. A depth and
+An encoder is one of the built-in residual networks, a pre-trained model by name or a module of your own. A depth and
 a list of blocks exclude each other, because one of them would be ignored.
 
 ``visual_grid`` exists because global average pooling discards positions. On the demo's clips of 36 px, frames alone
@@ -21,20 +21,20 @@ Residual = Literal["basic", "bottleneck"]
 
 
 LIBRARIES = {"timm": ("rgb", "flow"), "torchvision": ("rgb", "flow"), "transformers": ("rgb", "waveform")}
-"""Libraries whose pre-trained networks can be named (`gblend.networks.backbones.encoder`), and what these read."""
+"""Libraries whose pre-trained models can be named (`gblend.networks.backbones.encoder`), and what these read."""
 
 Fusion = Literal["concat", "mid", "se-gate", "nl-gate", "lmf", "tokens"]
 """The built-in fusions."""
 
 Trained = Literal["none", "norms", "last-blocks", "all"]
-"""What is trained of a pre-trained network."""
+"""What is trained of a pre-trained model."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class EncodersConfig:
-    """Encoders that replace the built-in ones: pre-trained networks by name, or your own as ``module:callable``.
+    """Encoders that replace the built-in ones: pre-trained models by name, or your own as ``module:callable``.
 
-    Pre-trained networks are ``timm:NAME``, ``timm:FOLDER``, ``torchvision:NAME`` and ``transformers:NAME``. They read
+    Pre-trained models are ``timm:NAME``, ``timm:FOLDER``, ``torchvision:NAME`` and ``transformers:NAME``. They read
     frames, optical flow or audio, prepared as in their training.
 
     Your own callable gets the number of input channels. It returns a ``torch.nn.Module`` that maps (batch, channels,
@@ -53,16 +53,16 @@ class EncodersConfig:
     other: dict[str, str] = field(default_factory=dict)
     """Encoders of your own modalities: the name of the modality, then ``module:callable``."""
     trained: Trained = "last-blocks"
-    """What is trained of pre-trained networks: nothing, all norms, the last blocks, or everything.
+    """What is trained of pre-trained models: nothing, all norms, the last blocks, or everything.
     Some hundred clips are too few to train everything. Without training, `gblend embed` gives the same features faster.
     """
     last_blocks: int = 1
     """Number of residual or transformer blocks that ``last-blocks`` trains, with the layers after them."""
     learning_rate_factor: float = 0.1
-    """Learning rate of pre-trained networks, relative to that of everything else."""
+    """Learning rate of pre-trained models, relative to that of everything else."""
     size_px: int | None = None
-    """Height and width of the frames that pre-trained networks read. None is the size they were trained with.
-    A smaller size is faster. Some networks take one size only."""
+    """Height and width of the frames that pre-trained models read. None is the size they were trained with.
+    A smaller size is faster. Some models take one size only."""
 
     def __post_init__(self) -> None:
         for name, path in self.paths().items():
@@ -70,7 +70,7 @@ class EncodersConfig:
             if module in LIBRARIES and attribute:
                 if name not in LIBRARIES[module]:
                     raise InputError(
-                        f"model.encoders.{name} cannot be {path!r}: networks of {module} read "
+                        f"model.encoders.{name} cannot be {path!r}: models of {module} read "
                         f"{' and '.join(LIBRARIES[module])}; for audio, set waveform to transformers:NAME, store "
                         "features with `gblend embed`, or give a module:callable"
                     )
@@ -106,7 +106,7 @@ class EncodersConfig:
     places = paths  # Its name in earlier releases.
 
     def pretrained(self) -> tuple[str, ...]:
-        """Return the modalities that have a pre-trained network.
+        """Return the modalities that have a pre-trained model.
 
         >>> EncodersConfig(rgb="timm:resnet18.a1_in1k", logmel="mine:make").pretrained()
         ('rgb',)
@@ -129,7 +129,7 @@ class ModelConfig:
     visual_residual: Residual | None = None
     """Type of the residual blocks. None is the type that belongs to the depth, or basic without a depth."""
     visual_width: int = 8
-    """Channels of the first stage. Each stage doubles them. Published networks have 64."""
+    """Channels of the first stage. Each stage doubles them. Published models have 64."""
     visual_grid: int = 1
     """Average the last features over a grid of N x N cells. 1 is global average pooling, as in the paper.
     A finer grid keeps positions, which helps with small frames."""
@@ -149,7 +149,7 @@ class ModelConfig:
     audio_residual: Residual | None = None
     """Type of the residual blocks. None is the type that belongs to the depth, or basic without a depth."""
     audio_width: int = 8
-    """Channels of the first stage. Each stage doubles them. Published networks have 64."""
+    """Channels of the first stage. Each stage doubles them. Published models have 64."""
     audio_weights: str | None = None
     """Pre-trained weights of the encoder of log-mel: path or URL of a state dict with torchvision's names."""
     encoders: EncodersConfig = field(default_factory=EncodersConfig)
@@ -249,5 +249,5 @@ class ModelConfig:
 
 
 def _kind_of(depth: int | None) -> Residual:
-    """Return the type of residual blocks in the published network of this depth."""
+    """Return the type of residual blocks in the published model of this depth."""
     return "basic" if depth is None or depth < 50 else "bottleneck"

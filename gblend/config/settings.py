@@ -196,7 +196,7 @@ CHANGEABLE = (
     "blend.weight_cap",
     "blend.scale",
 )
-"""Settings that can change. None of them decides which epochs, clips or networks a run has."""
+"""Settings that can change. None of them decides which epochs, clips or models a run has."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

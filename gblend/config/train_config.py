@@ -5,7 +5,7 @@ Why some settings are as they are:
 - ``loss.callable``: O and G are computed from the loss that is trained, because overfitting is a property of that loss.
   Its unit cancels in the weights. Scores of finished runs stay cross-entropy, because predictors that join heads have
   probabilities and no logits.
-- ``optim.momentum`` is None by default, not 0.9, so that a momentum for an optimiser without one can be refused.
+- ``optim.momentum`` is None by default, not 0.9, so that a momentum for an optimizer without one can be refused.
 - ``input.jitter_px`` may exceed the stored size, because augmentation enlarges only part of a training frame. Central
   windows, on which losses are measured, are never enlarged.
 """
@@ -33,7 +33,7 @@ class Auto(int):
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class InputConfig:
-    """The window of a clip that the network sees."""
+    """The window of a clip that the model sees."""
 
     frames: int = 8
     """Number of frames in a window, and of flow fields."""
@@ -124,14 +124,14 @@ class LossConfig:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class OptimConfig:
-    """Optimiser and learning-rate schedule. A probe uses the same settings at the same epoch, with a new optimiser."""
+    """Optimizer and learning-rate schedule. A probe uses the same settings at the same epoch, with a new optimizer."""
 
     name: Literal["sgd", "adamw", "adam", "adagrad"] = "sgd"
-    """Optimiser. ``sgd`` has momentum."""
+    """Optimizer. ``sgd`` has momentum."""
     learning_rate: float = 0.01
     """Peak learning rate. It applies to the whole batch, so it does not depend on the number of workers."""
     momentum: float | None = None
-    """Momentum of ``sgd``. None is 0.9. Other optimisers have no such setting."""
+    """Momentum of ``sgd``. None is 0.9. Other optimizers have no such setting."""
     weight_decay: float = 1e-4
     """Weight decay: decoupled for ``adamw``, an L2 penalty for the others."""
     schedule: Literal["constant", "cosine", "step"] = "cosine"
@@ -141,7 +141,7 @@ class OptimConfig:
     warmup_epochs: float = 0.0
     """Epochs in which the learning rate first rises linearly from 0."""
     clip_norm: float | None = None
-    """Largest norm of the gradient of a network. Longer gradients are scaled down. None turns this off."""
+    """Largest norm of the gradient of a model. Longer gradients are scaled down. None turns this off."""
 
     def __post_init__(self) -> None:
         require(0.0 < self.learning_rate < math.inf, "optim.learning_rate", "positive", self.learning_rate)
@@ -171,7 +171,7 @@ class TrainConfig:
     name: str
     """Name of the recipe."""
     modalities: tuple[str, ...] = ()
-    """Modalities of the network: rgb, flow, logmel, waveform or your own columns.
+    """Modalities of the model: rgb, flow, logmel, waveform or your own columns.
     Empty uses all modalities of the dataset but waveform, which needs ``model.encoders.waveform``."""
     fold: str = ""
     """Test on one fold of the dataset, as COLUMN=VALUE. The next fold is val, the others train.
@@ -195,7 +195,7 @@ class TrainConfig:
     The gradient stays the same except for rounding, BatchNorm and dropout."""
     precision: Literal["fp32", "bf16"] = "fp32"
     """Precision of the forward and backward passes in training. ``bf16`` is PyTorch's automatic mixed precision.
-    Parameters, losses, the optimiser and all measurements stay in fp32."""
+    Parameters, losses, the optimizer and all measurements stay in fp32."""
     batch_norm: Literal["local", "sync"] = "local"
     """Clips from which BatchNorm computes its statistics in training: those of each worker, or those of all workers."""
     missing: Literal["drop", "zero"] = "drop"
@@ -206,11 +206,11 @@ class TrainConfig:
     """Share of the training clips of which the fused head gets all modalities but one, chosen at random.
     So it also learns to predict for clips that lack one. The heads of the modalities see all clips."""
     input: InputConfig = field(default_factory=InputConfig)
-    """Windows that the network sees."""
+    """Windows that the model sees."""
     model: ModelConfig = field(default_factory=ModelConfig)
     """Network."""
     optim: OptimConfig = field(default_factory=OptimConfig)
-    """Optimiser and learning rate."""
+    """Optimizer and learning rate."""
     blend: BlendConfig = field(default_factory=BlendConfig)
     """Estimation of loss weights."""
     loss: LossConfig = field(default_factory=LossConfig)
@@ -219,7 +219,7 @@ class TrainConfig:
     """Settings that change during runs with several heads, each as "EPOCH NAME VALUE" with a JSON value.
     "4 optim.learning_rate 0.02" applies after epoch 4. `gblend.config.settings.CHANGEABLE` lists the names."""
     predict_by: Literal["fused", "best-head", "mean", "stack"] = "fused"
-    """Predictor by which networks with several heads are compared. The paper has ``fused``. All are scored."""
+    """Predictor by which models with several heads are compared. The paper has ``fused``. All are scored."""
     measure_by: Literal["auto", "accuracy", "balanced-accuracy", "f1"] = "auto"
     """Metric by which methods are compared and chosen if clips have one label. All metrics are reported.
     ``balanced-accuracy`` and ``f1`` (macro) count every class the same, however rare it is.

@@ -1,4 +1,4 @@
-"""Batches: which clips form a batch, and the tensors that the network receives.
+"""Batches: which clips form a batch, and the tensors that the model receives.
 
 The seed, the random stream and the epoch alone decide the order of the clips. It depends neither on the number of
 workers and loader processes nor on earlier measurements.
@@ -30,7 +30,7 @@ class Batch:
     for a multi-label task. Unlabelled clips have -1."""
     arrays: dict[str, Tensor]
     """Per modality, (batch, ...): arrays from `gblend.data.inputs.cut_window`. On the device, `to_inputs` replaces them
-    by the floats that networks read."""
+    by the floats that models read."""
     present: dict[str, Tensor]
     """Per modality, bool (batch): whether the clip has the modality."""
     enlarged: Tensor

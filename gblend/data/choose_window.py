@@ -1,4 +1,4 @@
-"""The windows of a clip that a network sees: their position, and the augmentation of their video and audio.
+"""The windows of a clip that a model sees: their position, and the augmentation of their video and audio.
 
 Training takes a random window of each clip, and measurements the central one. Multi-view evaluation takes several,
 spread evenly, and averages their probabilities:
@@ -44,7 +44,7 @@ Mask = tuple[float, float]
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Window:
-    """Part of a clip that a network sees, with its augmentation."""
+    """Part of a clip that a model sees, with its augmentation."""
 
     start_frame: int
     """Index of the first stored frame."""

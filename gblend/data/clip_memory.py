@@ -112,7 +112,7 @@ def _decode(at: int, images: ImageReader, modality: Literal["rgb", "flow"], size
 
 
 BLOCK_VALUES = 2**22
-"""Number of values that are standardised at a time."""
+"""Number of values that are standardized at a time."""
 
 
 class ClipMemory:
@@ -154,7 +154,7 @@ class ClipMemory:
         return self._decoded[key].of(clip, count=count, size=size)
 
     def inputs(self, name: str, spec: TensorSpec) -> Float32[np.ndarray, "clips channels ..."] | None:
-        """Return the tensors as networks see them; None if there is no room. Rows of clips without one mean nothing."""
+        """Return the tensors as models see them; None if there is no room. Rows of clips without one mean nothing."""
         if (name, spec) not in self._arrays:
 
             def fill(inputs: np.ndarray) -> None:

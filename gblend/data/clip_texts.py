@@ -48,7 +48,7 @@ class ClipTexts:
 
     def __init__(self, data: str, info: DatasetInfo, column: str) -> None:
         self.speech: SpeechSource | None = None
-        """The recogniser that wrote the text; None if it came with the clips."""
+        """The recognizer that wrote the text; None if it came with the clips."""
         self._store, self._column = Store(data), column
         self._clips = {shard.name: shard.clips for shard in info.shards}
         own = read_own_columns(data, info).schema
@@ -89,7 +89,7 @@ class ClipTexts:
 
 
 def speech_sources(done: ShardDone) -> dict[str, SpeechSource]:
-    """Return the recognisers that wrote the texts of a shard, by the name of the text."""
+    """Return the recognizers that wrote the texts of a shard, by the name of the text."""
     return {name: SpeechSource(**spec[SPEECH_KEY]) for name, spec in done.specs.items() if SPEECH_KEY in spec}
 
 
@@ -123,7 +123,7 @@ class TextSummary:
 
     name: str
     recogniser: str
-    """The speech recogniser that wrote it; empty if it came with the clips."""
+    """The speech recognizer that wrote it; empty if it came with the clips."""
     clips: dict[str, int]
     """Clips by split."""
     with_words: dict[str, int]

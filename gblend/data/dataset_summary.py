@@ -169,7 +169,7 @@ def noted_clips(summary: DatasetSummary) -> list[str]:
 
 
 def leaked_labels(data: str, *, seed: int = 0) -> list[str]:
-    """Return the custom modalities whose few values tell the class. A network that reads them knows the label.
+    """Return the custom modalities whose few values tell the class. A model that reads them knows the label.
 
     Clips without such features are not looked at: nobody writes labels into a video.
     """
@@ -195,7 +195,7 @@ def leaked_labels(data: str, *, seed: int = 0) -> list[str]:
             if guessed_wrong and 2 * len(labels) <= total.total() and unexplained <= MOST_UNEXPLAINED * guessed_wrong:
                 sentences.append(
                     f"{name} has {len(labels)} values in {total.total()} clips, which tell the class of {task.name}: "
-                    "networks can read the label"
+                    "models can read the label"
                 )
     return sentences
 

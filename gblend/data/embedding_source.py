@@ -16,7 +16,7 @@ from gblend.storage.dataset_files import read_done
 from gblend.storage.files import Store
 
 UNKNOWN = ("", sha256().hexdigest())
-"""Checksums that earlier versions wrote for functions and for networks without weights, whatever their code."""
+"""Checksums that earlier versions wrote for functions and for models without weights, whatever their code."""
 
 
 def is_same_model(one: tuple[str, str], other: tuple[str, str]) -> bool:
@@ -34,14 +34,14 @@ def is_same_model(one: tuple[str, str], other: tuple[str, str]) -> bool:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class SpeechSource:
-    """The recogniser that wrote a text, and its settings."""
+    """The recognizer that wrote a text, and its settings."""
 
     recogniser: str = ""
-    """Name of the speech recogniser (`gblend.embedding.speech`)."""
+    """Name of the speech recognizer (`gblend.embedding.speech`)."""
     recogniser_sha256: str = ""
     """Checksum of its weights, or of the code of a function. Earlier versions left that of a function empty."""
     language: str = ""
-    """Language that is spoken; empty if the recogniser finds it out."""
+    """Language that is spoken; empty if the recognizer finds it out."""
 
     @property
     def model(self) -> str:
@@ -57,7 +57,7 @@ class SpeechSource:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class EmbeddingSource(SpeechSource):
-    """The encoder that made a modality, and its settings. If it read a text that was heard, a recogniser came first."""
+    """The encoder that made a modality, and its settings. If it read a text that was heard, a recognizer came first."""
 
     encoder: str
     """Name of the encoder (`gblend.embedding.clip_encoder`)."""

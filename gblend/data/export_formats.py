@@ -19,7 +19,7 @@ The other formats are tables with a row per clip: columns of the manifest, ``lab
 tasks), the stored images with their times, ``waveform`` as FLAC, ``logmel`` and tensors of your own. What a clip
 lacks is null.
 
-    OUT/data/train-00000-of-00002.parquet      Hugging Face, in the layout that ``load_dataset`` and the hub recognise;
+    OUT/data/train-00000-of-00002.parquet      Hugging Face, in the layout that ``load_dataset`` and the hub recognize;
                                                val is called validation, and ``description.json`` lies beside ``data``
     OUT/train.lance                            Lance; its metadata have what ``description.json`` says
 """

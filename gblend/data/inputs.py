@@ -1,4 +1,4 @@
-"""Network inputs from stored clips: decode the images of a window, scale, crop and mirror them, and normalise them.
+"""Model inputs from stored clips: decode the images of a window, scale, crop and mirror them, and normalize them.
 
 Frames stay uint8 and flow stays quantised until they are on the device, so that less data is moved. `to_inputs` then
 converts whole batches to floats.
@@ -88,7 +88,7 @@ def stretch(values: Float32[np.ndarray, "*axes"], steps: int) -> Float32[np.ndar
 
 
 def custom_input(values: Float32[np.ndarray, "*axes"] | None, spec: TensorSpec) -> Float32[np.ndarray, "*moved"]:
-    """Return a custom tensor as its network sees it: every channel standardised, channels first. Without one, zeros.
+    """Return a custom tensor as its model sees it: every channel standardized, channels first. Without one, zeros.
 
     >>> spec = TensorSpec(shape=(2, 1), mean=(1.0,), sd=(2.0,), sha256="")
     >>> custom_input(np.array([[3.0], [5.0]], dtype=np.float32), spec).tolist()
@@ -143,12 +143,12 @@ def to_inputs(
 ) -> dict[str, Tensor]:
     """Convert a batch of window arrays to float inputs (batch, channels, ...) on the same device.
 
-    Frames and log-mel are standardised; flow is converted to displacements in pixels. Custom tensors are already
-    standardised (`custom_input`), and encoders of the waveform prepare it themselves. An untrained BatchNorm expects
-    standardised data: without standardising, the loss of the log-mel head starts at 8 to 16 nats instead of
+    Frames and log-mel are standardized; flow is converted to displacements in pixels. Custom tensors are already
+    standardized (`custom_input`), and encoders of the waveform prepare it themselves. An untrained BatchNorm expects
+    standardized data: without standardizing, the loss of the log-mel head starts at 8 to 16 nats instead of
     ln(classes), and its G measures scale, not learning.
 
-    The ``spec`` must come from `window_spec`, so that displacements are in pixels of the frame that the network sees,
+    The ``spec`` must come from `window_spec`, so that displacements are in pixels of the frame that the model sees,
     and ``enlarged`` from `enlargement`; None stands for 1.
     """
     inputs: dict[str, Tensor] = {}

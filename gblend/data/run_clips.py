@@ -175,7 +175,7 @@ def run_notes(
     notes = [f"No clip has {name_some([MODALITY_TEXTS.get(name, name) for name in empty])}."] if empty else []
     notes += left_out_notes(opened, tasks)
     if not any(len(split.clips) for name, split in opened.items() if name != "train"):
-        notes.append("There is no labelled clip in val or test, so the network is not scored.")
+        notes.append("There is no labelled clip in val or test, so the model is not scored.")
     for key, task in tasks.items():
         untrained = [name for name, count in zip(task.classes, class_counts[key], strict=True) if count == 0]
         if untrained:
@@ -184,7 +184,7 @@ def run_notes(
 
 
 def require_labels(parts: Mapping[str, ClipIndex], tasks: Mapping[str, Task]) -> None:
-    """Raise `InputError` if a task has no label at all in one of the parts (training, held-out, or a split)."""
+    """Raise `InputError` if a task has no label at all in one of the parts (training, holdout, or a split)."""
     for part, index in parts.items():
         for key, task in tasks.items():
             if index.labels[key].null_count == len(index):

@@ -37,7 +37,7 @@ class RunData:
     splits: dict[str, WindowDataset]
     """The other splits (``val``, ``test``), which are only scored."""
     modalities: tuple[str, ...]
-    """Modalities of the joint network, in the order of its heads."""
+    """Modalities of the joint model, in the order of its heads."""
     spec: FeatureSpec
     """How the arrays of the windows are stored (`gblend.data.inputs.window_spec`)."""
     shapes: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
@@ -65,7 +65,7 @@ class RunData:
     class_counts: Mapping[str, Sequence[int]] | None = None
     """Per task key, the number of clips of every class in T, from which class weights are computed."""
     inputs: RunDatasetInfo | None = None
-    """What the network reads and predicts, for ``inputs.json`` of a run. None if the clips do not come from a dataset
+    """What the model reads and predicts, for ``inputs.json`` of a run. None if the clips do not come from a dataset
     directory."""
 
     @property
@@ -91,7 +91,7 @@ def load_run_data(data: str, config: TrainConfig, feeding: LoaderSettings | None
 
     Raises:
         InputError: The dataset is not finished, a split has no usable clip, train shares a source video with another
-            split, a modality is not stored, a task has no labels, or stored frames are smaller than the network's
+            split, a modality is not stored, a task has no labels, or stored frames are smaller than the model's
             input.
     """
     info = read_dataset_info(data)

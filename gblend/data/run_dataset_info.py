@@ -1,4 +1,4 @@
-"""``inputs.json`` of a run directory: the inputs of the network, and its tasks.
+"""``inputs.json`` of a run directory: the inputs of the model, and its tasks.
 
 A dataset can only be scored with the run if it has the same tasks and features. To predict a video, its features are
 computed with the settings in this file. Runs of earlier versions do not have it.
@@ -28,7 +28,7 @@ class RunDatasetInfo:
     tasks: tuple[Task, ...]
     """Tasks and their classes."""
     modalities: tuple[str, ...]
-    """Modalities of the joint network, in the order of its heads."""
+    """Modalities of the joint model, in the order of its heads."""
     features: FeatureSpec
     """How modalities are computed from a video. This may include modalities that the run does not read."""
     columns: Mapping[str, TensorSpec]
@@ -102,7 +102,7 @@ def require_compatible(info: DatasetInfo, run: RunDatasetInfo, *, data: str) -> 
     """Raise `InputError` unless a dataset has the tasks of a run and the same features in the run's modalities.
 
     Other modalities and tasks of the dataset do not matter, and classes are matched by name (`open_split`). A custom
-    column must have the same shape; its values are standardised with the run's mean and standard deviation. Embedded
+    column must have the same shape; its values are standardized with the run's mean and standard deviation. Embedded
     features must come from the same encoder.
     """
     _require_tasks(info.tasks, run.tasks, data)

@@ -1,4 +1,4 @@
-"""Loader processes: they cut windows while the network computes, and run for as long as their worker trains.
+"""Loader processes: they cut windows while the model computes, and run for as long as their worker trains.
 
 All datasets of a worker share one pool, because only one is read at a time and a process takes seconds to start. Each
 request names what to read, and it alone decides the result. So neither the number of processes nor their order changes
@@ -270,7 +270,7 @@ class _DatasetsByName:
 
 
 def _initialise_process(_: int, *, defers_sigterm: bool) -> None:
-    """Initialise a loader process: it uses one thread, and ends when its parent ends."""
+    """Initialize a loader process: it uses one thread, and ends when its parent ends."""
     cv2.setNumThreads(1)
     if defers_sigterm:  # Slurm signals all processes, and the worker may need one more batch before it can save.
         defer_sigterm()

@@ -25,7 +25,7 @@ SHOWN_NAMES = 5
 """Largest number of classes in a sentence."""
 
 UNTRAINED = "No clip to train on has these classes of"
-"""Begins the note of a run on classes that its network never names."""
+"""Begins the note of a run on classes that its model never names."""
 
 MODALITY_TEXTS = {"rgb": "frames (rgb)", "logmel": "audio (logmel)", "waveform": "audio (waveform)"}
 """Modalities with another name in sentences."""
@@ -36,7 +36,7 @@ class LeftOut:
     """Stored clips of a split that are not used, or not by one of the tasks, all for the same reason."""
 
     reason: Literal["unlabelled", "unknown", "unscored", "missing"]
-    """No task has a label for them, their classes are unknown to the network, in all tasks or in one, or they lack
+    """No task has a label for them, their classes are unknown to the model, in all tasks or in one, or they lack
     modalities."""
     lacks: tuple[str, ...]
     """The modalities that they lack, or the unknown classes; empty for unlabelled clips."""
@@ -74,7 +74,7 @@ def open_split(
 
     With the policy ``zero`` for ``missing`` modalities, a clip needs at least one of them, with ``drop`` all, and with
     ``keep`` none. ``unlabelled`` clips have no label for any task; with ``allow``, all clips may be left out for that.
-    ``fold`` is the one to test on, as "COLUMN=VALUE". ``tasks`` are those of a network, by key: labels are translated
+    ``fold`` is the one to test on, as "COLUMN=VALUE". ``tasks`` are those of a model, by key: labels are translated
     to its classes by their names.
     """
     stored = read_index(data, info, split, modalities, fold=fold)
@@ -109,7 +109,7 @@ def _why_empty(split: str, opened: Split, unknown: Sequence[LeftOut], missing: s
     names = ", ".join(opened.stored.present)
     if not opened.count("missing"):
         if unknown:
-            return f"no clip of split {split!r} has a class that the network knows, only {', '.join(unknown[0].lacks)}"
+            return f"no clip of split {split!r} has a class that the model knows, only {', '.join(unknown[0].lacks)}"
         return f"no clip of split {split!r} has a label; give labels in the manifest (gblend predict needs none)"
     if missing == "zero":
         return f"no clip of split {split!r} has any of {names}; choose other modalities"
@@ -137,12 +137,12 @@ def left_out_notes(splits: Mapping[str, Split], tasks: Mapping[str, Task]) -> tu
     for (reason, lacks, task), shares in counts.items():
         names = name_some([MODALITY_TEXTS.get(name, name) for name in lacks])
         if reason == "unscored":
-            unknown = f"whose classes the network does not know ({names})"
+            unknown = f"whose classes the model does not know ({names})"
             notes.append(f"{task} is not scored on {', '.join(shares)} clips, {unknown}.")
             continue
         why = {
             "unlabelled": "have no label",
-            "unknown": f"are of classes that the network does not know ({names})",
+            "unknown": f"are of classes that the model does not know ({names})",
             "missing": f"lack {names}",
         }[reason]
         notes.append(f"Left out: {', '.join(shares)} clips, which {why}.")
@@ -171,10 +171,10 @@ def _lost_classes(splits: Mapping[str, Split], tasks: Mapping[str, Task]) -> lis
 def translate_clips(
     stored: ClipIndex, tasks: Mapping[str, Task], known: Mapping[str, Task]
 ) -> tuple[ClipIndex, tuple[LeftOut, ...]]:
-    """Translate labels to the classes of a network, and separate the clips that have only other classes.
+    """Translate labels to the classes of a model, and separate the clips that have only other classes.
 
     Clips that have another class in some tasks only stay, and are named as well. ``tasks`` are those of the clips, and
-    ``known`` those of the network, by key.
+    ``known`` those of the model, by key.
     """
     own_keys = {key: _own_key(task, tasks, known) for key, task in known.items()}
     own = replace(stored, labels={key: stored.labels[own_key] for key, own_key in own_keys.items()})
@@ -207,7 +207,7 @@ def translate_clips(
 
 
 def unknown_class_notes(tasks: Mapping[str, Task], known: Mapping[str, Task]) -> tuple[str, ...]:
-    """Report which classes a network does not know in clips that it is scored on, because they may have several."""
+    """Report which classes a model does not know in clips that it is scored on, because they may have several."""
     several = {key: task for key, task in known.items() if task.kind == "multi"}
     unknown = {
         name: None
@@ -217,11 +217,11 @@ def unknown_class_notes(tasks: Mapping[str, Task], known: Mapping[str, Task]) ->
     }
     if not unknown:
         return ()
-    return (f"The network does not know {name_some(list(unknown))}; its scores are about the other classes.",)
+    return (f"The model does not know {name_some(list(unknown))}; its scores are about the other classes.",)
 
 
 def _own_key(task: Task, tasks: Mapping[str, Task], known: Mapping[str, Task]) -> str:
-    """Return the key of a network's task among those of the clips. If both have one task, its name does not matter."""
+    """Return the key of a model's task among those of the clips. If both have one task, its name does not matter."""
     return next(key for key, own in tasks.items() if own.name == task.name or len(tasks) == len(known) == 1)
 
 

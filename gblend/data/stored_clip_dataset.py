@@ -56,7 +56,7 @@ def window_indices(batch: BatchIndex) -> list[WindowIndex]:
 
 @runtime_checkable
 class WindowDataset(Protocol):
-    """Interface of the datasets that networks are trained and measured on."""
+    """Interface of the datasets that models are trained and measured on."""
 
     @property
     def tasks(self) -> Mapping[str, Task]:
@@ -134,7 +134,7 @@ class StoredClipDataset(Dataset):
     def for_network(
         self, index: ClipIndex, tasks: Mapping[str, Task], columns: Mapping[str, TensorSpec]
     ) -> "StoredClipDataset":
-        """Return some of the clips, with the classes and the custom tensors that a network was trained on."""
+        """Return some of the clips, with the classes and the custom tensors that a model was trained on."""
         changed = copy.copy(self)
         changed.columns = {name: columns[name] for name in self.columns}
         changed._set_clips(index, tasks)
@@ -212,7 +212,7 @@ class StoredClipDataset(Dataset):
         clip_bytes = 0
         for name in self.modalities:
             if name in self.columns:
-                clip_bytes += 2 * 4 * self.columns[name].size  # As stored, and standardised.
+                clip_bytes += 2 * 4 * self.columns[name].size  # As stored, and standardized.
             elif self.index.present[name].any():
                 clip = self.read(int(self.index.present[name].argmax()), (name,))
                 clip_bytes += decoded_bytes(clip, name, self._config)

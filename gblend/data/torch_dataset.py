@@ -8,7 +8,7 @@ Its tensors have plain units:
     waveform  float32 (sample), from -1 to 1
     custom    float32, as it was added: (channels), or (time, ..., channels)
 
-`gblend.data.inputs.to_inputs` makes the standardised inputs of gblend's own networks from the same windows.
+`gblend.data.inputs.to_inputs` makes the standardized inputs of gblend's own models from the same windows.
 """
 
 import copy
@@ -225,9 +225,9 @@ class ClipDataset(Dataset[dict[str, Any]]):
 
 
 def for_network(clips: ClipDataset, tasks: Mapping[str, Task], columns: Mapping[str, TensorSpec]) -> ClipDataset:
-    """Return a dataset with the classes of a network, matched by name, and with its lengths of custom tensors.
+    """Return a dataset with the classes of a model, matched by name, and with its lengths of custom tensors.
 
-    Clips without a label that the network knows are left out, unless all are so.
+    Clips without a label that the model knows are left out, unless all are so.
     """
     changed, stored = copy.copy(clips), clips._clips
     index, _ = translate_clips(stored.index, stored.tasks, tasks)
@@ -264,7 +264,7 @@ def _pad(tensors: Sequence[Tensor], name: str) -> Tensor:
 
 
 def _as_stored(spec: TensorSpec) -> TensorSpec:
-    """Return the spec of a custom modality that is not standardised."""
+    """Return the spec of a custom modality that is not standardized."""
     return replace(spec, mean=(0.0,) * spec.channels, sd=(1.0,) * spec.channels)
 
 

@@ -37,7 +37,7 @@ ACTIONS = ("noop", "left", "right", "fire", "left-fire", "right-fire")
 """Labels. Without the hyphen, each is the name of an action in ale-py."""
 
 GAMES = ("demon_attack", "enduro", "wizard_of_wor")
-"""Three of the ten games that use all six actions, chosen by measured accuracy. Small networks that were trained for 15
+"""Three of the ten games that use all six actions, chosen by measured accuracy. Small models that were trained for 15
 epochs on 720 clips reached an accuracy of 0.51 (rgb), 0.40 (flow) and 0.44 (log-mel) on 360 other clips, where chance
 is 0.17. Frames help most in demon_attack, audio helps most in wizard_of_wor, and both help in enduro. These clips had
 the seeds 5,000 to 5,059, which plans with seed 0 and fewer than 5,000 episodes do not use."""

@@ -84,7 +84,7 @@ def pool_in_bins(values: Steps, bins: int, statistic: Callable[..., np.ndarray])
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class _AudioModel:
-    """A network of a library, and how to call it."""
+    """A model of a library, and how to call it."""
 
     network: nn.Module
     forward: Callable[[Audio], Float32[Tensor, "step channel"]]
@@ -157,7 +157,7 @@ def _load_torchaudio(name: str, model: str, device: torch.device) -> _AudioModel
         network: Any = bundle.get_model(dl_kwargs={"weights_only": True, "progress": False})
     except Exception as error:
         raise InputError(no_weights(name, error, folder="the folder TORCH_HOME")) from error
-    # Models that standardise their input are wrapped. Their last norm is not part of any layer.
+    # Models that standardize their input are wrapped. Their last norm is not part of any layer.
     transformer = getattr(network, "model", network).encoder.transformer
 
     def forward(audio: Audio) -> Tensor:

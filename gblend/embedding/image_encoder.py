@@ -4,7 +4,7 @@
     timm:FOLDER            the same from a folder with config.json and model.safetensors
     torchvision:NAME       an image model of torchvision with its default weights
     transformers:NAME      an image model of the Hugging Face hub or a folder, such as ``facebook/dinov2-small``
-    module:callable        your own function or network: uint8 images (n, 3, height, width) to features (n, channels)
+    module:callable        your own function or model: uint8 images (n, 3, height, width) to features (n, channels)
 
 Weights are never unpickled: timm reads safetensors or tensors only, torchvision tensors only.
 """
@@ -37,13 +37,13 @@ class ImageEncoder:
     network: Callable[[Tensor], Tensor]
     """Maps the images to features."""
     format: ImageFormat | None
-    """None if the network takes images as they are stored."""
+    """None if the model takes images as they are stored."""
     checksum: str
     """SHA-256 of the weights, or of the code of a function without weights."""
     precision: Precision = "fp32"
 
     def prepare(self, images: Images) -> Tensor:
-        """Return the input of the network. This is the part for CPU cores."""
+        """Return the input of the model. This is the part for CPU cores."""
         return images if self.format is None else self.format.apply(images)
 
     def encode(self, prepared: Tensor) -> Features:
@@ -79,7 +79,7 @@ def load_encoder(
 
 
 def _pretrained(name: str, size_px: int | None) -> tuple[nn.Module, ImageFormat | None]:
-    """Return a network of a library. With ``size_px``, it reads the central square of an image."""
+    """Return a model of a library. With ``size_px``, it reads the central square of an image."""
     library, _, model = name.partition(":")
     of_videos = InputError(f"{name} does not take single images; choose a model for image classification")
     if library == "torchvision":

@@ -1,4 +1,4 @@
-"""Read the outputs of a network's blocks, whichever library it comes from. Later blocks are not computed."""
+"""Read the outputs of a model's blocks, whichever library it comes from. Later blocks are not computed."""
 
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
@@ -16,9 +16,9 @@ class _EnoughError(Exception):
 
 
 class LayerOutputs:
-    """Some layers of a network. A layer is one of its repeated blocks, counted from 1.
+    """Some layers of a model. A layer is one of its repeated blocks, counted from 1.
 
-    The last layer stands for the network's own output, with its final norm and pooling. So does an empty ``layers``.
+    The last layer stands for the model's own output, with its final norm and pooling. So does an empty ``layers``.
     ``pool`` converts the output of any other block, at once, because the next block may overwrite it.
     """
 
@@ -32,7 +32,7 @@ class LayerOutputs:
         self._pool = pool
 
     def compute(self, forward: Callable[[], Tensor]) -> list[Tensor]:
-        """Call ``forward``, which runs the network, and return the output of every layer."""
+        """Call ``forward``, which runs the model, and return the output of every layer."""
         outputs: list[Tensor] = []
         with ExitStack() as hooks, suppress(_EnoughError):
             for block in self._inner:

@@ -1,4 +1,4 @@
-"""Speech recognisers by name, which write down the speech in a clip.
+"""Speech recognizers by name, which write down the speech in a clip.
 
 transformers:NAME      a Whisper of the Hugging Face hub or a folder, such as ``openai/whisper-small``
 module:callable        your own function: samples (n) and their rate in Hz to a list of (start_s, end_s, text)
@@ -22,7 +22,7 @@ from gblend.schemas.features import FeatureSpec
 from gblend.storage.flac import from_flac
 
 SILENCE = 1e-3
-"""Largest level of audio that needs no recogniser: -60 dB."""
+"""Largest level of audio that needs no recognizer: -60 dB."""
 
 WHISPER_DECODING = 2
 """Revision of the rules in `gblend.embedding.whisper`. It is part of a Whisper's checksum, so raise it whenever the
@@ -32,7 +32,7 @@ checksum of the weights alone."""
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class SpeechRecogniser:
-    """A speech recogniser."""
+    """A speech recognizer."""
 
     hear: Callable[[Sequence[Audio]], list[WindowTranscript]]
     """Returns the transcripts of some windows, which last up to ``window_s``."""
@@ -77,11 +77,11 @@ def spoken_text(phrases: Sequence[Phrase]) -> str:
 
 
 def load_recogniser(name: str, features: FeatureSpec, *, device: str, language: str = "") -> SpeechRecogniser:
-    """Load a recogniser by its name, and check that the clips have what it reads."""
+    """Load a recognizer by its name, and check that the clips have what it reads."""
     library, _, model = name.partition(":")
     if "waveform" not in features.modalities:
         raise InputError(
-            "speech is recognised from the modality waveform, which the dataset lacks; add it with `gblend preprocess "
+            "speech is recognized from the modality waveform, which the dataset lacks; add it with `gblend preprocess "
             "--modalities waveform` and the other flags of the first run"
         )
     if not model or library in ("timm", "torchvision", "torchaudio"):

@@ -1,6 +1,6 @@
 """Writes down the speech in every clip, as a column of text of a finished dataset.
 
-Every shard gets a file with the phrases and their times. Networks do not read it: `gblend embed --text` does.
+Every shard gets a file with the phrases and their times. Models do not read it: `gblend embed --text` does.
 """
 
 from collections.abc import Iterable
@@ -35,11 +35,11 @@ class TranscribeConfig:
     data: str
     """Dataset directory: local path or fsspec URL."""
     model: str
-    """Name of the speech recogniser (`gblend.embedding.speech`)."""
+    """Name of the speech recognizer (`gblend.embedding.speech`)."""
     name: str
     """Name of the column of text."""
     language: str = ""
-    """Language that is spoken, such as ``en``. Empty: the model recognises it."""
+    """Language that is spoken, such as ``en``. Empty: the model recognizes it."""
     batch_size: int = 8
     """Clips per batch."""
     device: str = "cpu"
@@ -54,12 +54,12 @@ class TranscribeConfig:
 
 
 class ShardTranscriber:
-    """A loaded recogniser that makes the text of shards, as `ShardEmbedder` makes features."""
+    """A loaded recognizer that makes the text of shards, as `ShardEmbedder` makes features."""
 
     reads = "waveform"
 
     def __init__(self, config: TranscribeConfig) -> None:
-        """Load the recogniser. It is an `InputError` if the dataset has no audio for it."""
+        """Load the recognizer. It is an `InputError` if the dataset has no audio for it."""
         self.config = config
         self.info = read_dataset_info(config.data)
         self.recogniser = load_recogniser(

@@ -1,4 +1,4 @@
-"""What a speech recogniser reads and returns."""
+"""What a speech recognizer reads and returns."""
 
 from dataclasses import dataclass
 

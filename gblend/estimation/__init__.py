@@ -8,12 +8,12 @@
         estimate_weights.py          from their changes to O, G and the weights (Algorithm 1)
           ogr.py, rules.py           the formula, and rules against noise
           bootstrap.py               uncertainty of the weights
-    training/train_state.py          holds the weights beside the network, as a `Learner`
+    training/train_state.py          holds the weights beside the model, as a `Learner`
     training/loop.py                 trains these epochs, batch by batch
       training/step.py               loss = sum of w_i L_i (training/loss.py), backward pass and update
 
 The losses before the probes are those of the run itself. For ``offline``, the finished runs ``uni:`` and ``naive`` are
 the probes, and their directories have the losses in ``losses.npz``.
 
-``custom_network.py`` has probes of a network that gblend did not make, for `gblend.online_blend`.
+``custom_network.py`` has probes of a model that gblend did not make, for `gblend.online_blend`.
 """

@@ -1,4 +1,4 @@
-"""Paired bootstrap: how much O, G and the weights would change with another choice of held-out clips.
+"""Paired bootstrap: how much O, G and the weights would change with another choice of holdout clips.
 
 A resample draws clips from V with replacement, as many as there are, and likewise from T'. The same draw serves all
 heads and both ends of their probes, so clips that are hard for all heads stay hard for all. Clips of one group, such as

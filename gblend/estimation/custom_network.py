@@ -1,7 +1,7 @@
-"""Support for probes of a user's network, which only has to return logits by head.
+"""Support for probes of a user's model, which only has to return logits by head.
 
-An estimate needs three things from such a network: a copy of a branch to train, the loss of every sample, and a check
-that nobody trained the network itself.
+An estimate needs three things from such a model: a copy of a branch to train, the loss of every sample, and a check
+that nobody trained the model itself.
 """
 
 import copy
@@ -24,16 +24,16 @@ LogitsAndLabels = tuple[Any, Any]
 """Logits by head, float (batch, classes), and the labels of the batch, or a dict of labels by head."""
 
 Forward = Callable[[nn.Module, Any], LogitsAndLabels]
-"""Function from a network and a batch to logits and labels."""
+"""Function from a model and a batch to logits and labels."""
 
 SampleLoss = Callable[[Tensor, Tensor], Tensor]
 """Function from logits and labels to a loss per sample, float (batch)."""
 
 
 def forward_batch(network: nn.Module, batch: Any) -> LogitsAndLabels:
-    """Call ``network(*inputs)`` for a batch ``(*inputs, labels)``, which is first moved to the device of the network.
+    """Call ``network(*inputs)`` for a batch ``(*inputs, labels)``, which is first moved to the device of the model.
 
-    A batch can also be a dict with ``labels`` or ``label``. The network then gets the other entries by name, or those
+    A batch can also be a dict with ``labels`` or ``label``. The model then gets the other entries by name, or those
     of ``inputs`` if there is such a dict.
 
     >>> class Net(nn.Module):
@@ -110,7 +110,7 @@ class MeasuredHead:
 def measure_samples(
     network: nn.Module, batches: Iterable[Any], *, forward: Forward = forward_batch, loss: SampleLoss = clip_losses
 ) -> dict[str, MeasuredHead]:
-    """Measure the loss of every sample for every head, without gradients. The network stays in eval mode.
+    """Measure the loss of every sample for every head, without gradients. The model stays in eval mode.
 
     Samples with a negative integer label are masked; for `clip_losses`, also those with a row of -1 (multi-label).
     """
@@ -120,7 +120,7 @@ def measure_samples(
         for batch in batches:
             logits, labels = forward(network, batch)
             if not isinstance(logits, Mapping):
-                raise InputError(f"the network must return a dict of logits by head; got {type(logits).__name__}")
+                raise InputError(f"the model must return a dict of logits by head; got {type(logits).__name__}")
             for head, values in logits.items():
                 if not isinstance(labels, Tensor) and head not in labels:
                     raise InputError(
@@ -162,16 +162,16 @@ def _losses_of(logits: Tensor, labels: Tensor, loss: SampleLoss) -> Tensor:
 
 
 def copy_branch(network: nn.Module, head: str, *, branch: Callable[[nn.Module, str], nn.Module] | None) -> nn.Module:
-    """Return a copy of a network in training mode, to train it for one head.
+    """Return a copy of a model in training mode, to train it for one head.
 
     ``branch`` is the user's function that copies a branch. If it is None, a `BlendModel` is copied in part and any
-    other network as a whole. In a whole copy, parameters that the head does not use get no gradient and stay the same.
+    other model as a whole. In a whole copy, parameters that the head does not use get no gradient and stay the same.
     """
     if branch is not None:
         copied = branch(network, head)
         if {id(p) for p in network.parameters()} & {id(p) for p in copied.parameters()}:
             raise InputError(
-                f"branch must return a deep copy; what it returned for {head} shares parameters with the network"
+                f"branch must return a deep copy; what it returned for {head} shares parameters with the model"
             )
     else:
         copied = network.branch(head) if isinstance(network, BlendModel) else copy.deepcopy(network)

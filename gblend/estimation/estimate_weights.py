@@ -1,8 +1,8 @@
 """Estimation of loss weights from probes (Algorithm 1).
 
 A probe trains one branch alone. `estimate` compares its losses before and after on T' and V, computes O, G and OGR
-(Eq. 3), and from them the weight of every head (Proposition 1). It only needs the losses, neither a network nor a
-cluster. So it serves short probes from a checkpoint (``online``), finished single-modality and naive runs (``offline``)
+(Eq. 3), and from them the weight of every head (Proposition 1). It only needs the losses, neither a model nor a
+cluster. So it serves short probes from a checkpoint (``online``), finished unimodal and naive runs (``offline``)
 and your own losses (`gblend.sample_losses`).
 
 The weights follow from mean losses. Their uncertainty follows from the losses of the single clips, paired between the
@@ -216,9 +216,9 @@ def _warnings(
     >>> _warnings(["rgb", "fused"], [400, 400], 0.05)
     ()
     >>> _warnings(["rgb", "fused"], [40, 40], 0.31)[0].split(":")[0]
-    'with another held-out sample of 40 clips, 31% of the weight would go to other heads'
+    'with another holdout sample of 40 clips, 31% of the weight would go to other heads'
     >>> _warnings(["rgb", "fused"], [40, 40], 0.02, estimate_moved=0.31, shrinkage=0.9)[0].split(":")[0]
-    'with another held-out sample of 40 clips, 31% of the estimated weight would go to other heads'
+    'with another holdout sample of 40 clips, 31% of the estimated weight would go to other heads'
     """
     few = [f"{head} ({count})" for head, count in zip(heads, clips, strict=True) if count < MIN_CLIPS]
     warnings = []
@@ -229,12 +229,12 @@ def _warnings(
         )
     if moved > UNSTABLE_SHARE:
         warnings.append(
-            f"with another held-out sample of {min(clips)} clips, {moved:.0%} of the weight would go to other heads: "
+            f"with another holdout sample of {min(clips)} clips, {moved:.0%} of the weight would go to other heads: "
             f"these weights are mostly chance; hold out more clips{BY_FLAG} or use method equal"
         )
     elif estimate_moved > UNSTABLE_SHARE and shrinkage > 0:
         warnings.append(
-            f"with another held-out sample of {min(clips)} clips, {estimate_moved:.0%} of the estimated weight would "
+            f"with another holdout sample of {min(clips)} clips, {estimate_moved:.0%} of the estimated weight would "
             f"go to other heads: so the weights are {shrinkage:.0%} equal weights; to use more of the estimate, hold "
             f"out more clips{BY_FLAG}"
         )

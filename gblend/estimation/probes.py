@@ -2,7 +2,7 @@
 
 The probes of a checkpoint train together on the same batches, so that each clip is decoded once (``shared``); or one
 after another, to save memory (``sequential``); or each on its own workers (``spread``). They are independent of each
-other and of the run: each has a new optimiser and its own random numbers, and is discarded after its last measurement.
+other and of the run: each has a new optimizer and its own random numbers, and is discarded after its last measurement.
 """
 
 from collections.abc import Callable, Mapping
@@ -43,7 +43,7 @@ class ProbeTask:
     epoch_range: EpochRange
     """Epochs that the probes train: the super-epoch, or only its first ``blend.probe_epochs``."""
     checkpoint: Mapping[str, Tensor]
-    """Parameters and buffers of the joint network, on the CPU."""
+    """Parameters and buffers of the joint model, on the CPU."""
     workers: int
     """Number of workers of the run, and of every group that trains a probe."""
 
@@ -75,15 +75,15 @@ the same probes."""
 class Probes:
     """The probes for one estimate: one per branch.
 
-    With several tasks, a probe trains the heads of all tasks of its branch together, because the network that it stands
+    With several tasks, a probe trains the heads of all tasks of its branch together, because the model that it stands
     for also serves all tasks.
     """
 
     model: BlendModel
-    """Network of the run at the checkpoint. It is copied and not changed."""
+    """Model of the run at the checkpoint. It is copied and not changed."""
     data: RunData
     config: TrainConfig
-    """That of the run, whose optimiser and learning rate schedule probes use."""
+    """That of the run, whose optimizer and learning rate schedule probes use."""
     epoch_range: EpochRange
     seed: int
     run_name: str = ""
@@ -137,8 +137,8 @@ class Probes:
     def losses(self, start: LossSnapshot) -> dict[str, ProbeLosses]:
         """Return the losses of every head at the start and at the end of its finished probe.
 
-        ``start`` are the losses of the run's network at the checkpoint. In eval mode, a head has the same losses in its
-        branch as in the joint network, so the start of the k + 1 probes needs no measurement of its own.
+        ``start`` are the losses of the run's model at the checkpoint. In eval mode, a head has the same losses in its
+        branch as in the joint model, so the start of the k + 1 probes needs no measurement of its own.
         """
         return {
             head: probe_losses([start, *self.snapshots[branch_of(head)]], head, self.config.blend)
@@ -235,7 +235,7 @@ class Probes:
         )
 
     def _new_train_state(self) -> TrainState:
-        """Copy the branches in ``group`` and give each a new optimiser."""
+        """Copy the branches in ``group`` and give each a new optimizer."""
         branches = [self.model.branch(name) for name in self.group]
         return TrainState(
             learners=[

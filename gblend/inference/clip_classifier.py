@@ -1,4 +1,4 @@
-"""`load_network`: the network of a finished run as one PyTorch module, from plain tensors to probabilities."""
+"""`load_network`: the model of a finished run as one PyTorch module, from plain tensors to probabilities."""
 
 import os
 from collections.abc import Mapping
@@ -22,7 +22,7 @@ from gblend.storage.dataset_files import read_dataset_info
 
 
 class ClipClassifier(nn.Module):
-    """A trained network in eval mode, with its preprocessing and the predictors that combine its heads.
+    """A trained model in eval mode, with its preprocessing and the predictors that combine its heads.
 
     It takes the batches of a `ClipDataset` and returns probabilities by head and by predictor, each float (batch,
     classes). With several tasks, the names are ``<task>/<head>``. A clip that lacks what a head needs has NaN there.
@@ -59,12 +59,12 @@ class ClipClassifier(nn.Module):
 
     @property
     def modalities(self) -> tuple[str, ...]:
-        """Modalities that the network reads."""
+        """Modalities that the model reads."""
         return self.network.modalities
 
     @property
     def window(self) -> InputConfig:
-        """Size of the windows that the network was trained on."""
+        """Size of the windows that the model was trained on."""
         return self._trained.config.input
 
     @property
@@ -121,7 +121,7 @@ class ClipClassifier(nn.Module):
         """
         missing = [name for name in self.modalities if name not in inputs]
         if missing:
-            raise InputError(f"the network reads {', '.join(self.modalities)}, and inputs have no {missing[0]}")
+            raise InputError(f"the model reads {', '.join(self.modalities)}, and inputs have no {missing[0]}")
         some = inputs[self.modalities[0]]
         if present is None:
             present = {name: torch.ones(len(some), dtype=torch.bool) for name in self.modalities}
@@ -161,7 +161,7 @@ class ClipClassifier(nn.Module):
         return self.network.split_by_task(outputs)
 
     def _standardise(self, inputs: Mapping[str, Tensor]) -> dict[str, Tensor]:
-        """Return the inputs of the network, channels first, as `gblend.data.inputs.to_inputs` makes them."""
+        """Return the inputs of the model, channels first, as `gblend.data.inputs.to_inputs` makes them."""
         standard: dict[str, Tensor] = {}
         for name, shape in self.input_shapes.items():
             values = inputs[name]
@@ -192,12 +192,12 @@ def _keep_refitted_head(classifier: nn.Module, state: dict[str, Any], prefix: st
 
 
 def load_network(run: str | os.PathLike[str]) -> ClipClassifier:
-    """Load the network of a finished run as a PyTorch module in eval mode, on the CPU.
+    """Load the model of a finished run as a PyTorch module in eval mode, on the CPU.
 
     Args:
         run: Run directory, a path or fsspec URL.
 
     Raises:
-        InputError: The directory is not a finished run, or the run is an ensemble, which has no network of its own.
+        InputError: The directory is not a finished run, or the run is an ensemble, which has no model of its own.
     """
     return ClipClassifier(load_trained(os.fspath(run)))

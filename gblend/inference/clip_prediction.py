@@ -39,7 +39,7 @@ MISSING_TEXT = {
 """How `Prediction.missing` describes a modality that a clip lacks."""
 
 
-DIVERGED = "its prediction is not a number: the network diverged"
+DIVERGED = "its prediction is not a number: the model diverged"
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -53,7 +53,7 @@ class HeadProbabilities:
 
 
 def required_modalities(trained: TrainedNetwork) -> tuple[StoredModality, ...]:
-    """Return the modalities that must be computed from a video for this network and its encoders."""
+    """Return the modalities that must be computed from a video for this model and its encoders."""
     for name in trained.inputs.not_in_videos:
         if name in trained.model.modalities:
             raise InputError(
@@ -78,7 +78,7 @@ def _computed_from(name: str, trained: TrainedNetwork) -> str:
 
 
 def load_encoders(trained: TrainedNetwork, *, device: str) -> dict[str, ClipEncoder]:
-    """Load the encoders that made the modalities of a network, by modality. Their weights must be the same as then."""
+    """Load the encoders that made the modalities of a model, by modality. Their weights must be the same as then."""
     encoders = {}
     for name in trained.model.modalities:
         if name not in trained.inputs.encoders:
@@ -106,7 +106,7 @@ def clip_from_rows(
 
     ``text`` is for encoders of text that the user has written.
 
-    Windows must lie where all modalities of the run have frames, even those that this network does not read. Of those,
+    Windows must lie where all modalities of the run have frames, even those that this model does not read. Of those,
     only the number of images is known, from ``frames``, the number of frames at the stored rate.
     """
     # What only the encoders read must not move the windows.

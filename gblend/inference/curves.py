@@ -1,6 +1,6 @@
 """From a video to curves: the probability of every class in every step of time.
 
-The window has the length that the network was trained on. At both ends of the video it stays within the video.
+The window has the length that the model was trained on. At both ends of the video it stays within the video.
 """
 
 import threading
@@ -28,7 +28,7 @@ AFTER_END = frozenset({"bad-span", "no-frames", "no-samples"})
 """Reasons why a part after the end of a video has no data."""
 
 _computing = threading.Lock()
-"""Videos can be predicted in several threads. Networks that compute at once would only share the same cores."""
+"""Videos can be predicted in several threads. Models that compute at once would only share the same cores."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -83,7 +83,7 @@ def predict_curves(
     video, with a frame for every second.
     """
     require(every_s > 0, "stride_s", "positive", every_s)
-    trained = replace(trained, refitted=None)  # The main predictor never asks it, and it costs as much as the network.
+    trained = replace(trained, refitted=None)  # The main predictor never asks it, and it costs as much as the model.
     length_s, window = 0.0, SlidingWindow(every_s=every_s, length_s=window_s(trained))
     if all(encoder.reads not in ("rgb", "flow") for encoder in encoders.values()):
         reads = frames_read(window.length_s, trained.config.input, job.features.rgb.fps)
@@ -135,8 +135,8 @@ def predict_curves(
 def window_s(trained: TrainedNetwork) -> float:
     """Return the length of the window that slides over a video.
 
-    It is that of the network's own windows, or of the clips whose features it reads. Raises `InputError` if the
-    network reads the transcript, which has no such length.
+    It is that of the model's own windows, or of the clips whose features it reads. Raises `InputError` if the
+    model reads the transcript, which has no such length.
     """
     config, features, inputs = trained.config.input, trained.inputs.features, trained.inputs
     spoken = [name for name in trained.model.modalities if name in inputs.encoders and inputs.encoders[name].column]
@@ -147,11 +147,11 @@ def window_s(trained: TrainedNetwork) -> float:
         )
     lengths_s = [config.frames * config.frame_step / features.rgb.fps]
     if {"logmel", "waveform"} & set(trained.model.modalities):
-        # The network's frames are in the middle of the window, and its audio may last longer than they do.
+        # The model's frames are in the middle of the window, and its audio may last longer than they do.
         lengths_s.append(2 * audio_length_s(config, features) - lengths_s[0])
     has_options = any(source.options.to_json() for source in inputs.encoders.values())
     if has_options and set(trained.model.modalities) <= set(inputs.encoders):
-        # At a low frame rate, frames that this network never reads would outlast its clips. Runs without options,
+        # At a low frame rate, frames that this model never reads would outlast its clips. Runs without options,
         # which earlier releases wrote too, keep the window that their thresholds were chosen for.
         lengths_s.clear()
     for name in trained.model.modalities:
@@ -170,7 +170,7 @@ def _predict_part(
     window: SlidingWindow,
 ) -> dict[int, StepPrediction]:
     duration_s, features = encoded.presence["duration_s"], trained.inputs.features
-    # The page of a video needs more than the network.
+    # The page of a video needs more than the model.
     clip = decode_clip_rows({str(name): encoded.batches[name] for name in required_modalities(trained)}, {})
     counts = [len(images) for images in (clip.rgb, clip.flow) if images is not None]
     end_s = min([duration_s, *(count / features.rgb.fps for count in counts)])

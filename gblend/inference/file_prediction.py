@@ -131,7 +131,7 @@ LIMITS = DecodeLimits()
 NO_SPEECH = "nobody speaks, so the transcript that is classified is empty"
 
 AHEAD = 1
-"""Number of files that are decoded while the network computes. Of standard input, no file waits for the next one."""
+"""Number of files that are decoded while the model computes. Of standard input, no file waits for the next one."""
 
 
 def decode_job(trained: TrainedNetwork, *, limits: DecodeLimits, raft_weights: str | None = None) -> DecodeJob:

@@ -1,4 +1,4 @@
-"""A trained network as an ONNX file, for programs without PyTorch.
+"""A trained model as an ONNX file, for programs without PyTorch.
 
 The graph is that of `gblend.inference.clip_classifier.ClipClassifier`, preprocessing included. Its inputs are the
 modalities and one mask for each, and its outputs are the probabilities by head and by predictor. The metadata of the
@@ -70,7 +70,7 @@ def export_onnx(network: ClipClassifier) -> bytes:
         except (RuntimeError, torch.onnx.OnnxExporterError) as error:
             cause = " ".join(str(error.__cause__ or error).split())[:200]
             raise InputError(
-                f"the network cannot be written as ONNX ({cause}); use gblend.load_network in Python instead"
+                f"the model cannot be written as ONNX ({cause}); use gblend.load_network in Python instead"
             ) from error
     assert program is not None
     model = program.model_proto
@@ -104,7 +104,7 @@ def describe(network: ClipClassifier) -> dict[str, Any]:
 
 
 class _PoolByProducts(TorchFunctionMode):
-    """Lets networks pool with `average_pool`: ONNX has no adaptive pooling in three dimensions."""
+    """Lets models pool with `average_pool`: ONNX has no adaptive pooling in three dimensions."""
 
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         return (self._pool if func is F.adaptive_avg_pool3d else func)(*args, **(kwargs or {}))

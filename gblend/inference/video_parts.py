@@ -1,5 +1,5 @@
 """Decode a video in consecutive parts, so that a long video takes no more memory than a short one, and cut windows from
-them, each as a clip that the network could have been trained on.
+them, each as a clip that the model could have been trained on.
 
 The window of a step is centred on it. A part has all frames that the windows of its steps need, so parts overlap. The
 decoder reads the video once and gives every frame to all parts that need it.
@@ -46,7 +46,7 @@ from gblend.storage.flac import to_flac, to_waveform
 from gblend.windows import start_count
 
 PART_S = 10.0
-"""Length of a part. The network waits for the first part, and the decoder has nothing to do during the last one. Longer
+"""Length of a part. The model waits for the first part, and the decoder has nothing to do during the last one. Longer
 parts overlap less."""
 
 WINDOWS_PER_PART = 4
@@ -73,7 +73,7 @@ class SlidingWindow:
     """Length of a step."""
     length_s: float
     reads: Sequence[int] | None = None
-    """Frames that the network reads, counted from the first of the window. None: perhaps all, and those around it."""
+    """Frames that the model reads, counted from the first of the window. None: perhaps all, and those around it."""
 
     def starts_s(self, steps: Iterable[int], *, part_s: float, end_s: float = math.inf) -> list[float]:
         """Return where the windows of some steps begin, from the start of a part at ``part_s``.
@@ -216,7 +216,7 @@ def count_frames(length_s: float, fps: float) -> int:
 
 
 def frames_read(length_s: float, config: InputConfig, fps: float) -> range:
-    """Return which frames the network reads of a window of this length, counted from its first."""
+    """Return which frames the model reads of a window of this length, counted from its first."""
     starts = start_count(count_frames(length_s, fps), frames=config.frames, step=config.frame_step)
     (central,) = CENTRAL.windows(starts=starts, height=0, width=0)
     return range(central.start_frame, central.start_frame + config.frames * config.frame_step, config.frame_step)
@@ -229,7 +229,7 @@ def cut_windows(
     trained: TrainedNetwork,
     encoders: Mapping[str, ClipEncoder],
 ) -> list[StoredClip]:
-    """Return a clip for every window, with raw frames and the features that the network reads.
+    """Return a clip for every window, with raw frames and the features that the model reads.
 
     Features of frames are computed once for all windows. Those of audio depend on what lies before and after, so
     every window is encoded alone, as a clip of the dataset was.

@@ -64,7 +64,7 @@ class VideoPredictor:
 
     @cached_property
     def encoders(self) -> dict[str, ClipEncoder]:
-        """The encoders that the network needs. With them, the network moves to its device."""
+        """The encoders that the model needs. With them, the model moves to its device."""
         self.trained.to(torch.device(self.device))
         return load_encoders(self.trained, device=self.device)
 
@@ -98,7 +98,7 @@ def predict_videos(
     receives the number of finished videos, with parts of videos, and a note on the latest.
     """
     if not is_on_cluster():
-        # The decoders need cores, too. Threads of a network that wait for a busy core take ten times as long.
+        # The decoders need cores, too. Threads of a model that wait for a busy core take ten times as long.
         with compute_threads(torch_threads=max(1, count_cores() // 2)):
             yield from _predict_here(sources, predictor, total=total, step=step)
         return

@@ -1,6 +1,6 @@
 """Draws a contact sheet: an image with one row per clip, which shows its frames, optical flow and log-mel as stored.
 
-The rows are one clip of each class, or clips that the user names. Images are not cropped as for the network. If a
+The rows are one clip of each class, or clips that the user names. Images are not cropped as for the model. If a
 clip lacks a modality, its cells are empty.
 """
 
@@ -119,7 +119,7 @@ def draw_sheet(
 ) -> UInt8[np.ndarray, "height width 3"]:
     """Draw a row for each clip, with lines of text beside it.
 
-    The colours of the log-mel have one scale for all rows. Flow has one scale per row: with one scale for the whole
+    The colors of the log-mel have one scale for all rows. Flow has one scale per row: with one scale for the whole
     sheet, all but the fastest clip would be white.
     """
     columns, width = _column_positions(spec)

@@ -37,7 +37,7 @@ class SuperEpoch:
     config: TrainConfig
     """The settings that apply at its start."""
     history: Sequence[EpochRecord]
-    """Losses and scores of every head on training and held-out clips, before training and after each finished epoch."""
+    """Losses and scores of every head on training and holdout clips, before training and after each finished epoch."""
     estimator: WeightEstimator
     """Estimates weights by Gradient-Blending, and records the estimates in the run directory."""
 
@@ -69,7 +69,7 @@ class Method:
     estimates_weights: ClassVar[bool] = False
     """Whether `loss_weights` uses ``SuperEpoch.estimator``."""
     keeps_best_epoch: ClassVar[bool] = False
-    """Whether the run ends with the parameters of the epoch that is best on the held-out clips."""
+    """Whether the run ends with the parameters of the epoch that is best on the holdout clips."""
     is_probe: ClassVar[bool] = False
     """Whether its runs store their losses clip by clip, so that they can serve as full-length probes."""
     min_modalities: ClassVar[int] = 2

@@ -50,7 +50,7 @@ class EarlyStop(Method, name="early-stop"):
     """Naive training that keeps the epoch that is best on V."""
 
     label = "early stopping on V"
-    description = f"{JOINT}, and training keeps the epoch that is best on held-out clips"
+    description = f"{JOINT}, and training keeps the epoch that is best on holdout clips"
     heads = "fused"
     keeps_best_epoch = True
 

@@ -74,7 +74,7 @@ class MMPareto(StepHook):
             joined = pareto_gradient(fused, both - fused, gain=self._gain)
             sizes = [parameter.numel() for parameter in parameters]
             for parameter, gradient in zip(parameters, joined.split(sizes), strict=True):
-                # Fused optimisers need gradients in the memory format of the parameters.
+                # Fused optimizers need gradients in the memory format of the parameters.
                 parameter.grad = torch.empty_like(parameter).copy_(gradient.view_as(parameter))
 
 

@@ -38,7 +38,7 @@ class OgmGeMethod(Method, name="ogm-ge"):
 
 
 class OgmGe(StepHook):
-    """OGM-GE: on-the-fly gradient modulation with generalisation enhancement (Peng et al., CVPR 2022).
+    """OGM-GE: on-the-fly gradient modulation with generalization enhancement (Peng et al., CVPR 2022).
 
     The method trains the fused head alone and slows the encoder of a modality that is ahead of the others: its gradient
     is multiplied by the factor of `modulation_factors`. Gaussian noise with the standard deviation of each gradient

@@ -74,7 +74,7 @@ def repeated_methods(methods: Sequence[str], modalities: Sequence[str], config: 
     dropout, naive = Dropout().name, Naive().name
     if config.model.fused_dropout == 0.0 or not {naive, dropout} <= {run.method for run in runs}:
         return {}
-    return {dropout: f"with model.fused_dropout {config.model.fused_dropout:g}, {naive} is the same network"}
+    return {dropout: f"with model.fused_dropout {config.model.fused_dropout:g}, {naive} is the same model"}
 
 
 def check_methods(

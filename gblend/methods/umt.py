@@ -39,15 +39,15 @@ class Umt(Method, name="umt"):
 
 
 class Teachers(StepHook):
-    """UMT: encoders learn the features of finished single-modality networks (Du et al., ICML 2023).
+    """UMT: encoders learn the features of finished unimodal models (Du et al., ICML 2023).
 
     The fused head is trained alone. Its loss gets one more term for each modality: ``strength`` times the mean squared
-    distance between the features of the encoder and those of the single-modality network's encoder, its *teacher*.
+    distance between the features of the encoder and those of the unimodal model's encoder, its *teacher*.
     Teachers stay as they are.
     """
 
     def __init__(self, encoders: Mapping[str, nn.Module], *, strength: float) -> None:
-        """Freeze the teachers: trained encoders by modality, on the device of the network that learns from them."""
+        """Freeze the teachers: trained encoders by modality, on the device of the model that learns from them."""
         self._encoders = {name: encoder.eval().requires_grad_(False) for name, encoder in encoders.items()}
         self._strength = strength
         self._counts: dict[str, Tensor] = {}

@@ -25,11 +25,11 @@ class Uncertainty(Method, name="uncertainty"):
 
 
 class LearnedWeights(StepHook, nn.Module):
-    """Loss weights learned with the network (Kendall, Gal, Cipolla, CVPR 2018).
+    """Loss weights learned with the model (Kendall, Gal, Cipolla, CVPR 2018).
 
     The weight of head i is exp(-s_i), where s_i is its log-variance, and the loss is the sum of exp(-s_i) L_i + s_i /
     2. It is lowest for a weight of 1 / (2 L_i). So the head with the lowest training loss gets the largest weight,
-    whatever its held-out loss is. The weights start equal and sum to ``total``, so the first step is that of equal
+    whatever its holdout loss is. The weights start equal and sum to ``total``, so the first step is that of equal
     weights.
     """
 

@@ -1,1 +1,1 @@
-"""The networks: encoders, fusion and heads as PyTorch modules, and communication between workers."""
+"""The models: encoders, fusion and heads as PyTorch modules, and communication between workers."""

@@ -45,7 +45,7 @@ class SyncedBatchNorm(_BatchNorm):
             raise InputError(f"BatchNorm needs (batch, channels, ...), got {tuple(input.shape)}")
 
     def forward(self, input: Tensor) -> Tensor:
-        """Normalise (batch, channels, ...). The batch may be empty if another worker has clips."""
+        """Normalize (batch, channels, ...). The batch may be empty if another worker has clips."""
         if not self.training or distributed.world_size() == 1:
             return super().forward(input)
         self._check_input_dim(input)
@@ -81,14 +81,14 @@ def exclude_from_compilation() -> None:
 
 
 def sync_batch_norm(module: nn.Module) -> None:
-    """Replace every BatchNorm inside a network, in place. The names of parameters and buffers stay the same."""
+    """Replace every BatchNorm inside a model, in place. The names of parameters and buffers stay the same."""
     for name, child in module.named_children():
         if type(child) in REPLACEABLE:
             setattr(module, name, SyncedBatchNorm.of(child))  # type: ignore[arg-type]
         elif isinstance(child, _BatchNorm) and not isinstance(child, SyncedBatchNorm):
             raise InputError(
-                f"batch_norm sync is for PyTorch's own BatchNorm, and the network has a {type(child).__module__}."
-                f"{type(child).__qualname__}; use batch_norm local, or another network"
+                f"batch_norm sync is for PyTorch's own BatchNorm, and the model has a {type(child).__module__}."
+                f"{type(child).__qualname__}; use batch_norm local, or another model"
             )
         else:
             sync_batch_norm(child)
@@ -102,7 +102,7 @@ def exchanges_statistics(module: nn.Module) -> bool:
 
 
 class _SyncedNormalisation(Function):
-    """Autograd function that returns the normalised batch, and mean, variance and count over all workers."""
+    """Autograd function that returns the normalized batch, and mean, variance and count over all workers."""
 
     @staticmethod
     def forward(ctx: Any, x: Tensor, weight: Tensor | None, bias: Tensor | None, eps: float) -> tuple[Tensor, ...]:

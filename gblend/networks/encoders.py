@@ -1,4 +1,4 @@
-"""Encoders: a trunk of this package, a pre-trained network by name, or a custom network.
+"""Encoders: a trunk of this package, a pre-trained model by name, or a custom model.
 
 An encoder maps (batch, channels, ...) to (batch, ``output_dim``). Known modalities get a 3D trunk for frames over
 time, or a 2D trunk for spectrograms. The waveform has no trunk. Any other modality is a custom tensor, whose number of
@@ -27,7 +27,7 @@ DIMS: Mapping[str, int] = {"rgb": 3, "flow": 3, "logmel": 2, "waveform": 1}
 
 
 class CustomEncoder(nn.Module):
-    """A custom network as encoder. It checks the shape of the features."""
+    """A custom model as encoder. It checks the shape of the features."""
 
     def __init__(self, network: nn.Module, *, output_dim: int, name: str) -> None:
         super().__init__()
@@ -37,7 +37,7 @@ class CustomEncoder(nn.Module):
 
     def forward(self, x: Tensor) -> Tensor:
         """Map (batch, channels, ...) to (batch, output_dim)."""
-        # Networks that train side by side share the batch, and a custom network may change its input in place.
+        # Models that train side by side share the batch, and a custom model may change its input in place.
         features = self.network(x.clone())
         expected = (x.shape[0], self.output_dim)
         shape = tuple(features.shape) if isinstance(features, Tensor) else type(features).__name__
@@ -73,13 +73,13 @@ def make_encoder(
     if shape is not None:
         if len(shape) > 2:
             raise InputError(
-                f"tensors of {modality} have {len(shape)} axes, but the built-in network takes 1 or 2; set your own "
+                f"tensors of {modality} have {len(shape)} axes, but the built-in model takes 1 or 2; set your own "
                 f"with --model.encoders.other {modality} module:callable"
             )
         return make_tensor_encoder(shape, config)
     if modality == "waveform":
         raise InputError(
-            "waveform has no built-in network; name one with --model.encoders.waveform "
+            "waveform has no built-in model; name one with --model.encoders.waveform "
             "transformers:facebook/wav2vec2-base-960h or your own module:callable, or choose logmel"
         )
     if DIMS[modality] == 2:
@@ -98,5 +98,5 @@ def _custom_encoder(name: str, path: str, in_channels: int) -> CustomEncoder:
         raise InputError(f"{name} must return a torch.nn.Module, returned {type(network).__name__}")
     output_dim = getattr(network, "output_dim", None)
     if not isinstance(output_dim, int) or output_dim < 1:
-        raise InputError(f"{name}: the network needs an attribute output_dim, the length of its features (an int)")
+        raise InputError(f"{name}: the model needs an attribute output_dim, the length of its features (an int)")
     return CustomEncoder(network, output_dim=output_dim, name=name)

@@ -64,7 +64,7 @@ class NonLocalGate(nn.Module):
     The paper does not say at which layer the block is and what its positions are. We put it after the trunks and use
     the modalities as positions. Every modality has its own linear queries, keys and values, because lengths differ.
     Their width is that of the longest vector divided by ``reduction``, and dot products are divided by its square root.
-    Without biases, an absent modality adds nothing. W is initialised to zero, so the untrained block is a
+    Without biases, an absent modality adds nothing. W is initialized to zero, so the untrained block is a
     concatenation.
     """
 
@@ -143,7 +143,7 @@ class Tokens(nn.Module):
 
 
 class TokenBlock(nn.Module):
-    """Layer of a Transformer, with normalisation before attention and before the hidden layer.
+    """Layer of a Transformer, with normalization before attention and before the hidden layer.
 
     It is written out, because PyTorch computes its own layer in another way in eval mode, which ONNX cannot express.
     """
@@ -174,11 +174,11 @@ class MidConcat(nn.Module):
     - The maps are those after ``mid_stages`` stages.
     - Maps of (time, mel) are averaged over mel, resized to the time steps of the video, and repeated over its height
       and width. Maps of (time, height, width) are resized to the first of them.
-    - The remaining stages are those of the visual trunk, with the joined channels as input. They are initialised
+    - The remaining stages are those of the visual trunk, with the joined channels as input. They are initialized
       randomly even if the trunks are pre-trained.
 
     With two remaining stages and hidden layers half as wide as their input, as in the authors' code, R3D-50 with the
-    audio network has 51.9 M parameters, 37.6 % fewer than with late concatenation. The paper says 37 %.
+    audio model has 51.9 M parameters, 37.6 % fewer than with late concatenation. The paper says 37 %.
     """
 
     def __init__(self, stages: nn.Module) -> None:

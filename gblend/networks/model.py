@@ -1,12 +1,12 @@
-"""The joint network: one encoder and one linear head per modality, and a fused head that reads all encoders.
+"""The joint model: one encoder and one linear head per modality, and a fused head that reads all encoders.
 
-A *branch* is a head with everything it reads. The single-modality network is the branch of that modality's head, and
-the naive joint network is the branch of the fused head. So probes, baselines and parts of the blend are the same kind
+A *branch* is a head with everything it reads. The unimodal model is the branch of that modality's head, and
+the naive joint model is the branch of the fused head. So probes, baselines and parts of the blend are the same kind
 of object. With several tasks, a branch has one head per task. These heads differ only in the last linear layer, which
 is stored as one layer with the outputs of all tasks side by side (`gblend.schemas.heads` names the heads).
 
 With the fusion ``mid``, the fused head reads the feature maps of truncated trunks. The head of a modality reads the
-output of its *end*, the rest of the same trunk. So the branch of a modality is the same single-modality network as with
+output of its *end*, the rest of the same trunk. So the branch of a modality is the same unimodal model as with
 any other fusion, and its gradient reaches no other modality. Other fusions have no ends.
 """
 
@@ -30,7 +30,7 @@ from gblend.networks.resnet3d import last_stages
 from gblend.schemas.heads import FUSED, head_name, head_names
 
 PRETRAINED_SETTINGS = ("trained", "last_blocks", "learning_rate_factor", "size_px")
-"""Settings in ``model.encoders`` that only pre-trained networks use."""
+"""Settings in ``model.encoders`` that only pre-trained models use."""
 
 RECOMPILE_LIMIT = 64
 """How often PyTorch may compile the same code before it gives up. The trunks of all modalities share their code, and
@@ -40,7 +40,7 @@ each is compiled for training and frozen, for one clip and for several."""
 class BlendModel(nn.Module):
     """Any set of heads on any set of encoders.
 
-    Inputs are dictionaries by modality, and may include modalities that the network does not read.
+    Inputs are dictionaries by modality, and may include modalities that the model does not read.
 
     Args:
         encoders: Per modality, a module from (batch, channels, ...) to (batch, ``output_dim``) with the attribute
@@ -90,14 +90,14 @@ class BlendModel(nn.Module):
         others, and does not learn from this prediction.
         """
         self.experts = nn.ModuleDict()
-        """Networks of single modalities that predict together with the fused head (`add_experts`)."""
+        """Models of single modalities that predict together with the fused head (`add_experts`)."""
         outputs = len([*next(iter(heads.values())).parameters()][-1])  # length of the last bias
         self.classes = dict(classes or {"": outputs})
         assert sum(self.classes.values()) == outputs
 
     @property
     def modalities(self) -> tuple[str, ...]:
-        """Modalities that the network reads."""
+        """Modalities that the model reads."""
         return tuple(self.encoders)
 
     @property
@@ -177,9 +177,9 @@ class BlendModel(nn.Module):
         return features[head]
 
     def add_experts(self, experts: Mapping[str, "BlendModel"]) -> None:
-        """Let networks of single modalities predict together with the fused head: their logits are added to its own.
+        """Let models of single modalities predict together with the fused head: their logits are added to its own.
 
-        The probabilities are then the normalised product of those of all networks. A modality that a clip lacks adds
+        The probabilities are then the normalized product of those of all models. A modality that a clip lacks adds
         nothing.
         """
         self.experts = nn.ModuleDict(dict(experts))
@@ -220,7 +220,7 @@ class BlendModel(nn.Module):
             expert.compile_parts()
 
     def branch(self, name: str) -> "BlendModel":
-        """Return a deep copy of a branch. Training it does not change this network."""
+        """Return a deep copy of a branch. Training it does not change this model."""
         if name not in self.heads:
             raise InputError(f"there is no branch {name!r}; branches: {', '.join(self.branches)}")
         modalities = self.modalities if name == FUSED else (name,)
@@ -237,7 +237,7 @@ class BlendModel(nn.Module):
 
 
 class AddedLogits(nn.Module):
-    """A head that adds the last values of its input, logits of other networks, to its own logits."""
+    """A head that adds the last values of its input, logits of other models, to its own logits."""
 
     def __init__(self, head: nn.Module, *, count: int) -> None:
         super().__init__()
@@ -298,15 +298,15 @@ def make_model(
     shapes: Mapping[str, tuple[int, ...]] | None = None,
     stored: Mapping[str, Tensor] | None = None,
 ) -> BlendModel:
-    """Create the joint network. The seed and pre-trained weights alone decide its parameters (phi^0 in the paper).
+    """Create the joint model. The seed and pre-trained weights alone decide its parameters (phi^0 in the paper).
 
     Args:
-        modalities: Their names. A network of one modality has a fused head too, which nobody needs.
+        modalities: Their names. A model of one modality has a fused head too, which nobody needs.
         classes: Number of classes; with several tasks, the number per task name.
-        config: Settings of the networks.
+        config: Settings of the models.
         seed: Seed of all random parameters.
         shapes: Per custom modality, the shape of one clip's input, channels first.
-        stored: State of a network with the same settings, which the caller loads afterwards. Pre-trained encoders are
+        stored: State of a model with the same settings, which the caller loads afterwards. Pre-trained encoders are
             then made without their weights, so nothing is downloaded.
 
     Raises:
@@ -314,7 +314,7 @@ def make_model(
             possible with these encoders.
     """
     if not modalities or len(set(modalities)) < len(modalities):
-        raise InputError(f"a network needs at least one modality, each once, got {list(modalities)}")
+        raise InputError(f"a model needs at least one modality, each once, got {list(modalities)}")
     custom_shapes = shapes or {}
     reserved = [name for name in modalities if hasattr(nn.ModuleDict(), name)]
     if reserved:
@@ -355,11 +355,11 @@ def make_model(
 
 
 def _require_used_settings(encoders: Mapping[str, nn.Module], config: ModelConfig) -> None:
-    """Raise `InputError` if no encoder uses the settings of custom and pre-trained networks."""
+    """Raise `InputError` if no encoder uses the settings of custom and pre-trained models."""
     unused = [name for name in config.encoders.paths() if name not in encoders]
     if unused:
         raise InputError(
-            f"model.encoders has a network for {', '.join(unused)}, and the run's modalities are "
+            f"model.encoders has a model for {', '.join(unused)}, and the run's modalities are "
             f"{', '.join(encoders)}; leave it out, or add the modality"
         )
     changed = [
@@ -389,7 +389,7 @@ def _require_trunks(encoders: Mapping[str, nn.Module]) -> dict[str, Trunk]:
     if others:
         raise InputError(
             f"fusion mid cuts trunks in two, and the encoder of {others[0]} is "
-            f"{'pre-trained' if isinstance(encoders[others[0]], PretrainedEncoder) else 'a network of your own'}; "
+            f"{'pre-trained' if isinstance(encoders[others[0]], PretrainedEncoder) else 'a model of your own'}; "
             f"choose a fusion of vectors: {', '.join(LATE_FUSIONS)}"
         )
     return trunks

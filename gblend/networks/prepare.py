@@ -1,4 +1,4 @@
-"""Preparation of a network for training, after it was created or loaded.
+"""Preparation of a model for training, after it was created or loaded.
 
 cuDNN 9.8 to 9.14 returns wrong results for some 3D convolutions in bfloat16 or TF32. PyTorch 2.9 avoids it for some of
 them, which takes several times as long. Measurements use TF32 even if training does not, so no setting helps, and these
@@ -42,9 +42,9 @@ def prepare_for_training(model: BlendModel, config: TrainConfig, compute: Comput
 
 
 def prepare_cudnn(network: nn.Module, compute: ComputeConfig) -> None:
-    """Check cuDNN's version for a network that trains on a GPU, and apply ``compute.cudnn`` to this process.
+    """Check cuDNN's version for a model that trains on a GPU, and apply ``compute.cudnn`` to this process.
 
-    The driver may call it with a network on the CPU, so that a faulty version is found before workers start.
+    The driver may call it with a model on the CPU, so that a faulty version is found before workers start.
     """
     on_gpu = any(parameter.is_cuda for parameter in network.parameters())
     has_conv3d = any(isinstance(part, nn.Conv3d) and not isinstance(part, PatchLayer) for part in network.modules())

@@ -1,7 +1,7 @@
 """Pre-trained weights for trunks: state dicts with the parameter names of torchvision's residual networks.
 
-With weights of the corresponding torchvision network, a trunk gives the same output. This applies to r3d_18, mc3_18 and
-r2plus1d_18, and with the stem ``imagenet`` to resnet18 to resnet152. The authors' networks, which others have converted
+With weights of the corresponding torchvision model, a trunk gives the same output. This applies to r3d_18, mc3_18 and
+r2plus1d_18, and with the stem ``imagenet`` to resnet18 to resnet152. The authors' models, which others have converted
 to these names, can be loaded too. They were trained with a BatchNorm eps of 1e-3; ours is 1e-5. Classifiers (``fc``)
 are ignored. Any other name or shape that does not fit is an error. Only tensors are unpickled.
 
@@ -26,7 +26,7 @@ _RENAMING_RULES = (
     (r"^conv1\.", "stem.0."),
     (r"^bn1\.", "stem.1."),
     (r"^layer(\d+)\.(\d+)\.downsample\.", r"layer\1.\2.shortcut."),
-    # Video networks name convolution and norm "conv2.0" and "conv2.1", image networks "conv2" and "bn2".
+    # Video models name convolution and norm "conv2.0" and "conv2.1", image models "conv2" and "bn2".
     (r"^layer(\d+)\.(\d+)\.conv(\d)\.(?=\d)", r"layer\1.\2.convs.\3."),
     (r"^layer(\d+)\.(\d+)\.conv(\d)\.", r"layer\1.\2.convs.\3.0."),
     (r"^layer(\d+)\.(\d+)\.bn(\d)\.", r"layer\1.\2.convs.\3.1."),
@@ -63,14 +63,14 @@ def load_pretrained(trunk: Trunk, path: str, *, modality: str = "rgb") -> None:
     if any(problems.values()):
         description = "; ".join(f"{problem}: {_first_names(names)}" for problem, names in problems.items() if names)
         raise InputError(
-            f"the weights in {path} are of another network ({description}); model.visual_block, r2plus1d_middle, "
+            f"the weights in {path} are of another model ({description}); model.visual_block, r2plus1d_middle, "
             "visual_ or audio_ depth, layers and width, and audio_stem must be those it was trained with"
         )
     trunk.load_state_dict({**expected, **weights})
 
 
 def _encoder_of_run(modality: str, state: Mapping[str, Tensor], path: str) -> dict[str, Tensor]:
-    """Return the parameters of an encoder from the network of a run. Empty if these are of another network.
+    """Return the parameters of an encoder from the model of a run. Empty if these are of another model.
 
     Flow can start from the encoder of rgb, and the reverse.
     """

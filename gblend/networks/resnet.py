@@ -138,7 +138,7 @@ class Trunk(nn.Module):
 
 
 def initialise(trunk: nn.Module) -> None:
-    """Initialise convolutions with He et al.'s normal distribution, by fan-out. BatchNorm starts as the identity."""
+    """Initialize convolutions with He et al.'s normal distribution, by fan-out. BatchNorm starts as the identity."""
     for module in trunk.modules():
         if isinstance(module, nn.Conv2d | nn.Conv3d):
             nn.init.kaiming_normal_(module.weight, mode="fan_out", nonlinearity="relu")

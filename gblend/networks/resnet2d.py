@@ -1,7 +1,7 @@
 """The audio trunks: 2D residual networks on (batch, 1, time, mel), with one of three stems.
 
     authors    3x3 convolution to a quarter of the width, then three basic blocks at half the width. Every stage has
-               stride 2; maximum pooling. This is the paper's audio network, as in the authors' code.
+               stride 2; maximum pooling. This is the paper's audio model, as in the authors' code.
     imagenet   7x7 convolution with stride 2 and pooling. Stages have stride 2 from the second on; average pooling.
     small      One 3x3 convolution with stride 2. Every stage has stride 2; maximum pooling. It takes a few megaflops
                and is meant for CPUs.

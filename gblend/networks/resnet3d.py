@@ -13,7 +13,7 @@ paper: the published cost of ip-CSN-152 includes it, that of R3D-50 does not. Wi
 the published 108.8 and 96.7 GFLOPs. Every stage after the first halves time, height and width. Average pooling follows
 the last stage.
 
-Channel-separated networks are published with bottlenecks only. In the basic blocks of depth 18 and 34, ip_csn replaces
+Channel-separated models are published with bottlenecks only. In the basic blocks of depth 18 and 34, ip_csn replaces
 both convolutions, as in the authors' code. For ir_csn, two depthwise convolutions in a row would never mix channels, so
 the first of the two keeps its pointwise convolution.
 """

@@ -96,8 +96,8 @@ class TensorEncoder(nn.Module):
     """The encoder ``conv``, from (batch, channels) or (batch, channels, time) to (batch, ``output_dim``).
 
     The former go through two fully connected layers, the latter through two 1D convolutions, the second with stride 2,
-    and then the mean over time. Normalisation and ReLU follow each layer. The layers have biases; otherwise, the
-    normalisation would make all positive multiples of a tensor equal. The normalisation is GroupNorm with one group,
+    and then the mean over time. Normalization and ReLU follow each layer. The layers have biases; otherwise, the
+    normalization would make all positive multiples of a tensor equal. The normalization is GroupNorm with one group,
     which treats every clip by itself, not BatchNorm as in the trunks. If few clips have the tensor, a worker's share of
     a batch may contain only one of them, which has no variance.
 

@@ -1,7 +1,7 @@
-"""How much a joint network gains or loses on every class against the best single modality (the paper's Fig. 6).
+"""How much a joint model gains or loses on every class against the best unimodal model (the paper's Fig. 6).
 
 The gains are computed from the predictions that finished runs have stored (`gblend.scoring.head_outputs`), on clips for
-which both networks have a prediction. The joint method is the one that the report recommends. If it recommends a single
+which both models have a prediction. The joint method is the one that the report recommends. If it recommends a single
 modality, it is the joint method that is best on the validation split. So the split that is shown does not choose what
 is shown.
 """
@@ -36,7 +36,7 @@ class ClassGain:
     clips: int
     """Number of clips of the class that were compared; the smallest of all seeds whose clips have it."""
     gains: tuple[float, ...]
-    """Per seed whose clips have the class, the metric of the joint network minus that of the single modality."""
+    """Per seed whose clips have the class, the metric of the joint model minus that of the single modality."""
 
     @property
     def mean(self) -> float:
@@ -50,7 +50,7 @@ class ClassGains:
 
     joint: str
     predictor: str
-    """Head or predictor that reads its networks."""
+    """Head or predictor that reads its models."""
     single: str
     split: str
     seeds: tuple[int, ...]
@@ -66,7 +66,7 @@ class ClassGains:
 def load_gains(
     runs: Sequence[FinishedRun], table: ComparisonTable, class_names: Sequence[str] | None, *, joint: str | None
 ) -> ClassGains | None:
-    """Compare a joint method with the best single modality, for the task of the comparison table.
+    """Compare a joint method with the best unimodal model, for the task of the comparison table.
 
     None if one of the two is missing, if their predictions were not stored, or if they share no clip. Without
     ``class_names``, in the order of the labels, classes are numbered. ``joint`` is the result of
@@ -111,9 +111,9 @@ def load_gains(
 def compare_classes(
     joint: RunPredictions, single: RunPredictions
 ) -> tuple[Int[np.ndarray, " classes"], Float[np.ndarray, " classes"]]:
-    """Compare two networks on the clips for which both have a prediction.
+    """Compare two models on the clips for which both have a prediction.
 
-    Returns the number of these clips by class, and by how much the metric of the first network is higher, which is NaN
+    Returns the number of these clips by class, and by how much the metric of the first model is higher, which is NaN
     for a class without clips.
 
     >>> joint_log_probs = np.log([[0.9, 0.1], [0.9, 0.1], [0.1, 0.9], [0.9, 0.1]])
@@ -139,7 +139,7 @@ def compare_classes(
 
 
 def class_figure(gains: ClassGains | None, *, name: str = "classes") -> Figure:
-    """Draw the joint network minus the best single modality with one row per class, the largest gain on top.
+    """Draw the joint model minus the best unimodal model with one row per class, the largest gain on top.
 
     With several tasks, each needs a ``name`` of its own.
     """
@@ -180,7 +180,7 @@ def _caption(gains: ClassGains) -> str:
     fewest = min(each.clips for each in gains.classes)
     joint = capitalize(method_with_predictor(gains.joint, gains.predictor))
     text = (
-        f"{joint}, compared with {label_of_row(gains.single)}, the best single modality. "
+        f"{joint}, compared with {label_of_row(gains.single)}, the best unimodal model. "
         f"Each dot is a run; the line is their mean. Of {len(gains.classes)} classes, "
         f"{len(gaining)} {'gains' if len(gaining) == 1 else 'gain'} and "
         f"{len(losing)} {'loses' if len(losing) == 1 else 'lose'}."

@@ -92,14 +92,14 @@ EXAMPLE_IMAGE = "photo.jpg"
 """Name of an image in commands for users."""
 
 EVERY = ("--stride-s", "0.5")
-"""Flags for networks that know when nothing happens. People want to know when something does."""
+"""Flags for models that know when nothing happens. People want to know when something does."""
 
 
 def next_commands(run: FinishedRun, *, data: str, out: str, compute: ComputeConfig) -> list[str]:
-    """Return the command that trains the network of a run on more clips, and the one that uses the new network.
+    """Return the command that trains the model of a run on more clips, and the one that uses the new model.
 
     The run itself is used if it has trained on all training clips, or if its recipe is custom. ``out`` is the
-    directory of the new network.
+    directory of the new model.
     """
     method = name_in_row(run.result.method)
     is_final = run.config.get("blend", {}).get("holdout_share") == 0.0 and not run.result.fold
@@ -115,11 +115,11 @@ def next_commands(run: FinishedRun, *, data: str, out: str, compute: ComputeConf
 
 
 def final_settings(run: FinishedRun, data: str) -> dict[str, Any]:
-    """Return the settings for the network to use: those of a run of the comparison, but with a smaller V if possible.
+    """Return the settings for the model to use: those of a run of the comparison, but with a smaller V if possible.
 
-    Networks on images train until val stops improving, if the comparison had the epochs of its recipe. Only methods
+    Models on images train until val stops improving, if the comparison had the epochs of its recipe. Only methods
     that estimate loss weights, and early stopping, need a large V. The others just join their heads on it.
-    The new network learns from today's annotations, in the splits of the dataset instead of folds, and predicts with
+    The new model learns from today's annotations, in the splits of the dataset instead of folds, and predicts with
     the predictor that was compared.
     """
     settings = {**with_defaults(run.config), ANNOTATIONS_FILE: "", PREDICT_BY: run.result.predict_by, "fold": ""}
@@ -151,9 +151,9 @@ def final_settings(run: FinishedRun, data: str) -> dict[str, Any]:
 
 
 def use_command(run: FinishedRun, *, directory: str, data: str) -> str:
-    """Return the command that classifies a file with a network like that of a run, which lies in ``directory``.
+    """Return the command that classifies a file with a model like that of a run, which lies in ``directory``.
 
-    A network on the user's own features, or on texts of a table, finds neither in a video, so it is scored on the data
+    A model on the user's own features, or on texts of a table, finds neither in a video, so it is scored on the data
     set.
     """
     from gblend.pipelines.annotations.text_beside import COLUMN  # Only here, because other jobs start faster without.

@@ -79,7 +79,7 @@ def report_on(
 
 
 def _next_steps(run: FinishedRun, data: str) -> list[str]:
-    """Return the commands that train and use a network as in this run. They write beside its comparison."""
+    """Return the commands that train and use a model as in this run. They write beside its comparison."""
     comparison, runs, _ = run.directory.rpartition("/runs/")
     return next_commands(
         run,

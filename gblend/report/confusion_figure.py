@@ -44,7 +44,7 @@ class Confusion:
 
     method: str
     predictor: str
-    """Head or predictor that reads its networks."""
+    """Head or predictor that reads its models."""
     split: str
     seeds: tuple[int, ...]
     """Seeds of the runs that were added up."""
@@ -168,7 +168,7 @@ def shown_classes(counts: Int[np.ndarray, "classes classes"], *, most: int = MOS
 
 
 def confusion_figure(confusion: Confusion | None, *, name: str = "confusion") -> Figure:
-    """Draw a cell per pair of classes, as dark as its share of the row: grey for right predictions, red for wrong ones.
+    """Draw a cell per pair of classes, as dark as its share of the row: gray for right predictions, red for wrong ones.
 
     With several tasks, each needs a ``name`` of its own.
     """
@@ -217,7 +217,7 @@ def _caption(confusion: Confusion) -> str:
     clips, right = int(confusion.counts.sum()), int(confusion.counts.trace())
     seeds = f", counted over {len(confusion.seeds)} runs" if len(confusion.seeds) > 1 else ""
     text = (
-        "Each row has the clips of one class. A cell is the share of them for which a class was predicted: grey if it "
+        "Each row has the clips of one class. A cell is the share of them for which a class was predicted: gray if it "
         f"is right, red if it is wrong. {capitalize(method_with_predictor(confusion.method, confusion.predictor))} "
         f"{verb_form(confusion.method, 'is', 'are')} wrong for {clips - right} of {clips} {confusion.split} "
         f"clips{seeds}."

@@ -30,14 +30,14 @@ Limits = tuple[float, float]
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class EpochRatios:
-    """Overfitting and generalisation of one head over training, from the mean losses of all seeds."""
+    """Overfitting and generalization of one head over training, from the mean losses of all seeds."""
 
     epochs: tuple[int, ...]
-    """Measured epochs. The first is usually 0, the untrained network."""
+    """Measured epochs. The first is usually 0, the untrained model."""
     generalization: Float[np.ndarray, " epochs"]
-    """G since the first epoch, in nats: how far the held-out loss has fallen."""
+    """G since the first epoch, in nats: how far the holdout loss has fallen."""
     overfitting: Float[np.ndarray, " epochs"]
-    """O since the first epoch, in nats: how far the gap between held-out and training loss has grown."""
+    """O since the first epoch, in nats: how far the gap between holdout and training loss has grown."""
     step_generalization: Float[np.ndarray, " steps"]
     """G between consecutive epochs. Rounding errors are 0."""
     ogr: Float[np.ndarray, " steps"]
@@ -45,7 +45,7 @@ class EpochRatios:
 
     @property
     def costly_epoch(self) -> int | None:
-        """The first epoch whose OGR is at least 1 or whose held-out loss did not fall. None if there is none."""
+        """The first epoch whose OGR is at least 1 or whose holdout loss did not fall. None if there is none."""
         for epoch, ratio, gain in zip(self.epochs[1:], self.ogr, self.step_generalization, strict=True):
             if ratio >= 1 or gain <= 0:
                 return epoch
@@ -113,9 +113,9 @@ def _caption(runs: Sequence[FinishedRun]) -> str:
     """Explain the panels, and name for every head the first epoch that was not worth its cost."""
     text = (
         "OGR per epoch is Eq. 3 between one measured epoch and the next, on a log axis. An open mark means that the "
-        "held-out loss did not fall, a triangle that the value is beyond the axis. O against G shows both since the "
+        "holdout loss did not fall, a triangle that the value is beyond the axis. O against G shows both since the "
         "first measured epoch; the dot is the last one. The slope of a line from the origin to a point is the OGR so "
-        "far. On the dashed lines OGR is 1: the head overfits as much as its held-out loss falls."
+        "far. On the dashed lines OGR is 1: the head overfits as much as its holdout loss falls."
     )
     for task in task_keys(runs):
         start, curves = compared_curves(runs, task)
@@ -191,7 +191,7 @@ def _plane_panel(
     limits: tuple[Limits, Limits],
     unit: str,
 ) -> str:
-    label = f"{method}: overfitting O against generalisation G of {', '.join(ratios)}, since the first measured epoch"
+    label = f"{method}: overfitting O against generalization G of {', '.join(ratios)}, since the first measured epoch"
     with panel(name, label, heads=heads, size_px=PAIR_PX) as drawn:
         _draw_ogr_1(drawn.axes)
         for head, of_head in ratios.items():

@@ -34,7 +34,7 @@ PAIR_PX = (400, 230)
 
 
 def all_heads(runs: Sequence[FinishedRun]) -> tuple[str, ...]:
-    """Return all branches that were trained. The position of a branch decides its colour.
+    """Return all branches that were trained. The position of a branch decides its color.
 
     The comparison table has the same heads in the same order, and predictors after them.
     """
@@ -43,7 +43,7 @@ def all_heads(runs: Sequence[FinishedRun]) -> tuple[str, ...]:
 
 
 def loss_figure(runs: Sequence[FinishedRun]) -> Figure:
-    """Draw the training loss (dashed) and the held-out loss (solid) of every head, with one panel per method.
+    """Draw the training loss (dashed) and the holdout loss (solid) of every head, with one panel per method.
 
     The panels of a task have the same scale.
     """
@@ -58,7 +58,7 @@ def loss_figure(runs: Sequence[FinishedRun]) -> Figure:
     panels = []
     for index, (group, of_group) in enumerate(curves):
         low, high, _ = limits[group.task]
-        label = f"{group.title}: training and held-out loss of {', '.join(of_group)}"
+        label = f"{group.title}: training and holdout loss of {', '.join(of_group)}"
         with panel(f"loss{index}", label, heads=heads, size_px=PANEL_PX) as drawn:
             for head, curve in of_group.items():
                 color = head_ink(head, heads)
@@ -118,7 +118,7 @@ def compared_curves(runs: Sequence[FinishedRun], task: str = "") -> tuple[str, d
 
 
 def _loss_caption(runs: Sequence[FinishedRun]) -> str:
-    key = "Dashed lines are training clips, solid lines held-out clips. The circle is the lowest held-out loss."
+    key = "Dashed lines are training clips, solid lines holdout clips. The circle is the lowest holdout loss."
     return " ".join([key, *filter(None, (_gap_text(runs, task) for task in task_keys(runs)))])
 
 
@@ -131,9 +131,7 @@ def _gap_text(runs: Sequence[FinishedRun], task: str) -> str:
     (narrowest, narrowest_head), (widest, widest_head) = by_gap[0], by_gap[-1]
     details = f"{widest.gap:.2f} {unit} after {widest.epochs[-1]} epochs"
     if widest.rise >= 0.005:
-        details += (
-            f"; its held-out loss is lowest after epoch {widest.best_epoch} and ends {widest.rise:.2f} above that"
-        )
+        details += f"; its holdout loss is lowest after epoch {widest.best_epoch} and ends {widest.rise:.2f} above that"
     gap = f"{start}, the gap between the two losses"
     if len(by_gap) == 1:
         return f"{gap} of {widest_head} is {details}."

@@ -1,6 +1,6 @@
-"""Optical flow as an image, in the usual colours of publications on flow.
+"""Optical flow as an image, in the usual colors of publications on flow.
 
-The colour wheel is that of Baker et al., "A database and evaluation methodology for optical flow" (Middlebury). The hue
+The color wheel is that of Baker et al., "A database and evaluation methodology for optical flow" (Middlebury). The hue
 shows the direction: right is red, down is yellow, left is cyan-blue. The saturation shows the length, and no motion is
 white. Displacements beyond the scale are darker.
 """
@@ -13,15 +13,15 @@ from jaxtyping import Float, Float32, UInt8
 from PIL import Image
 
 SECTORS = (15, 6, 4, 11, 13, 6)
-"""Number of colours from red to yellow, to green, to cyan, to blue, to magenta, and back to red. There are more of them
+"""Number of colors from red to yellow, to green, to cyan, to blue, to magenta, and back to red. There are more of them
 where the eye distinguishes more hues."""
 
 BEYOND = 0.75
 """Brightness of displacements beyond the scale."""
 
 
-def wheel_colours() -> Float[np.ndarray, "colours 3"]:
-    """Return red, green and blue (0 to 1) of all colours of the wheel. Within a sector, only one of the three changes.
+def wheel_colours() -> Float[np.ndarray, "colors 3"]:
+    """Return red, green and blue (0 to 1) of all colors of the wheel. Within a sector, only one of the three changes.
 
     >>> wheel_colours().shape, wheel_colours()[0].tolist(), wheel_colours()[15].tolist()
     ((55, 3), [1.0, 0.0, 0.0], [1.0, 1.0, 0.0])
@@ -37,9 +37,9 @@ def wheel_colours() -> Float[np.ndarray, "colours 3"]:
 def flow_image(
     flow: Float[np.ndarray, "*time height width 2"], *, scale_px: float
 ) -> UInt8[np.ndarray, "*time height width 3"]:
-    """Colour the horizontal and vertical displacement of every pixel. Right and down are positive.
+    """Color the horizontal and vertical displacement of every pixel. Right and down are positive.
 
-    A displacement of ``scale_px`` is shown in full colour.
+    A displacement of ``scale_px`` is shown in full color.
     """
     colours = wheel_colours()
     across, down = flow[..., 0] / scale_px, flow[..., 1] / scale_px
@@ -53,14 +53,14 @@ def flow_image(
 
 
 def wheel_image(size_px: int) -> UInt8[np.ndarray, "size size 3"]:
-    """Draw the colour wheel as a key: each direction has its colour at the place where it points to."""
+    """Draw the color wheel as a key: each direction has its color at the place where it points to."""
     down, across = np.mgrid[-1 : 1 : size_px * 1j, -1 : 1 : size_px * 1j]
     inside = np.hypot(across, down) <= 1
     return flow_image(np.stack([across, down], axis=-1) * inside[..., None], scale_px=1.0)
 
 
 def flow_scale_px(flow: Float32[np.ndarray, "time height width 2"]) -> float:
-    """Return the displacement to show in full colour: almost the largest of the clip.
+    """Return the displacement to show in full color: almost the largest of the clip.
 
     It is at least 1 px, so that noise stays pale.
     """
@@ -68,7 +68,7 @@ def flow_scale_px(flow: Float32[np.ndarray, "time height width 2"]) -> float:
 
 
 def flow_wheel(size_px: int = 56) -> str:
-    """Return the colour wheel, the key to the colours of flow, as a data URI. Its surroundings are transparent."""
+    """Return the color wheel, the key to the colors of flow, as a data URI. Its surroundings are transparent."""
     y, x = np.mgrid[-1 : 1 : size_px * 1j, -1 : 1 : size_px * 1j]
     alpha = (np.hypot(x, y) <= 1).astype(np.uint8)[..., None] * np.uint8(255)
     buffer = io.BytesIO()

@@ -113,7 +113,7 @@ def _ogr_lines(name: str, method: str, periods: Sequence[SuperEpoch], heads: tup
 
 def _plane(name: str, method: str, periods: Sequence[SuperEpoch], heads: tuple[str, ...]) -> str:
     estimates = [estimate for period in periods for estimate in period.heads]
-    label = f"{method}: overfitting O against generalisation G with standard errors of {', '.join(heads)}"
+    label = f"{method}: overfitting O against generalization G with standard errors of {', '.join(heads)}"
     with panel(name, label, heads=heads, size_px=PAIR_PX) as drawn:
         axes, limits = drawn.axes, plane_limits(estimates)
         _draw_iso_lines(axes, limits)
@@ -202,7 +202,7 @@ def _caption(runs: Sequence[FinishedRun]) -> str:
     The numbers are those of the first estimate of each method.
     """
     parts = [
-        "OGR = |O / G| (Eq. 3) is the overfitting that a head adds per unit by which its held-out loss falls. Lower is "
+        "OGR = |O / G| (Eq. 3) is the overfitting that a head adds per unit by which its holdout loss falls. Lower is "
         "better. In the panels of O against G, all points on a dashed line have the same OGR. Bars are one standard "
         "error by the choice of clips, and faint dots are seeds. If there are several estimates, a line joins them, "
         "and the first dot is open."
@@ -228,7 +228,7 @@ def _ogr_comparison(heads: Sequence[HeadEstimate]) -> str:
     parts += [f"the OGR of the fused head is {ogr_text(head.ogr)}" for head in useful if head.head == FUSED]
     not_better = [head.head for head in heads if head.generalization.mean <= 0]
     if not_better:
-        parts.append(f"on average over seeds, the held-out loss of {join_words(not_better)} did not fall")
+        parts.append(f"on average over seeds, the holdout loss of {join_words(not_better)} did not fall")
     not_finite = [head.head for head in heads if math.isnan(head.generalization.mean)]
     if not_finite:
         parts.append(f"the loss of {join_words(not_finite)} was not finite")

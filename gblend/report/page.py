@@ -1,14 +1,14 @@
 """What all pages share: the templates in ``templates/``, sections with figures, settings and versions.
 
-A page is one file that needs no network and no font. A short script sorts tables; without it the page is complete too.
+A page is one file that needs no model and no font. A short script sorts tables; without it the page is complete too.
 
 `panel` draws a part of a figure with matplotlib, and returns it as inline SVG with the font of the page. Reports are
 kept, printed and used in papers. An SVG panel is sharp, needs no script and has 10 to 30 KB; the scripts of Plotly or
 Vega-Altair would add megabytes to every page. A unit of the viewBox is a CSS pixel, so text has the size that is set
 here if the panel has its own width.
 
-Colours are CSS variables with a fallback. So the same drawing fits a light and a dark page, and a head has the same
-colour in all figures. The colours are Okabe and Ito's, which colour-blind readers can tell apart, with lighter ones for
+Colors are CSS variables with a fallback. So the same drawing fits a light and a dark page, and a head has the same
+color in all figures. The colors are Okabe and Ito's, which color-blind readers can tell apart, with lighter ones for
 dark pages.
 """
 
@@ -33,7 +33,7 @@ from gblend.schemas.heads import FUSED
 from gblend.storage.files import write_bytes
 
 INK, MUTED, RULE, PAPER, WRONG = "#010101", "#010102", "#010103", "#010104", "#010105"
-"""Placeholders for the colours of text, secondary text and axes, the grid, the background of the page, and mistakes.
+"""Placeholders for the colors of text, secondary text and axes, the grid, the background of the page, and mistakes.
 `panel` replaces them by CSS variables."""
 
 _VARIABLES = {
@@ -50,10 +50,10 @@ HEAD_COLORS: dict[str, tuple[str, str]] = {
     "logmel": ("#00855f", "#2fc296"),
     FUSED: ("#1c1e21", "#eceef0"),
 }
-"""Colour of every head on a light and on a dark page. The fused head has the colour of the text."""
+"""Color of every head on a light and on a dark page. The fused head has the color of the text."""
 
 _OTHER_COLORS = (("#a3548a", "#d79ac0"), ("#8a6d00", "#e3c53b"), ("#5b5fc7", "#a3a6f5"))
-"""Colours for heads of the user's own modalities, by position."""
+"""Colors for heads of the user's own modalities, by position."""
 
 SVG_TAG = '<svg xmlns="http://www.w3.org/2000/svg"'
 """Start of an SVG file."""
@@ -71,14 +71,14 @@ class Panel:
 
 
 def head_colors(heads: tuple[str, ...]) -> dict[str, tuple[str, str]]:
-    """Return the light and the dark colour of every head."""
+    """Return the light and the dark color of every head."""
     others = [head for head in heads if head not in HEAD_COLORS]
     other_colors = {head: _OTHER_COLORS[i % len(_OTHER_COLORS)] for i, head in enumerate(others)}
     return {head: HEAD_COLORS.get(head) or other_colors[head] for head in heads}
 
 
 def head_ink(head: str, heads: tuple[str, ...]) -> str:
-    """Return the placeholder colour of a head for matplotlib. In the SVG it becomes ``var(--head-<index>)``.
+    """Return the placeholder color of a head for matplotlib. In the SVG it becomes ``var(--head-<index>)``.
 
     >>> head_ink("flow", ("rgb", "flow", "fused"))
     '#010201'
@@ -87,7 +87,7 @@ def head_ink(head: str, heads: tuple[str, ...]) -> str:
 
 
 def palette_css(heads: tuple[str, ...], *, dark: bool) -> str:
-    """Return the CSS declarations of the head colours for a light or a dark page.
+    """Return the CSS declarations of the head colors for a light or a dark page.
 
     >>> palette_css(("rgb", "fused"), dark=False)
     '--head-0: #0072b2; --head-1: #1c1e21;'
@@ -101,7 +101,7 @@ def panel(name: str, label: str, *, heads: tuple[str, ...], size_px: tuple[int, 
     """Open a panel to draw on; its SVG is complete when the block ends.
 
     ``name`` is the prefix of the ids in the SVG, so it must be unique on the page. ``label`` describes the panel for
-    screen readers. ``heads`` are those whose colours may be used (`head_ink`). The size is width and height.
+    screen readers. ``heads`` are those whose colors may be used (`head_ink`). The size is width and height.
     """
     style: dict[Any, Any] = {
         # Only for the layout: the page has narrower fonts, so no text overlaps there.
@@ -160,7 +160,7 @@ def standalone(svg: str) -> str:
 
 
 def _inline(text: str, *, name: str, label: str, heads: tuple[str, ...], width_px: int) -> str:
-    """Turn matplotlib's SVG file into an element of an HTML page, with unique ids and CSS variables as colours."""
+    """Turn matplotlib's SVG file into an element of an HTML page, with unique ids and CSS variables as colors."""
     text = text[text.index("<svg") :]
     text = re.sub(r"<(metadata|style)\b.*?</\1>\s*", "", text, flags=re.DOTALL)
     box = re.search(r'viewBox="[^"]*"', text)
@@ -208,7 +208,7 @@ class Section:
     caption: str
     """Text below the panels. Without a panel, the reason why there is none."""
     legend: tuple[tuple[str, int], ...]
-    """Names that the figure shows, with the index of their colour."""
+    """Names that the figure shows, with the index of their color."""
     layout: Literal["panels", "panels wide", "scroll"]
     """Panels beside each other, wider ones, or one panel that may be wider than the page."""
 
@@ -222,7 +222,7 @@ def figure_section(
 ) -> Section:
     """Put a figure into a section, or the figures of all tasks.
 
-    The position of a name in ``names``, by default the legend itself, decides its colour.
+    The position of a name in ``names``, by default the legend itself, decides its color.
     """
     panels = tuple(Markup(svg) for figure in figures for svg in figure.panels)
     notes = dict.fromkeys(figure.note for figure in figures)
@@ -241,7 +241,7 @@ def figure_section(
 def write_page(out: str, template: str, *, names: tuple[str, ...], **values: Any) -> str:
     """Fill a template and write the page to a path or fsspec URL. Return this path.
 
-    The position of a head or method in ``names`` decides its colour.
+    The position of a head or method in ``names`` decides its color.
     """
     environment = jinja2.Environment(
         autoescape=True,

@@ -122,7 +122,7 @@ def _figures(comparison: ComparisonResult, summary: DatasetSummary | None) -> di
         "accuracy": figure_section(scores, *map(accuracy_figure, tables), legend=main.heads, layout=wide),
         "losses": figure_section("How each head overfits", loss_figure(runs), legend=heads),
         "epochs": figure_section("Overfitting epoch by epoch", epoch_figure(runs), legend=heads, layout=wide),
-        "ogr": figure_section("Overfitting against generalisation", ogr_figure(runs), legend=heads, layout=wide),
+        "ogr": figure_section("Overfitting against generalization", ogr_figure(runs), legend=heads, layout=wide),
         "weights": figure_section("Loss weights over training", weights_figure(runs), legend=heads),
         "classes": figure_section(
             "Gains by class",

@@ -1,4 +1,4 @@
-"""Sample clips for the report, as the network sees them, with the predictions of one run beside their labels.
+"""Sample clips for the report, as the model sees them, with the predictions of one run beside their labels.
 
 Frames and optical flow are animations, the log-mel is an image. The clips are drawn from all splits with a fixed seed.
 Classes that have no sample yet come first. With the `InputConfig` of a run, a clip is cut to the central window, on
@@ -199,7 +199,7 @@ class SamplePredictions:
 def predicting_run(comparison: ComparisonResult) -> FinishedRun | None:
     """Choose the run whose predictions are shown: the first seed of the best method.
 
-    If that is an ensemble or missing, any run that trained a network can be chosen.
+    If that is an ensemble or missing, any run that trained a model can be chosen.
     """
     method = best_method(comparison.table)
     networks = [run for run in comparison.runs if not method_of_row(run.result.method).is_ensemble]

@@ -63,7 +63,7 @@ def advice_caption(advice: Advice) -> str:
 
 
 def accuracy_figure(table: ComparisonTable) -> Figure:
-    """Draw the scores of all methods: primary scores in one panel, those of all heads of joint networks in another."""
+    """Draw the scores of all methods: primary scores in one panel, those of all heads of joint models in another."""
     joint_rows = [row for row in table.rows if len(table.scores(row)) > 1]
     rows = [row for row in table.rows if math.isfinite(table.score(row))]
     if not rows:
@@ -71,9 +71,7 @@ def accuracy_figure(table: ComparisonTable) -> Figure:
     index = "" if not table.task else str(table.tasks.index(table.task))
     panels = [_accuracy_panel(table, rows, f"accuracy{index}", "Score of each method", primary_only=True)]
     if joint_rows:
-        panels.append(
-            _accuracy_panel(table, joint_rows, f"heads{index}", "Heads of joint networks", primary_only=False)
-        )
+        panels.append(_accuracy_panel(table, joint_rows, f"heads{index}", "Heads of joint models", primary_only=False))
     return Figure(panels=tuple(panels), caption=_caption(table), task=table.task)
 
 
@@ -108,16 +106,16 @@ def _accuracy_panel(
 
 
 def _caption(table: ComparisonTable) -> str:
-    """Explain the figure, and compare a modality inside a joint network with the same one alone."""
+    """Explain the figure, and compare a modality inside a joint model with the same one alone."""
     text = "Each dot is a run; the bar is their mean."
     if not table.best_single:
         return text
-    line = f"The dashed line is {label_of_row(table.best_single)}, the best single modality."
+    line = f"The dashed line is {label_of_row(table.best_single)}, the best unimodal model."
     return f"{text} {line} {_inside_joint(table)}".rstrip()
 
 
 def _inside_joint(table: ComparisonTable) -> str:
-    """Compare the head of the best single modality inside joint networks with the same one trained alone."""
+    """Compare the head of the best unimodal model inside joint models with the same one trained alone."""
     best = table.row(table.best_single) if table.best_single else None
     alone = None if best is None else table.scores(best).get(best.primary)
     if best is None or alone is None:
@@ -128,6 +126,6 @@ def _inside_joint(table: ComparisonTable) -> str:
         return ""
     mean, method = max(reached)
     return (
-        f"Inside joint networks, the {best.primary} head reaches {decimal(mean)} at most ({label_of_row(method)}); "
+        f"Inside joint models, the {best.primary} head reaches {decimal(mean)} at most ({label_of_row(method)}); "
         f"trained alone, it reaches {decimal(alone.mean)}."
     )

@@ -1,6 +1,6 @@
 """Figures of a search as inline SVG: learning curves, parallel coordinates, cost and importance.
 
-The colour of a trial shows its method. The best trial has a strong line and the others have faint ones, so that common
+The color of a trial shows its method. The best trial has a strong line and the others have faint ones, so that common
 settings of good trials become visible.
 
 `importance` says how much each setting influences the objective: functional ANOVA (Hutter et al., ICML 2014), with
@@ -108,7 +108,7 @@ MAX_EQUIDISTANT = 5
 """Up to this many different numbers are equidistant on an axis. More numbers are drawn to scale."""
 
 ONE_COLOUR = ("all",)
-"""The names for `head_ink` in a figure with one colour."""
+"""The names for `head_ink` in a figure with one color."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -123,7 +123,7 @@ class ParallelAxis:
 
 
 def methods_of(trials: Sequence[Trial]) -> tuple[str, ...]:
-    """Return the sorted methods of the trials. Their positions in the ``names`` of a page decide their colours."""
+    """Return the sorted methods of the trials. Their positions in the ``names`` of a page decide their colors."""
     return tuple(sorted({trial.trial_config.method for trial in trials}))
 
 

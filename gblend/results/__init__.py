@@ -5,7 +5,7 @@
         comparison_table.py      fills the table (table.py) with scores, differences and cost of every method
           noise.py               says what may be chance
         advice.py                which method to use and why, in sentences
-        predictor_scores.py      scores of the same networks by every predictor
+        predictor_scores.py      scores of the same models by every predictor
         run_notes.py             what else readers must know about the runs
       comparison.py              again, `Comparison.to_text`: the advice, then the tables (table_columns.py)
       jobs/report.py             the page (`gblend.report`), with the curves and estimates of method_runs.py

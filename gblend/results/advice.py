@@ -1,7 +1,7 @@
 """What a comparison advises: which method to use, how sure that is, and why.
 
 `advise` alone makes the choice, for the terminal, the JSON document, the report and the printed commands. It looks at
-the validation split only, so the score on the test split does not flatter the choice. Every network is scored by its
+the validation split only, so the score on the test split does not flatter the choice. Every model is scored by its
 primary predictor, which `gblend predict` calls the main one.
 """
 
@@ -31,16 +31,16 @@ STANDARD_ERRORS = 1.96
 """The 95 % noise in standard errors. With few seeds it is more, so a cheaper method is chosen a little more often."""
 
 MORE_DATA = "More clips help most, also in the test split, and then more epochs (--epochs)."
-"""What to do if no network learned anything."""
+"""What to do if no model learned anything."""
 
 FEW_TESTED, FEW = "Test on more clips: `gblend manifest folder --test 0.3` puts 30 % into the test split.", 30
 """What to do first if fewer test clips than that cannot show what was learned."""
 
 EACH_TASK = "The tables of the single tasks show which of them were learned."
-"""What to look at first if no network is good at several tasks together."""
+"""What to look at first if no model is good at several tasks together."""
 
 RARE_CLASSES = "Some classes are rare: with --loss.class-weights balanced, they count as much as the others."
-"""What to do first if the networks name the most frequent class for every clip."""
+"""What to do first if the models name the most frequent class for every clip."""
 
 RARE_CLASSES_FROM = 0.1
 """Show the class-imbalance hint if majority-class accuracy exceeds the best balanced accuracy by this much."""
@@ -104,7 +104,7 @@ def advise(table: ComparisonTable, guess: Guess | None) -> Advice:
     elif guess is not None and guess.score >= 1:
         sentence = (
             f"Only one class is scored{' in each fold' if table.folds else ''}, and naming it is always right. So "
-            f"{table.clips_text_of(best)} cannot show what a network has learned."
+            f"{table.clips_text_of(best)} cannot show what a model has learned."
         )
         explanation = f"Give the {table.split} split clips of every class."
     elif guess is not None and not _beats_guessing(table, best, guess):
@@ -118,7 +118,7 @@ def advise(table: ComparisonTable, guess: Guess | None) -> Advice:
         sentence = f"{capitalize(label_of_row(best.method))} {reaches} {_score_text(table, best)}{above}."
         method = best.method if len(table.rows) == 1 and not method_of_row(best.method).is_ensemble else None
         if len(scored) > 1 and not any(math.isfinite(row.val_score) for row in scored):
-            explanation = "No network is recommended, because the choice is made on val, and no clip there has a label."
+            explanation = "No model is recommended, because the choice is made on val, and no clip there has a label."
     why = [] if method is None or chosen is None else [_why(table, chosen), LONGER, _blending(table)]
     return Advice(
         sentence=sentence,
@@ -134,12 +134,12 @@ def advise(table: ComparisonTable, guess: Guess | None) -> Advice:
 def _nothing_learned(
     table: ComparisonTable, scored: Sequence[MethodRow], best: MethodRow, guess: Guess
 ) -> tuple[str, str]:
-    """Report that no network is clearly better than guessing, and what helps."""
+    """Report that no model is clearly better than guessing, and what helps."""
     balanced = {row.method: row.others[BALANCED_ACCURACY].mean for row in scored if BALANCED_ACCURACY in row.others}
     found = max(balanced, key=lambda name: balanced[name], default="")
     if found and balanced[found] > guess.balanced_limit:
         sentence = (
-            "By accuracy, no network is clearly better than naming the most frequent class for every clip "
+            "By accuracy, no model is clearly better than naming the most frequent class for every clip "
             f"({decimal(guess.score)}). But {label_of_row(found)} {verb_form(found, 'tells', 'tell')} the classes "
             f"apart: {decimal(balanced[found])} balanced accuracy."
         )
@@ -152,19 +152,19 @@ def _nothing_learned(
     reached, clips = decimal(table.score(best)), table.clips_text_of(best)
     if table.tasks:  # A prediction is right only if it is for all tasks, so one of them may well have been learned.
         sentence = (
-            f"By {table.metric_label}, no network is clearly better than guessing ({decimal(guess.score)}): the best "
+            f"By {table.metric_label}, no model is clearly better than guessing ({decimal(guess.score)}): the best "
             f"reaches {reached} on {clips}."
         )
         return sentence, helps
     sentence = (
-        f"No network learned anything that {clips} can show: the best reaches {reached} {table.metric_label}, and "
+        f"No model learned anything that {clips} can show: the best reaches {reached} {table.metric_label}, and "
         f"guessing {decimal(guess.score)}."
     )
     return sentence, helps
 
 
 def best_method(table: ComparisonTable) -> str | None:
-    """Return the method to recommend if its networks learned anything. The report shows its predictions in any case."""
+    """Return the method to recommend if its models learned anything. The report shows its predictions in any case."""
     chosen = _choose(table)
     return None if chosen is None else chosen.method
 
@@ -225,7 +225,7 @@ def _beats_guessing(table: ComparisonTable, row: MethodRow, guess: Guess | None)
 
 def _recommendation(table: ComparisonTable, chosen: MethodRow, guess: Guess | None) -> str:
     """Describe what to use, how good it is, and how it compares with the baselines."""
-    single = "the best single modality that all clips have" if _on_fewer_clips(table) else "the best single modality"
+    single = "the best unimodal model that all clips have" if _on_fewer_clips(table) else "the best unimodal model"
     baselines = (
         ("best single", single, modality_of_row(table.best_single or "")),
         (NAIVE, label_of_row(NAIVE), ""),
@@ -249,7 +249,7 @@ def _recommendation(table: ComparisonTable, chosen: MethodRow, guess: Guess | No
     if table.heldout_clips < MIN_CLIPS and (
         method_of_row(chosen.method).estimates_weights or chosen.primary in (STACK, BEST_HEAD)
     ):
-        doubts.append(f"only {table.heldout_clips} held-out clips decided how much each of its heads counts")
+        doubts.append(f"only {table.heldout_clips} holdout clips decided how much each of its heads counts")
     use, comparison = f"Use {_with_predictor(chosen)}: {_score_text(table, chosen)}", join_words(parts) if parts else ""
     if comparison and _with_predictor(chosen) != label_of_row(chosen.method):
         return "; ".join([use, f"its fused head alone is {comparison}", *doubts]) + "."
@@ -315,7 +315,7 @@ def _explanations(table: ComparisonTable, chosen: MethodRow, guess: Guess | None
     sentences = [f"{capitalize(label_of_row(chosen.method))}: {meaning}."] if meaning else []
     compared = _shown_scores(table, chosen, chosen.method)
     if table.split == "test" and any(shown.value > table.score(chosen) for shown in compared):
-        sentences.append("The choice is made on the validation clips; on the test clips, another network is ahead.")
+        sentences.append("The choice is made on the validation clips; on the test clips, another model is ahead.")
     if (other := _on_fewer_clips(table)) is not None:
         sentences.append(f"{capitalize(label_of_row(other.method))} reaches {_score_text(table, other)}.")
     single = [row for row in table.rows if modality_of_row(row.method)]
@@ -331,7 +331,7 @@ def _why(table: ComparisonTable, chosen: MethodRow) -> str:
     """Describe how the method was chosen, and which methods could not be compared."""
     comparable = table.comparable
     best = max(table.networks, key=lambda row: row.val_score)
-    text = "The choice was made on the validation clips, where no other network is better"
+    text = "The choice was made on the validation clips, where no other model is better"
     if (gap := best.val_score - chosen.val_score) > 0:
         text = (
             f"On the validation clips, {label_of_row(best.method)} {verb_form(best.method, 'is', 'are')} "

@@ -85,7 +85,7 @@ class ComparisonResult:
 
 def next_steps_title(commands: Sequence[str]) -> str:
     """Introduce the commands to continue with: one that uses a model, and before it perhaps one that trains it."""
-    return "To train this network for use, and to try it:" if len(commands) > 1 else "To try this network:"
+    return "To train this model for use, and to try it:" if len(commands) > 1 else "To try this model:"
 
 
 def compare_runs(runs: Sequence[FinishedRun]) -> ComparisonResult:
@@ -95,7 +95,7 @@ def compare_runs(runs: Sequence[FinishedRun]) -> ComparisonResult:
     advice = advise(tables[0], guess_of(runs, tables[0]))
     trained = [run for run in runs if run.history]
     if trained and all(map(has_diverged, trained)):  # More clips would not help.
-        useless = f"No network is of any use: {divergence(trained[0])}."
+        useless = f"No model is of any use: {divergence(trained[0])}."
         advice = replace(advice, sentence=useless, explanation="", reasons=(), method=None, scores=())
     elif advice.method is not None:
         dropout = max(r.config.get("modality_dropout", 0.0) for r in runs if r.result.method == advice.method)
@@ -129,7 +129,7 @@ def _without_diverged_scores(run: FinishedRun) -> RunResult:
 def without_empty_folds(results: Sequence[RunResult]) -> list[RunResult]:
     """Remove the scores on folds whose clips have none of the classes, if other folds have some.
 
-    This depends on the clips alone, so the means of all methods are over the same folds. A network that has no score
+    This depends on the clips alone, so the means of all methods are over the same folds. A model that has no score
     for another reason keeps its NaN.
     """
     scored = {

@@ -1,7 +1,7 @@
 """Computes the comparison table of a set of finished runs (`gblend.results.table`).
 
-A network with several heads has several scores. Methods are compared by the *primary* one: that of the only head, of
-the fused head (as in the paper), or of the predictor that ``predict_by`` names. The best single modality is the one
+A model with several heads has several scores. Methods are compared by the *primary* one: that of the only head, of
+the fused head (as in the paper), or of the predictor that ``predict_by`` names. The best unimodal model is the one
 with the highest score in the table, so that no reader sees a better one beside it. Modalities that some clips lack may
 have had the easier clips, so they come after those that were scored on all.
 """
@@ -24,7 +24,7 @@ from gblend.scoring.head_metrics import ACCURACY, MEAN_OF_TASKS
 NAIVE, EQUAL = Naive().name, Equal().name
 
 BASELINES = (NAIVE, EQUAL, "best single")
-"""Every method is compared with these. ``best single`` is the best single modality."""
+"""Every method is compared with these. ``best single`` is the best unimodal model."""
 
 RunsBySeed = Mapping[int, RunResult]
 """Runs of one method by seed."""

@@ -93,18 +93,18 @@ class LossCurve:
 
     @property
     def gap(self) -> float:
-        """Held-out minus training loss after the last epoch, mean over seeds."""
+        """Holdout minus training loss after the last epoch, mean over seeds."""
         return float((self.heldout[:, -1] - self.train[:, -1]).mean())
 
     @property
     def best_epoch(self) -> int:
-        """Epoch with the lowest mean held-out loss. The last epoch if no loss is finite."""
+        """Epoch with the lowest mean holdout loss. The last epoch if no loss is finite."""
         mean = self.heldout.mean(axis=0)
         return self.epochs[-1] if np.isnan(mean).all() else self.epochs[int(np.nanargmin(mean))]
 
     @property
     def rise(self) -> float:
-        """How far the mean held-out loss ends above its minimum."""
+        """How far the mean holdout loss ends above its minimum."""
         mean = self.heldout.mean(axis=0)
         return math.nan if np.isnan(mean).all() else float(mean[-1] - np.nanmin(mean))
 

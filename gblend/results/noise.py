@@ -1,7 +1,7 @@
 """How much scores vary by chance: between seeds, with the choice of the clips that are scored, and by lucky guesses.
 
 A difference between two methods that is smaller than the noise shows nothing about the methods. Guessing has no seeds:
-a network has learned something if it is right more often than a lucky guess.
+a model has learned something if it is right more often than a lucky guess.
 """
 
 import math
@@ -108,7 +108,7 @@ def student_t_95(degrees_of_freedom: int) -> float:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Guess:
-    """What is reached without any network."""
+    """What is reached without any model."""
 
     score: float
     limit: float

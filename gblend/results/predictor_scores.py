@@ -1,8 +1,8 @@
-"""Scores of the same networks under every predictor: the second table of a comparison.
+"""Scores of the same models under every predictor: the second table of a comparison.
 
-The comparison table scores all methods by one predictor. But a network with several heads can predict in several ways,
+The comparison table scores all methods by one predictor. But a model with several heads can predict in several ways,
 without further training: by its fused head, by a new fused head on the frozen encoders, by the head that is best on V,
-by the mean of all heads, or by their stack. This module scores each way, and compares it with the best single modality.
+by the mean of all heads, or by their stack. This module scores each way, and compares it with the best unimodal model.
 """
 
 from collections import defaultdict
@@ -20,19 +20,19 @@ from gblend.schemas.run import RunResult
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class PredictorRow:
-    """A method whose networks have several heads, with means over its seeds. The fields are keys of ``table.json``."""
+    """A method whose models have several heads, with means over its seeds. The fields are keys of ``table.json``."""
 
     method: str
     seeds: tuple[int, ...]
     scores: dict[str, Spread]
     """Score per predictor, in the metric and on the split of the comparison table."""
     over_best_single: dict[str, Spread]
-    """Per predictor, the score minus that of the best single modality with the same seed, if both were scored on the
+    """Per predictor, the score minus that of the best unimodal model with the same seed, if both were scored on the
     same clips."""
 
 
 def predictor_rows(results: Sequence[RunResult], table: ComparisonTable) -> tuple[PredictorRow, ...]:
-    """Compute one row per method whose networks have several heads. ``table`` compares the same runs."""
+    """Compute one row per method whose models have several heads. ``table`` compares the same runs."""
     split = table.split
     single_runs = {run.seed: run for run in results if run.method == table.best_single}
     runs: dict[str, list[RunResult]] = defaultdict(list)

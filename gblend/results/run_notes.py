@@ -44,7 +44,7 @@ def divergence(run: FinishedRun) -> str:
 
 
 def has_diverged(run: FinishedRun) -> bool:
-    """Whether no head of a run has a finite loss at its end, so that the network is of no use."""
+    """Whether no head of a run has a finite loss at its end, so that the model is of no use."""
     return bool(run.history) and len(_diverged_heads(run)) == len(run.history[-1].train)
 
 
@@ -55,9 +55,9 @@ def has_stopped_improving(run: FinishedRun) -> bool:
 
 
 def require_useful(run: FinishedRun) -> None:
-    """Raise `InputError` if a run has diverged, because its network predicts nothing."""
+    """Raise `InputError` if a run has diverged, because its model predicts nothing."""
     if has_diverged(run):
-        raise InputError(f"the network in {run.directory} is of no use: {divergence(run)}")
+        raise InputError(f"the model in {run.directory} is of no use: {divergence(run)}")
 
 
 def _diverged_heads(run: FinishedRun) -> list[str]:

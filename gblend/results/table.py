@@ -45,7 +45,7 @@ class MethodRow:
     differences: dict[str, Difference]
     """Per baseline; without those that share no seed with this method, and without the method itself."""
     branch_epochs: float
-    """Training epochs of all networks, with those of probes and borrowed runs, without those of refitted heads."""
+    """Training epochs of all models, with those of probes and borrowed runs, without those of refitted heads."""
     borrowed_epochs: float
     """The part of ``branch_epochs`` that other runs of the comparison had already trained."""
     seconds: float
@@ -129,7 +129,7 @@ class ComparisonTable:
 
     @property
     def networks(self) -> list[MethodRow]:
-        """Those of `comparable` that are single networks, which ensembles are not."""
+        """Those of `comparable` that are single models, which ensembles are not."""
         return [row for row in self.comparable if not method_of_row(row.method).is_ensemble]
 
     @property
@@ -172,7 +172,7 @@ class ComparisonTable:
 
     @property
     def joint_predictor(self) -> str:
-        """Primary predictor of the networks with several heads."""
+        """Primary predictor of the models with several heads."""
         return next((row.primary for row in self.rows if len(self.scores(row)) > 1), FUSED)
 
     @property

@@ -123,7 +123,7 @@ def table_to_text(table: ComparisonTable, *, columns: int | None = None) -> str:
     """
     titles, *lines = table_cells(table)
     note = f"Mean ± standard deviation over {table.repeat}s. " if table.min_seeds > 1 else ""
-    note += "'epochs' is the cost, with the training of all networks that a method builds on."
+    note += "'epochs' is the cost, with the training of all models that a method builds on."
     return f"{aligned(titles, lines)}\n{wrapped(note, columns)}"
 
 

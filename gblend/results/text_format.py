@@ -40,7 +40,7 @@ def verb_form(method: str, singular: str, plural: str) -> str:
 
 
 def method_with_predictor(method: str, predictor: str) -> str:
-    """Name a method in a sentence and, if its networks have several heads, the predictor.
+    """Name a method in a sentence and, if its models have several heads, the predictor.
 
     >>> method_with_predictor("equal", "stack"), method_with_predictor("naive", "fused")
     ('equal weights with the stack of all heads', 'naive joint training')
@@ -60,7 +60,7 @@ def seeds_text(count: int, repeat: str = "seed") -> str:
 
 
 def capitalize(text: str) -> str:
-    """Capitalise the start of a sentence, unless it is a name that users type, which keeps its spelling.
+    """Capitalize the start of a sentence, unless it is a name that users type, which keeps its spelling.
 
     >>> capitalize("equal weights"), capitalize("rgb alone"), capitalize("pretrain+equal")
     ('Equal weights', 'rgb alone', 'pretrain+equal')

@@ -2,10 +2,10 @@
 
     api/training.py                    hands the runs that plan.py plans to workers (`gblend.cluster`)
       data/run_data.py                 opens the splits (data/split.py), in every worker
-      runs/runner.py                   has make_learner.py make the network, and trainer.py go through the epochs
+      runs/runner.py                   has make_learner.py make the model, and trainer.py go through the epochs
         training/loop.py               takes batches
           data/batches.py              collects them from the loader (data/shared_loader.py)
-            data/stored_clip_dataset.py    reads a clip, chooses a window, and makes the input of the network
+            data/stored_clip_dataset.py    reads a clip, chooses a window, and makes the input of the model
           training/step.py             forward pass, loss and update
 
 `gblend.estimation` has the way of a loss weight.

@@ -52,7 +52,7 @@ class SplitScores:
     unlabelled_clips: int
     """Clips left out because no task has a label for them."""
     without: tuple[str, ...]
-    """Modalities that were hidden from the network."""
+    """Modalities that were hidden from the model."""
     notes: tuple[str, ...]
     """What users should know about the clips, in sentences: which were left out, and why."""
     predict_by: str
@@ -60,7 +60,7 @@ class SplitScores:
     heads: dict[str, HeadScore]
     """Score per head; with several tasks also per branch, on all tasks together."""
     ways: dict[str, HeadScore]
-    """Score per predictor, named like the heads; empty for a network with a single branch."""
+    """Score per predictor, named like the heads; empty for a model with a single branch."""
 
     @property
     def primary_score(self) -> HeadScore | None:
@@ -155,7 +155,7 @@ def evaluate(
 ) -> SplitScores:
     """Score a run on a split. Several workers call this together, and each of them processes a share of the clips.
 
-    The modalities in ``without`` are hidden from the network, as if all clips lacked them.
+    The modalities in ``without`` are hidden from the model, as if all clips lacked them.
     ``report`` is called about once a second on worker 0, with the finished share and the name of the split.
     """
     total = len(data.clips.index) * (1 if trained.refitted is None else 2)

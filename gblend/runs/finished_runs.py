@@ -1,6 +1,6 @@
-"""Reading finished runs from their directories, on a local path or any fsspec URL: records, and networks.
+"""Reading finished runs from their directories, on a local path or any fsspec URL: records, and models.
 
-``checkpoint.pt`` holds only parameters and buffers, and no code from it runs. ``config.json`` describes the network,
+``checkpoint.pt`` holds only parameters and buffers, and no code from it runs. ``config.json`` describes the model,
 ``inputs.json`` its inputs and classes, and ``result.json`` what was chosen on V: the best head and the stack's weights.
 """
 
@@ -109,7 +109,7 @@ def read_run(directory: str, predict_by: str | None = None, measure_by: str | No
 
 
 def keep_choices(run: FinishedRun, measure_by: str) -> None:
-    """Let the network of a finished run predict as it is now compared, wherever it is used: by this predictor and head.
+    """Let the model of a finished run predict as it is now compared, wherever it is used: by this predictor and head.
 
     ``measure_by`` is the setting that the run was loaded with.
     """
@@ -146,7 +146,7 @@ def unfinished_runs(directory: str) -> tuple[str, ...]:
 def _hint(base: str) -> str:
     """Describe what to give in place of a directory that is not a finished run.
 
-    For a comparison, suggest one of its finished runs, if possible one with a network.
+    For a comparison, suggest one of its finished runs, if possible one with a model.
     """
     if not is_directory(f"{base}/runs"):
         return "is it a run directory, and has its run finished?"
@@ -171,11 +171,11 @@ def run_names(directory: str) -> list[str]:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class TrainedNetwork:
-    """A finished run with its network."""
+    """A finished run with its model."""
 
     directory: str
     config: TrainConfig
-    """Settings of the network and its windows. The settings of training have their defaults."""
+    """Settings of the model and its windows. The settings of training have their defaults."""
     inputs: RunDatasetInfo
     result: RunResult
     """Result of the run, with the predictor it was trained with."""
@@ -184,13 +184,13 @@ class TrainedNetwork:
     annotations_file: str
     """Name of the table there with the annotations that it was trained on; empty if there was none."""
     model: BlendModel
-    """The network in eval mode, on the CPU until `to` moves it."""
+    """The model in eval mode, on the CPU until `to` moves it."""
     refitted: BlendModel | None
     """The branch with the refitted fused head; None if there is none."""
 
     @property
     def choices(self) -> dict[str, Choice]:
-        """What was chosen on V, per task key; empty for a network with a single branch."""
+        """What was chosen on V, per task key; empty for a model with a single branch."""
         if self.result.predictions is None:
             return {}
         return {key: choice_of(self.result.predictions, self.model.branches, key) for key in self.inputs.by_key}
@@ -234,20 +234,20 @@ class TrainedNetwork:
         return window_spec(self.inputs.features, self.config.input)
 
     def to(self, device: torch.device) -> None:
-        """Move the networks to a device."""
+        """Move the models to a device."""
         for model in (self.model, self.refitted):
             if model is not None:
                 model.to(device)
 
 
 def load_trained(directory: str, *, info: DatasetInfo | None = None) -> TrainedNetwork:
-    """Load a finished run and its network. Runs of earlier versions, without ``inputs.json``, need ``info``."""
+    """Load a finished run and its model. Runs of earlier versions, without ``inputs.json``, need ``info``."""
     directory = directory.rstrip("/")
     result = read_run(directory).result
     method = find_method(result.method)
     if method.is_ensemble:
         raise InputError(
-            f"{directory} is an {result.method}, which has no network; give the run of one of the networks it joins"
+            f"{directory} is an {result.method}, which has no model; give the run of one of the models it joins"
         )
     settings = read_object(f"{directory}/{CONFIG_FILE}")
     try:
@@ -289,7 +289,7 @@ def stored_inputs(directory: str) -> RunDatasetInfo | None:
 
 
 def network_config(settings: Mapping[str, Any]) -> TrainConfig:
-    """Return the settings in ``config.json`` that decide the network and its inputs.
+    """Return the settings in ``config.json`` that decide the model and its inputs.
 
     Pre-trained weights are left out, because the checkpoint replaces them.
 
@@ -305,13 +305,13 @@ def network_config(settings: Mapping[str, Any]) -> TrainConfig:
 def _network(
     config: TrainConfig, inputs: RunDatasetInfo, result: RunResult, checkpoint: Mapping[str, torch.Tensor]
 ) -> BlendModel:
-    """Make the network that the run's method trains (`gblend.runs.runner`). Its parameters are replaced afterwards."""
+    """Make the model that the run's method trains (`gblend.runs.runner`). Its parameters are replaced afterwards."""
     classes = {key: len(task.classes) for key, task in inputs.by_key.items()}
-    # A network of one modality is a part of a joint one. The checkpoint has no architecture for the other parts.
+    # A model of one modality is a part of a joint one. The checkpoint has no architecture for the other parts.
     stored = {name.split(".")[1] for name in checkpoint if name.startswith("encoders.")}
     dropped = set(config.model.encoders.pretrained()) - stored
     model_config = replace(config.model, encoders=replace(config.model.encoders, **dict.fromkeys(dropped)))
-    shapes = inputs.shapes | dict.fromkeys(dropped, (1,))  # The smallest networks take their places.
+    shapes = inputs.shapes | dict.fromkeys(dropped, (1,))  # The smallest models take their places.
     joint = make_model(inputs.modalities, classes, model_config, seed=0, shapes=shapes, stored=checkpoint)
     return find_method(result.method).build_model(joint)
 
@@ -328,7 +328,7 @@ def _load(module: torch.nn.Module, checkpoint: Mapping[str, torch.Tensor], path:
         module.load_state_dict(checkpoint)
     except RuntimeError as error:
         start = " ".join(str(error).split())[:200]
-        raise InputError(f"{path} does not fit the network that the run's settings describe: {start}") from error
+        raise InputError(f"{path} does not fit the model that the run's settings describe: {start}") from error
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -338,7 +338,7 @@ class RunPredictions:
     log_probs: Float[np.ndarray, "clips classes"]
     """Log-probabilities, as in `gblend.scoring.head_outputs`."""
     has_prediction: Bool[np.ndarray, " clips"]
-    """False where the network has no prediction, for example because the clip lacks a modality."""
+    """False where the model has no prediction, for example because the clip lacks a modality."""
     labels: Int[np.ndarray, " clips"] | Bool[np.ndarray, "clips classes"]
     """Class of each clip or, for a multi-label task, which classes it has."""
 

@@ -1,4 +1,4 @@
-"""What a run starts from: the network that its method trains, its optimiser, and what the method changes in a step."""
+"""What a run starts from: the model that its method trains, its optimizer, and what the method changes in a step."""
 
 import copy
 from collections.abc import Mapping

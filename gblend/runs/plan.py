@@ -197,7 +197,7 @@ def _with_workers_so_far(compute: ComputeConfig, runs: Sequence[PlannedRun]) -> 
 
 
 def _check_network(loaded: RunData, config: TrainConfig, compute: ComputeConfig, methods: Sequence[str]) -> int:
-    """Make the network once, so that an invalid one fails before a worker starts. Return `Plan.memory_bytes`."""
+    """Make the model once, so that an invalid one fails before a worker starts. Return `Plan.memory_bytes`."""
     network = make_model(loaded.modalities, loaded.classes, config.model, seed=0, shapes=loaded.shapes)
     require_audio_rate(network, loaded.spec)
     memory_bytes = 0
@@ -213,7 +213,7 @@ PROCESS_BYTES = 500e6
 """Memory of a process with PyTorch and the clips that it has read ahead."""
 
 PARAMETER_COPIES = 8
-"""Memory of the parameters, as a multiple of their size: the network, its gradients and two moments of the optimiser,
+"""Memory of the parameters, as a multiple of their size: the model, its gradients and two moments of the optimizer,
 for the run and for a probe."""
 
 MEASURED_CLIPS = 2
@@ -224,7 +224,7 @@ def estimate_memory_bytes(network: nn.Module, data: RunData, config: TrainConfig
     """Return the memory that each worker of a run needs on a CPU.
 
     Between the forward and the backward pass, most of it holds the results of all layers. Their size is measured with
-    two empty clips. The network must not be used afterwards, because its BatchNorm has seen them.
+    two empty clips. The model must not be used afterwards, because its BatchNorm has seen them.
 
     ``workers`` processes share every batch.
     """

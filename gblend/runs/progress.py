@@ -1,7 +1,7 @@
 """The work of a run: what it costs, how far it is, and how long the rest will take.
 
-The cost is counted in branch epochs: one branch or network, trained for one epoch. If probes train on a part of the
-clips, their epochs count as that part. Time is counted in steps of the whole network, because steps of probes and of
+The cost is counted in branch epochs: one branch or model, trained for one epoch. If probes train on a part of the
+clips, their epochs count as that part. Time is counted in steps of the whole model, because steps of probes and of
 the refitted head take other times. Probes that train on other workers cost the run no steps. The time that it waits for
 them raises the measured time per step.
 """
@@ -24,20 +24,20 @@ logger = logging.getLogger(__name__)
 
 
 PROBES_STEP = 2.0
-"""Time of one step of all probes, in steps of the whole network. Every encoder is trained twice: alone and in the fused
+"""Time of one step of all probes, in steps of the whole model. Every encoder is trained twice: alone and in the fused
 branch."""
 
 REFIT_STEP = FORWARD_PASS
-"""Time of one step of the refitted head, in steps of the whole network. The encoders only do a forward pass."""
+"""Time of one step of the refitted head, in steps of the whole model. The encoders only do a forward pass."""
 
-BRANCH_EPOCH = "each is one network, or one branch of it in a probe, trained for one epoch"
+BRANCH_EPOCH = "each is one model, or one branch of it in a probe, trained for one epoch"
 """Explanation of the unit, for log lines."""
 
 
 def branch_epochs(method: str, config: TrainConfig, *, modalities: int, probe_share: float = 1.0) -> float:
     """Return the cost of a run in branch epochs, without the runs that it builds on.
 
-    The joint network has this number of modalities. Probes train on a share of the training clips.
+    The joint model has this number of modalities. Probes train on a share of the training clips.
 
     >>> config = TrainConfig(name="doc", epochs=12)
     >>> [branch_epochs(method, config, modalities=2) for method in ("naive", "online", "ensemble")]
@@ -49,7 +49,7 @@ def branch_epochs(method: str, config: TrainConfig, *, modalities: int, probe_sh
 
 
 def network_epochs(method: str, config: TrainConfig, *, modalities: int, probe_share: float = 1.0) -> float:
-    """Return the expected time of a run, in epochs of the joint network. The arguments are those of `branch_epochs`.
+    """Return the expected time of a run, in epochs of the joint model. The arguments are those of `branch_epochs`.
 
     All modalities are assumed to take the same time. ``spread`` probes train at the same time, so they count as one.
 
@@ -75,7 +75,7 @@ class RunStatus:
     config: TrainConfig
     method: Method
     branches: int
-    """Number of branches of its network."""
+    """Number of branches of its model."""
     clips: int
     probe_clips: int
     """Clips that its probes train on."""
@@ -102,14 +102,14 @@ class RunStatus:
 
     @property
     def step_cost(self) -> float:
-        """Work of the current step, in steps of the whole network."""
+        """Work of the current step, in steps of the whole model."""
         if self.probes is not None:
             return PROBES_STEP * len(self.probes.group) / self.branches
         return 1.0 if self.refit is None else REFIT_STEP
 
     @property
     def steps_left(self) -> float:
-        """Work until the end of the training, in steps of the whole network."""
+        """Work until the end of the training, in steps of the whole model."""
         left = 0.0
         if self.refit is None:
             left += (self.config.epochs - self.train_state.epoch) * self.steps_per_epoch - self.train_state.step
@@ -139,13 +139,13 @@ class ProgressReporter:
 
     title: str
     whole: float
-    """Work of the whole run, in steps of the whole network."""
+    """Work of the whole run, in steps of the whole model."""
     report: Report | None = None
     """Called every second with the finished share and a description. None: there is a log line now and then, with the
     time left."""
     clock: Callable[[], float] = time.monotonic
     steps: float = 0.0
-    """Work since the start or restart of the run, in steps of the whole network."""
+    """Work since the start or restart of the run, in steps of the whole model."""
     rate: Rate = field(init=False)
     """Speed since the end of the first step, which may include compilation."""
     timer: Timer = field(init=False)

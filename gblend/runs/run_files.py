@@ -180,7 +180,7 @@ def _describe_other_clips(stored: Mapping[str, Any], settings: Mapping[str, Any]
         return [], ""
     before, now = (flatten_settings(each).get(f"blend.{HOLDOUT_LIMIT}") for each in (stored, settings))
     if before not in (None, now) and stored.get(ANNOTATIONS_FILE) == settings.get(ANNOTATIONS_FILE):
-        return ["the held-out clips or the data have changed"], f", or go on with --blend.holdout-max-clips {before}"
+        return ["the holdout clips or the data have changed"], f", or go on with --blend.holdout-max-clips {before}"
     file, hint = stored.get(ANNOTATIONS_FILE), ""
     if file and file != settings[ANNOTATIONS_FILE] and exists(f"{settings['data']}/{file}"):
         hint = f", or go on with the annotations that it began with: --annotations-file {file}"

@@ -1,8 +1,8 @@
 """Scores of a trained run on every split, by each head and each predictor, and of ensembles of finished runs.
 
 An ensemble combines the predictions of its members and trains nothing (Du et al., ICML 2023). A comparison trains the
-single-modality and naive networks anyway, as full-length probes, so this baseline costs nothing more. It predicts by
-the mean of their probabilities. The best network on V, and a stack fitted on V, are scored too.
+unimodal and naive models anyway, as full-length probes, so this baseline costs nothing more. It predicts by
+the mean of their probabilities. The best model on V, and a stack fitted on V, are scored too.
 """
 
 import json
@@ -54,7 +54,7 @@ class RunScores:
     scores: ScoresBySplit
     """Scores of the heads."""
     predictions: PredictionScores | None
-    """Scores of the predictors that combine the heads; None for a network with a single branch."""
+    """Scores of the predictors that combine the heads; None for a model with a single branch."""
     without: dict[str, ScoresBySplit]
     """Per modality, scores if all clips lack it, by each predictor that still has a prediction."""
 
@@ -68,7 +68,7 @@ def score_run(
     missing: Literal["drop", "zero"] = "drop",
     metric: str = ACCURACY,
 ) -> RunScores | None:
-    """Score a trained network, and the branch with the refitted fused head if there is one, on V and on all splits.
+    """Score a trained model, and the branch with the refitted fused head if there is one, on V and on all splits.
 
     No predictor joins the heads in ``untrained``. With ``missing="drop"``, the fused head predicts for complete clips
     only (`gblend.config.TrainConfig.missing_in_training`). ``metric`` chooses the best head on V.
@@ -78,7 +78,7 @@ def score_run(
     several = model.modalities if len(model.modalities) > 1 else ()
 
     def measure_passes() -> Iterator[dict[str, dict[str, HeadOutputs]]]:
-        """Yield the outputs of the network and of the refitted one: with all modalities, then without each."""
+        """Yield the outputs of the model and of the refitted one: with all modalities, then without each."""
         for hidden in ((), *((name,) for name in several if missing == "zero")):
             parts = data.splits if hidden else {HELDOUT: data.heldout, **data.splits}
             yield _measure(model, data, parts, without=hidden, untrained=() if hidden else untrained)
@@ -117,9 +117,9 @@ def score_run(
 def score_split(
     model: BlendModel, data: RunData, *, split: str, predictor: str, untrained: Collection[str], metric: str
 ) -> HeadScore:
-    """Score one branch or predictor of a network on one split; with several tasks, on all of them together.
+    """Score one branch or predictor of a model on one split; with several tasks, on all of them together.
 
-    The network can still be in training. The predictor is fitted on V if it needs fitting.
+    The model can still be in training. The predictor is fitted on V if it needs fitting.
     """
     if predictor in model.branches:
         outputs = _measure(model, data, {split: data.splits[split]})

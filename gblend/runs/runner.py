@@ -1,4 +1,4 @@
-"""Run one method with one seed: make the network, train it, score it and write the run directory.
+"""Run one method with one seed: make the model, train it, score it and write the run directory.
 
 Starting a stopped run again in the same directory resumes it from its newest saved state.
 """

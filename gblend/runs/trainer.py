@@ -45,7 +45,7 @@ from gblend.training.snapshots import LossSnapshot, snapshots_from_state, snapsh
 from gblend.training.train_state import APPENDED, State, TrainState, with_prefix, without_prefix
 
 Stage = Literal["start", "weights", "epochs", "refit", "scores"]
-"""What a run does next: measure the untrained network, decide the loss weights of a super-epoch, train its epochs,
+"""What a run does next: measure the untrained model, decide the loss weights of a super-epoch, train its epochs,
 refit the fused head, or compute the scores."""
 
 STEPS_BETWEEN_VOTES = 4
@@ -60,7 +60,7 @@ class Trainer:
     config: TrainConfig
     spec: RunSpec
     train_state: TrainState
-    """The network and its optimiser, with the current epoch and step."""
+    """The model and its optimizer, with the current epoch and step."""
     needed: Mapping[str, str]
     """Directories of the finished runs that the method builds on, by branch."""
     fresh_head: Mapping[str, Tensor] | None = None
@@ -80,9 +80,9 @@ class Trainer:
     weights: dict[str, float] | None = None
     """Loss weights of the current super-epoch by head. None until they are decided."""
     refit_state: TrainState | None = None
-    """The network with the refitted fused head, once its training has started."""
+    """The model with the refitted fused head, once its training has started."""
     snapshots: list[LossSnapshot] = field(default_factory=list)
-    """Losses of the network before training and after every epoch."""
+    """Losses of the model before training and after every epoch."""
     history: list[EpochRecord] = field(default_factory=list)
     """Records of the same moments."""
     workers: list[int] = field(default_factory=lambda: [distributed.world_size()])
@@ -92,7 +92,7 @@ class Trainer:
     kept_parameters: dict[str, Tensor] = field(default_factory=dict)
     """Parameters and buffers after ``kept_epoch``."""
     has_kept_parameters: bool = False
-    """Whether training is over and the network is that of ``kept_epoch`` again."""
+    """Whether training is over and the model is that of ``kept_epoch`` again."""
     unsaved_steps: int = 0
     reporter: ProgressReporter | None = None
     """Reports the progress; on worker 0 only."""
@@ -116,7 +116,7 @@ class Trainer:
 
     @property
     def model(self) -> BlendModel:
-        """The network that the run trains."""
+        """The model that the run trains."""
         return self.train_state.learners[0].model
 
     def train(self) -> None:
@@ -137,7 +137,7 @@ class Trainer:
         self._return_to_kept_epoch()
 
     def score_main_predictor(self, split: str) -> HeadScore:
-        """Score the current network on one split as runs are compared; with several tasks, on all of them together."""
+        """Score the current model on one split as runs are compared; with several tasks, on all of them together."""
         untrained, metric = self.untrained_heads, chosen_metric(self.config.to_json())
         predictor = main_predictor(self.config.predict_by, self.model.head_names, untrained)
         score = score_split(self.model, self.data, split=split, predictor=predictor, untrained=untrained, metric=metric)
@@ -147,7 +147,7 @@ class Trainer:
     def untrained_heads(self) -> tuple[str, ...]:
         """Heads whose loss weight was 0 in all epochs so far, so that they predict at random.
 
-        Heads that come from single-modality runs are not among them.
+        Heads that come from unimodal runs are not among them.
         """
         last_epoch = self.kept_epoch if self.has_kept_parameters else None
         records = [record for record in self.history if last_epoch is None or record.epoch <= last_epoch]

@@ -1,12 +1,12 @@
-"""From the outputs of a network to its predictions: for scores, `gblend predict`, `gblend.load_network` and ONNX.
+"""From the outputs of a model to its predictions: for scores, `gblend predict`, `gblend.load_network` and ONNX.
 
 `head_mask` says which clips a head predicts for, and `combine_heads` how several heads become one prediction. The
-formulas take NumPy arrays, which are added in double precision, or PyTorch tensors, so that a network can contain them
+formulas take NumPy arrays, which are added in double precision, or PyTorch tensors, so that a model can contain them
 (`gblend.load_network`, ONNX). A clip is predicted by its usable heads; without any, all probabilities are equal.
 
 For a multi-label task, the mean and the stack work on logits, l = log p - log(1 - p), which determine p and 1 - p with
 full precision. Every class is a Bernoulli variable. The stack combines the log-probabilities of its two outcomes and
-normalises them:
+normalizes them:
 
     sigmoid(sum_h a_h l_h) = P / (P + Q) with P = exp(sum_h a_h log p_h) and Q = exp(sum_h a_h log(1 - p_h))
 
@@ -42,7 +42,7 @@ class MaskedLogProbs:
 
 
 def head_mask(head: str, present: Mapping[str, Tensor], *, missing: Literal["zero", "drop"] = "zero") -> Tensor:
-    """Return the clips that a head can predict for, given the clips that have each modality of the network.
+    """Return the clips that a head can predict for, given the clips that have each modality of the model.
 
     The head of a modality needs that modality. A fused head, also a refitted one, needs any modality. If the run was
     trained with ``missing="drop"``, on complete clips only, it needs all of them.
@@ -72,7 +72,7 @@ def combine_heads(
     weights: Array,
     logits: Array | None = None,
 ) -> Iterator[tuple[str, MaskedLogProbs]]:
-    """Yield the name and the predictions of every predictor that needs no other network.
+    """Yield the name and the predictions of every predictor that needs no other model.
 
     ``log_probs`` are log-softmaxes or log-sigmoids, (heads, clips, classes), and ``counted`` says where a head has an
     output, bool (heads, clips). ``ranking`` are the positions of the heads, from best to worst. Heads that are not

@@ -17,7 +17,7 @@ def as_compared(result: RunResult, settings: Mapping[str, Any]) -> RunResult:
 def with_predictor(result: RunResult, predictor: str) -> RunResult:
     """Return the same run, compared by another predictor.
 
-    A network with one head has only one predictor. An ensemble has no fused head, so its mean takes this place.
+    A model with one head has only one predictor. An ensemble has no fused head, so its mean takes this place.
     """
     if result.predictions is None or len(branches_of(result.heads)) > 1:
         return replace(result, predict_by=predictor)

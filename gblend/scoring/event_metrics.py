@@ -1,6 +1,6 @@
 """Score events over time: average precision at overlaps, as ActivityNet defines it, and the share of right seconds.
 
-The overlap of two events is the length of their intersection over that of their union. The events that a network
+The overlap of two events is the length of their intersection over that of their union. The events that a model
 predicts are taken in the order of their probability. Each takes the annotated event of its class and video that it
 overlaps most, among those that are still free, and is right if they overlap enough. The average precision of a class is
 the area under the best precision that is reached at each recall or a higher one.

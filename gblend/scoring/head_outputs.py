@@ -1,4 +1,4 @@
-"""Stored outputs of heads: log-probabilities, from which every predictor can be computed later without the networks.
+"""Stored outputs of heads: log-probabilities, from which every predictor can be computed later without the models.
 
 ``predictions.npz`` in a run directory holds them for V and every scored split. So the heads of one or several runs can
 be combined later. The file contains only plain arrays:
@@ -140,10 +140,10 @@ def mean_over_views(
 
 
 def join_outputs(outputs: Mapping[str, HeadOutputs]) -> HeadOutputs:
-    """Combine the heads of several networks. Their names become ``<network>/<head>``.
+    """Combine the heads of several models. Their names become ``<network>/<head>``.
 
     Raises:
-        InputError: The networks have outputs for different clips or classes.
+        InputError: The models have outputs for different clips or classes.
 
     >>> one = HeadOutputs(
     ...     heads=("rgb",), log_probs=np.log([[[0.5, 0.5]]]), counted=np.array([[True]]), labels=np.array([1]),
@@ -152,7 +152,7 @@ def join_outputs(outputs: Mapping[str, HeadOutputs]) -> HeadOutputs:
     ('a/rgb', 'b/rgb')
     """
     if not outputs:
-        raise InputError("there is no network to join; give at least one")
+        raise InputError("there is no model to join; give at least one")
     (first_name, first), *others = outputs.items()
     for name, other in others:
         same_clips = np.array_equal(first.labels, other.labels) and np.array_equal(first.positions, other.positions)
@@ -172,7 +172,7 @@ def join_outputs(outputs: Mapping[str, HeadOutputs]) -> HeadOutputs:
 
 
 def save_outputs(path: str, tasks: Mapping[str, Mapping[str, HeadOutputs]]) -> None:
-    """Write the outputs of one network, given per task key (`gblend.schemas.heads`) and split."""
+    """Write the outputs of one model, given per task key (`gblend.schemas.heads`) and split."""
     arrays = {
         f"{head_name(key, split)}.{part}": getattr(outputs, part)
         for key, splits in tasks.items()

@@ -1,4 +1,4 @@
-"""Predictors: ways to combine the heads of trained networks to one prediction, without further training.
+"""Predictors: ways to combine the heads of trained models to one prediction, without further training.
 
     fused       the fused head, as in the paper
     best-head   the head that is best on V
@@ -6,7 +6,7 @@
     stack       a weighted combination of log-probabilities, fitted on V (`gblend.scoring.fit_stack`)
     refit       a fused head that was trained again on the frozen encoders (`gblend.training.loop`)
 
-The heads may belong to one network, or to several networks that form an ensemble. A clip is predicted by the heads that
+The heads may belong to one model, or to several models that form an ensemble. A clip is predicted by the heads that
 it has: if some are missing, the others share their weight, and ``best-head`` uses the next best head. A diverged head
 counts as missing. A clip without any head gets equal probabilities and is not scored.
 
@@ -260,7 +260,7 @@ def _by_head_name(scores: Mapping[str, Mapping[str | None, HeadScore]]) -> dict[
 
 
 def joint_score(predictions: Sequence[MaskedLogProbs], tasks: SplitOutputs) -> HeadScore:
-    """Score one network on all tasks together.
+    """Score one model on all tasks together.
 
     The clips are those with labels and predictions for every task. With a multi-label task, or if no clip has labels
     for every task, every task has its own clips.

@@ -2,7 +2,7 @@
 
 The objective of the winner is too optimistic, because it is the best of many trials. So all three are trained with
 seeds that the search has not used, and only these runs are scored on the test split. They share the winner's learning
-rate and weight decay. Otherwise a difference could come from the optimiser and not from the schedule.
+rate and weight decay. Otherwise a difference could come from the optimizer and not from the schedule.
 """
 
 import hashlib
@@ -71,7 +71,7 @@ def _paper_settings() -> dict[str, Any]:
     """Return the paper's values of all settings that affect estimates, to replace those of the recipe.
 
     `probes` and `start` are not among them. The former says where probes train, which does not change the estimates.
-    All rows start from the same networks, so that the schedule is not credited with pre-training.
+    All rows start from the same models, so that the schedule is not credited with pre-training.
     """
     names = [name for name in METHOD_SETTINGS if name not in ("probes", "start")]
     return {f"blend.{name}": getattr(BlendConfig(), name) for name in names}

@@ -1,6 +1,6 @@
 """Population based training (Jaderberg et al., 2017): bad trials copy good ones while all of them train.
 
-All trials train for a generation and pause. Then each of the worst trials copies the networks, the optimiser and the
+All trials train for a generation and pause. Then each of the worst trials copies the models, the optimizer and the
 settings of one of the best (exploit), and its settings change a little (explore). These decisions depend only on the
 objectives and the seed, so an interrupted search continues as if it had not stopped. Ray Tune's own scheduler cannot do
 this: its decisions depend on the order in which results arrive, and it keeps them in one process.

@@ -89,7 +89,7 @@ def schedule(draw: Draw, epochs: int) -> tuple[str, dict[str, Any]]:
 def reuse(draw: Draw) -> dict[str, Any]:
     """Draw whether `online` takes its first weights from full-length probes.
 
-    Trials share these probes only if they have the same optimiser settings. Otherwise the probes cost too much, so a
+    Trials share these probes only if they have the same optimizer settings. Otherwise the probes cost too much, so a
     space that varies the learning rate does not draw this.
     """
     return {"blend.reuse": draw.choice("blend.reuse", ("none", "offline"))}

@@ -96,7 +96,7 @@ class TrialEvaluator:
             self.epochs = list(read_reached(self.task.directory))
 
     def __call__(self, trainer: Trainer) -> None:
-        """Evaluate the networks after an epoch.
+        """Evaluate the models after an epoch.
 
         Raises:
             RuntimeError: The objective is not finite.

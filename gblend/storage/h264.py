@@ -1,6 +1,6 @@
 """Frames as H.264: one packet per frame, in the order of the frames (`gblend.schemas.features.H264`).
 
-Joined, the packets of a clip are an Annex B stream that FFmpeg plays. Colours are converted by OpenCV, whose integer
+Joined, the packets of a clip are an Annex B stream that FFmpeg plays. Colors are converted by OpenCV, whose integer
 arithmetic is the same on every processor; that of FFmpeg's scaler is not. Chroma has half the resolution, so a frame
 with an odd side is padded by one pixel, and cropped when it is read.
 """

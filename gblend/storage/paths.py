@@ -1,4 +1,4 @@
-"""Normalise the paths and URLs that users type. No other code does this.
+"""Normalize the paths and URLs that users type. No other code does this.
 
 The rest of the code joins and compares paths as text. In a bucket, ``run//config.json`` is another key than
 ``run/config.json``, and ``s3://bucket/data/`` would count as another dataset than ``s3://bucket/data``.

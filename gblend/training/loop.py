@@ -1,6 +1,6 @@
-"""The training loop for runs, single-modality baselines and probes. They differ only in the network and loss weights.
+"""The training loop for runs, unimodal baselines and probes. They differ only in the model and loss weights.
 
-Several networks can train together on the same batches, each as if it were alone. Random numbers depend on (seed,
+Several models can train together on the same batches, each as if it were alone. Random numbers depend on (seed,
 stream, epoch), never on global state, so a probe between two epochs of a run cannot change the run. Training can stop
 after any step and continue in another process from its `gblend.training.train_state.TrainState`.
 
@@ -68,17 +68,17 @@ def train(
     optimizer: torch.optim.Optimizer | None = None,
     after_epoch: Callable[[int, float], object] | None = None,
 ) -> None:
-    """Train one network in place.
+    """Train one model in place.
 
     Args:
-        model: The network.
+        model: The model.
         data: Clips to train on.
         config: Configuration of the run.
         weights: Loss weight of every head.
         position: Epochs to train.
         seed: Seed of the run. With ``stream`` and the epoch, it decides batches, windows and dropout.
         stream: Separates the random numbers of runs and probes.
-        optimizer: Optimiser of the network. None: a new one.
+        optimizer: Optimizer of the model. None: a new one.
         after_epoch: Called after each epoch with the number of finished epochs and the last learning rate.
     """
     optimizer = make_optimizer(model, config) if optimizer is None else optimizer
@@ -99,9 +99,9 @@ def train_networks(
     after_step: Callable[[], object] | None = None,
     after_epoch: Callable[[int, float], object] | None = None,
 ) -> None:
-    """Train networks in place, all on the same batches, so that each clip is decoded once.
+    """Train models in place, all on the same batches, so that each clip is decoded once.
 
-    Each network ends with the same parameters as if it were trained alone, because it has its own random generators.
+    Each model ends with the same parameters as if it were trained alone, because it has its own random generators.
     Training goes on from the epoch and step in ``train_state``, which changes after every step. ``seed``, ``stream``
     and the epoch decide batches, windows and dropout. ``part`` has the positions in ``data.train`` of the clips to
     train on; None means all. Every worker calls ``after_step``, and ``after_epoch`` with the number of finished epochs
@@ -111,7 +111,7 @@ def train_networks(
     for learner in learners:
         heads = learner.model.head_names
         if set(learner.weights) != set(heads):
-            raise InputError(f"weights for {sorted(learner.weights)}, but the network's heads are {sorted(heads)}")
+            raise InputError(f"weights for {sorted(learner.weights)}, but the model's heads are {sorted(heads)}")
     device = next(learners[0].model.parameters()).device
     class_weights = class_weights_by_task(config.loss, data.class_counts or {}, data.tasks, device)
     networks = [_share_gradients(learner, config) for learner in learners]
@@ -173,13 +173,13 @@ def _choose_batches(positions: Sequence[int], config: TrainConfig, entropy: tupl
 
 
 def _to_network_inputs(batch: Batch, data: RunData, device: torch.device) -> Batch:
-    """Move a batch to the device and convert its arrays to the inputs of the networks."""
+    """Move a batch to the device and convert its arrays to the inputs of the models."""
     moved = batch if device.type == "cpu" else batch.to(device)
     return replace(moved, arrays=to_inputs(moved.arrays, data.spec, enlarged=moved.enlarged))
 
 
 def _share_gradients(learner: Learner, config: TrainConfig) -> torch.nn.Module:
-    """Wrap a network so that workers average its gradients."""
+    """Wrap a model so that workers average its gradients."""
     # Some parameters may get no gradient: those of a head with weight 0, those of an encoder if all clips of this
     # worker lack its modality, and perhaps some of a custom or pre-trained encoder.
     foreign = any(isinstance(part, (CustomEncoder, PretrainedEncoder)) for part in learner.model.encoders.values())
@@ -190,7 +190,7 @@ def _share_gradients(learner: Learner, config: TrainConfig) -> torch.nn.Module:
 def make_optimizer(
     model: torch.nn.Module, config: TrainConfig, learned: torch.nn.Module | None = None
 ) -> torch.optim.Optimizer:
-    """Create an optimiser for all parameters that are not frozen.
+    """Create an optimizer for all parameters that are not frozen.
 
     Pre-trained encoders have a learning rate of their own, relative to the others' (``model.encoders``).
     The parameters of ``learned``, such as loss weights, get no weight decay, which would pull them towards 1.

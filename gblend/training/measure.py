@@ -1,6 +1,6 @@
-"""Measurement of a network between epochs: losses, metrics and outputs of every head, clip by clip.
+"""Measurement of a model between epochs: losses, metrics and outputs of every head, clip by clip.
 
-Every clip is measured once, in eval mode and in its central window, and the network stays unchanged. Each worker
+Every clip is measured once, in eval mode and in its central window, and the model stays unchanged. Each worker
 measures its own clips and fills in their values in a vector for all clips, and the vectors are added. So means are
 taken over the same numbers in the same order with any number of workers, and two measurements can be compared clip by
 clip.
@@ -39,7 +39,7 @@ MEASURE_BATCH = 16
 """Clips per forward pass. In eval mode, it changes the use of memory but not the results."""
 
 VECTORS_AT_ONCE, SEQUENCES_AT_ONCE = 1024, 128
-"""Clips per forward pass of a network that reads only tensors of the user. They are small, so starting the operations
+"""Clips per forward pass of a model that reads only tensors of the user. They are small, so starting the operations
 takes most of the time. Both are multiples of `MEASURE_BATCH`."""
 
 PIECE_BYTES = 16 << 20
@@ -63,7 +63,7 @@ class HeadLosses:
     def per_clip(self, measure: Literal["loss", "accuracy"]) -> Float[np.ndarray, " clips"]:
         """Return the values from which O and G are computed: the loss, or the error rate 1 - ``correct``.
 
-        The error rate of a clip whose loss is not finite is NaN, because a network that returns NaN has no prediction.
+        The error rate of a clip whose loss is not finite is NaN, because a model that returns NaN has no prediction.
         """
         if measure == "loss":
             return self.loss_nats
@@ -99,7 +99,7 @@ def measure(
     spec: FeatureSpec,
     custom_loss: str | None = None,
 ) -> dict[str, HeadLosses]:
-    """Measure the loss of every clip for every head. The network, gradients and random state stay the same.
+    """Measure the loss of every clip for every head. The model, gradients and random state stay the same.
 
     ``positions`` are those of the clips to measure, in the order of the result; None means all clips.
     """
@@ -193,7 +193,7 @@ def keep_on_first_worker(pieces: Iterable[Mapping[str, HeadOutputs]], clips: int
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class _MeasuredBatch:
-    """Outputs of the network for a batch of clips, on its device."""
+    """Outputs of the model for a batch of clips, on its device."""
 
     indices: Tensor  # int64 (batch): indices among the chosen clips
     labels: dict[str, Tensor]  # by task key, int64 (batch) or multi-label float32 (batch, classes); -1: unlabelled
@@ -210,7 +210,7 @@ def _forward_clips(
     missing: Literal["zero", "drop"] = "zero",
     without: Collection[str] = (),
 ) -> Iterator[_MeasuredBatch]:
-    """Run the network on this worker's part of the chosen clips, in eval mode and without gradients."""
+    """Run the model on this worker's part of the chosen clips, in eval mode and without gradients."""
     index_of = {position: index for index, position in enumerate(chosen)}
     device = next(model.parameters()).device
     was_training = model.training

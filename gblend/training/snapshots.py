@@ -29,14 +29,14 @@ PARTS = ("loss_nats", "correct", "counted")
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class LossSnapshot:
-    """Losses of a network at one time by head, on T' (``train``) and on V."""
+    """Losses of a model at one time by head, on T' (``train``) and on V."""
 
     train: dict[str, HeadLosses]
     heldout: dict[str, HeadLosses]
 
 
 def take_snapshot(model: BlendModel, data: RunData, loss: LossConfig) -> LossSnapshot:
-    """Measure every head of a network on T' and on V, with cross-entropy or the custom loss."""
+    """Measure every head of a model on T' and on V, with cross-entropy or the custom loss."""
     return LossSnapshot(
         train=measure(model, data.train, data.train_slice, spec=data.spec, custom_loss=loss.callable),
         heldout=measure(model, data.heldout, spec=data.spec, custom_loss=loss.callable),
@@ -44,7 +44,7 @@ def take_snapshot(model: BlendModel, data: RunData, loss: LossConfig) -> LossSna
 
 
 def to_arrays(snapshots: Sequence[LossSnapshot]) -> dict[str, np.ndarray]:
-    """Convert the snapshots of a network, at least one, to the arrays of ``losses.npz``."""
+    """Convert the snapshots of a model, at least one, to the arrays of ``losses.npz``."""
     heads = tuple(snapshots[0].train)
     return {"heads": np.array(heads)} | {
         f"{name}.{part}": np.stack(
@@ -73,7 +73,7 @@ def from_arrays(arrays: Mapping[str, np.ndarray]) -> list[LossSnapshot]:
 
 
 def save_snapshots(path: str, snapshots: Sequence[LossSnapshot]) -> None:
-    """Write the snapshots of a network to a file."""
+    """Write the snapshots of a model to a file."""
     arrays: dict[str, Any] = {**to_arrays(snapshots)}  # Any, because savez has other parameters of other types too.
     buffer = io.BytesIO()
     np.savez(buffer, **arrays)
@@ -87,7 +87,7 @@ def load_snapshots(path: str) -> list[LossSnapshot]:
 
 
 def snapshots_to_state(snapshots: Sequence[LossSnapshot]) -> State:
-    """Convert loss snapshots of a network to a state. Without snapshots, it is empty."""
+    """Convert loss snapshots of a model to a state. Without snapshots, it is empty."""
     arrays = to_arrays(snapshots) if snapshots else {}
     return {
         name: values.tolist() if name == "heads" else torch.from_numpy(np.ascontiguousarray(values))

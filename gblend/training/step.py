@@ -1,10 +1,10 @@
-"""One optimiser step of a network: forward and backward passes, the blended loss, hooks and the update.
+"""One optimizer step of a model: forward and backward passes, the blended loss, hooks and the update.
 
-Workers train the same network on different parts of a batch. The losses are divided so that the mean of the workers'
+Workers train the same model on different parts of a batch. The losses are divided so that the mean of the workers'
 gradients is the gradient for the whole batch.
 
 PyTorch has one global random generator per device, and dropout draws from it. Every learner has its own state of this
-generator (`Randomness`). So networks that train side by side draw the same numbers as each would alone, and the program
+generator (`Randomness`). So models that train side by side draw the same numbers as each would alone, and the program
 around them is not affected.
 """
 
@@ -105,7 +105,7 @@ class ActiveLearner:
 
     learner: Learner
     network: torch.nn.Module
-    """The learner's network, wrapped to share gradients with the other workers."""
+    """The learner's model, wrapped to share gradients with the other workers."""
     randomness: Randomness
     """Random generators for dropout, different on each worker."""
     noise: torch.Generator
@@ -115,7 +115,7 @@ class ActiveLearner:
     def begin(
         cls, learner: Learner, network: torch.nn.Module, entropy: tuple[int, ...], states: list[Tensor]
     ) -> "ActiveLearner":
-        """Set the network to training mode, but parts with only frozen parameters to eval mode.
+        """Set the model to training mode, but parts with only frozen parameters to eval mode.
 
         Restore the generators from the result of `generators`, or seed them with ``entropy`` if there is none. They
         are also seeded if another kind of device has saved the states: CPUs and GPUs have different generators.
@@ -149,7 +149,7 @@ def train_step(
     config: TrainConfig,
     class_weights: Mapping[str, Tensor | None],
 ) -> None:
-    """Train a network on this worker's part of a batch, which is on its device. ``masks`` come from `head_masks`."""
+    """Train a model on this worker's part of a batch, which is on its device. ``masks`` come from `head_masks`."""
     learner, model, optimizer = active.learner, active.learner.model, active.learner.optimizer
     for group in optimizer.param_groups:
         group["lr"] = rate * group.get(RATE_FACTOR, 1.0)
@@ -229,7 +229,7 @@ def _forward(active: ActiveLearner, piece: Batch, config: TrainConfig) -> dict[s
         masks.append(drop_modalities(present, config.modality_dropout))
     if model.compiled:
         for name in model.modalities:
-            # Batch sizes differ by one clip. Without this mark, PyTorch would compile the network again for the second.
+            # Batch sizes differ by one clip. Without this mark, PyTorch would compile the model again for the second.
             torch._dynamo.maybe_mark_dynamic(piece.arrays[name], 0)
     if config.precision == "fp32":
         return active.network(piece.arrays, *masks)

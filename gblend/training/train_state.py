@@ -1,11 +1,11 @@
-"""What is trained, and how far it is: networks with their loss weights, optimisers and random generators.
+"""What is trained, and how far it is: models with their loss weights, optimizers and random generators.
 
 A `TrainState` goes through `gblend.training.loop`, which updates it after every step. Checkpoints hold its
 ``state_dict``, as plain values: tensors, numbers, text, lists and dictionaries. Reading such values back runs no code
 (`torch.load` with ``weights_only``). A state is a flat dictionary. Its keys are fixed names joined by dots; names from
 users occur only inside the values.
 
-Parameters, optimisers and records are the same on every worker. Buffers (BatchNorm's statistics, which are averaged
+Parameters, optimizers and records are the same on every worker. Buffers (BatchNorm's statistics, which are averaged
 only at the end of an epoch) and random generators differ, so each worker saves its own; `PER_WORKER` tells them from
 the others.
 """
@@ -31,19 +31,19 @@ PER_WORKER = ("buffers", "generators")
 """Last parts of the names of values that differ between workers."""
 
 RATE_FACTOR = "lr_scale"
-"""Key of an optimiser's group of parameters: its learning rate relative to that of the run. Without it, 1."""
+"""Key of an optimizer's group of parameters: its learning rate relative to that of the run. Without it, 1."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Learner:
-    """A network to train, with its loss weights and its optimiser."""
+    """A model to train, with its loss weights and its optimizer."""
 
     model: BlendModel
-    """Network on its device, the same on every worker. A part with only frozen parameters also keeps its buffers."""
+    """Model on its device, the same on every worker. A part with only frozen parameters also keeps its buffers."""
     weights: Mapping[str, float]
     """Loss weight of every head of ``model``. Empty until the run has decided them."""
     optimizer: torch.optim.Optimizer
-    """Optimiser of the parameters of the network and of the hooks."""
+    """Optimizer of the parameters of the model and of the hooks."""
     hooks: Sequence[StepHook] = ()
     """What the method changes in every step, in this order."""
 
@@ -57,7 +57,7 @@ class Learner:
 
 @dataclass(kw_only=True)
 class TrainState:
-    """Networks trained on the same batches, with their position. It decides the rest of the training."""
+    """Models trained on the same batches, with their position. It decides the rest of the training."""
 
     learners: Sequence[Learner]
     epoch: int = 0
@@ -171,7 +171,7 @@ def _values(named: Any) -> dict[str, Tensor]:
 def _match_memory_formats(optimizer: torch.optim.Optimizer) -> None:
     """Store moments in the memory format of their parameters, which may have changed since they were saved.
 
-    Fused optimisers go through both in the order of memory.
+    Fused optimizers go through both in the order of memory.
     """
     for parameter, moments in optimizer.state.items():
         for name, values in moments.items():
@@ -180,14 +180,14 @@ def _match_memory_formats(optimizer: torch.optim.Optimizer) -> None:
 
 
 def _fill(named: Any, values: Mapping[str, Tensor]) -> None:
-    """Copy values into the parameters or buffers of a network."""
+    """Copy values into the parameters or buffers of a model."""
     tensors = dict(named)
     saved, expected = ({name: tuple(t.shape) for name, t in group.items()} for group in (values, tensors))
     if saved != expected:
         differing = sorted(dict(set(saved.items()) ^ set(expected.items())))
         raise InputError(
-            f"the saved state belongs to another network: {', '.join(differing[:5])} differ; if you changed the code "
-            "of your network, delete the directory of the saved states to train from the start"
+            f"the saved state belongs to another model: {', '.join(differing[:5])} differ; if you changed the code "
+            "of your model, delete the directory of the saved states to train from the start"
         )
     with torch.no_grad():
         for name, tensor in tensors.items():

@@ -1,10 +1,10 @@
-"""Read lists of classes, and recognise labels that mean the same class, or probably do.
+"""Read lists of classes, and recognize labels that mean the same class, or probably do.
 
 Labels stay the text that users wrote. Only two kinds of difference are removed, because they come from programs: the
 accents that macOS stores as separate characters, and the ``.0`` that pandas adds to whole numbers if one is missing.
 
 Copies of a class list have a header, or a number beside each name. Taken as names, these would shift or change every
-class, so they are recognised.
+class, so they are recognized.
 """
 
 import html

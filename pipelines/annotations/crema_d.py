@@ -1,7 +1,7 @@
 """Read CREMA-D: actors who say sentences with an acted emotion.
 
 File names have the form ``ACTOR_SENTENCE_EMOTION_LEVEL``, so no annotation file is needed. There is no official split.
-The lists that most papers use have all 91 actors both in train and in test, which rewards recognising the actor. They
+The lists that most papers use have all 91 actors both in train and in test, which rewards recognizing the actor. They
 can be read for comparison; by default, every actor is in one split.
 """
 

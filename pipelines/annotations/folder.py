@@ -40,7 +40,7 @@ KINDS_OF_MEDIA = (
 """Matches folder names that only say what kind of media is in them."""
 
 FEW, MORE = 20, 0.3
-"""Number of test clips that are too few to compare networks, and a share for test that helps then."""
+"""Number of test clips that are too few to compare models, and a share for test that helps then."""
 
 
 def from_folder(

@@ -1,6 +1,6 @@
 """Read the text of an image or video from a file beside it: ``photo.txt``, or the subtitles of a video.
 
-`gblend manifest folder` makes a column of these texts, and `gblend predict` reads them for networks on text.
+`gblend manifest folder` makes a column of these texts, and `gblend predict` reads them for models on text.
 """
 
 from concurrent.futures import ThreadPoolExecutor

@@ -62,7 +62,7 @@ PARENT_FOLDER = r"(^|[/\\])\.\.([/\\]|$)"
 """Matches paths that may lead out of the video root."""
 
 CONTROL_CHARACTER = r"[\x00-\x08\x0e-\x1f\x7f]"
-"""Matches characters that nobody sees, as in colour codes of a terminal."""
+"""Matches characters that nobody sees, as in color codes of a terminal."""
 
 SHORTEST_S = 0.03
 """If all clips are shorter, their times are in another unit."""

@@ -189,7 +189,7 @@ class ClipBuilder:
         if self.video is not None and self.video.is_reshaped:
             yield "frames squeezed, because their shape changes within the clip"
         if self.video is not None and self.video.is_hdr:
-            yield "HDR colours stored without tone mapping"
+            yield "HDR colors stored without tone mapping"
         if MAX_LOST_AUDIO_S < (missing_s := self.span_s - duration_s) < np.inf and self._stored_duration_s is None:
             yield f"{CUT_AT_END}: {missing_s:.1f} s"
         if self._file is not None:

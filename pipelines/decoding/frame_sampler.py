@@ -1,4 +1,4 @@
-"""Pick the frames of a clip that are stored, and scale them. They are upright, not mirrored and in the right colours.
+"""Pick the frames of a clip that are stored, and scale them. They are upright, not mirrored and in the right colors.
 
 Each stored frame shows what was on screen at its instant (`gblend.pipelines.decoding.stored_shape`). Scaling costs as
 much as decoding, so only stored frames are scaled. The first frame sets the size of all, even if the stream changes its
@@ -23,10 +23,10 @@ Frame = UInt8[np.ndarray, "height width 3"]
 """Channels are blue, green, red: OpenCV expects this order, and FFmpeg scales to it in half the time."""
 
 UNSPECIFIED = 2
-"""FFmpeg's value for a frame that does not say how its colours are coded."""
+"""FFmpeg's value for a frame that does not say how its colors are coded."""
 
 HD_WIDTH_PX, SD_HEIGHT_PX = 1280, 576
-"""Frames at least this wide, or higher than this, are HD. Players then assume the colours of HD television (BT.709), as
+"""Frames at least this wide, or higher than this, are HD. Players then assume the colors of HD television (BT.709), as
 FFmpeg does not."""
 
 
@@ -34,7 +34,7 @@ class Scaler:
     """Scales and rotates frames. All clips of a file share one scaler, because a new reformatter is expensive."""
 
     def __init__(self, *, format_version: int = FORMAT_VERSION) -> None:
-        """Create a scaler. In datasets of format 3, mirrored videos stay so, and HD has the colours of SD."""
+        """Create a scaler. In datasets of format 3, mirrored videos stay so, and HD has the colors of SD."""
         self._format_version = format_version
         self._reformatter = VideoReformatter()
         self._source: Any = None
@@ -120,7 +120,7 @@ def is_mirrored(matrix: np.ndarray) -> bool:
 
 
 def _lacks_hd_flag(frame: Any) -> bool:
-    """Tell whether a frame is HD and does not say how its colours are coded."""
+    """Tell whether a frame is HD and does not say how its colors are coded."""
     is_hd = frame.width >= HD_WIDTH_PX or frame.height > SD_HEIGHT_PX
     return is_hd and frame.colorspace == UNSPECIFIED and not frame.format.is_rgb
 
@@ -184,7 +184,7 @@ class FrameSampler:
         self.is_reshaped = False  # Whether frames have another aspect ratio than the first.
         self.no_video = "no-frames"  # The reason if `finish` returns None.
         self.duration_s = 0.0  # Known after `finish`.
-        self.is_hdr = False  # Whether the colours are too bright for a usual screen.
+        self.is_hdr = False  # Whether the colors are too bright for a usual screen.
         self.frames = 0  # Source frames on screen during the clip.
         self.repeated = 0  # Frames that repeat a frame because no new one came for `MAX_STILL_S`.
         self._pixels = pixels

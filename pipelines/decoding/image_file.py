@@ -1,7 +1,7 @@
 """Read an image as a video with one frame, so that whatever reads clips needs no special case.
 
 Pillow decodes it, because it knows what FFmpeg does not look at: the orientation that a camera notes, transparency, and
-the colours of print. Transparent parts are white, as on a page.
+the colors of print. Transparent parts are white, as on a page.
 
 Names tell images from videos. Only for GIF, which can be either, the number of frames does.
 """

@@ -96,7 +96,7 @@ def local_media(
     if not uri or uri.endswith("/"):
         raise NotAFileError(f"{uri!r} is not a file")
     with tempfile.TemporaryDirectory(dir=process_scratch()) as folder:
-        # Only the file name extension is kept, because FFmpeg recognises some containers by it.
+        # Only the file name extension is kept, because FFmpeg recognizes some containers by it.
         extension = os.path.splitext(uri)[1]
         path = os.path.join(folder, "media" + (extension if extension.isascii() and extension[1:].isalnum() else ""))
         try:

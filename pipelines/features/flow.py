@@ -2,7 +2,7 @@
 
 Displacements are measured in pixels of the stored frame. They are clipped to [-bound, bound] and mapped linearly to
 0..255, as in TSN, I3D and denseflow. With a bound of 20 px one level is 0.157 px, and no motion is level 128. N frames
-give N - stride flow images, because the last frames have no partner. OpenCV's algorithms read gray frames, RAFT colour.
+give N - stride flow images, because the last frames have no partner. OpenCV's algorithms read gray frames, RAFT color.
 
 DIS shrinks both frames of a pair, matches patches, refines the flow with a variational method and enlarges it. OpenCV
 does this for pair after pair. Here each frame is shrunk once. If the frames are small, the refinement mostly prepares

@@ -28,7 +28,7 @@ SHARD_BYTES = 128 << 20
 """About how large the shards are."""
 
 MOST_STEPS = 256
-"""Longer tensors are shrunk to this number of steps when a network reads them."""
+"""Longer tensors are shrunk to this number of steps when a model reads them."""
 
 FILE_SHARDS = 64
 """Files of tensors are divided into more shards than that, if these have 50 clips, so that all cores can read them."""

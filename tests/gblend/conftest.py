@@ -13,7 +13,7 @@ from gblend.storage.files import delete
 from gblend.storage.shared_memory import leave_memory
 from tests.support.flaky_store import Flaky
 
-# Networks of a few hundred parameters lose more to threads than they gain, and more threads change the last bits.
+# Models of a few hundred parameters lose more to threads than they gain, and more threads change the last bits.
 torch.set_num_threads(1)
 
 

@@ -44,7 +44,7 @@ def train_run(directory: Path, device: torch.device, compute: ComputeConfig | No
 
 
 def losses_of(directory: Path) -> torch.Tensor:
-    """Return the held-out losses of all heads after every epoch."""
+    """Return the holdout losses of all heads after every epoch."""
     history = read_run(str(directory)).history
     return torch.tensor([[score.loss_nats for score in record.heldout.values()] for record in history])
 
@@ -138,7 +138,7 @@ def test_no_step_synchronises_with_the_gpu(cuda):
 
 
 def test_gpu_memory_does_not_grow_with_the_number_of_super_epochs(cuda, tmp_path):
-    """The memory of finished probes and their optimisers is freed."""
+    """The memory of finished probes and their optimizers is freed."""
     train_run(tmp_path / "short", cuda, epochs=3)
     torch.cuda.reset_peak_memory_stats(cuda)
     train_run(tmp_path / "one", cuda, epochs=3)

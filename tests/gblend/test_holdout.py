@@ -1,4 +1,4 @@
-"""The held-out clips V are whole groups, have about the wanted share of every class, and depend only on the seed."""
+"""The holdout clips V are whole groups, have about the wanted share of every class, and depend only on the seed."""
 
 import time
 

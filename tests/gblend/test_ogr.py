@@ -20,7 +20,7 @@ CASES = {
         [0.990, 0.0, 0.010],
         [0.990, 0.0, 0.010],
     ),
-    "C held-out loss below training loss": (
+    "C holdout loss below training loss": (
         ([1.8, 1.8, 1.8], [1.8, 1.8, 1.8], [1.2, 0.9, 0.8], [1.19, 1.2, 1.1]),
         ([0.61, 0.6, 0.7], [-0.01, 0.3, 0.3]),
         [0.998, 0.001, 0.001],
@@ -74,7 +74,7 @@ def test_a_standard_error_floor_gives_the_hand_computed_weights(name):
     [
         ("A one modality overfits", [0.880, 0.008, 0.112]),
         ("B one modality gets worse", [1.002, -0.012, 0.010]),
-        ("C held-out loss below training loss", [0.998, 0.001, 0.001]),
+        ("C holdout loss below training loss", [0.998, 0.001, 0.001]),
         ("E everything gets worse", [0.283, 0.213, 0.504]),
         ("F one modality never learns", [0.467, 0.0, 0.533]),
     ],

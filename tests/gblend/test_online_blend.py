@@ -216,7 +216,7 @@ def refused(match: str, *, epoch: int = 0, network: nn.Module | None = None, tra
 def test_training_the_network_of_the_run_in_a_probe_is_an_error():
     network = net()
     refused(
-        "train changed the network of the run",
+        "train changed the model of the run",
         train=lambda branch, probe: fit(network, probe.weights, 1, DataLoader(TRAINING, 16)),
         network=network,
     )
@@ -240,7 +240,7 @@ def test_a_loss_that_is_a_mean_is_refused():
 
 def test_a_network_that_predicts_with_a_tensor_is_refused():
     batches = [(torch.zeros(4, 5), torch.zeros(4, dtype=torch.int64))]
-    refused("the network must return a dict", network=nn.Linear(5, 3), train_batches=batches, valid_batches=batches)
+    refused("the model must return a dict", network=nn.Linear(5, 3), train_batches=batches, valid_batches=batches)
 
 
 @pytest.mark.parametrize("nested", [False, True])
@@ -334,4 +334,4 @@ def test_a_floor_for_the_fused_head_needs_its_name():
         return {"joint": logits["fused"], "audio": logits["audio"]}, batch[-1]
 
     floor = BlendConfig(first_epochs=3, next_epochs=2, fused_floor=0.3)
-    refused("fused_floor is for a head called 'fused', and the network has joint, audio;", forward=forward, blend=floor)
+    refused("fused_floor is for a head called 'fused', and the model has joint, audio;", forward=forward, blend=floor)

@@ -1,4 +1,4 @@
-"""Networks, losses and metrics for several tasks or multi-label tasks, compared with single tasks and scikit-learn."""
+"""Models, losses and metrics for several tasks or multi-label tasks, compared with single tasks and scikit-learn."""
 
 import dataclasses
 from dataclasses import replace

@@ -37,7 +37,7 @@ def uploaded(tmp_path_factory) -> Path:
     checkout = tmp_path_factory.mktemp("checkout")
     for name in (*PACKAGES, "pyproject.toml", "README.md", ".rayignore", ".gitignore"):
         (checkout / name).symlink_to(ROOT / name)
-    (checkout / "mine.py").write_text("a network of the user's own")
+    (checkout / "mine.py").write_text("a model of the user's own")
     for name in (
         "clips.parquet",
         "videos/a.mp4",

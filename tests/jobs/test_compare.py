@@ -79,7 +79,7 @@ def test_the_figure_is_a_file_of_its_own_with_every_score_and_that_of_guessing(c
 
 def test_if_nothing_was_learned_no_method_is_recommended(concluded, tmp_path):
     done, printed = concluded(0.8)
-    assert printed.lstrip().startswith("No network learned anything that 200 test clips can show")
+    assert printed.lstrip().startswith("No model learned anything that 200 test clips can show")
     assert "gblend train" not in printed
     assert "gblend train" not in (tmp_path / "cmp" / "report.html").read_text()
     assert done.recommended is None
@@ -91,4 +91,4 @@ def test_a_network_that_two_methods_share_is_trained_once(tmp_path, capsys):
     data = write_data(tmp_path / "data")
     compare(config=config, data=data, out=str(tmp_path), methods=("dropout", "naive"), seeds=(0,))
     assert [row["method"] for row in json.loads((tmp_path / "table.json").read_text())["rows"]] == ["naive"]
-    assert "dropout is left out: with model.fused_dropout 0.5, naive is the same network" in capsys.readouterr().out
+    assert "dropout is left out: with model.fused_dropout 0.5, naive is the same model" in capsys.readouterr().out

@@ -1,4 +1,4 @@
-"""Images with a text beside each, from the folder to predictions. The colour tells one half, the text the other."""
+"""Images with a text beside each, from the folder to predictions. The color tells one half, the text the other."""
 
 import json
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""`gblend transcribe`, and networks on the transcript. The recogniser of these tests tells tones apart."""
+"""`gblend transcribe`, and models on the transcript. The recognizer of these tests tells tones apart."""
 
 import json
 import re

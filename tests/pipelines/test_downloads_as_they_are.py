@@ -269,4 +269,4 @@ def test_features_with_more_steps_than_a_network_sees_get_a_note(tmp_path, caplo
     with caplog.at_level(logging.WARNING, "gblend"):
         gblend.preprocess(table_of(tmp_path / "f", ["a.npz,,,train,x"]), out=tmp_path / "data")
     (note,) = (text for text in caplog.messages if "interpolated" in text)
-    assert note.startswith("note: long has up to 512 steps, and networks see every clip interpolated to 256")
+    assert note.startswith("note: long has up to 512 steps, and models see every clip interpolated to 256")

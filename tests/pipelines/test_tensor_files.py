@@ -176,7 +176,7 @@ def test_what_says_the_prediction_is_left_out_and_counted(one_process, tmp_path)
     assert [(noted.note, noted.clips) for noted in inventory.summary.noted if noted.split == "train"] == [
         ("arrays left out, because they are no features: label, y, video_id, onehot, y_true", 4)
     ]
-    text = "has 2 values in 4 clips, which tell the class of label: networks can read the label"
+    text = "has 2 values in 4 clips, which tell the class of label: models can read the label"
     assert inventory.notes == (f"steps {text}", f"tells {text}")
 
 

@@ -1,4 +1,4 @@
-"""A network, samples and a training loop of a user, which use nothing of gblend."""
+"""A model, samples and a training loop of a user, which use nothing of gblend."""
 
 import numpy as np
 import torch

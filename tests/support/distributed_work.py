@@ -45,7 +45,7 @@ ZERO_BUT_ONE = {"rgb": 0.0, "flow": 0.0, "logmel": 1.0, "fused": 0.0}
 STEPS = ("blend", "weighted", "learned", "modulated", "pareto", "taught", "detached", "experts", "probes", "tasks")
 """Kinds of training: a blend; with class weights; with learned weights; with modulated gradients; with those of
 MMPareto; with teachers; with a fused head whose gradient does not reach the encoders; with experts whose predictions
-are joined with that of the network; branches side by side; and several tasks, one of them multi-label, with unlabelled
+are joined with that of the model; branches side by side; and several tasks, one of them multi-label, with unlabelled
 clips."""
 
 MICRO_BATCHED = ("blend", "learned", "modulated", "pareto", "taught", "tasks", "scarce")
@@ -143,7 +143,7 @@ def clips_to_normalise() -> tuple[torch.Tensor, torch.Tensor]:
 
 
 def synced_norm() -> dict:
-    """Normalise five clips on worker 0 and two on worker 1, after a first pass with all clips on worker 0."""
+    """Normalize five clips on worker 0 and two on worker 1, after a first pass with all clips on worker 0."""
     norm = SyncedBatchNorm.of(nn.BatchNorm3d(3, dtype=torch.float64))
     x, upstream = clips_to_normalise()
     norm(x[:7] if distributed.rank() == 0 else x[7:])
@@ -185,7 +185,7 @@ def measured(network) -> dict[str, np.ndarray]:
 
 
 def network_with_statistics(seed: int):
-    """Return an untrained network with the running statistics of V, so that its outputs depend on the clip."""
+    """Return an untrained model with the running statistics of V, so that its outputs depend on the clip."""
     network, data = make_model(MODALITIES, len(CLASSES), tiny_config().model, seed=seed), odd_data()
     (batch,) = measuring_loader(data.heldout, range(9), batch_size=9, rank=0, world=1)
     inputs = to_inputs(batch.arrays, data.spec)
@@ -219,7 +219,7 @@ def outputs_of_one_clip() -> dict:
 
 
 class Careless(nn.Module):
-    """A custom network that changes its input in place and has an unused layer."""
+    """A custom model that changes its input in place and has an unused layer."""
 
     output_dim = 3
 
@@ -249,7 +249,7 @@ def train_pretrained_network(folder: Path) -> dict[str, torch.Tensor]:
 
 
 def estimated(**options) -> dict:
-    """Estimate weights from two networks created from seeds, so that only the measurements can differ."""
+    """Estimate weights from two models created from seeds, so that only the measurements can differ."""
     data = odd_data()
     networks = [network_with_statistics(seed) for seed in (0, 1)]
     losses = [
@@ -280,7 +280,7 @@ def online(directory: Path) -> dict:
     runner = Runner(data=odd_data(), config=tiny_config(), data_path="memory")
     result = runner.run(RunSpec(method="online", seed=0), str(directory))
     again = runner.run(RunSpec(method="online", seed=0), str(directory))
-    # What worker 0 wrote, scored again without the network.
+    # What worker 0 wrote, scored again without the model.
     stored = load_outputs(str(directory / "predictions.npz"))
     splits = {split: outputs for split, outputs in stored.items() if split != "heldout"}
     return {

@@ -1,4 +1,4 @@
-"""Small networks for images and videos with random weights, in folders as the Hugging Face hub has them."""
+"""Small models for images and videos with random weights, in folders as the Hugging Face hub has them."""
 
 from pathlib import Path
 
@@ -102,5 +102,5 @@ def images(*shape: int) -> torch.Tensor:
 
 
 def rgb_input(levels: torch.Tensor) -> torch.Tensor:
-    """Return (batch, time, height, width, 3) as networks see it in a run."""
+    """Return (batch, time, height, width, 3) as models see it in a run."""
     return to_inputs({"rgb": levels}, FeatureSpec())["rgb"]

@@ -11,7 +11,7 @@ MILLISECOND = Fraction(1, 1000)
 
 
 def gray_level(level: int, *, height: int = 48, width: int = 64) -> np.ndarray:
-    """Return a flat gray image. Tests give every source frame a level of its own and so recognise it."""
+    """Return a flat gray image. Tests give every source frame a level of its own and so recognize it."""
     return np.full((height, width, 3), level, np.uint8)
 
 

@@ -1,4 +1,4 @@
-"""Finds the layers of a network that leave the memory format channels-last."""
+"""Finds the layers of a model that leave the memory format channels-last."""
 
 import torch
 from torch.utils._python_dispatch import TorchDispatchMode

@@ -1,4 +1,4 @@
-"""An S3 server for tests: `python -m tests.support.s3_server SOCKET` serves moto on a listening socket that it inherits.
+"""An S3 server: `python -m tests.support.s3_server SOCKET` serves moto on a listening socket that it inherits.
 
 The socket is the parent's, so its address is known, and can be put into the environment of a Ray cluster, before the
 server runs. Every request is one line on stderr.

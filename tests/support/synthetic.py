@@ -10,7 +10,7 @@ from gblend.storage.documents import to_json, write_json, write_lines
 
 MODALITIES = ("rgb", "flow", "logmel")
 
-# Per head: floor of the training loss, of the held-out loss, and how fast the held-out loss turns up again.
+# Per head: floor of the training loss, of the holdout loss, and how fast the holdout loss turns up again.
 CURVES = {
     "rgb": (0.75, 1.05, 0.010),
     "flow": (0.35, 1.00, 0.045),

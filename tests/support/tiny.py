@@ -1,4 +1,4 @@
-"""Clips in memory and networks with a few hundred parameters, to test the method without files or a cluster."""
+"""Clips in memory and models with a few hundred parameters, to test the method without files or a cluster."""
 
 import numpy as np
 

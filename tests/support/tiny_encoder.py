@@ -9,7 +9,7 @@ SEED = 0
 
 
 class TinyEncoder(nn.Module):
-    """Four mixtures of the mean colour and of its spread."""
+    """Four mixtures of the mean color and of its spread."""
 
     def __init__(self):
         super().__init__()

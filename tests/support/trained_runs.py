@@ -42,7 +42,7 @@ def train_offline(root: Path, config=None):
 
 
 def train_single_modalities(root: Path, config=None) -> dict[str, str]:
-    """Return the directories of finished single-modality runs by head."""
+    """Return the directories of finished unimodal runs by head."""
     directories = {head: root / f"uni-{head}" for head in MODALITIES}
     for head, directory in directories.items():
         shutil.copytree(train_once(f"uni:{head}", config or tiny_config()), directory)

@@ -73,7 +73,7 @@ def encode_audio(network: Any, extractor: Any, audio: Any) -> Float32[Tensor, "s
 def load_audio_backbone(name: str, *, architecture: Mapping[str, Any] | None = None) -> Backbone:
     """Load an audio encoder, ``transformers:NAME`` or ``transformers:FOLDER``.
 
-    With ``architecture``, which is `Backbone.architecture` of the same network, it has random weights, and nothing is
+    With ``architecture``, which is `Backbone.architecture` of the same model, it has random weights, and nothing is
     read or downloaded.
     """
     if architecture is not None:
@@ -193,12 +193,12 @@ PREPARATIONS: Mapping[str, Callable[[Waveforms, Any], Tensor]] = {
     "WhisperFeatureExtractor": whisper_log_mel,
     "ASTFeatureExtractor": ast_log_mel,
 }
-"""Functions that compute what a network reads, by the class of its feature extractor. They do what the library does,
-but for whole batches on the device of the network. ``extractor`` is the feature extractor with its settings."""
+"""Functions that compute what a model reads, by the class of its feature extractor. They do what the library does,
+but for whole batches on the device of the model. ``extractor`` is the feature extractor with its settings."""
 
 
 def _require_at_most(samples: int, waveforms: Waveforms, extractor: Any) -> None:
-    """Raise `InputError` if the sounds are longer than what the network reads."""
+    """Raise `InputError` if the sounds are longer than what the model reads."""
     if waveforms.shape[1] > samples:
         longest_s, window_s = (count / extractor.sampling_rate for count in (samples, waveforms.shape[1]))
         raise InputError(

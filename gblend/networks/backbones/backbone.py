@@ -1,4 +1,4 @@
-"""What all pre-trained networks have in common, whichever library they come from."""
+"""What all pre-trained models have in common, whichever library they come from."""
 
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
@@ -19,14 +19,14 @@ Images = UInt8[Tensor, "image 3 height width"]
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ImageFormat:
-    """What a network expects of its images."""
+    """What a model expects of its images."""
 
     height_px: int
     width_px: int
     short_side_px: int | None
     """Length of the shorter side before the centre is cropped. None: the image is squeezed."""
     squeezed_px: tuple[int, int] | None = None
-    """Height and width to which it is squeezed before the centre is cropped. None: those that the network reads."""
+    """Height and width to which it is squeezed before the centre is cropped. None: those that the model reads."""
     interpolation: str
     """``bilinear`` or ``bicubic``."""
     mean: tuple[float, float, float]
@@ -34,7 +34,7 @@ class ImageFormat:
     sd: tuple[float, float, float]
 
     def apply(self, images: Images) -> Float32[Tensor, "image 3 h w"]:
-        """Scale, crop and standardise images.
+        """Scale, crop and standardize images.
 
         >>> import torch
         >>> images = torch.full((2, 3, 64, 96), 255, dtype=torch.uint8)
@@ -58,10 +58,10 @@ class ImageFormat:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Backbone:
-    """A pre-trained network without its classifier."""
+    """A pre-trained model without its classifier."""
 
     network: nn.Module
-    """Maps standardised images (n, 3, height, width), or videos (n, 3, time, height, width), to (n, output_dim).
+    """Maps standardized images (n, 3, height, width), or videos (n, 3, time, height, width), to (n, output_dim).
     One of audio maps samples from -1 to 1, (n, 1, samples)."""
     output_dim: int
     """Length of the features."""
@@ -72,7 +72,7 @@ class Backbone:
     sample_rate_hz: int | None = None
     """Samples per second of the audio that it reads."""
     architecture: Mapping[str, Any]
-    """JSON values from which the library makes the same network without its weights."""
+    """JSON values from which the library makes the same model without its weights."""
 
 
 def one_line(error: Exception) -> str:
@@ -84,7 +84,7 @@ def no_weights(encoder: str, error: Exception, *, folder: str = "the folder of t
     """Return the message for weights that cannot be loaded."""
     reason = f"{type(error).__name__}: {one_line(error)}"
     return (
-        f"the weights of {encoder} cannot be loaded ({reason}); without a network, copy them from a machine that has "
+        f"the weights of {encoder} cannot be loaded ({reason}); without a model, copy them from a machine that has "
         f"them, with {folder}"
     )
 
@@ -97,10 +97,10 @@ def require_size(
     set_size: Callable[[int], object] = lambda _: None,
     frames: int | None = None,
 ) -> None:
-    """Raise `InputError` unless a network can read images of this height and width, or videos of so many frames.
+    """Raise `InputError` unless a model can read images of this height and width, or videos of so many frames.
 
-    Some networks take only multiples of 16 or 32 px, or one size. The message names sizes near this one that fit.
-    ``set_size`` prepares the network for a size.
+    Some models take only multiples of 16 or 32 px, or one size. The message names sizes near this one that fit.
+    ``set_size`` prepares the model for a size.
     """
     network.eval()
 
@@ -108,7 +108,7 @@ def require_size(
         time = () if frames is None else (frames,)
         try:
             set_size(side_px)
-            with torch.no_grad():  # Not inference mode: some networks keep what they compute for later steps.
+            with torch.no_grad():  # Not inference mode: some models keep what they compute for later steps.
                 network(torch.zeros(1, 3, *time, side_px, side_px))
         except Exception as error:
             return one_line(error)
@@ -121,7 +121,7 @@ def require_size(
 
 
 def used_by(features: Tensor, network: nn.Module) -> set[str]:
-    """Return the names of the parameters of a network on which its features depend.
+    """Return the names of the parameters of a model on which its features depend.
 
     >>> network = nn.Sequential(nn.Linear(2, 3), nn.Linear(3, 4))
     >>> sorted(used_by(network[0](torch.zeros(1, 2)), network))
@@ -137,7 +137,7 @@ def clear_unused(network: nn.Module, missing: Collection[str], used: Collection[
     """Set parameters that a checkpoint lacks to zero. If the features use one, they would be noise: an `InputError`.
 
     transformers fills them at random, so the same weights would have another checksum after every load. New norms stay,
-    because they are always the same and only standardise.
+    because they are always the same and only standardize.
     """
     for parameter_name, parameter in network.named_parameters():
         if parameter_name in missing and "norm" not in parameter_name:
@@ -150,7 +150,7 @@ def clear_unused(network: nn.Module, missing: Collection[str], used: Collection[
 
 
 def checksum_of(network: object, path: str = "") -> str:
-    """Return the SHA-256 of all weights and buffers of a network, or else of its code, ``path`` (module:callable)."""
+    """Return the SHA-256 of all weights and buffers of a model, or else of its code, ``path`` (module:callable)."""
     weights = network.state_dict() if isinstance(network, nn.Module) else {}
     if not weights:
         return checksum_of_code(path) if path else ""
@@ -178,7 +178,7 @@ class PatchLayer(nn.Conv3d):
 
 
 def use_patch_layers(network: nn.Module) -> None:
-    """Compute all 3D convolutions of patches in a network as linear layers. Names and values of parameters stay.
+    """Compute all 3D convolutions of patches in a model as linear layers. Names and values of parameters stay.
 
     >>> import torch
     >>> first = nn.Conv3d(3, 8, kernel_size=(2, 4, 4), stride=(2, 4, 4))

@@ -1,11 +1,11 @@
-"""A pre-trained network as an encoder: from the standardised windows of a run to one feature vector per clip.
+"""A pre-trained model as an encoder: from the standardized windows of a run to one feature vector per clip.
 
-Networks of images and videos have these names; for audio, see `gblend.networks.backbones.audio_from_transformers`.
+Models of images and videos have these names; for audio, see `gblend.networks.backbones.audio_from_transformers`.
 
-timm:NAME              an image network of timm, with weights from the Hugging Face hub or its cache
+timm:NAME              an image model of timm, with weights from the Hugging Face hub or its cache
 timm:FOLDER            the same from a folder with config.json and model.safetensors
-torchvision:NAME       an image or video network of torchvision with its default weights
-transformers:NAME      an image or video network of transformers, from the hub, its cache or a folder
+torchvision:NAME       an image or video model of torchvision with its default weights
+transformers:NAME      an image or video model of transformers, from the hub, its cache or a folder
 
 ``trained`` says which of its parameters are trained. Frozen layers before the first trained one need no memory for
 gradients, because PyTorch keeps intermediate results only from the first trained parameter on.
@@ -80,7 +80,7 @@ def blocks_of(network: nn.Module) -> list[list[str]]:
 
 
 def repeated_blocks(network: nn.Module) -> dict[str, nn.Module]:
-    """Return the blocks of a network by name, in order of depth."""
+    """Return the blocks of a model by name, in order of depth."""
     # A block is a member of a list, or repeated at the top level, and of the class that has most parameters.
     repeated = Counter(type(child) for child in network.children())
     members = {
@@ -135,11 +135,11 @@ LOADERS = {"timm": load_timm, "torchvision": load_torchvision, "transformers": l
 
 
 class PretrainedEncoder(nn.Module):
-    """A pre-trained network that reads windows of frames, of optical flow or of audio.
+    """A pre-trained model that reads windows of frames, of optical flow or of audio.
 
-    Images are resized to the size that the network was trained with, and standardised as in its training. A network
-    of single images reads every frame, and its features are averaged over time. A network of videos with a fixed
-    number of frames reads frames at equal distances. A network of audio (`audio_from_transformers`) prepares it itself.
+    Images are resized to the size that the model was trained with, and standardized as in its training. A model
+    of single images reads every frame, and its features are averaged over time. A model of videos with a fixed
+    number of frames reads frames at equal distances. A model of audio (`audio_from_transformers`) prepares it itself.
 
     Its state contains its architecture, so `make_pretrained_encoder` can make it again without the library's files.
     """
@@ -186,10 +186,10 @@ class PretrainedEncoder(nn.Module):
         return torch.tensor(list(self._architecture.encode()), dtype=torch.uint8)
 
     def set_extra_state(self, state: Any) -> None:
-        """Accept the architecture of a checkpoint. The network has it already."""
+        """Accept the architecture of a checkpoint. The model has it already."""
 
     def _require_features(self, features: Any) -> Tensor:
-        """Return the output of the network after checking its shape."""
+        """Return the output of the model after checking its shape."""
         if not isinstance(features, Tensor) or features.ndim != 2 or features.shape[1] != self.output_dim:
             shape = tuple(features.shape) if isinstance(features, Tensor) else type(features).__name__
             raise InputError(
@@ -198,7 +198,7 @@ class PretrainedEncoder(nn.Module):
         return features
 
     def _prepare(self, images: Tensor) -> Tensor:
-        """Resize images, and standardise them as in the network's training. Flow stays in pixels."""
+        """Resize images, and standardize them as in the model's training. Flow stays in pixels."""
         expected = self._format
         assert expected is not None
         height, width = expected.height_px, expected.width_px
@@ -242,7 +242,7 @@ def make_pretrained_encoder(
 
 
 def load_backbone(name: str, *, architecture: Mapping[str, Any] | None = None, size_px: int | None = None) -> Backbone:
-    """Load a network with its weights, or make it with random ones from `Backbone.architecture` of the same network.
+    """Load a model with its weights, or make it with random ones from `Backbone.architecture` of the same model.
 
     In that case, nothing is read or downloaded. ``size_px`` is the height and width of the images; None stands for
     the size that it was trained with.
@@ -260,9 +260,9 @@ def adapt_first_layer(network: nn.Module, channels: int, *, name: str) -> None:
     """
     first = next((m for m in network.modules() if isinstance(m, (nn.Conv2d, nn.Conv3d)) and m.in_channels == 3), None)
     if first is None or first.groups != 1:
-        raise InputError(f"{name} cannot read {channels} channels; choose another network, or the built-in one")
+        raise InputError(f"{name} cannot read {channels} channels; choose another model, or the built-in one")
     with torch.no_grad():
         first.weight = nn.Parameter(adapt_channels(first.weight, channels).contiguous())
     first.in_channels = channels
     if hasattr(network, "transform_input"):
-        cast(Any, network).transform_input = False  # It standardises red, green and blue.
+        cast(Any, network).transform_input = False  # It standardizes red, green and blue.

@@ -1,4 +1,4 @@
-"""Image networks of timm, from the Hugging Face hub, its cache or a folder. Weights are never unpickled."""
+"""Image models of timm, from the Hugging Face hub, its cache or a folder. Weights are never unpickled."""
 
 import json
 import os
@@ -15,7 +15,7 @@ HUB_PREFIX = re.compile("hf[-_]hub:", re.IGNORECASE)
 
 
 def load_timm(model: str, *, architecture: Mapping[str, Any] | None = None, size_px: int | None = None) -> Backbone:
-    """Load a network by its name or from a folder. See `gblend.networks.backbones.encoder.load_backbone`."""
+    """Load a model by its name or from a folder. See `gblend.networks.backbones.encoder.load_backbone`."""
     try:
         timm: Any = import_module("timm")
     except ImportError as error:
@@ -32,7 +32,7 @@ def load_timm(model: str, *, architecture: Mapping[str, Any] | None = None, size
     _, height, width = config["input_size"]
     scaled = int(height / config["crop_pct"]), int(width / config["crop_pct"])
     if config["crop_mode"] == "border":
-        raise InputError(f"timm:{model} adds borders to its images, which gblend does not; choose another network")
+        raise InputError(f"timm:{model} adds borders to its images, which gblend does not; choose another model")
     if size_px is not None:
 
         def set_size(side_px: int) -> None:
@@ -62,7 +62,7 @@ def load_timm(model: str, *, architecture: Mapping[str, Any] | None = None, size
 
 
 def _with_weights(timm: Any, model: str) -> tuple[Any, dict[str, Any]]:
-    """Return the network with its weights, and its architecture."""
+    """Return the model with its weights, and its architecture."""
     hub_id = HUB_PREFIX.sub("", model)
     if os.path.isdir(model):
         source = f"local-dir:{model}"
@@ -89,6 +89,6 @@ def _with_weights(timm: Any, model: str) -> tuple[Any, dict[str, Any]]:
     except Exception as error:
         what = f"timm:{model}" if source == model or os.path.isdir(model) else f"timm:{model}, which is no folder here,"
         raise InputError(no_weights(what, error)) from error
-    # Where the weights came from says nothing about the network.
+    # Where the weights came from says nothing about the model.
     config = {name: value for name, value in network.pretrained_cfg.items() if name not in ("file", "source")}
     return network, {"name": config["architecture"], "pretrained_cfg": config, "arguments": arguments}

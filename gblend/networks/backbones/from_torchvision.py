@@ -1,4 +1,4 @@
-"""Image and video networks of torchvision with their default weights, which are read as tensors only."""
+"""Image and video models of torchvision with their default weights, which are read as tensors only."""
 
 import sys
 from collections.abc import Mapping
@@ -10,13 +10,13 @@ from gblend.errors import InputError
 from gblend.networks.backbones.backbone import Backbone, ImageFormat, no_weights, require_size
 
 FIXED_FRAMES = {"mvit_v1_b": range(16, 17), "mvit_v2_s": range(16, 17)}
-"""Numbers of frames that networks with learned positions in time can take."""
+"""Numbers of frames that models with learned positions in time can take."""
 
 
 def load_torchvision(
     model: str, *, architecture: Mapping[str, Any] | None = None, size_px: int | None = None
 ) -> Backbone:
-    """Load a network by the name of its model. See `gblend.networks.backbones.encoder.load_backbone`."""
+    """Load a model by its name. See `gblend.networks.backbones.encoder.load_backbone`."""
     from torchvision.models import get_model, get_model_weights, list_models
 
     if model not in list_models():
@@ -25,8 +25,8 @@ def load_torchvision(
     weights = get_model_weights(model).DEFAULT  # pyright: ignore[reportAttributeAccessIssue]
     expected = weights.transforms()
     if not hasattr(expected, "crop_size"):
-        raise InputError(f"torchvision:{model} is no network for the classification of images or videos")
-    # These two standardise their input again, which torchvision sets together with the weights.
+        raise InputError(f"torchvision:{model} is no model for the classification of images or videos")
+    # These two standardize their input again, which torchvision sets together with the weights.
     has_sides = model in ("googlenet", "inception_v3")
     options: dict[str, Any] = {"transform_input": True, "init_weights": False} if has_sides else {}
     if model.startswith("vit_"):  # Their positions are those of one size of images.
@@ -73,4 +73,4 @@ def _drop_classifier(network: nn.Module, *, classes: int) -> int:
         if isinstance(module, (nn.Conv2d, nn.Conv3d)) and module.out_channels == classes:
             network.set_submodule(name, nn.Identity())
             return module.in_channels
-    raise AssertionError("every network for classification has a classifier")
+    raise AssertionError("every model for classification has a classifier")

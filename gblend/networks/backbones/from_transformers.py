@@ -1,6 +1,6 @@
-"""Image and video networks of transformers. Weights come from safetensors only, and a model's own code never runs.
+"""Image and video models of transformers. Weights come from safetensors only, and a model's own code never runs.
 
-The features are what the model's classifier reads: of VideoMAE the normalised mean of all tokens, of ViT the class
+The features are what the model's classifier reads: of VideoMAE the normalized mean of all tokens, of ViT the class
 token, of a distilled DeiT the mean of its two. Models without a classifier must sum an image up themselves, as DINOv3
 and the image tower of CLIP do.
 """
@@ -35,7 +35,7 @@ INTERPOLATIONS = {2: "bilinear", 3: "bicubic"}
 """Names of Pillow's numbers."""
 
 COLOURS = (0, 0, 0), (255, 255, 255), (255, 102, 0)
-"""Levels of red, green and blue that show how images are standardised, and in which order the colours are."""
+"""Levels of red, green and blue that show how images are standardized, and in which order the colors are."""
 
 
 class Features(nn.Module):
@@ -124,9 +124,9 @@ def config_from_json(values: Mapping[str, Any]) -> Any:
 def load_transformers(
     model: str, *, architecture: Mapping[str, Any] | None = None, size_px: int | None = None
 ) -> Backbone:
-    """Load a network by its name or from a folder. See `gblend.networks.backbones.encoder.load_backbone`.
+    """Load a model by its name or from a folder. See `gblend.networks.backbones.encoder.load_backbone`.
 
-    Most of these networks take one size of images. DINOv2 and convolutional ones take others.
+    Most of these models take one size of images. DINOv2 and convolutional ones take others.
     """
     class_for = partial(_class_for, model=model)
     missing: Collection[str] = ()
@@ -183,7 +183,7 @@ def _load_processor(model: str) -> Any:
 
 
 def _class_for(config: Any, model: str) -> Any:
-    """Return the class that creates the network: with a classifier where there is one."""
+    """Return the class that creates the model: with a classifier where there is one."""
     transformers = import_transformers()
     if not hasattr(config, "vision_config"):
         for name in ("AutoModelForVideoClassification", "AutoModelForImageClassification"):
@@ -220,9 +220,9 @@ def _output_dim(part: nn.Module) -> int | None:
 
 
 def _format_of(processor: Any, model: str) -> ImageFormat:
-    """Return what a processor does with images, as it does with three images of one colour.
+    """Return what a processor does with images, as it does with three images of one color.
 
-    It is an error if it does something else than to resize, crop and standardise.
+    It is an error if it does something else than to resize, crop and standardize.
     """
     crops = getattr(processor, "do_center_crop", False)
     name = processor.model_input_names[0]
@@ -239,13 +239,13 @@ def _format_of(processor: Any, model: str) -> ImageFormat:
         sd = 1 / (white - black)
         mean = -black * sd
         if not torch.allclose(orange, (torch.tensor(COLOURS[2]) / 255 - mean) / sd, atol=1e-3):
-            raise InputError("it mixes or swaps colours")
+            raise InputError("it mixes or swaps colors")
     except Exception as error:
         raise OneLineError(
             f"transformers:{model} prepares its images in a way that gblend does not know ({type(processor).__name__}"
             f": {one_line(error)}); choose another model, or the same from timm"
         ) from error
-    stated = processor.image_mean, processor.image_std  # Some rescale before or after, or do not standardise.
+    stated = processor.image_mean, processor.image_std  # Some rescale before or after, or do not standardize.
     is_so = processor.do_normalize and np.allclose(stated, (mean, sd), atol=1e-5)
     return ImageFormat(
         height_px=height_px,

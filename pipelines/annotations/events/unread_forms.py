@@ -1,4 +1,4 @@
-"""Recognise exports and project files of annotation tools that gblend does not read, and name the form that it does."""
+"""Recognize exports and project files of annotation tools that gblend does not read, and name the form that it does."""
 
 import re
 

@@ -47,7 +47,7 @@ def data(tmp_path_factory) -> str:
 
 
 def make_probes(data: str, config: TrainConfig) -> Probes:
-    """Return the probes of an untrained network."""
+    """Return the probes of an untrained model."""
     loaded = load_run_data(data, config)
     model = make_model(loaded.modalities, loaded.classes, config.model, seed=0)
     super_epoch = EpochRange(start_epoch=0, epochs=2)

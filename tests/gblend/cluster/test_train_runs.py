@@ -185,7 +185,7 @@ def test_runs_whose_clips_ray_data_reads_give_the_same_bits_as_without_ray(data,
 
 
 EPOCHS = {"uni:rgb": 4.0, "naive": 12.0, "equal": 12.0}
-"""Network epochs: `uni:rgb` trains one of three encoders."""
+"""Model epochs: `uni:rgb` trains one of three encoders."""
 
 PLANNED = [
     PlannedRun(spec=RunSpec(method=method, seed=0), directory=method, branch_epochs=epochs, network_epochs=epochs)

@@ -72,7 +72,7 @@ def train_config(**changes) -> TrainConfig:
             {"audio_depth": 18, "audio_layers": (2,)},
             r"model.audio_depth \(18\) and .* --model.audio-l",
         ),
-        (EncodersConfig, {"rgb": "networks"}, "model.encoders.rgb must be module:callable, got 'networks'"),
+        (EncodersConfig, {"rgb": "networks"}, "model.encoders.rgb must be module:callable, got 'models'"),
         (EncodersConfig, {"flow": ":make"}, "model.encoders.flow must be module:callable, got ':make'"),
         (EncodersConfig, {"other": {"imu": "a:"}}, "model.encoders.imu must be module:callable, got 'a:'"),
         (EncodersConfig, {"other": {"rgb": "a:b"}}, "none of rgb, flow, logmel, fused; got 'rgb'"),
@@ -82,7 +82,7 @@ def train_config(**changes) -> TrainConfig:
         (
             EncodersConfig,
             {"logmel": "timm:resnet18"},
-            "networks of timm read rgb and flow; for audio, .* `gblend embed`",
+            "models of timm read rgb and flow; for audio, .* `gblend embed`",
         ),
         (EncodersConfig, {"last_blocks": 0}, "model.encoders.last_blocks must be at least 1, got 0"),
         (EncodersConfig, {"learning_rate_factor": NAN}, "learning_rate_factor must be positive, got nan"),

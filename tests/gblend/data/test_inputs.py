@@ -1,4 +1,4 @@
-"""Network inputs from stored bytes: alignment of frame and motion, mirroring, codecs, and missing modalities."""
+"""Model inputs from stored bytes: alignment of frame and motion, mirroring, codecs, and missing modalities."""
 
 import cv2
 import numpy as np

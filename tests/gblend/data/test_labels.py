@@ -84,7 +84,7 @@ def test_without_labels_in_test_a_network_is_trained_and_not_scored(tmp_path):
     assert (run.splits, len(run.train) + len(run.heldout)) == ({}, 21)
     assert run.notes == (
         "Left out: 3 of 24 train, 1 of 1 test clips, which have no label.",
-        "There is no labelled clip in val or test, so the network is not scored.",
+        "There is no labelled clip in val or test, so the model is not scored.",
     )
 
 
@@ -124,7 +124,7 @@ def test_labels_are_matched_with_the_classes_of_a_network_by_name(kind, labels, 
 def test_events_that_a_network_does_not_know_are_named_as_their_clips_stay():
     other = replace(EVENT, name="sound", classes=("y", "z", "w"))
     (note,) = unknown_class_notes({"": other}, {"": EVENT})
-    assert note == "The network does not know z, w; its scores are about the other classes."
+    assert note == "The model does not know z, w; its scores are about the other classes."
     assert unknown_class_notes({"": EVENT}, {"": other}) != unknown_class_notes({"": EVENT}, {"": EVENT}) == ()
     assert unknown_class_notes({"": replace(TASK, classes=("new",))}, {"": TASK}) == ()
 
@@ -135,7 +135,7 @@ VERB, NOUN = (
 
 
 def opened_for(known: dict[str, Task], root, pairs):
-    """Open a split with a verb and a noun per clip for a network that knows these classes."""
+    """Open a split with a verb and a noun per clip for a model that knows these classes."""
     clips = [
         gradient_clip(f"c{i}", seed=i, labels={"verb": verb, "noun": noun}) for i, (verb, noun) in enumerate(pairs)
     ]
@@ -149,9 +149,9 @@ def test_a_task_names_the_clips_whose_class_the_network_does_not_know(tmp_path):
     split, notes = opened_for(known, tmp_path, [(0, 0), (0, 1), (0, 1), (0, None), (1, 0), (1, 1)])
     assert split.clips.clip_ids == ("c0", "c1", "c2", "c3", "c4")
     assert notes == (
-        "Left out: 1 of 6 test clips, which are of classes that the network does not know (wash, hat).",
-        "verb is not scored on 1 of 6 test clips, whose classes the network does not know (wash).",
-        "noun is not scored on 2 of 6 test clips, whose classes the network does not know (hat).",
+        "Left out: 1 of 6 test clips, which are of classes that the model does not know (wash, hat).",
+        "verb is not scored on 1 of 6 test clips, whose classes the model does not know (wash).",
+        "noun is not scored on 2 of 6 test clips, whose classes the model does not know (hat).",
     )
 
 
@@ -159,7 +159,7 @@ def test_labels_of_a_task_that_a_network_has_not_learned_are_not_unknown_classes
     split, notes = opened_for({"": replace(VERB, classes=("cut",))}, tmp_path, [(0, 1), (None, 1), (1, 1)])
     assert split.clips.clip_ids == ("c0",)
     assert notes == (
-        "Left out: 1 of 3 test clips, which are of classes that the network does not know (wash).",
+        "Left out: 1 of 3 test clips, which are of classes that the model does not know (wash).",
         "Left out: 1 of 3 test clips, which have no label.",
     )
 

@@ -279,7 +279,7 @@ def test_one_split_to_score_on_is_enough(tmp_path, split):
 def test_all_clips_may_be_for_training(tmp_path):
     run = open_data(small_set(tmp_path))
     assert run.splits == {}
-    assert run.notes[-1] == "There is no labelled clip in val or test, so the network is not scored."
+    assert run.notes[-1] == "There is no labelled clip in val or test, so the model is not scored."
 
 
 def test_a_source_video_in_train_and_test_is_an_error(tmp_path):

@@ -1,4 +1,4 @@
-"""Custom tensors as a modality: reading, presence, standardisation and training."""
+"""Custom tensors as a modality: reading, presence, standardization and training."""
 
 import json
 from dataclasses import replace
@@ -136,7 +136,7 @@ def test_a_run_learns_from_the_tensor(data, tmp_path):
 
 
 def trained_accuracy(shape, signal):
-    """Return the accuracy of a network with one modality after a few steps on tensors that encode the class."""
+    """Return the accuracy of a model with one modality after a few steps on tensors that encode the class."""
     torch.manual_seed(0)
     encoder = TensorEncoder(shape)
     network = torch.nn.Sequential(encoder, torch.nn.Linear(encoder.output_dim, 3))
@@ -175,7 +175,7 @@ def test_a_single_clip_in_a_batch_gives_the_same_features_as_among_others(shape)
 
 
 def test_the_encoder_learns_from_the_size_of_a_single_number():
-    """The numbers of the three classes have the same sign. A normalised layer without bias would make them equal."""
+    """The numbers of the three classes have the same sign. A normalized layer without bias would make them equal."""
     assert trained_accuracy((1,), lambda label: 2 * label[:, None] + 1.0) > 0.9
 
 

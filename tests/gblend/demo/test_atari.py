@@ -45,7 +45,7 @@ def flash_and_beep(*, at_frame: int) -> Recording:
 
 
 def decode(path: Path) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
-    """Return the time and mean grey level of each frame, and the samples of the audio."""
+    """Return the time and mean gray level of each frame, and the samples of the audio."""
     with av.open(str(path)) as container:
         frames = [(frame.time, frame.to_ndarray(format="gray").mean()) for frame in container.decode(video=0)]
     with av.open(str(path)) as container:

@@ -123,7 +123,7 @@ def test_a_codec_is_refused_in_one_line(tmp_path):
 
 @pytest.fixture(params=["base", "large"])
 def torchaudio_model(request, monkeypatch):
-    """Make WAV2VEC2_BASE a small model, and return it. Like the large bundles, ``large`` standardises its input."""
+    """Make WAV2VEC2_BASE a small model, and return it. Like the large bundles, ``large`` standardizes its input."""
     is_large = request.param == "large"
     torch.manual_seed(0)
     settings = {

@@ -38,7 +38,7 @@ def contents(data):
 
 
 def read_all(data):
-    """Read every clip as a network would, and return the names of its modalities."""
+    """Read every clip as a model would, and return the names of its modalities."""
     info = read_dataset_info(str(data))
     reader = ClipReader(str(data), info, info.modalities)
     for shard in info.shards:

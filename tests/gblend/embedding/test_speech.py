@@ -1,4 +1,4 @@
-"""Speech recognisers: windows, and what Whisper writes down where nobody speaks."""
+"""Speech recognizers: windows, and what Whisper writes down where nobody speaks."""
 
 import importlib
 import shutil

@@ -104,7 +104,7 @@ def test_weights_that_are_mostly_chance_carry_a_warning():
         return probe(*(2.0 + rng.normal(0, 0.3, (4, 60))))
 
     (warning,) = run({head: still(seed) for seed, head in enumerate(("rgb", "logmel", "fused"))}).warnings
-    assert warning.startswith("with another held-out sample of 60 clips, ")
+    assert warning.startswith("with another holdout sample of 60 clips, ")
     assert "of the weight would go to other heads: these weights are mostly chance" in warning
 
 
@@ -116,7 +116,7 @@ def test_an_unreliable_estimate_carries_a_warning_even_if_it_was_shrunk():
     record = run({head: still(seed) for seed, head in enumerate(("rgb", "fused"))}, BlendConfig(shrinkage="noise"))
     (warning,) = record.warnings
     assert record.weights_moved < 0.2
-    assert warning.startswith("with another held-out sample of 60 clips, ")
+    assert warning.startswith("with another holdout sample of 60 clips, ")
     assert f": so the weights are {record.shrinkage:.0%} equal weights" in warning
 
 

@@ -1,4 +1,4 @@
-"""`gblend.load_network`: its probabilities are those that the run stored, for every kind of network."""
+"""`gblend.load_network`: its probabilities are those that the run stored, for every kind of model."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -107,7 +107,7 @@ def test_every_network_predicts_as_in_evaluate(method, run, data, tmp_path):
 
 
 def test_networks_trained_together_prediction_as_in_evaluate(data, tmp_path):
-    """Some clips lack the audio, and then its network does not respond."""
+    """Some clips lack the audio, and then its model does not respond."""
     config = replace(CONFIG, epochs=1, modalities=("rgb", "logmel"))
     methods = {"rgb": "uni:rgb", "logmel": "uni:logmel", "fused": "naive"}
     needed = {head: train_on(data, tmp_path / head, method, config) for head, method in methods.items()}
@@ -170,7 +170,7 @@ def test_a_run_that_dropped_incomplete_clips_has_no_fused_prediction_for_them(da
 def test_wrong_inputs_are_one_line(run, data, tmp_path):
     network = gblend.load_network(run)
     inputs = {name: values[None] for name, values in network.open_clips(data)[0]["inputs"].items()}
-    with pytest.raises(ValueError, match="the network reads rgb, flow, logmel, and inputs have no logmel"):
+    with pytest.raises(ValueError, match="the model reads rgb, flow, logmel, and inputs have no logmel"):
         network({"rgb": inputs["rgb"], "flow": inputs["flow"]})
     with pytest.raises(ValueError, match=r"rgb must be \(batch, 2, 3, 8, 8\), got \(1, 2, 8, 8, 3\)"):
         network({**inputs, "rgb": inputs["rgb"].permute(0, 1, 3, 4, 2)})

@@ -71,7 +71,7 @@ def test_a_step_says_what_the_clip_of_its_window_says(trained, video):
     job = replace(decode_job(trained, limits=DecodeLimits()), videos=str(video.parent))
     length_s = window_s(trained)
     for step in (3, 4, 12):
-        # The log-mel at the ends of a clip is computed from padding. With a margin, the network gets the same input.
+        # The log-mel at the ends of a clip is computed from padding. With a margin, the model gets the same input.
         centre_s, half_s = (step + 0.5) * 0.6, length_s / 2 + 0.2
         clip = ClipRequest(clip_id="", start_s=round(centre_s - half_s, 6), end_s=round(centre_s + half_s, 6))
         request = SourceRequest(uri=video.name, clips=(clip,), modalities=job.features.modalities)

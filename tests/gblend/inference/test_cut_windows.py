@@ -1,4 +1,4 @@
-"""Windows have the audio of their time, also for a network that reads the waveform and no log-mel."""
+"""Windows have the audio of their time, also for a model that reads the waveform and no log-mel."""
 
 import numpy as np
 

@@ -1,4 +1,4 @@
-"""Scores of a run that predicts perfectly, without a network: what counts is how predictions and annotations meet."""
+"""Scores of a run that predicts perfectly, without a model: what counts is how predictions and annotations meet."""
 
 import json
 from inspect import signature

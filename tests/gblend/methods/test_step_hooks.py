@@ -96,7 +96,7 @@ def test_detached_encoders_get_the_gradient_of_their_own_heads_alone(settings):
 
 
 def test_combined_gradients_have_the_memory_format_of_their_parameters():
-    """Fused optimisers go through both in the order of memory, and would mix up the gradients of a convolution."""
+    """Fused optimizers go through both in the order of memory, and would mix up the gradients of a convolution."""
     model, hook, data = network(), MMPareto(gain=1.5), batch()
     hook.before_forward(model, data)
     hook.after_backward(model, data, torch.Generator())

@@ -1,4 +1,4 @@
-"""Small pre-trained networks for images and videos."""
+"""Small pre-trained models for images and videos."""
 
 from pathlib import Path
 

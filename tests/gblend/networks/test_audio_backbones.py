@@ -1,4 +1,4 @@
-"""Pre-trained audio encoders inside networks, compared with their library."""
+"""Pre-trained audio encoders inside models, compared with their library."""
 
 import json
 import shutil
@@ -129,5 +129,5 @@ def test_the_size_of_images_needs_an_encoder_of_images(folders):
 
 
 def test_the_waveform_needs_an_encoder():
-    with pytest.raises(ValueError, match=r"no built-in network; name one with --model.encoders.waveform transformers:"):
+    with pytest.raises(ValueError, match=r"no built-in model; name one with --model.encoders.waveform transformers:"):
         make_encoder("waveform", ModelConfig())

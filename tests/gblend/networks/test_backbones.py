@@ -1,4 +1,4 @@
-"""Pre-trained networks as encoders: their features are those of their library, and the settings say what is trained."""
+"""Pre-trained models as encoders: their features are those of their library, and the settings say what is trained."""
 
 import sys
 

@@ -1,4 +1,4 @@
-"""The encoder of every modality, and the errors for invalid custom networks."""
+"""The encoder of every modality, and the errors for invalid custom models."""
 
 import sys
 from dataclasses import replace
@@ -50,7 +50,7 @@ number = 7
 
 @pytest.fixture
 def custom_module(tmp_path, monkeypatch) -> str:
-    """Return the name of an importable module with custom networks."""
+    """Return the name of an importable module with custom models."""
     (tmp_path / "own_networks.py").write_text(CUSTOM_NETWORKS)
     (tmp_path / "own_broken.py").write_text("import no_such_library\n")
     monkeypatch.syspath_prepend(tmp_path)
@@ -163,6 +163,6 @@ def test_a_custom_modality_needs_a_shape(custom_module):
 def test_mid_fusion_refuses_a_custom_network(custom_module):
     config = replace(custom_config(logmel=f"{custom_module}:Mean"), fusion="mid")
     with pytest.raises(
-        ValueError, match=r"encoder of logmel is a network of your own; .* concat, se-gate, nl-gate, lmf, tokens"
+        ValueError, match=r"encoder of logmel is a model of your own; .* concat, se-gate, nl-gate, lmf, tokens"
     ):
         make_model(("rgb", "logmel"), 3, config, seed=0)

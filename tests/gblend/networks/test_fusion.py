@@ -153,7 +153,7 @@ def test_tokens_are_those_of_pytorchs_transformer():
 
 
 def test_the_token_of_an_absent_modality_is_not_read():
-    """The output is that of a network without this modality."""
+    """The output is that of a model without this modality."""
     fusion, x = Tokens((5, 3, 4), output_dim=8, layers=2, heads=2).double(), features((5, 3, 4))
     fewer = Tokens((5, 4), output_dim=8, layers=2, heads=2).double()
     state = {name.replace("embed.2", "embed.1"): v for name, v in fusion.state_dict().items() if "embed.1" not in name}

@@ -1,4 +1,4 @@
-"""Which pre-trained networks are loaded, for images of which size, and that no code from their files runs."""
+"""Which pre-trained models are loaded, for images of which size, and that no code from their files runs."""
 
 import json
 from pathlib import Path
@@ -122,7 +122,7 @@ def test_images_with_borders_are_refused():
         ),
         ("transformers:bert", {}, r"\(bert\) encodes neither images nor videos; for audio"),
         ("timm:/no/such/folder", {}, "there is no folder '/no/such/folder' with a model of timm"),
-        ("torchvision:raft_small", {}, "is no network for the classification of images or videos"),
+        ("torchvision:raft_small", {}, "is no model for the classification of images or videos"),
     ],
 )
 def test_unusable_networks_are_refused_in_one_line(folders, name, settings, message):
@@ -133,7 +133,7 @@ def test_unusable_networks_are_refused_in_one_line(folders, name, settings, mess
 
 
 def test_transformers_cannot_read_optical_flow(folders):
-    with pytest.raises(ValueError, match=r"model\.encoders\.flow cannot be .* networks of transformers read rgb"):
+    with pytest.raises(ValueError, match=r"model\.encoders\.flow cannot be .* models of transformers read rgb"):
         encoder_of(f"transformers:{folders['vit']}", "flow")
 
 

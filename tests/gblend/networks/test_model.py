@@ -1,4 +1,4 @@
-"""Gradients of the joint network reach the right parameters, and a branch equals its part of the network."""
+"""Gradients of the joint model reach the right parameters, and a branch equals its part of the model."""
 
 from dataclasses import replace
 
@@ -164,7 +164,7 @@ def logits_of(network: BlendModel, masks: dict[str, torch.Tensor] | None = None)
 
 
 def trained(network: BlendModel, steps: int = 2) -> BlendModel:
-    """Return the network after a few large steps on all heads, so that every parameter has changed."""
+    """Return the model after a few large steps on all heads, so that every parameter has changed."""
     optimizer = torch.optim.SGD(network.parameters(), lr=0.1)
     for _ in range(steps):
         logits = network(inputs(), present())

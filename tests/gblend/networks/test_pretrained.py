@@ -21,7 +21,7 @@ pytestmark = pytest.mark.slow
 
 
 class Depthwise(nn.Conv3d):
-    """A depthwise 3x3x3 convolution with the arguments that torchvision's video network passes."""
+    """A depthwise 3x3x3 convolution with the arguments that torchvision's video model passes."""
 
     def __init__(self, inputs, outputs, _middle=None, stride=1, padding=1):
         super().__init__(inputs, outputs, 3, stride=stride, padding=padding, groups=inputs, bias=False)
@@ -65,7 +65,7 @@ VIDEO = {
     "ir_csn": (bottlenecks(Depthwise, PoolingStem), {"visual_block": "ir_csn", **SHORT}),
     "ip_csn": (bottlenecks(PointwiseDepthwise, PoolingStem), {"visual_block": "ip_csn", **SHORT}),
 }
-"""Torchvision's networks, and networks made from its parts, with the corresponding settings of ours."""
+"""Torchvision's models, and models made from its parts, with the corresponding settings of ours."""
 IMAGE = {"resnet18": (resnet18, 18), "resnet50": (resnet50, 50)}
 
 
@@ -89,7 +89,7 @@ def empty(make, config: ModelConfig, channels: int) -> Trunk:
 
 
 def trained(make) -> nn.Module:
-    """Return a network with random weights whose BatchNorms are not the identity, as after training."""
+    """Return a model with random weights whose BatchNorms are not the identity, as after training."""
     torch.manual_seed(0)
     with torch.device("meta"):
         network = make(weights=None).eval()
@@ -191,7 +191,7 @@ def test_weights_of_another_network_are_refused_and_change_nothing(tmp_path):
     path = saved(trained(r2plus1d_18), tmp_path / "weights.pt")
     trunk = video_trunk(visual_block="r2plus1d")  # of the paper's widths, not torchvision's
     with pytest.raises(
-        ValueError, match=r"another network \(of another shape: .*convs\.1.* and \d+ more\); model\.visual_block"
+        ValueError, match=r"another model \(of another shape: .*convs\.1.* and \d+ more\); model\.visual_block"
     ):
         load_pretrained(trunk, path)
     assert trunk.stem[0].weight.isnan().all()

@@ -1,4 +1,4 @@
-"""The audio trunks: the sizes of the paper's network, and output shapes for audio of any length."""
+"""The audio trunks: the sizes of the paper's model, and output shapes for audio of any length."""
 
 import pytest
 import torch

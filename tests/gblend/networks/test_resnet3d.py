@@ -36,7 +36,7 @@ def test_r3d_50_has_the_number_of_parameters_of_the_paper():
 
 # Parameters and costs are those of the authors' model zoo (facebookresearch/VMZ, c2/tutorials/model_zoo.md), with 400
 # classes. They count convolutions and the classifier, not BatchNorm, and give the cost of the test on whole frames:
-# 32 frames of 128 px for the networks trained at 112, of 256 px for those trained at 224.
+# 32 frames of 128 px for the models trained at 112, of 256 px for those trained at 224.
 @pytest.mark.parametrize(
     ("block", "depth", "side", "millions", "gflops"),
     [

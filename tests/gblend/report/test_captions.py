@@ -29,7 +29,7 @@ def test_the_caption_says_how_much_faster_one_modality_overfits_than_another():
 
 def test_a_head_whose_held_out_loss_rose_is_named_but_not_compared():
     caption = ogr_figure([offline(g=(0.4, -0.1, 0.5))]).caption
-    assert caption.endswith("the held-out loss of flow did not fall.")
+    assert caption.endswith("the holdout loss of flow did not fall.")
     assert "faster" not in caption
 
 

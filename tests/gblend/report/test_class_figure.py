@@ -62,7 +62,7 @@ def test_gains_are_differences_of_accuracy_class_by_class_the_largest_first(tmp_
 
 def test_the_caption_names_both_methods(tmp_path):
     caption = class_figure(gains_of(*comparison(tmp_path))).caption
-    assert caption.startswith("Naive joint training, compared with rgb alone, the best single modality. ")
+    assert caption.startswith("Naive joint training, compared with rgb alone, the best unimodal model. ")
 
 
 def test_only_clips_with_predictions_of_both_networks_are_compared(tmp_path):

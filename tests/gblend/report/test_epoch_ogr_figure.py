@@ -35,7 +35,7 @@ def run(method: str, losses: dict[str, tuple[list[float], list[float]]], seed: i
 
 
 def marks(svg: str) -> tuple[int, int]:
-    """How many are filled with the head's colour, and how many are open."""
+    """How many are filled with the head's color, and how many are open."""
     styles = [element.get("style") or "" for element in ET.fromstring(svg).iter() if element.tag.endswith("use")]
     filled = sum("fill: var(--head-0" in style for style in styles)
     return filled, sum("fill: var(--paper" in style and "stroke: var(--head-0" in style for style in styles)

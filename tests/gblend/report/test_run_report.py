@@ -185,7 +185,7 @@ def test_predictors_have_a_section(tmp_path):
     page = Page(Path(write_report(compare_runs(chosen), out=str(tmp_path / "r.html"), title="t")).read_text("utf-8"))
     assert list(page.sections)[:2] == ["methods", "ways"]
     assert "0.620" in page.sections["ways"]
-    assert "Test accuracy of the same networks with every predictor" in page.sections["ways"]
+    assert "Test accuracy of the same models with every predictor" in page.sections["ways"]
 
 
 @pytest.mark.parametrize(("read", "has_flow"), [(["rgb", "logmel"], False), (["look", "sound"], True)])
@@ -244,7 +244,7 @@ def test_captions_carry_the_numbers_of_these_runs(text):
     assert "Proposition 1" in sections["weights"]
     assert "O = 0: none" in sections["weights"]
     assert (
-        "Inside joint networks, the logmel head reaches 0.480 at most (equal weights); trained alone, it reaches 0.500."
+        "Inside joint models, the logmel head reaches 0.480 at most (equal weights); trained alone, it reaches 0.500."
         in sections["accuracy"]
     )
     assert re.search(r"widest for fused \(\d\.\d\d nats after 12 epochs", sections["losses"])
@@ -253,7 +253,7 @@ def test_captions_carry_the_numbers_of_these_runs(text):
 def test_the_page_begins_with_what_to_use_a_figure_and_the_commands_for_it(text):
     head = " ".join(text[: text.index('id="methods"')].split())
     sentence = (
-        "Use equal weights: 0.600 accuracy on 200 test clips, perhaps above the best single modality (logmel, +0.100) "
+        "Use equal weights: 0.600 accuracy on 200 test clips, perhaps above the best unimodal model (logmel, +0.100) "
         "and clearly above naive joint training (+0.140)."
     )
     assert head.count(sentence) == 1

@@ -19,7 +19,7 @@ def guess(score: float, limit: float | None = None) -> Guess:
 
 
 def runs(seed: int) -> list:
-    """Five methods. On val, MMPareto is the best network, and equal weights are the best cheap one."""
+    """Five methods. On val, MMPareto is the best model, and equal weights are the best cheap one."""
     return [
         result("uni:rgb", seed, {"rgb": 0.45}),
         result("naive", seed, {"fused": 0.48}),
@@ -88,7 +88,7 @@ def test_no_lead_is_claimed_for_a_predictor_that_naive_training_lacks():
     advice = advise(replace(table(), rows=rows), None)
     assert advice.sentence == (
         "Use equal weights with the stack of all heads: 0.800 accuracy on 200 test clips; its fused head alone is "
-        "clearly above the best single modality (rgb, +0.150) and clearly above naive joint training (+0.120)."
+        "clearly above the best unimodal model (rgb, +0.150) and clearly above naive joint training (+0.120)."
     )
     shown = {score.name: (round(score.value, 3), score.recommended) for score in advice.scores}
     assert (shown["equal weights"], shown["equal weights with the stack of all heads"]) == ((0.6, False), (0.8, True))
@@ -150,7 +150,7 @@ def test_a_network_has_learned_something_if_it_is_better_than_a_lucky_guess(gues
 
 def test_the_first_sentence_says_what_to_use_how_good_it_is_and_how_sure_that_is():
     assert advise(table(noise=0.13), guess(0.2)).sentence == (
-        "Use equal weights: 0.600 accuracy on 200 test clips, clearly above the best single modality (rgb, +0.150) and "
+        "Use equal weights: 0.600 accuracy on 200 test clips, clearly above the best unimodal model (rgb, +0.150) and "
         "perhaps above naive joint training (+0.120)."
     )
 
@@ -187,13 +187,13 @@ def test_few_held_out_clips_are_named_if_the_recommended_network_depends_on_them
             for row in few.rows
         ),
     )
-    assert "; only 9 held-out clips decided how much each of its heads counts." in advise(stacked, None).sentence
+    assert "; only 9 holdout clips decided how much each of its heads counts." in advise(stacked, None).sentence
 
 
 def test_networks_that_only_guess_are_not_recommended():
     nothing = advise(table(), guess(0.66, 0.7))
     assert nothing.sentence == (
-        "No network learned anything that 200 test clips can show: the best reaches 0.680 accuracy, and guessing 0.660."
+        "No model learned anything that 200 test clips can show: the best reaches 0.680 accuracy, and guessing 0.660."
     )
     assert nothing.method is None
     assert "More clips" in nothing.explanation
@@ -202,7 +202,7 @@ def test_networks_that_only_guess_are_not_recommended():
 def test_networks_that_only_guess_several_tasks_together_may_have_learned_one():
     advice = advise(replace(table(), tasks=("verb", "noun")), guess(0.66, 0.7))
     assert advice.sentence == (
-        "By accuracy of verb and noun together, no network is clearly better than guessing (0.660): "
+        "By accuracy of verb and noun together, no model is clearly better than guessing (0.660): "
         "the best reaches 0.680 on 200 test clips."
     )
     assert advice.explanation.startswith("The tables of the single tasks show")
@@ -211,7 +211,7 @@ def test_networks_that_only_guess_several_tasks_together_may_have_learned_one():
 def test_clips_of_a_single_class_do_not_call_networks_useless():
     advice = advise(table(), guess(1.0))
     assert advice.sentence == (
-        "Only one class is scored, and naming it is always right. So 200 test clips cannot show what a network has "
+        "Only one class is scored, and naming it is always right. So 200 test clips cannot show what a model has "
         "learned."
     )
     assert (advice.method, advice.explanation) == (None, "Give the test split clips of every class.")
@@ -234,7 +234,7 @@ def test_networks_on_fewer_and_easier_clips_are_not_set_against_the_others():
     compared = comparison_table([*runs(0), replace(easier, scores=fewer)])
     assert compared.best_single == "uni:rgb"
     advice = advise(compared, guess(0.2))
-    assert "the best single modality that all clips have (rgb, +0.150)" in advice.sentence
+    assert "the best unimodal model that all clips have (rgb, +0.150)" in advice.sentence
     assert "logmel alone reaches 0.900 accuracy on 90 test clips." in advice.explanation
     assert [shown.name for shown in advice.scores] == ["rgb alone", *JOINT]
     # Without another modality, it is still the best one, but no score to compare with.
@@ -257,7 +257,7 @@ def test_networks_that_tell_rare_classes_apart_are_not_called_useless():
     rare = table()
     rows = [replace(row, others={"balanced_accuracy": Spread(values=(0.8,), mean=0.8, sd=None)}) for row in rare.rows]
     advice = advise(replace(rare, rows=tuple(rows)), Guess(score=0.9, limit=0.92, balanced_limit=0.6))
-    assert advice.sentence.startswith("By accuracy, no network is clearly better than naming the most frequent class")
+    assert advice.sentence.startswith("By accuracy, no model is clearly better than naming the most frequent class")
     assert "apart: 0.800 balanced accuracy." in advice.sentence
     assert "--measure-by balanced-accuracy" in advice.explanation
 
@@ -267,7 +267,7 @@ def test_networks_that_only_name_the_most_frequent_class_need_class_weights(bala
     others = {"balanced_accuracy": Spread(values=(balanced,), mean=balanced, sd=None)}
     rare = replace(table(), rows=tuple(replace(row, others=others) for row in table().rows))
     advice = advise(rare, Guess(score=0.7, limit=0.72, balanced_limit=0.7))
-    assert advice.sentence.startswith("No network learned anything")
+    assert advice.sentence.startswith("No model learned anything")
     assert ("--loss.class-weights balanced" in advice.explanation) is says_so
 
 
@@ -287,7 +287,7 @@ def test_an_unfinished_comparison_counts_the_folds_that_a_method_has():
 
 def test_the_reasons_say_how_the_method_was_chosen_and_what_gradient_blending_gained():
     why, longer, blending, noise = advise(table(val_noise=0.03), None).reasons
-    assert why == "The choice was made on the validation clips, where no other network is better."
+    assert why == "The choice was made on the validation clips, where no other model is better."
     assert "--epochs" in longer
     assert blending == "Gradient-Blending did not clearly beat equal weights: offline +0.020 for 4.0 times the epochs."
     assert noise.startswith("With 2 seeds, differences under 0.050 may be chance (95 %).")
@@ -315,4 +315,4 @@ def test_a_network_as_good_as_the_best_modality_is_level_with_it():
     equal = [result("equal", seed, {"fused": 0.45}, val={"fused": 0.45}) for seed in (0, 1)]
     alone = [result("uni:rgb", seed, {"rgb": 0.45}, val={"rgb": 0.2}) for seed in (0, 1)]
     advice = advise(comparison_table([*equal, *alone]), None)
-    assert "level with the best single modality (rgb)" in advice.sentence
+    assert "level with the best unimodal model (rgb)" in advice.sentence

@@ -46,7 +46,7 @@ def test_losses_that_are_no_numbers_are_named_with_their_epoch_and_the_learning_
 
 def test_a_network_that_diverged_is_neither_scored_nor_asked():
     require_useful(diverged("rgb"))
-    with pytest.raises(ValueError, match=r"the network in /runs/a is of no use: the losses of rgb and fused"):
+    with pytest.raises(ValueError, match=r"the model in /runs/a is of no use: the losses of rgb and fused"):
         require_useful(diverged("rgb", "fused"))
 
 
@@ -127,7 +127,7 @@ def test_repeated_runs_are_named_by_their_directories():
 
 def test_runs_that_all_diverged_are_not_told_to_take_more_clips():
     advice = compare_runs([diverged("rgb", "fused")]).advice
-    assert advice.sentence.startswith("No network is of any use: the losses of rgb and fused are not numbers")
+    assert advice.sentence.startswith("No model is of any use: the losses of rgb and fused are not numbers")
     assert (advice.method, advice.explanation) == (None, "")
 
 

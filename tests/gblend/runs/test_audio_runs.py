@@ -127,7 +127,7 @@ def test_a_run_of_the_command_line_is_evaluated(data, folder, tmp_path, capsys):
     size = ["--input.frames", "4", "--input.crop-px", "16", "--input.scale-px", "None", "--epochs", "1"]
     train = ["train", "small-cpu", "--data", data, "--out", out, "--method", "equal", "--modalities", "rgb", "waveform"]
     assert main([*train, *size]) == 1
-    assert "waveform has no built-in network; name one with --model.encoders.waveform" in capsys.readouterr().err
+    assert "waveform has no built-in model; name one with --model.encoders.waveform" in capsys.readouterr().err
     assert main([*train, *size, "--model.encoders.waveform", f"transformers:{folder}"]) == 0
     shutil.rmtree(folder)
     scores = evaluate(*open_evaluation(out, data, "test", Views(windows_in_time=2)))

@@ -242,7 +242,7 @@ def test_labels_of_another_dataset_are_matched_by_the_names_of_their_classes(equ
     assert found == {name: {1: 2, 2: 1}[label] for name, label in expected.items() if label != 0}
     unknown = sum(label == 0 for label in expected.values())
     assert opened.notes == (
-        f"Left out: {unknown} of 7 test clips, which are of classes that the network does not know (new).",
+        f"Left out: {unknown} of 7 test clips, which are of classes that the model does not know (new).",
     )
     evaluate(*open_evaluation(equal, other, "test", ONE))
 
@@ -275,7 +275,7 @@ def test_checkpoint_of_another_network_is_refused(equal, tmp_path):
     settings = json.loads((run / "config.json").read_text())
     settings["model"]["fused_hidden"] = 16
     (run / "config.json").write_text(json.dumps(settings))
-    with pytest.raises(ValueError, match=r"checkpoint.pt does not fit the network that the run's settings describe"):
+    with pytest.raises(ValueError, match=r"checkpoint.pt does not fit the model that the run's settings describe"):
         load_trained(str(run))
 
 
@@ -283,7 +283,7 @@ def test_ensembles_and_unfinished_runs_are_refused(equal, tmp_path):
     run = copy_run(equal, tmp_path / "joined")
     result = json.loads((run / "result.json").read_text())
     (run / "result.json").write_text(json.dumps({**result, "method": "ensemble"}))
-    with pytest.raises(ValueError, match="is an ensemble, which has no network"):
+    with pytest.raises(ValueError, match="is an ensemble, which has no model"):
         load_trained(str(run))
     (run / "result.json").unlink()
     with pytest.raises(ValueError, match=r"holds no result\.json; is it a run directory"):

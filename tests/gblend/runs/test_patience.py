@@ -18,7 +18,7 @@ CONFIG = tiny_config(epochs=8, patience=2, predict_by="stack", optim=OptimConfig
 
 
 def data_with_wrong_labels_on_val() -> RunData:
-    """Training on T makes every network worse on these clips."""
+    """Training on T makes every model worse on these clips."""
     data = tiny_data()
     data.splits["val"].labelled_as("", [(label + 1) % len(CLASSES) for label in data.splits["val"].labels.tolist()])
     return data

@@ -39,7 +39,7 @@ def test_tensor_without_a_built_in_encoder_is_refused_with_the_hook(tmp_path):
     ("changed", "message"),
     [
         ({"encoders": EncodersConfig(rgb="no_such_module:make")}, "no_such_module cannot be imported"),
-        ({"encoders": EncodersConfig(flow="torch.nn:Identity")}, "model.encoders has a network for flow, and the run"),
+        ({"encoders": EncodersConfig(flow="torch.nn:Identity")}, "model.encoders has a model for flow, and the run"),
         ({"visual_weights": "no-such-file.pt"}, "no-such-file.pt"),
     ],
 )

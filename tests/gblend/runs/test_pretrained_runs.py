@@ -1,4 +1,4 @@
-"""Runs whose network contains a pre-trained encoder. It has random weights, and comes from a folder that is deleted."""
+"""Runs whose model contains a pre-trained encoder. It has random weights, and comes from a folder that is deleted."""
 
 import shutil
 from dataclasses import replace
@@ -149,7 +149,7 @@ def test_trained_parts_have_a_learning_rate_of_their_own(folder):
     ("encoders", "message"),
     [
         (EncodersConfig(trained="all"), r"model\.encoders\.trained is for pre-trained encoders, and the run has none"),
-        (EncodersConfig(flow="timm:resnet18"), r"has a network for flow, and the run's modalities are rgb, logmel"),
+        (EncodersConfig(flow="timm:resnet18"), r"has a model for flow, and the run's modalities are rgb, logmel"),
     ],
 )
 def test_settings_without_an_encoder_are_refused(encoders, message):

@@ -17,7 +17,7 @@ from tests.support.tiny import tiny_config, tiny_data
 
 BLEND = BlendConfig(first_epochs=2, next_epochs=1, refit_epochs=1)
 STEP_S = 29.0
-"""Seconds per step of the whole network. A log line is due after two of them."""
+"""Seconds per step of the whole model. A log line is due after two of them."""
 
 OF_A_RUN = 3 * 3
 """Steps of three epochs of 18 clips."""

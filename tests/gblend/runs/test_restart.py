@@ -28,7 +28,7 @@ MODALITIES = ("rgb", "logmel")
 
 BLEND = BlendConfig(first_epochs=2, next_epochs=1, refit_epochs=1)
 OVERSHOOTING = OptimConfig(learning_rate=0.5, schedule="constant")
-"""With this optimiser, the second of three epochs is the best."""
+"""With this optimizer, the second of three epochs is the best."""
 
 CASES: dict[str, dict[str, Any]] = {
     "uni:rgb": {},
@@ -70,7 +70,7 @@ def data_of(case: str) -> RunData:
     """Return clips for three steps per epoch, and two per epoch of probes. The second of two tasks is multi-label."""
     tasks = (VERB, EVENT) if "two tasks" in case else (TASK,)
     data = replace(tiny_data(train=18, heldout=6, tasks=tasks), modalities=MODALITIES, probe_part=list(range(12)))
-    if "patience" in case:  # Networks get worse on wrong labels.
+    if "patience" in case:  # Models get worse on wrong labels.
         data.splits["val"].labelled_as("", [(label + 1) % 3 for label in data.splits["val"].labels.tolist()])
     return data
 

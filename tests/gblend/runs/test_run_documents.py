@@ -139,7 +139,7 @@ def test_setting_that_an_earlier_version_lacks_counts_as_its_default(tmp_path):
 
 
 def test_result_without_predictions_can_be_read(tmp_path):
-    """A network with a single head has none, and neither has a run of an earlier version."""
+    """A model with a single head has none, and neither has a run of an earlier version."""
     result = train_run(tmp_path / "uni", "uni:rgb")
     assert result.predictions is None
     values = to_json(result)

@@ -1,4 +1,4 @@
-"""Every method trains the right networks with the right loss weights, at the cost that is recorded."""
+"""Every method trains the right models with the right loss weights, at the cost that is recorded."""
 
 import json
 from dataclasses import replace
@@ -165,7 +165,7 @@ def test_tracked_run_measures_g_and_o_over_its_last_super_epoch(tmp_path):
 
 
 def test_early_stop_keeps_the_parameters_of_the_best_epoch_on_v(tmp_path):
-    """V has wrong labels, so that training on T makes the network worse on V."""
+    """V has wrong labels, so that training on T makes the model worse on V."""
     config, data = tiny_config(epochs=6), tiny_data()
     data.heldout.labelled_as("", [(label + 1) % len(CLASSES) for label in data.heldout.labels.tolist()])
     result = train_run(tmp_path / "stopped", "early-stop", config=config, data=data)
@@ -183,7 +183,7 @@ def test_early_stop_keeps_the_parameters_of_the_best_epoch_on_v(tmp_path):
 
 
 def test_early_stop_chooses_the_epoch_by_the_metric_of_the_run(tmp_path):
-    """After the first epoch, the network predicts 2 for all clips of V. Then it learns to respond 0 for every third."""
+    """After the first epoch, the model predicts 2 for all clips of V. Then it learns to respond 0 for every third."""
     config, data = tiny_config(epochs=6), tiny_data()
     data.heldout.labelled_as("", [2] + [0] * 8)
     kept = {}

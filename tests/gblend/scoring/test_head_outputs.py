@@ -82,7 +82,7 @@ def test_outputs_for_different_clips_are_not_joined(change):
 
 
 def test_nothing_to_join_is_an_error():
-    with pytest.raises(ValueError, match="no network to join"):
+    with pytest.raises(ValueError, match="no model to join"):
         join_outputs({})
 
 

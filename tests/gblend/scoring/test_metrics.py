@@ -24,7 +24,7 @@ from gblend.scoring.metrics import (
 
 
 def random_scores(clips=200, classes=12, *, seed=0, steps=0):
-    """Return scores of a network that is better than chance.
+    """Return scores of a model that is better than chance.
 
     With ``steps``, they are rounded so that many are equal.
     """

@@ -250,7 +250,7 @@ def test_the_fused_predictor_has_the_score_of_the_fused_head():
 
 
 def test_an_ensemble_is_better_than_its_best_network():
-    """Each network alone is weak, and their errors are independent."""
+    """Each model alone is weak, and their errors are independent."""
     outputs_of_split = {}
     for split, seed in (("heldout", 0), ("test", 100)):
         labels = np.random.default_rng(seed).integers(0, CLASSES, 400)

@@ -201,5 +201,5 @@ def test_other_gpus_are_not_seeded(monkeypatch):
 
 
 def test_weights_must_name_the_heads_of_the_network():
-    with pytest.raises(ValueError, match=r"weights for \['fused', 'rgb'\], but the network's heads are"):
+    with pytest.raises(ValueError, match=r"weights for \['fused', 'rgb'\], but the model's heads are"):
         train_some(model(), tiny_data(), tiny_config(), {"rgb": 0.5, "fused": 0.5})

@@ -20,7 +20,7 @@ SPEC = FeatureSpec()
 
 
 def model(seed: int = 0) -> BlendModel:
-    """Return a network whose BatchNorm statistics are not the initial ones, as after training."""
+    """Return a model whose BatchNorm statistics are not the initial ones, as after training."""
     network = make_model(MODALITIES, len(CLASSES), tiny_config().model, seed=seed)
     generator = torch.Generator().manual_seed(seed)
     for name, buffer in network.named_buffers():

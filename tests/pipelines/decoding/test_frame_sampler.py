@@ -1,4 +1,4 @@
-"""Videos are stored as players show them: upright, not mirrored, in their colours."""
+"""Videos are stored as players show them: upright, not mirrored, in their colors."""
 
 from fractions import Fraction
 
@@ -43,7 +43,7 @@ def test_rotated_and_mirrored_videos_are_shown_upright(tmp_path, turns, hflip):
 
 
 def write_coloured(path, *, width, height, matrix, flag, transfer=2):
-    """Write a green video whose colours are coded with a matrix, and say so only if ``flag`` is set."""
+    """Write a green video whose colors are coded with a matrix, and say so only if ``flag`` is set."""
     codes = {"bt709": 1, "smpte170m": 6}
     frame = av.VideoFrame.from_ndarray(np.full((height, width, 3), GREEN, np.uint8), format="rgb24")
     coded = frame.reformat(format="yuv420p", dst_colorspace={"bt709": "ITU709", "smpte170m": "ITU601"}[matrix])
@@ -84,7 +84,7 @@ def test_hdr_colours_are_noted(tmp_path):
     path = write_coloured(tmp_path / "video.mkv", width=640, height=480, matrix="bt709", flag=True, transfer=18)
     clip = ClipRequest(clip_id="clip", start_s=None, end_s=None)
     (result,) = decode_clips(str(path), [clip], rgb=RgbSpec(), sample_rate_hz=16_000)
-    assert result.outcome.notes == ("HDR colours stored without tone mapping",)
+    assert result.outcome.notes == ("HDR colors stored without tone mapping",)
 
 
 def test_a_recording_that_changes_its_shape_is_stored_in_the_shape_of_each_clip(tmp_path):
