@@ -10,7 +10,7 @@ from tests.support.paths import ROOT
 
 DOCS = ROOT / "docs"
 
-PAGES = "quickstart method data events encoders clusters training tuning guides/large-datasets".split()
+PAGES = (
     "quickstart",
     "method",
     "data",

@@ -105,7 +105,7 @@ def trace_hostile(videos: Path, names: Sequence[str], folder: Path) -> list[str]
 
 
 def offences(lines: Sequence[str], *, videos: Path, names: Sequence[str], out: Path) -> list[str]:
-    """Return the calls of a trace that open a file outside the manifest or a model socket.
+    """Return the calls of a trace that open a file outside the manifest or a network socket.
 
     >>> trace = ['7 openat(AT_FDCWD, "/v/a.mp4", O_RDONLY) = 5', '7 openat(AT_FDCWD, "/v/b.ts", O_RDONLY) = 6']
     >>> offences(trace, videos=Path("/v"), names=["a.mp4"], out=Path("/out"))

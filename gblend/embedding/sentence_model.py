@@ -118,7 +118,7 @@ def _dense(model: str, folder: str) -> nn.Sequential:
 
 
 def _read_json(model: str, name: str) -> Any:
-    """Return the contents of an optional file. Without a model, one that is not in the cache counts as missing."""
+    """Return the contents of an optional file. Without a connection, one that is not in the cache counts as missing."""
     from transformers.utils.hub import cached_file
 
     options = {"_raise_exceptions_for_missing_entries": False, "_raise_exceptions_for_connection_errors": False}

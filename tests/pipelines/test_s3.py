@@ -122,7 +122,7 @@ def test_a_shard_whose_files_stop_arriving_is_not_there_and_the_rerun_makes_it(
 
     def failing(local, path):
         if len(sent) == lost:
-            raise ConnectionResetError("the model is gone")
+            raise ConnectionResetError("the network is gone")
         sent.append(path)
         return put_file(local, path)
 
