@@ -249,9 +249,8 @@ def cut_windows(
                 range(0 if images is None else len(images))[first_frame(s, fps) :][: count_frames(length_s, fps)]
                 for s in starts_s
             ]
-            vectors = [
-                encoder.extract(replace(part, **{encoder.reads: images[span]})) if span else None for span in spans
-            ]
+            cuts: list[Any] = [{encoder.reads: images[span]} if span else None for span in spans]
+            vectors = [None if cut is None else encoder.extract(replace(part, **cut)) for cut in cuts]
         elif encoder.encode_spans is not None and trained.inputs.encoders[name].options.frames:
             stored, fps = range(len(clip.rgb or ())), features.rgb.fps
             vectors = encoder.encode_spans(

@@ -79,7 +79,6 @@ class Linear(Method, name="linear"):
         metric, counts = chosen_metric(config.to_json()), list(model.classes.values())
         for key, weight, bias in zip(model.classes, layer.weight.split(counts), layer.bias.split(counts), strict=True):
             fits = _fits(model, train, key, class_weights.get(key))
-            # Of equal scores, the first counts: that of the fewest features and the strongest regularization.
             best = max(fits, key=lambda fit, key=key: _score(*fit, val, key, metric))
             for target, values in zip((weight, bias), best, strict=True):
                 # Workers on different processors round differently, so all take the result of the first.
@@ -123,10 +122,13 @@ def _fits(
             yield padded, bias
 
 
-def _score(weight: Tensor, bias: Tensor, val: Examples, key: str, metric: str) -> float:
-    """Return the score by which runs are compared; if val has none, the negative loss."""
+def _score(weight: Tensor, bias: Tensor, val: Examples, key: str, metric: str) -> tuple[float, float]:
+    """Return the score by which runs are compared, and the negative loss, which decides between equal scores.
+
+    On easy data, even the strongest regularization is always right on val, with probabilities near chance.
+    """
     labels = val.labels[key].cpu()
     log_probs = log_probs_of(torch.addmm(bias, val.features, weight.T), multilabel=labels.ndim > 1).cpu().numpy()
     truth = labels.numpy() > 0 if labels.ndim > 1 else labels.numpy()
     scored = measured_by(score(log_probs, truth, labelled(labels).numpy()), metric)
-    return -scored.loss_nats if math.isnan(scored.value) else scored.value
+    return -math.inf if math.isnan(scored.value) else scored.value, -scored.loss_nats

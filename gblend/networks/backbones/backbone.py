@@ -84,7 +84,7 @@ def no_weights(encoder: str, error: Exception, *, folder: str = "the folder of t
     """Return the message for weights that cannot be loaded."""
     reason = f"{type(error).__name__}: {one_line(error)}"
     return (
-        f"the weights of {encoder} cannot be loaded ({reason}); without a connection, copy them from a machine that has "
+        f"the weights of {encoder} cannot be loaded ({reason}); offline, copy them from a machine that has "
         f"them, with {folder}"
     )
 

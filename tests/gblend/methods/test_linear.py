@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 import torch
 from sklearn.linear_model import LogisticRegression
-from sklearn.metrics import average_precision_score
+from sklearn.metrics import average_precision_score, log_loss
 from sklearn.multiclass import OneVsRestClassifier
 from sklearn.preprocessing import StandardScaler
 
@@ -34,14 +34,15 @@ def train_linear(data, out, **settings):
 
 def by_sklearn(x, y, *, known=True, **options):
     x = np.nan_to_num(StandardScaler().fit(x[TRAIN]).transform(x)).astype(np.float64)
-    best_score, best = -1.0, None
+    best_score, best = (-1.0, 0.0), None
     for strength in STRENGTHS:
         model = LogisticRegression(C=strength, tol=1e-8, max_iter=1000, **options)
         model = (OneVsRestClassifier(model) if y.ndim > 1 else model).fit(x[TRAIN & known], y[TRAIN & known])
         val_x, val_y = x[VAL & known], y[VAL & known]
         score = average_precision_score(val_y, model.predict_proba(val_x)) if y.ndim > 1 else model.score(val_x, val_y)
-        if score > best_score:
-            best_score, best = score, model
+        loss = log_loss(*(each.ravel() if y.ndim > 1 else each for each in (val_y, model.predict_proba(val_x))))
+        if (score, -loss) > best_score:
+            best_score, best = (score, -loss), model
     return best.predict_proba(x[TEST])
 
 
@@ -85,6 +86,11 @@ def test_of_sequences_it_uses_the_order_in_time_if_val_shows_that_it_matters(tmp
     steps[..., 0] += np.arange(12) // 4 == CLASSES[:, None]
     probabilities = train_linear(write_features(tmp_path, {"motion": steps}), tmp_path / "run")()
     assert (probabilities.argmax(axis=1) == CLASSES[TEST]).all()
+
+
+def test_it_is_confident_where_every_strength_is_always_right_on_val(tmp_path):
+    x = np.eye(3, dtype=np.float32)[CLASSES]
+    assert train_linear(write_features(tmp_path, {"a": x}), tmp_path / "run")().max(axis=1).min() > 0.9
 
 
 def test_it_needs_feature_vectors():
