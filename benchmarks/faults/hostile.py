@@ -118,7 +118,7 @@ def offences(lines: Sequence[str], *, videos: Path, names: Sequence[str], out: P
     forbidden, started = [], False
     for line in lines:
         if re.search(r"\bsocket\(AF_INET6?,", line) or re.search(r"sa_family=AF_INET6?\b", line):
-            forbidden.append(f"model: {line[:120]}")
+            forbidden.append(f"network: {line[:120]}")
         opened = re.search(r"\bopen(?:at2?)?\((?:[^\"]*, )?\"([^\"]+)\"", line)
         if opened is None or re.search(r"= -1 ", line):
             continue

@@ -266,7 +266,7 @@ def _start_console(game: str, *, seed: int) -> Any:
     console: Any = ALEInterface()
     console.setInt("random_seed", seed)
     console.setFloat("repeat_action_probability", 0.0)  # Hold exactly the given actions.
-    console.setBool("audio_obs", True)
+    console.setBool("sound_obs", True)
     console.loadROM(roms.get_rom_path(game))
     return console
 

@@ -38,9 +38,9 @@ COMMON_NAMES = {
 """Column -> its names without punctuation, the preferred one first."""
 
 EVENT_NAMES = {
-    "path": "video filmname mediafile mediafilename recording recordingname soundfile videoid youtubeid segmentid ytid "
+    "path": "film filmname mediafile mediafilename recording recordingname soundfile videoid youtubeid segmentid ytid "
     "beginpath beginfile",
-    "label": "eventlabel event eventname eventtype behavior behaviour activity action audio annotation text species",
+    "label": "eventlabel event eventname eventtype behavior behaviour activity action sound annotation text species",
 }
 """Further names in tables of events, which count if the common ones are missing."""
 

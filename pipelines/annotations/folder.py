@@ -35,7 +35,7 @@ from gblend.pipelines.settings import TENSOR_EXTENSIONS
 from gblend.schemas.task import Task
 
 KINDS_OF_MEDIA = (
-    r"(?i)^((audio|audio|video|wav|mp3|mp4|flac|avi|flv|flash|frame|image|img|photo|image|jpe?g|png)s?[\W_\d]*)+$"
+    r"(?i)^((audio|sound|video|wav|mp3|mp4|flac|avi|flv|flash|frame|image|img|photo|picture|jpe?g|png)s?[\W_\d]*)+$"
 )
 """Matches folder names that only say what kind of media is in them."""
 
