@@ -15,7 +15,13 @@ from gblend.jobs.terminal import Result, echo, terminal_columns
 
 @prints_log
 def auto(
-    source: Positional[str], /, *, out: str, videos: str = "", device: Literal["auto", "cpu", "cuda"] = "auto"
+    source: Positional[str],
+    /,
+    *,
+    out: str,
+    videos: str = "",
+    device: Literal["auto", "cpu", "cuda"] = "auto",
+    max_error_rate: float = 0.05,
 ) -> Result:
     """Embed labelled clips with pre-trained encoders, compare methods, and keep the best model: OUT/model.
 
@@ -28,8 +34,9 @@ def auto(
         out: A new directory, for the model, report.html, the runs and the dataset.
         videos: Root directory of the files that a table names. Default: the folder of the table.
         device: Device of the encoders. A GPU gets larger ones; a directory keeps those that it began with.
+        max_error_rate: The job stops if a larger fraction of the clips cannot be decoded.
     """
-    made = gblend.auto(source, out=out, videos=videos or None, device=device)
+    made = gblend.auto(source, out=out, videos=videos or None, device=device, max_error_rate=max_error_rate)
     # Loaded again, it has no commands for the next steps, which are done.
     echo(f"\n{gblend.load_comparison(made.comparison.path).to_text(columns=terminal_columns())}")
     echo(f"\nReport: {made.report}\nTo use the model:\n  {as_typed_here(made.command)}")

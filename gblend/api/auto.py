@@ -40,6 +40,12 @@ logger = logging.getLogger(__name__)
 SETTINGS_FILE, MANIFEST_FILE, DATA, MODEL = "auto.json", "clips.parquet", "data", "model"
 """What `auto` adds to a comparison directory."""
 
+MAX_ERROR_RATE = 0.05
+"""As in `preprocess`."""
+
+VAL = 0.1
+"""Share of the training clips that become val if a table has none. Methods are chosen on val."""
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class AutoResult:
@@ -57,7 +63,14 @@ class AutoResult:
     """The command that classifies a file with the model."""
 
 
-def auto(source: Any, *, out: PathLike, videos: PathLike | None = None, device: Device = "auto") -> AutoResult:
+def auto(
+    source: Any,
+    *,
+    out: PathLike,
+    videos: PathLike | None = None,
+    device: Device = "auto",
+    max_error_rate: float = MAX_ERROR_RATE,
+) -> AutoResult:
     """List and decode labelled clips, embed them with pre-trained encoders, compare methods, and keep the best model.
 
     Every step is logged as the command that it stands for. The same call resumes.
@@ -68,18 +81,21 @@ def auto(source: Any, *, out: PathLike, videos: PathLike | None = None, device: 
         out: A new directory, for ``model``, ``report.html``, ``runs``, ``data`` and ``clips.parquet``.
         videos: Root directory of the files that a table names. Default: the folder of the table.
         device: Device of the encoders. A GPU gets larger ones; a directory keeps those that it began with.
+        max_error_rate: It is a `JobError` if a larger fraction of the clips cannot be decoded.
     """
     require_one_of("device", device, get_args(Device))
     out = os.fspath(out).rstrip("/") or "."
     preset = _preset(absolute(out), device)
     with claim_output(absolute(out)):
-        return _run_steps(source, preset, out=out, videos=videos, device=device)
+        return _run_steps(source, preset, out=out, videos=videos, device=device, max_error_rate=max_error_rate)
 
 
-def _run_steps(source: Any, preset: Preset, *, out: str, videos: PathLike | None, device: Device) -> AutoResult:
+def _run_steps(
+    source: Any, preset: Preset, *, out: str, videos: PathLike | None, device: Device, max_error_rate: float
+) -> AutoResult:
     manifest = _manifest(source, videos, out=out)
     write_json(f"{absolute(out)}/{SETTINGS_FILE}", {"encoders": {name: by.to_json() for name, by in preset.items()}})
-    dataset, is_complete = _embedded_dataset(manifest, preset, out=out, device=device)
+    dataset, is_complete = _embedded_dataset(manifest, preset, out=out, device=device, max_error_rate=max_error_rate)
 
     # Without this, a clip that lacks audio would be left out, and such a file would get no prediction.
     config, flags = (features(), []) if is_complete else (replace(features(), missing="zero"), ["--missing", "zero"])
@@ -128,17 +144,22 @@ def _manifest(source: Any, videos: PathLike | None, *, out: str) -> Manifest:
     if not videos and path is None:
         raise InputError("videos= must name the root directory of the media files, because the table is no file")
     root = os.fspath(videos or os.path.dirname(path or "") or ".")
-    _log_command("manifest", "csv", "--annotations", path or "TABLE", "--videos", root, "--out", file)
-    return Manifest.from_table(source, videos=root, out=file)
+    _log_command(
+        "manifest", "csv", "--annotations", path or "TABLE", "--videos", root, "--out", file, "--val", f"{VAL}"
+    )
+    return Manifest.from_table(source, videos=root, out=file, val=VAL)
 
 
-def _embedded_dataset(manifest: Manifest, preset: Preset, *, out: str, device: Device) -> tuple[Dataset, bool]:
+def _embedded_dataset(
+    manifest: Manifest, preset: Preset, *, out: str, device: Device, max_error_rate: float
+) -> tuple[Dataset, bool]:
     """Return the dataset with the embeddings of what its clips have, and whether every clip has all of them."""
     data = f"{out}/{DATA}"
     places = ["--manifest", f"{out}/{MANIFEST_FILE}", "--videos", manifest.videos, "--out", data]
+    places += [] if max_error_rate == MAX_ERROR_RATE else ["--max-error-rate", f"{max_error_rate:g}"]
     if is_table(manifest.videos) or are_media(manifest.table["uri"], TENSOR_EXTENSIONS).any():
         _log_command("preprocess", *places)  # Features need no encoder.
-        dataset = preprocess(manifest, out=data)
+        dataset = preprocess(manifest, out=data, max_error_rate=max_error_rate)
         return dataset, set(dataset.counts["present"].values()) == {len(dataset)}
     stored = _stored_features(manifest, preset)
     encoders = {name: by for name, by in preset.items() if by.reads in stored.modalities}
@@ -146,7 +167,9 @@ def _embedded_dataset(manifest: Manifest, preset: Preset, *, out: str, device: D
         _download(by, stored)
     size = ["--rgb.fps", f"{stored.rgb.fps:g}", "--rgb.short-side-px", str(stored.rgb.short_side_px)]
     _log_command("preprocess", *places, "--modalities", *stored.modalities, *size)
-    dataset = preprocess(manifest, out=data, modalities=stored.modalities, rgb=stored.rgb)
+    dataset = preprocess(
+        manifest, out=data, max_error_rate=max_error_rate, modalities=stored.modalities, rgb=stored.rgb
+    )
     present, is_complete = dataset.counts["present"], True
     for name, by in encoders.items():
         if not present.get(by.reads):
@@ -181,7 +204,7 @@ def _download(by: PresetEncoder, stored: FeatureSpec) -> None:
 
 def _linear_run(comparison: Comparison) -> Run:
     """Return the model to keep without a recommendation. A few test clips give none, even if all are right."""
-    logger.warning("warning: the scores recommend no method, so the model is logistic regression; it may only guess")
+    logger.warning("warning: the scores recommend no method, so the model is logistic regression; see the report")
     return next(run for run in comparison.runs if run.method == Linear().name)
 
 

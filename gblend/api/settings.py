@@ -12,7 +12,7 @@ from gblend.config import BlendConfig, ComputeConfig, TrainConfig
 from gblend.config.settings import LATER_SETTINGS, flatten_settings, settings_to_repeat, with_defaults
 from gblend.config.train_config import Auto
 from gblend.errors import InputError
-from gblend.recipes import features, for_dataset, recipe_of
+from gblend.recipes import Recipe, features, for_dataset, load_recipe, recipe_of
 from gblend.runs.run_files import HOLDOUT_LIMIT
 from gblend.schedule import last_estimate, late_changes
 from gblend.schemas.run import CONFIG_FILE
@@ -44,6 +44,12 @@ def load_schedule(schedule: Schedule | None) -> TrialConfig | None:
     if isinstance(schedule, TrialConfig):
         return schedule
     return read_schedule(os.fspath(schedule)) if schedule else None
+
+
+def load_tuned_recipe(recipe: Recipe, schedule: TrialConfig | None) -> TrainConfig:
+    """Load a recipe. By name or as a function, it has no changes of the user, so a schedule replaces any setting."""
+    config = load_recipe(recipe)
+    return config if schedule is None or isinstance(recipe, TrainConfig) else schedule.config(config)
 
 
 def resolve_config(config: TrainConfig, *, data: str, out: str, schedule: TrialConfig | None = None) -> TrainConfig:
@@ -90,8 +96,10 @@ def _started_settings(out: str) -> dict[str, Any]:
     base = out.rstrip("/")
     folders = (f"{base}/runs", f"{base}/probes")  # A run begins with those that it builds on.
     runs = (f"{folder}/{name}/{CONFIG_FILE}" for folder in folders for name in list_directory(folder))
-    started = next(filter(exists, (f"{base}/{CONFIG_FILE}", f"{base}/{SEARCH_FILE}", *runs)), None)
-    return {} if started is None else flatten_settings(read_object(started))
+    own = next(filter(exists, (f"{base}/{CONFIG_FILE}", f"{base}/{SEARCH_FILE}")), None)
+    started = (flatten_settings(read_object(file)) for file in ([own] if own else filter(exists, runs)))
+    # A later release may have added runs. Those of the earliest one have the fewest settings.
+    return min(started, key=len, default={})
 
 
 def resolve_compute(compute: ComputeConfig | None, data: str) -> ComputeConfig:

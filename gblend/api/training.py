@@ -8,22 +8,30 @@ from functools import partial
 
 from gblend.api.comparison import Comparison
 from gblend.api.run import Run
-from gblend.api.settings import Schedule, load_schedule, resolve_compute, resolve_config, warn_of_late_changes
+from gblend.api.settings import (
+    Schedule,
+    load_schedule,
+    load_tuned_recipe,
+    resolve_compute,
+    resolve_config,
+    warn_of_late_changes,
+)
 from gblend.cluster.train_runs import result_text, train_plans
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.data.annotations import read_folds, with_annotations
 from gblend.data.clip_index import resolve_modalities
 from gblend.errors import InputError, JobError
-from gblend.methods import MethodLike, Online, method_name
+from gblend.methods import Method, MethodLike, Online, method_name
 from gblend.methods.planning import (
     FORMER_DEFAULTS,
     asks_for_online,
     default_method,
     default_methods,
+    ignored_by_solver,
     repeated_methods,
     with_controls,
 )
-from gblend.recipes import RECIPES, Recipe, load_recipe, recipe_of
+from gblend.recipes import RECIPES, Recipe, recipe_of
 from gblend.report.commands import next_commands
 from gblend.report.comparison_report import report_on
 from gblend.results.comparison import compare_runs
@@ -37,7 +45,7 @@ from gblend.search.trial_config import TrialConfig
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import read_json
 from gblend.storage.files import exists
-from gblend.storage.outputs import claim_output
+from gblend.storage.outputs import claim_output, require_no_live_comparison
 from gblend.storage.paths import PathLike, absolute
 
 logger = logging.getLogger(__name__)
@@ -64,13 +72,16 @@ def fit(
         method: A name, such as ``"offline"``, or a custom `Method`. Default: the method of the schedule, or of the run
             that has started in ``out``, or the one that does best on average.
         seed: Seed of the initialization, batches, windows and dropout.
-        schedule: ``best.json`` of a search. It replaces the settings in which ``config`` equals its recipe.
+        schedule: ``best.json`` of a search. It replaces the settings of a recipe that is given by name or as a
+            function. Of a `TrainConfig`, it replaces those that equal the built-in recipe.
         compute: Workers and their resources. Default: one process on the CPU.
     """
     data, out, schedule = absolute(data), absolute(out), load_schedule(schedule)
     compute = resolve_compute(compute, data)
-    config = resolve_config(load_recipe(config), data=data, out=out, schedule=schedule)
+    given = load_tuned_recipe(config, schedule)
+    config = resolve_config(given, data=data, out=out, schedule=schedule)
     name = method_name(method) if method else _default_method(data, out, config, schedule)
+    require_no_live_comparison(out)
     with claim_output(out):
         plan = make_plan(
             data,
@@ -80,6 +91,8 @@ def fit(
             compute=compute,
             directory_of=lambda run: out if run.method == name else f"{out}/probes/{run.name}",
         )
+        if ignored := ignored_by_solver(name, given, recipe_of(given)):
+            logger.warning(f"note: {name} makes no gradient steps, so it does not use {join_words(ignored)}")
         if not exists(f"{out}/{CONFIG_FILE}"):
             warn_of_late_changes(config, schedule)
         train_plans([plan], compute, storage=out)
@@ -133,7 +146,8 @@ def compare(
         seeds: Each method is trained once with each seed.
         folds: Column of the dataset with folds, for cross-validation instead of seeds. Each fold is the test split
             once; the next fold is val, and the others train.
-        schedule: ``best.json`` of a search. It replaces the settings in which ``config`` equals its recipe.
+        schedule: ``best.json`` of a search. It replaces the settings of a recipe that is given by name or as a
+            function. Of a `TrainConfig`, it replaces those that equal the built-in recipe.
         compute: Workers and their resources. Default: one process on the CPU for each run, on all cores.
     """
     # The commands to continue with have the paths as the user gave them.
@@ -141,8 +155,10 @@ def compare(
     commands = partial(next_commands, **as_given, compute=compute or ComputeConfig())
     data, out, schedule, seeds = absolute(data), absolute(out), load_schedule(schedule), tuple(map(int, seeds))
     compute = resolve_compute(compute, data)
-    config = resolve_config(load_recipe(config), data=data, out=out, schedule=schedule)
-    names = _choose_methods([methods] if isinstance(methods, str) else methods, data, out, config, schedule)
+    config = resolve_config(load_tuned_recipe(config, schedule), data=data, out=out, schedule=schedule)
+    names = _choose_methods(
+        [methods] if isinstance(methods, str | type | Method) else methods, data, out, config, schedule
+    )
     plan_fold = partial(
         make_plan, data, methods=names, compute=compute, directory_of=lambda run: f"{out}/runs/{run.name}"
     )

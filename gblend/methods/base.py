@@ -95,7 +95,10 @@ class Method:
         """Raise ``ValueError`` if the method cannot train with these settings and data. No run has started yet."""
 
     def configure(self, config: TrainConfig) -> TrainConfig:
-        """Return the settings that its runs train with, given those that all methods of a comparison share."""
+        """Return the settings that its runs train with, given those that all methods of a comparison share.
+
+        It may not change which clips and windows a run gets, because all methods are compared on the same ones.
+        """
         # Scheduled changes apply only to runs of all heads, so that full-length probes stay the same.
         return config if self.heads == "all" else replace(config, later=())
 
@@ -127,6 +130,10 @@ class Method:
     def solve(self, model: BlendModel, data: RunData, config: TrainConfig) -> None:
         """Override this to set the parameters without gradient steps. It then replaces the steps of every epoch."""
         raise NotImplementedError
+
+    def memory_bytes(self, data: RunData) -> int:
+        """Return the memory that a worker needs besides the model and its batch, so that parallel runs fit."""
+        return 0
 
     def count_models(self, modalities: int) -> int:
         """Return the cost of one epoch in branch epochs: the number of models that are trained."""

@@ -3,6 +3,7 @@
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from itertools import accumulate
 
 import torch
@@ -29,6 +30,9 @@ from gblend.training.loss import class_weights_by_task, clip_losses, labelled
 STRENGTHS = (1e-4, 1e-3, 1e-2, 0.1, 1.0, 10.0)
 """Values of scikit-learn's C that val chooses from, from the strongest regularization on."""
 
+CHOICE_CLIPS = 20_000
+"""Of more training clips, a sample of this size serves to choose the hyperparameters. One fit on all clips follows."""
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Examples:
@@ -36,6 +40,24 @@ class Examples:
 
     features: Tensor
     labels: dict[str, Tensor]
+
+    def sample(self, clips: int) -> "Examples":
+        """Return at most this number of examples, always the same ones."""
+        if len(self.features) <= clips:
+            return self
+        rows = torch.randperm(len(self.features), generator=torch.Generator().manual_seed(0))[:clips]
+        return Examples(features=self.features[rows], labels={key: label[rows] for key, label in self.labels.items()})
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Fit:
+    """The regression of one task."""
+
+    columns: Tensor
+    """The features that it uses. Its weight is 0 for the others."""
+    strength: float
+    weight: Tensor
+    bias: Tensor
 
 
 class Linear(Method, name="linear"):
@@ -77,12 +99,21 @@ class Linear(Method, name="linear"):
         train, val = (_examples(model, clips, layer) for clips in (data.train, data.splits.get("val", data.heldout)))
         class_weights = class_weights_by_task(config.loss, data.class_counts or {}, data.tasks, layer.weight.device)
         metric, counts = chosen_metric(config.to_json()), list(model.classes.values())
+        sample = train.sample(CHOICE_CLIPS)
         for key, weight, bias in zip(model.classes, layer.weight.split(counts), layer.bias.split(counts), strict=True):
-            fits = _fits(model, train, key, class_weights.get(key))
-            best = max(fits, key=lambda fit, key=key: _score(*fit, val, key, metric))
-            for target, values in zip((weight, bias), best, strict=True):
+            fit_task = partial(_fits, key=key, classes=model.classes[key], class_weights=class_weights.get(key))
+            fits = (fit for columns in _pooling_levels(model) for fit in fit_task(sample, columns, STRENGTHS))
+            best = max(fits, key=partial(_score, val=val, key=key, metric=metric))
+            if sample is not train:
+                (best,) = fit_task(train, best.columns, [best.strength])
+            for target, values in ((weight, best.weight), (bias, best.bias)):
                 # Workers on different processors round differently, so all take the result of the first.
                 target.copy_(distributed.all_reduce_sum(values * (distributed.rank() == 0)))
+
+    def memory_bytes(self, data: RunData) -> int:
+        """Return the size of the pooled features of train and val, and of one copy."""
+        width = sum(TemporalPooling(shape).output_dim for shape in data.shapes.values())
+        return 2 * torch.float32.itemsize * width * (len(data.train) + len(data.splits.get("val", ())))
 
 
 def reads_features(modalities: Sequence[str], config: TrainConfig) -> bool:
@@ -101,34 +132,46 @@ def _examples(model: BlendModel, clips: WindowDataset, layer: nn.Linear) -> Exam
     return Examples(features=features, labels={key: torch.cat(parts) for key, parts in labels.items()})
 
 
-def _fits(
-    model: BlendModel, train: Examples, key: str, class_weights: Tensor | None
-) -> Iterator[tuple[Tensor, Tensor]]:
-    """Yield the weight and the bias of a task for every level of pooling and every strength."""
+def _pooling_levels(model: BlendModel) -> Iterator[Tensor]:
+    """Yield the columns of the features that each level of pooling uses."""
     poolings = [encoder for encoder in model.encoders.values() if isinstance(encoder, TemporalPooling)]
     starts = [0, *accumulate(pooling.output_dim for pooling in poolings)]
-    labels, classes = train.labels[key], model.classes[key]
+    for widths in dict.fromkeys(zip(*(pooling.levels for pooling in poolings), strict=True)):
+        yield torch.cat([torch.arange(start, start + width) for start, width in zip(starts, widths, strict=False)])
+
+
+def _fits(
+    train: Examples,
+    columns: Tensor,
+    strengths: Sequence[float],
+    *,
+    key: str,
+    classes: int,
+    class_weights: Tensor | None,
+) -> Iterator[Fit]:
+    """Yield the regression of a task for every strength."""
+    labels, width = train.labels[key], train.features.shape[1]
 
     def total_loss(logits: Tensor) -> Tensor:
         # The loss of a multi-label task is a mean over classes, each of which is a regression of its own.
         return clip_losses(logits, labels, class_weights=class_weights).sum() * (classes if labels.ndim > 1 else 1)
 
-    for widths in dict.fromkeys(zip(*(pooling.levels for pooling in poolings), strict=True)):
-        used = torch.cat([torch.arange(start, start + width) for start, width in zip(starts, widths, strict=False)])
-        features = train.features if len(used) == starts[-1] else train.features[:, used]
-        for weight, bias in regularization_path(features, total_loss, classes=classes, strengths=STRENGTHS):
-            padded = weight.new_zeros(classes, starts[-1])
-            padded[:, used] = weight
-            yield padded, bias
+    features = train.features if len(columns) == width else train.features[:, columns]
+    path = regularization_path(features, total_loss, classes=classes, strengths=strengths)
+    for strength, (weight, bias) in zip(strengths, path, strict=True):
+        padded = weight.new_zeros(classes, width)
+        padded[:, columns] = weight
+        yield Fit(columns=columns, strength=strength, weight=padded, bias=bias)
 
 
-def _score(weight: Tensor, bias: Tensor, val: Examples, key: str, metric: str) -> tuple[float, float]:
+def _score(fit: Fit, *, val: Examples, key: str, metric: str) -> tuple[float, float]:
     """Return the score by which runs are compared, and the negative loss, which decides between equal scores.
 
     On easy data, even the strongest regularization is always right on val, with probabilities near chance.
     """
     labels = val.labels[key].cpu()
-    log_probs = log_probs_of(torch.addmm(bias, val.features, weight.T), multilabel=labels.ndim > 1).cpu().numpy()
+    logits = torch.addmm(fit.bias, val.features, fit.weight.T)
+    log_probs = log_probs_of(logits, multilabel=labels.ndim > 1).cpu().numpy()
     truth = labels.numpy() > 0 if labels.ndim > 1 else labels.numpy()
     scored = measured_by(score(log_probs, truth, labelled(labels).numpy()), metric)
     return -math.inf if math.isnan(scored.value) else scored.value, -scored.loss_nats

@@ -5,7 +5,7 @@ from dataclasses import fields
 
 from gblend.config import BlendConfig, TrainConfig
 from gblend.config.blend_config import ROBUST
-from gblend.config.settings import change_epochs, changes_of, check_later, config_at
+from gblend.config.settings import change_epochs, changes_of, check_later, config_at, settings_to_repeat
 from gblend.errors import InputError
 from gblend.methods.base import Method, Unimodal, unimodal_methods
 from gblend.methods.baselines import Dropout, Ensemble, EnsembleWithNaive, Equal, Naive, PretrainEqual
@@ -24,6 +24,13 @@ RECIPE_VALUES = {item.name: (item.default, ROBUST.get(item.name)) for item in fi
 
 FORMER_DEFAULTS = (PretrainEqual(), Online())
 """Default methods of earlier releases. A comparison that has started with them keeps them."""
+
+CLIP_SETTINGS = ("modalities", "fold", "annotations_file", "missing", "input.", "blend.holdout_")
+DATA_SETTINGS = (*CLIP_SETTINGS, "modality_dropout", "blend.probe_fraction")
+"""Starts of the names of the settings that decide the clips and windows of a run."""
+
+SOLVER_SETTINGS = (*CLIP_SETTINGS, "loss.class_weights", "measure_by", "predict_by")
+"""Starts of the names of the settings that matter to a method without gradient steps."""
 
 ONE_TASK: Mapping[str, Task] = {}
 
@@ -112,11 +119,17 @@ def check_methods(
     for name in methods:
         method = find_method(name)
         method.check(config, modalities, tasks)
-        _check_interface(name, method, method.configure(config))
+        _check_interface(name, method, config)
 
 
-def _check_interface(name: str, method: Method, config: TrainConfig) -> None:
+def _check_interface(name: str, method: Method, shared: TrainConfig) -> None:
     """Find mistakes in a custom method before any run starts."""
+    config = method.configure(shared)
+    if changed := [each for each in settings_to_repeat(shared, config) if each.startswith(DATA_SETTINGS)]:
+        raise InputError(
+            f"method {name}: configure may not change {', '.join(changed)}, because all methods get the same clips and "
+            "windows; set that in the recipe"
+        )
     if is_custom(name) and method.heads not in ("all", "fused"):
         raise InputError(f"method {name}: heads must be 'all' or 'fused', got {method.heads!r}")
     lengths = list(method.super_epochs(config))
@@ -124,6 +137,16 @@ def _check_interface(name: str, method: Method, config: TrainConfig) -> None:
         raise InputError(
             f"method {name}: super_epochs must return positive lengths whose sum is {config.epochs}, got {lengths}"
         )
+
+
+def ignored_by_solver(method: str, config: TrainConfig, recipe: TrainConfig) -> list[str]:
+    """Return the user's changes of a recipe that have no effect, because a built-in method makes no gradient steps.
+
+    They are no error, so that the flags of a comparison can be given to each of its methods.
+    """
+    if is_custom(method) or not find_method(method).has_solver:
+        return []
+    return [name for name in settings_to_repeat(recipe, config) if not name.startswith(SOLVER_SETTINGS)]
 
 
 def has_fused_head(methods: Sequence[str]) -> bool:

@@ -333,9 +333,12 @@ def _why(table: ComparisonTable, chosen: MethodRow) -> str:
     best = max(table.networks, key=lambda row: row.val_score)
     text = "The choice was made on the validation clips, where no other model is better"
     if (gap := best.val_score - chosen.val_score) > 0:
+        costs = f"{verb_form(best.method, 'costs', 'cost')} more"
+        if best.branch_epochs <= chosen.branch_epochs:
+            costs = f"{verb_form(best.method, 'needs', 'need')} more modalities"
         text = (
             f"On the validation clips, {label_of_row(best.method)} {verb_form(best.method, 'is', 'are')} "
-            f"{decimal(gap)} better, which may be chance, and {verb_form(best.method, 'costs', 'cost')} more"
+            f"{decimal(gap)} better, which may be chance, and {costs}"
         )
     left_out: dict[str, list[str]] = {}
     for row in table.rows:
@@ -371,7 +374,7 @@ def _noise(table: ComparisonTable) -> str:
         return ""
     if table.noise is None:
         text = f"One {table.repeat} does not show how much scores vary: train at least two"
-        if table.clips_95 is not None:
+        if table.clips_95:
             text += f"; {table.clips_text} alone may make two methods differ by {decimal(table.clips_95)}"
         return f"{text}."
     if len(table.rows) == 1 or decimal(table.noise) == "0.000":  # Nothing varies if all predictions are right.

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from gblend.errors import InputError
-from gblend.methods import Equal, Naive, method_order, modality_of_row
+from gblend.methods import Equal, Naive, method_of_row, method_order, modality_of_row
 from gblend.results.noise import Spread, clip_noise, seed_noise, spread, total_noise
 from gblend.results.table import ComparisonTable, Difference, MethodRow
 from gblend.results.text_format import head_order
@@ -60,7 +60,9 @@ def comparison_table(results: Sequence[RunResult], task: str = "", *, also_again
 
     def noise(of_split: str) -> tuple[float | None, float | None]:
         """Return the noise by the choice of seeds, and that by the choice of clips."""
-        means = [score for row in rows if (score := row.scores(of_split).get(row.primary)) is not None]
+        # A solver gives the same model with every seed, which says nothing about the noise of the others.
+        varying = [row for row in rows if folds or not method_of_row(row.method).has_solver] or rows
+        means = [score for row in varying if (score := row.scores(of_split).get(row.primary)) is not None]
         clips = clip_noise(_primary_scores(results, of_split), clips=_scored_clips(results, of_split))
         scored = {run.fold for run in results if run.fold and _primary_score(run, of_split) is not None}
         return seed_noise([score for score in means if math.isfinite(score.mean)], folds=len(scored)), clips

@@ -85,10 +85,11 @@ def left_without(
         pairs = zip(scores, complete, strict=True)
         if same := [score.value for score, full in pairs if score and full and score.count == full.count]:
             left[MODALITY_TEXTS.get(name, name)] = same
+    has_solver = method_of_row(method).has_solver  # Modality dropout needs gradient steps.
     if not predicts_all:
         return (
             f"{capitalize(label_of_row(method))} {verb_form(method, 'predicts', 'predict')} only for clips that have "
-            "all modalities; --modality-dropout changes that."
+            f"all modalities; {'--missing zero' if has_solver else '--modality-dropout'} changes that."
         )
     if not left:
         return ""
@@ -97,7 +98,7 @@ def left_without(
     reaches = f"{label_of_row(method)} {verb_form(method, 'reaches', 'reach')} {decimal(spread(values).mean)}"
     sentence = f"Without {first}, {join_words([f'{reaches} {table.metric_label}', *parts])}."
     loss = spread(score.value for score in complete if score).mean - min(spread(of).mean for of in left.values())
-    if loss < LARGE_LOSS or method_of_row(method).is_ensemble or modality_dropout > 0:
+    if loss < LARGE_LOSS or has_solver or method_of_row(method).is_ensemble or modality_dropout > 0:
         return sentence
     hint = "If clips may lack one, try --modality-dropout 0.3, which cost nothing on complete clips of our data."
     return f"{sentence} {hint}"

@@ -72,6 +72,23 @@ def describe_other_dataset(
     return ([f"{paths}, with other contents of {' and '.join(others)}"], hint) if others else ([], "")
 
 
+def warn_of_replaced_contents(
+    directory: str, stored: Mapping[str, Any], now: DatasetLocation, *, annotations_file: str | None
+) -> None:
+    """Warn if the dataset at the same path has the same annotations, but other contents than the stored work had.
+
+    That is no error: a dataset that was made again on another processor differs by rounding. With other annotations,
+    clips may have been added that the work does not read.
+    """
+    before = read_location(directory, stored)
+    others = [name for name, checksum in now.checksums.items() if before.checksums.get(name, checksum) != checksum]
+    if others and before.path == now.path.rstrip("/") and read_dataset_info(now.path).annotations == annotations_file:
+        logger.warning(
+            f"warning: {directory} began with other contents of {' and '.join(others)} than {now.path} has now; if "
+            "the media have changed, choose another --out"
+        )
+
+
 def find_dataset(run: str, settings: Mapping[str, Any]) -> str:
     """Return the dataset of a run: where it was, or where both have moved together. Otherwise raise `InputError`."""
     before = read_location(run, settings)

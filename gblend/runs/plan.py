@@ -205,6 +205,7 @@ def _check_network(loaded: RunData, config: TrainConfig, compute: ComputeConfig,
         memory_bytes = estimate_memory_bytes(network, loaded, config, workers=compute.world_size)
         copies = max(find_method(name).encoder_copies for name in methods)
         memory_bytes += (copies - 1) * int(memory_bytes - PROCESS_BYTES)
+        memory_bytes += max(find_method(name).memory_bytes(loaded) for name in methods)
     prepare_for_training(network, config, compute)
     return memory_bytes
 

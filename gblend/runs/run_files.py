@@ -10,7 +10,7 @@ from gblend.config.settings import flatten_settings, setting_differences, with_d
 from gblend.data.run_data import RunData
 from gblend.errors import InputError
 from gblend.methods import RunSpec, find_method, is_custom
-from gblend.runs.dataset_location import DatasetLocation, describe_other_dataset
+from gblend.runs.dataset_location import DatasetLocation, describe_other_dataset, warn_of_replaced_contents
 from gblend.schemas.run import CONFIG_FILE, RESULT_FILE, RunResult, run_result
 from gblend.scoring.compared_by import as_compared
 from gblend.storage.documents import read_object
@@ -172,6 +172,8 @@ def describe_data_change(
     now = DatasetLocation(path=str(settings.get("data", "")), checksums=checksums)
     other, where = describe_other_dataset(directory, stored, now, fingerprint=settings.get("data_fingerprint", ""))
     changes, hint = _describe_other_clips(stored, settings)
+    if not (other or changes):
+        warn_of_replaced_contents(directory, stored, now, annotations_file=stored.get(ANNOTATIONS_FILE))
     return [*other, *changes], hint or where
 
 

@@ -106,6 +106,14 @@ def claim_output(directory: str) -> Iterator[None]:
                     folder.rmdir()
 
 
+def require_no_live_comparison(run: str) -> None:
+    """Raise `InputError` if a directory has the name of a run of another job, which has claimed the one above."""
+    if job := re.fullmatch(r"(.+)/(runs|probes)/[^/]+-s\d+", run):
+        store = Store(job[1])
+        for other in _other_claims(store):
+            _require_void(store, other)
+
+
 def held_claims() -> tuple[str, ...]:
     """Return the paths of this process's claims, for `find_unshared`. Stores with URLs are the same for all nodes."""
     return tuple(store.path(name) for name, store in list(_held.items()) if store.is_local)

@@ -24,10 +24,12 @@ head=$(scontrol show hostnames "$SLURM_JOB_NODELIST" | head -n 1)
 address=$(python3 -c 'import socket, sys; print(socket.gethostbyname(sys.argv[1]))' "$head"):$port
 
 # Ray would take the cores and the memory of the whole node. The paths of its sockets are too long for most TMPDIRs.
-memory=$((SLURM_MEM_PER_NODE * 1024 * 1024))
+memory=$((${SLURM_MEM_PER_NODE:-$((${SLURM_MEM_PER_CPU:-0} * SLURM_CPUS_PER_TASK))} * 1024 * 1024))
 node=(ray start --block --num-cpus="$SLURM_CPUS_PER_TASK" --num-gpus="${SLURM_GPUS_ON_NODE:-0}"
-    --memory=$((memory * 8 / 10)) --object-store-memory=$((memory / 10)) --min-worker-port=0 --max-worker-port=0
-    --dashboard-agent-listen-port=0 --temp-dir="/tmp/ray-$SLURM_JOB_ID")
+    --min-worker-port=0 --max-worker-port=0 --dashboard-agent-listen-port=0 --temp-dir="/tmp/ray-$SLURM_JOB_ID")
+if [ "$memory" -gt 0 ]; then # With --mem 0, the job has all memory of the node.
+    node+=(--memory=$((memory * 8 / 10)) --object-store-memory=$((memory / 10)))
+fi
 step=(srun --ntasks-per-node=1 --cpus-per-task="$SLURM_CPUS_PER_TASK")
 
 "${step[@]}" --nodes=1 --ntasks=1 --nodelist="$head" \

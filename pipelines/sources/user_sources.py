@@ -2,7 +2,15 @@
 
 from dataclasses import replace
 
-from gblend.pipelines.annotations import CutConfig, CutVideos, cut_clips, from_csv, from_folder, read_events
+from gblend.pipelines.annotations import (
+    CutConfig,
+    CutVideos,
+    cut_clips,
+    draw_validation,
+    from_csv,
+    from_folder,
+    read_events,
+)
 from gblend.pipelines.annotations.csv_cells import format_csv
 from gblend.pipelines.annotations.text_beside import add_texts_beside
 from gblend.pipelines.sources.build import (
@@ -19,7 +27,7 @@ from gblend.schemas.task import UNCLEAR_EVENT
 CUT = CutConfig()
 
 
-def _csv(*, annotations: str, flags: SpanFlags, task: str = "label") -> BuiltManifest:
+def _csv(*, annotations: str, flags: SpanFlags, task: str = "label", val: float = 0.0) -> BuiltManifest:
     """Make a manifest from your own table: CSV with a header, JSON lines, Parquet or Arrow (Feather).
 
     Columns: path, split, label, and optionally start and end (in seconds), id and group. For several tasks, use a
@@ -29,8 +37,10 @@ def _csv(*, annotations: str, flags: SpanFlags, task: str = "label") -> BuiltMan
         annotations: The table, path or fsspec URL.
         flags: Paths and checks. The videos may be a table of features instead.
         task: Name of the task of the column "label".
+        val: Share of the training clips that become validation, in whole groups, if the table has no val.
     """
     clips = from_csv(annotations, default_task=task, bad_rows=flags.bad_rows, videos=flags.videos)
+    clips = draw_validation(clips, val, seed=0)
     listing = flags.list_videos()
     files = listing.files
     return build(clips, flags, listing=listing, copies=look_for_copies(flags.videos, files))

@@ -30,6 +30,7 @@ from tests.support.paths import ROOT
 from tests.support.shards import gradient_clip, write_dataset, write_done
 from tests.support.slow_losses import with_loss
 from tests.support.tiny_search import CONFIG
+from tests.support.tone_videos import write_videos
 from tests.support.trained_runs import assert_same_parameters
 
 SHORT = replace(CONFIG, epochs=1)
@@ -140,6 +141,32 @@ def test_a_finished_run_is_kept_and_remembers_the_new_place(project, tmp_path, r
 def test_other_videos_with_the_same_ids_and_labels_are_another_dataset(project, tmp_path):
     with pytest.raises(InputError, match=r"with other contents of rgb.* or name its own dataset with --data"):
         gblend.fit(write_data(tmp_path / "noisy", first_seed=1), SHORT, out=project / "runs/rgb")
+
+
+def test_other_videos_at_the_same_path_give_a_warning(project, lines):
+    data, run = project / "data/tiny", project / "runs/rgb"
+    gblend.fit(data, SHORT, out=run)
+    assert not any("other contents" in line for line in lines)
+    shutil.rmtree(data)
+    gblend.fit(write_data(data, first_seed=1), SHORT, out=run)
+    assert any(f"{run} began with other contents of rgb" in line for line in lines)
+
+
+@pytest.mark.slow
+def test_without_proc_videos_become_a_dataset_a_run_and_predictions(tmp_path):
+    write_videos(tmp_path / "videos")
+    script = (
+        "import gblend as gb; from tests.support.tone_videos import RGB, SETTINGS\n"
+        "data = gb.preprocess(gb.Manifest.from_folder('videos'), out='data', modalities=['rgb'], rgb=RGB)\n"
+        "run = gb.fit(data, gb.recipes.small_cpu().with_settings(SETTINGS), out='run')\n"
+        "print(sum(prediction.label is not None for prediction in run.predict('videos/test')))"
+    )
+    environment = environment_with(tmp_path, MACOS)
+    environment["PYTHONPATH"] += f"{os.pathsep}{ROOT}"
+    ended = subprocess.run(
+        [sys.executable, "-c", script], cwd=tmp_path, env=environment, capture_output=True, text=True
+    )
+    assert ended.stdout == "4\n", ended.stderr
 
 
 def test_a_search_goes_on_with_its_shared_runs_after_its_dataset_has_moved(tmp_path):

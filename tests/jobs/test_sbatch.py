@@ -1,6 +1,7 @@
 """The batch script for Slurm, among stand-ins for the programs that it calls."""
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -27,7 +28,9 @@ def sbatch(tmp_path):
     path = f"{tmp_path}:{os.path.dirname(sys.executable)}:{os.environ['PATH']}"
     environment = {"PATH": path, **{f"SLURM_{k}": v for k, v in SLURM.items()}}
     command = ["bash", ROOT / "jobs/cluster/slurm.sbatch"]
-    return lambda *arguments: subprocess.Popen([*command, *arguments], env=environment, stdout=subprocess.PIPE)
+    return lambda *arguments, **variables: subprocess.Popen(
+        [*command, *arguments], env=environment | variables, stdout=subprocess.PIPE
+    )
 
 
 def test_before_the_time_limit_the_job_saves_and_is_requeued(sbatch, tmp_path):
@@ -44,3 +47,11 @@ def test_a_job_that_fails_is_not_requeued(sbatch, tmp_path):
     with sbatch("fails") as script:
         assert script.wait() == 1
     assert "requeue" not in (tmp_path / "calls").read_text()
+
+
+@pytest.mark.parametrize(("per_node", "store_bytes"), [("", [4 * 250 * 2**20 // 10]), ("0", [])])
+def test_memory_may_be_given_per_cpu_or_be_that_of_the_node(sbatch, tmp_path, per_node, store_bytes):
+    with sbatch("fails", SLURM_MEM_PER_NODE=per_node, SLURM_MEM_PER_CPU="250") as script:
+        script.wait()
+    sizes = re.findall(r"--object-store-memory=(\d+)", (tmp_path / "calls").read_text())
+    assert [*{*map(int, sizes)}] == store_bytes

@@ -48,7 +48,7 @@ def test_a_client_that_is_not_installed_is_one_line(job, tmp_path, capsys, monke
 
 @pytest.fixture
 def lost(monkeypatch):
-    """S3 where nobody predictions, and no time that passes while waiting."""
+    """S3 where nobody responds, and no time that passes while waiting."""
     s3 = pytest.importorskip("s3fs").S3FileSystem
     monkeypatch.setenv("AWS_ENDPOINT_URL", "http://127.0.0.1:9")
     monkeypatch.setenv("AWS_MAX_ATTEMPTS", "1")

@@ -64,3 +64,8 @@ class ChannelsFirst(gb.Extractor):
 
 def three_epochs():
     return gb.recipes.small_cpu().with_settings({"name": "mine", "epochs": 3})
+
+
+class KeepsAllClips(gb.Method):
+    def configure(self, config):
+        return config.with_settings({"missing": "zero"})

@@ -11,6 +11,7 @@ import ray
 import gblend
 from gblend.errors import GblendError
 from gblend.logs import handle_log
+from gblend.pipelines import ray_rows
 from tests.support.media import ordinary_clip
 from tests.support.tiny_search import CONFIG, write_data
 
@@ -63,3 +64,11 @@ def test_preprocess_says_that_it_waits_for_cpus_and_goes_on_when_they_are_free(
         assert len(gblend.preprocess(clips, out=tmp_path / "data", modalities=["logmel"])) == 2
     assert "other jobs use the CPUs (0 of 2 are free)" in lines[0]
     assert not list(Path(tmp_path, "data").glob(".*"))
+
+
+def test_a_job_logs_that_the_cluster_lacks_the_resource_that_it_waits_for(ray_session, monkeypatch):
+    monkeypatch.setattr("gblend.pipelines.ray_rows.FIRST_LINE_S", 0.0)
+    done, lines = threading.Event(), []
+    with handle_log(lambda record: (lines.append(record.getMessage()), done.set())):
+        ray_rows._report_waits([("TPU", None)], done)
+    assert lines == ["waiting for a TPU: the cluster has none; add a node with `ray start --address`"]

@@ -83,11 +83,12 @@ def poll_until(poll: PollProbes, count: int) -> dict[str, State]:
     return results
 
 
-def test_probe_on_its_own_workers_gives_the_same_bits_after_one_of_them_is_killed(ray_session, data, shared, tmp_path):
+def test_probe_on_its_own_workers_gives_the_same_bits_after_one_of_them_is_killed(
+    ray_session, data, shared, tmp_path, lines
+):
     task = replace(make_probes(data, CONFIG).task(), workers=COMPUTE.workers, branches=(BRANCH,))
-    lines: list[str] = []
     with (
-        listen_to_workers(lines.append, COMPUTE) as listener,
+        listen_to_workers(COMPUTE) as listener,
         serve_probes(data, COMPUTE, listener=listener, storage=str(tmp_path)) as submit_probes,
         killing("ray::RayTrainWorker", when=lambda: bool(listener.workers)) as killed,
     ):

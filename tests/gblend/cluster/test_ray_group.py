@@ -112,7 +112,7 @@ class WaitForFile:
 @pytest.mark.slow
 def test_a_group_works_on_one_task_after_another_until_it_is_stopped_which_frees_its_resources(tmp_path, ray_session):
     compute = ComputeConfig(workers=2)
-    with listen_to_workers(print, compute) as listener:
+    with listen_to_workers(compute) as listener:
         group = RayGroup("", compute=compute, listener=listener, storage=str(tmp_path / "ray"))
         group.start()
         for number in range(2):
@@ -151,7 +151,7 @@ class Fail:
 @pytest.mark.slow
 def test_a_worker_whose_task_failed_or_that_was_lost_too_often_works_on_the_next_task(tmp_path, ray_session):
     compute = ComputeConfig(restarts=0)
-    with listen_to_workers(print, compute) as listener:
+    with listen_to_workers(compute) as listener:
         worker = RayWorker("", compute=compute, listener=listener)
         worker.start()
         with pytest.raises(RuntimeError, match=r"^no such clip$"):
@@ -212,5 +212,5 @@ def test_a_task_that_breaks_the_device_does_not_fail_the_next_one_of_a_local_wor
 
 def test_a_task_that_breaks_the_device_does_not_fail_the_next_one_of_an_actor(ray_session):
     compute = ComputeConfig(restarts=0)
-    with listen_to_workers(print, compute) as listener:
+    with listen_to_workers(compute) as listener:
         require_recovery(RayWorker("", compute=compute, listener=listener))

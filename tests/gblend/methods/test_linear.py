@@ -11,6 +11,7 @@ from sklearn.multiclass import OneVsRestClassifier
 from sklearn.preprocessing import StandardScaler
 
 import gblend as gb
+from gblend.api.settings import resolve_config
 from gblend.methods import check_methods
 from gblend.methods.linear import STRENGTHS
 from gblend.recipes import features
@@ -93,6 +94,15 @@ def test_it_is_confident_where_every_strength_is_always_right_on_val(tmp_path):
     assert train_linear(write_features(tmp_path, {"a": x}), tmp_path / "run")().max(axis=1).min() > 0.9
 
 
+def test_a_sample_of_many_clips_chooses_the_strength_and_all_clips_are_fitted(tmp_path, monkeypatch):
+    monkeypatch.setattr("gblend.methods.linear.CHOICE_CLIPS", 40)
+    x = noisy_vectors(6, seed=0)
+    probabilities = train_linear(write_features(tmp_path, {"a": x}), tmp_path / "run")()
+    x = StandardScaler().fit(x[TRAIN]).transform(x)
+    fits = (LogisticRegression(C=strength, tol=1e-8).fit(x[TRAIN], CLASSES[TRAIN]) for strength in STRENGTHS)
+    assert min(np.abs(fit.predict_proba(x[TEST]) - probabilities).max() for fit in fits) < TOLERANCE
+
+
 def test_it_needs_feature_vectors():
     with pytest.raises(gb.InputError, match=r"method linear needs feature vectors.* add some with `gblend embed`"):
         check_methods(["linear"], ("rgb", "pose"), features())
@@ -138,3 +148,27 @@ def test_a_run_that_an_earlier_release_has_started_keeps_its_architecture(data, 
     write_json(f"{tmp_path}/config.json", stored)
     (tmp_path / "result.json").unlink()
     assert gb.fit(data, features().with_settings({"epochs": 1}), out=tmp_path).scores == run.scores
+
+
+def test_a_comparison_of_an_earlier_release_keeps_its_recipe_after_linear_was_added(data, tmp_path):
+    stored = gb.recipes.features().with_settings({"optim.learning_rate": 1e-3}).to_json()
+    write_json(f"{tmp_path}/runs/linear-s0/config.json", stored)
+    del stored["min_epoch_steps"], stored["model"]["tensor_encoder"]
+    write_json(f"{tmp_path}/runs/naive-s0/config.json", stored)
+    config = resolve_config(features(), data=data.path, out=str(tmp_path))
+    assert (config.model.tensor_encoder, config.optim.learning_rate) == ("conv", 1e-3)
+
+
+def slow_features():
+    return features().with_settings({"optim.learning_rate": 1e-5})
+
+
+def test_a_schedule_replaces_the_settings_of_a_custom_recipe_and_unused_ones_are_named(data, tmp_path, lines):
+    schedule = gb.TrialConfig(method="linear", settings={"optim.learning_rate": 0.007})
+    assert gb.fit(data, slow_features, schedule=schedule, out=tmp_path).config.optim.learning_rate == 0.007
+    assert "note: linear makes no gradient steps, so it does not use optim.learning_rate" in lines
+
+
+def test_a_method_may_not_choose_other_clips_than_its_rivals():
+    with pytest.raises(gb.InputError, match="configure may not change missing, because all methods get the same"):
+        check_methods(["tests.support.custom_code:KeepsAllClips"], ("a", "b"), features())

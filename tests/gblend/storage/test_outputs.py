@@ -13,7 +13,13 @@ import pytest
 from gblend.errors import InputError
 from gblend.storage import outputs
 from gblend.storage.files import Store
-from gblend.storage.outputs import claim_output, find_unshared, held_claims, require_writable_file
+from gblend.storage.outputs import (
+    claim_output,
+    find_unshared,
+    held_claims,
+    require_no_live_comparison,
+    require_writable_file,
+)
 from gblend.storage.system import process_table_id
 from tests.support.paths import ROOT
 
@@ -165,3 +171,10 @@ def test_a_node_with_a_directory_of_its_own_at_the_same_path_is_found(tmp_path, 
         assert find_unshared([claim]) is None
         (tmp_path / "own").mkdir()
         assert "the nodes do not share" in (find_unshared([str(tmp_path / "own" / Path(claim).name)]) or "")
+
+
+def test_a_run_of_a_live_comparison_is_not_trained_by_another_job(tmp_path, start_jobs):
+    start_jobs(tmp_path)
+    require_no_live_comparison(f"{tmp_path}/runs/mine")
+    with pytest.raises(InputError, match="is in use by another job"):
+        require_no_live_comparison(f"{tmp_path}/runs/equal-s0")
