@@ -94,6 +94,7 @@ def check_methods(
     ``tasks`` (by task key, `gblend.schemas.heads`), clips have one label.
     """
     allowed = all_methods(modalities)
+    unusable = () if reads_features(modalities, config) else (Linear().name,)
     if len(modalities) == 1:
         known = [name for name in methods if name in BUILT_IN or is_custom(name)]
         if joint := [name for name in known if find_method(name).min_modalities > 1]:
@@ -104,7 +105,8 @@ def check_methods(
         allowed = with_controls([allowed[0], *known], modalities, config)
     for name in methods:
         if name not in allowed and not is_custom(name):
-            raise InputError(f"unknown method {name!r}; allowed here: {', '.join(allowed)}")
+            usable = ", ".join(each for each in allowed if each not in unusable)
+            raise InputError(f"unknown method {name!r}; allowed here: {usable}")
     for name, readers in unread_settings(methods, config).items():
         raise InputError(f"{name} is read by {', '.join(readers)} only, not by {', '.join(methods)}; leave it out")
     if config.modality_dropout > 0 and not has_fused_head(methods):

@@ -179,9 +179,7 @@ def test_the_python_example_of_the_readme_prints_a_prediction(capsys):
 
 def test_a_table_without_val_gets_one_from_train():
     splits = ["train"] * 40 + ["test"] * 20
-    rows = [
-        {"id": f"c{at}", "split": name, "label": "ab"[at % 2], "x": [at % 2, 0.5]} for at, name in enumerate(splits)
-    ]
+    rows = [{"id": f"c{at}", "split": s, "label": "ab"[at % 2], "x": [at % 2, 0.5]} for at, s in enumerate(splits)]
     pq.write_table(pa.Table.from_pylist(rows), "table.parquet")
     made = gblend.auto("table.parquet", videos="table.parquet", out="made")
     assert made.dataset.splits == {"train": 36, "val": 4, "test": 20}

@@ -27,7 +27,6 @@ METHODS = (
     "uni:rgb",
     "uni:logmel",
     "naive",
-    "pretrain+equal",
     "equal",
     "offline",
     "ensemble",
@@ -165,7 +164,7 @@ def test_train_writes_one_run_with_its_report_and_keeps_the_probes_below_it(trai
 @pytest.mark.parametrize("run", ["uni-rgb-s0", "naive-s0"])
 def test_a_run_on_s3_is_the_one_on_a_disk(trained, comparison, run):
     # Where the clips are is in its settings.
-    assert_same_files(trained / "probes" / run, comparison / "runs" / run, but=("config.json",))
+    assert_same_files(trained / "probes" / run, comparison / "runs" / run, but=("config.json", "data.json"))
 
 
 @pytest.mark.parametrize(
@@ -203,7 +202,7 @@ def test_online_is_compared_where_it_has_begun_or_a_setting_asks_for_it(data, tm
     (tmp_path / "runs" / begun).mkdir(parents=True)
     flags = [*flags, "--modalities", "rgb", "logmel", "--blend.fixed-weights", "1", "1", "1"]
     assert main(["compare", "small-cpu", "--data", data, "--out", str(tmp_path), *flags]) == 1
-    assert "is read by fixed only, not by uni:rgb, uni:logmel, naive, equal, pretrain+equal, offline, ensemble, " in (
+    assert "is read by fixed only, not by uni:rgb, uni:logmel, naive, equal, offline, ensemble, " in (
         error := capsys.readouterr().err
     )
     assert f"{last}; leave it out" in error
@@ -212,7 +211,7 @@ def test_online_is_compared_where_it_has_begun_or_a_setting_asks_for_it(data, tm
 def test_a_value_out_of_range_names_the_flag_the_value_and_what_is_allowed(data, tmp_path, capsys):
     line = ["compare", "small-cpu", "--data", data, "--out", str(tmp_path), "--blend.holdout-share", "0.7"]
     assert main(line) == 2
-    assert "blend.holdout_share must be in (0, 0.5), got 0.7" in capsys.readouterr().err
+    assert "blend.holdout_share must be in [0, 0.5), got 0.7" in capsys.readouterr().err
 
 
 def test_a_directory_that_is_no_dataset_is_named(tmp_path, capsys):

@@ -209,7 +209,7 @@ def test_a_job_may_be_told_the_recipe_as_it_was_before_any_flag(capsys):
 @pytest.mark.parametrize("job", COMMON_FLAGS)
 def test_help_begins_with_common_flags_that_the_job_has(job, capsys):
     assert main([job, "--help"]) == 0
-    common, _, listed = capsys.readouterr().out.partition("╭")
+    common, _, listed = capsys.readouterr().out.rpartition("usage: ")
     flags = re.findall(r"^  (--[\w.-]+)", common, flags=re.MULTILINE)
     assert 3 <= len(flags) <= 12
     assert set(flags) <= set(re.findall(r"--[\w.-]+", listed))

@@ -44,7 +44,7 @@ def train_on_rank(rank: int, data: str, directory: Path) -> None:
 
 @pytest.mark.slow
 def test_as_many_workers_as_there_is_room_for_give_the_bits_of_two_processes_although_one_is_killed(
-    ray_session, data, tmp_path, capsys
+    ray_session, data, tmp_path, lines
 ):
     alone = tmp_path / "alone"
     alone.mkdir()
@@ -54,7 +54,7 @@ def test_as_many_workers_as_there_is_room_for_give_the_bits_of_two_processes_alt
     with killing("ray::RayTrainWorker", when=lambda: any(out.glob("*/state/*/whole.json"))) as killed:
         train_on_cluster([plan], UP_TO_THREE, storage=str(out))
     assert len(killed) == 1
-    logged = capsys.readouterr().out
+    logged = "\n".join(lines)
     assert "failed: " in logged
     assert "online seed 0 was stopped and goes on: " in logged
     assert read_run(str(out / ONLINE.name)).result.workers == 2

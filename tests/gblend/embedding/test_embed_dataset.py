@@ -210,7 +210,7 @@ def test_an_edited_function_is_another_encoder(data, tmp_path, monkeypatch):
     shards = len(read_dataset_info(str(data)).shards)
     _, value = embed_with(1)
     assert embed_with(1, more=unused) == (shards, value)
-    with pytest.raises(ValueError, match=r"made by edited_encoder:color \(SHA-256 .*--on-change redo"):
+    with pytest.raises(ValueError, match=r"made by edited_encoder:colour \(SHA-256 .*--on-change redo"):
         embed_with(3)
     assert embed_with(3, "redo") == (0, pytest.approx(3 * value))
     for done in data.rglob("done.json"):  # as earlier versions wrote it
