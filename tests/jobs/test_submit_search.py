@@ -150,7 +150,7 @@ def test_the_report_shows_every_trial_and_asks_nothing_of_the_network(search):
     assert "http://" not in page.replace("http://www.w3.org", "")
 
 
-def test_a_schedule_that_was_found_is_trained_with_by_name_and_flags_come_last(search, monkeypatch):
+def test_a_schedule_that_was_found_is_trained_with_by_name_and_flags_come_last(search, data, monkeypatch):
     import gblend.api.training
 
     seen = {}
@@ -160,7 +160,8 @@ def test_a_schedule_that_was_found_is_trained_with_by_name_and_flags_come_last(s
         raise ValueError("seen")
 
     monkeypatch.setattr(gblend.api.training, "make_plan", plan)
-    line = f"train small-cpu --data {search.data} --out {search.out}-run --schedule {search.out}/best.json --optim.learning-rate 0.5"
+    line = f"train small-cpu --data {data} --out {search.out}-run --schedule {search.out}/best.json"
+    line += " --optim.learning-rate 0.5"
     assert main(line.split()) == 1
     found = read_schedule(f"{search.out}/best.json")
     assert seen["methods"] == [found.method]
