@@ -2,12 +2,16 @@
 
 - A table can name the file in a column ``audio``. It replaces the audio track of the video.
 - In datasets that name clips by an id, it is the audio file with this id, in any folder.
-- Otherwise it has the path of the video, but for the extension and for folders such as ``audio`` and ``video``.
+- Otherwise it has the path of the video, but for the extension, folders such as ``audio`` and ``video``, and suffixes
+  such as ``_audio``.
+- Or it lies in a folder for audio, and only one video beside or below this folder has its stem. In other folders, the
+  same stem means nothing: ``cat/1.wav`` is not the audio of ``dog/1.mp4``.
 
 A file that is paired by its name is often only extracted from the video. So it is decoded only where the video has no
 audio, or silence (`gblend.pipelines.decoding.paired_audio`).
 """
 
+import re
 from dataclasses import dataclass
 from typing import Any
 
@@ -15,52 +19,134 @@ import numpy as np
 import pyarrow as pa
 
 from gblend.pipelines.annotations.columns import pc, to_array, to_mask
-from gblend.pipelines.annotations.files import are_audio, are_media
-from gblend.pipelines.annotations.match_files import find_paths, index_in, match_stems
+from gblend.pipelines.annotations.files import VIDEO_EXTENSIONS, are_audio, are_media
+from gblend.pipelines.annotations.match_files import base_names, find_paths, index_in, match_stems
 from gblend.pipelines.annotations.table import OWN_PREFIX, Annotations
 from gblend.pipelines.annotations.text_files import counted
 
-MEDIA_FOLDER = r"(?i)(^|/)((audio|sound|wav|flac|mp3|m4a|video|mp4)s?([_ .-]?(files?|only|\d+k(hz)?))?/)+"
-"""Matches folders that only say what kind of media is in them."""
+VIDEO_WORD = r"video|mp4|flash|flv|avi"
+MEDIA_FOLDER = rf"((audio|sound|wav|flac|mp3|m4a|{VIDEO_WORD})s?[_ .-]?)+(files?|only|\d+k(hz)?)?"
+"""Matches names of folders that only say what kind of media is in them, unless they are classes."""
+
+AUDIO_FOLDER = r"([^/]*[_ .-])?((audio|wav|flac|mp3|m4a)s?)+([_ .-][^/]*)?"
+"""Matches names of folders for audio. ``sound`` is none of them, because it may as well be a class."""
+
+SUFFIX = (
+    rf"(?i)({'|'.join(map(re.escape, VIDEO_EXTENSIONS))}|\.f\d{{2,3}}(-\w+)?|[_ .-](video|audio)([_ .-]?only)?)$"
+    r"|(^|/)(video|audio)$"
+)
+"""Matches what tells the stems of a pair apart: ``1_audio``, ``1.mp4``, yt-dlp's ``1.f140``, and ``1/audio``."""
 
 
-def without_media_folders(paths: Any) -> Any:
-    """Remove such folders from a column of paths.
-
-    >>> without_media_folders(pa.array(["audio/dog/1.wav", "dog/Videos/1.mp4", "sound of rain/1.wav"])).to_pylist()
-    ['dog/1.wav', 'dog/1.mp4', 'sound of rain/1.wav']
-    """
-    return pc.replace_substring_regex(paths, MEDIA_FOLDER, r"\1")
+def _without_folders(paths: Any, pattern: str = MEDIA_FOLDER) -> Any:
+    return pc.replace_substring_regex(paths, rf"(?i)(^|/)(({pattern})/)+", r"\1")
 
 
-def _shared_names(paths: Any) -> Any:
-    return pc.replace_substring_regex(without_media_folders(paths), r"\.[^./]*$", "")
+def _folders(paths: Any) -> Any:
+    return pc.replace_substring_regex(paths, r"[^/]*$", "")
+
+
+def _pair_by_path(files: Any) -> np.ndarray:
+    """Return the position of each video's audio file among the files; -1 for all others."""
+    position = np.full(len(files), -1)
+    is_audio = are_audio(files)
+    if not is_audio.any() or not (is_video := _are_videos(files)).any():
+        return position
+    names = pc.replace_substring_regex(files, r"\.[^./]*$", "")
+    is_free = is_audio.copy()
+    for shorten_names in (
+        lambda same: same,
+        _without_folders,
+        lambda text: pc.replace_substring_regex(text, SUFFIX, ""),
+    ):
+        names = shorten_names(names)  # Closer names come first.
+        videos, audio = np.flatnonzero(is_video & (position < 0)), np.flatnonzero(is_free)
+        position[videos] = np.append(audio, -1)[index_in(names.take(videos), names.take(audio))]
+        is_free[position[position >= 0]] = False
+        if not is_free.any() or (position[is_video] >= 0).all():
+            return position
+    videos = np.flatnonzero(is_video)
+    folders = _folders(files)
+    is_free &= to_mask(pc.match_substring_regex(folders, rf"(?i)(^|/){AUDIO_FOLDER}/"))
+    audio = np.flatnonzero(is_free & ~to_mask(pc.is_in(folders, folders.take(videos))))
+    by_stem = np.append(audio, -1)[_by_unique_stem(names.take(videos), names.take(audio))]
+    position[videos] = np.where(position[videos] < 0, by_stem, position[videos])
+    return position
+
+
+def _by_unique_stem(videos: Any, audio: Any) -> np.ndarray:
+    """Return the position of each video's audio, which lacks the video's inner folders; -1 unless both are unique."""
+    audio = _without_folders(audio, AUDIO_FOLDER)
+    position = np.full(len(videos), -1)
+    for depth in sorted(pc.unique(pc.count_substring(audio, "/")).to_pylist()):
+        upper = pc.replace_substring_regex(_folders(videos), rf"^((?:[^/]*/){{{depth}}}).*", r"\1")
+        names = pc.binary_join_element_wise(upper, base_names(videos), pa.scalar("", upper.type))
+        index = index_in(names, audio)
+        is_unique = _are_unique(names) & np.append(_are_unique(audio), False)[index]
+        position[is_unique] = index[is_unique]
+    return position
+
+
+def _are_unique(names: Any) -> np.ndarray:
+    first = index_in(names, names)
+    return np.bincount(first)[first] == 1
 
 
 def lie_beside_video(files: Any) -> np.ndarray:
     """Tell which files are the audio of a video among them, by their paths."""
-    is_audio = are_audio(files)
-    if not is_audio.any():
-        return is_audio
-    names = _shared_names(files)
-    return is_audio & to_mask(pc.is_in(names, names.filter(pa.array(are_media(files) & ~is_audio))))
+    return _are_paired_audio(files, _pair_by_path(files))
+
+
+def _are_paired_audio(files: Any, position: np.ndarray) -> np.ndarray:
+    """Tell which files are the audio of a video, or the same audio in another format or folder for it."""
+    if not (position >= 0).any():
+        return np.zeros(len(files), bool)
+    names = _without_folders(pc.replace_substring_regex(files, r"\.[^./]*$", ""))
+    return are_audio(files) & to_mask(pc.is_in(names, names.take(position[position >= 0])))
+
+
+def clips_and_folders(files: Any) -> tuple[Any, Any]:
+    """Return the files that are not the audio of a video, and their folders without those that separate pairs.
+
+    >>> files = pa.array(["video/sound/1.mp4", "audio/sound/1.wav", "audio/owl/2.wav"])
+    >>> [each.to_pylist() for each in clips_and_folders(files)]
+    [['video/sound/1.mp4', 'audio/owl/2.wav'], ['sound/', 'owl/']]
+    """
+    position = _pair_by_path(files)
+    paired, folders = np.flatnonzero(position >= 0), _folders(files)
+    if not len(paired):
+        return files, folders
+    pairs = pa.table({"video": folders.take(paired), "audio": folders.take(position[paired])})
+    of_videos, of_audio = set[tuple[int, str]](), set[tuple[int, str]]()  # Level and name of each folder.
+    for pair in pairs.group_by(["video", "audio"]).aggregate([]).to_pylist():
+        video, audio = pair["video"].split("/"), pair["audio"].split("/")
+        of_videos |= {
+            (level, name)
+            for level, name in enumerate(video)
+            if name not in audio and re.search(VIDEO_WORD, name, re.I) and re.fullmatch(MEDIA_FOLDER, name, re.I)
+        }
+        of_audio |= {(level, name) for level, name in enumerate(audio) if name not in video}
+    encoded = folders.dictionary_encode()  # Few, even of millions of files.
+
+    def without(separating: set[tuple[int, str]]) -> Any:
+        parts = (enumerate(folder.split("/")) for folder in encoded.dictionary.to_pylist())
+        kept = ["/".join(name for level, name in each if (level, name) not in separating) for each in parts]
+        return pa.array(kept, pa.string()).take(encoded.indices)
+
+    folders = pc.if_else(pa.array(are_audio(files)), without(of_videos | of_audio), without(of_videos))
+    is_clip = pa.array(~_are_paired_audio(files, position))
+    return files.filter(is_clip), folders.filter(is_clip)
 
 
 def audio_beside(videos: Any, files: Any) -> dict[str, str]:
-    """Map those of some paths that are videos with audio among the files to this file.
+    """Map those of some of the files that are videos with audio among the files to this file.
 
-    >>> audio_beside(pa.array(["video/a.mp4", "b.mp4", "c.wav"]), pa.array(["audio/a.flac", "c.wav"]))
+    >>> audio_beside(pa.array(["video/a.mp4", "c.wav"]), pa.array(["video/a.mp4", "audio/a.flac", "c.wav"]))
     {'video/a.mp4': 'audio/a.flac'}
     """
-    position = _positions_beside(videos, files, are_audio(files))
+    position = np.append(_pair_by_path(files), -1)[index_in(videos, files)]
     paired = np.flatnonzero(position >= 0)
     return dict(zip(videos.take(paired).to_pylist(), files.take(position[paired]).to_pylist(), strict=True))
-
-
-def _positions_beside(videos: Any, files: Any, is_audio: np.ndarray) -> np.ndarray:
-    candidates = np.flatnonzero(is_audio)
-    index = index_in(_shared_names(videos), _shared_names(files.take(candidates)))
-    return np.where(_are_videos(videos), np.append(candidates, -1)[index], -1)
 
 
 def _are_videos(paths: Any) -> np.ndarray:
@@ -88,17 +174,30 @@ def pair_audio(annotations: Annotations, rows: np.ndarray, uri: Any, paths: Any)
     is_audio = are_audio(paths)
     if not is_audio.any() or not _are_videos(uri).any():
         return AudioFiles(position=np.full(len(rows), -1), notes=tuple(notes))
-    is_audio &= ~to_mask(pc.is_in(paths, uri))  # These are clips themselves.
+    is_clip = to_mask(pc.is_in(paths, uri))
     if annotations.matched_by == "stem":
         names = to_array(table["audio_name" if "audio_name" in table.column_names else "name"]).take(rows)
+        is_audio &= ~is_clip  # Their ids have no video.
         matches = match_stems(names, to_array(table["split"]).take(rows), paths, np.flatnonzero(is_audio))
         position = np.where(_are_videos(uri), matches.position, -1)
+        is_audio[position[position >= 0]] = False
+        remedy = "the name of an audio file must have the id of its clip"
     else:
-        position = _positions_beside(uri, paths, is_audio)
+        of_files = _pair_by_path(paths)
+        of_files[is_clip[of_files]] = -1  # Audio that is a clip itself.
+        position = np.append(of_files, -1)[index_in(uri, paths)]
+        is_audio &= ~_are_paired_audio(paths, of_files)
+        remedy = "if they belong together, give them the same path but for the extension"
     if len(paired := np.flatnonzero(position >= 0)):
         notes.append(
             f"{len(paired)} of {len(rows)} clips have an audio file, such as {paths[int(position[paired[0]])]} for "
             f"{uri[int(paired[0])]}; it is used where the video has no audio"
+        )
+    videos, audio = np.flatnonzero(_are_videos(uri) & (position < 0)), np.flatnonzero(is_audio)
+    if len(videos) and len(audio):
+        notes.append(
+            f"{len(audio)} audio files and {len(videos)} clips of videos are not paired, such as "
+            f"{paths[int(audio[0])]} and {uri[int(videos[0])]}; {remedy}"
         )
     return AudioFiles(position=position, notes=tuple(notes))
 

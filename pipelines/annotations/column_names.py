@@ -48,7 +48,8 @@ KNOWN_NAMES = frozenset(" ".join([*COMMON_NAMES.values(), *EVENT_NAMES.values(),
 
 EVENT_DETAILS = {
     "present": "present presence ispresent",
-    "annotator": "annotator annotatorid rater raterid coder coderid observer labeler labeller worker workerid",
+    "annotator": "annotator annotatorid annotatorname annotatedby rater raterid coder coderid observer labeler "
+    "labeller worker workerid user userid username",
     "observation": "observationid",
     "total": "totallength mediadurations mediaduration",
     "offset": "fileoffsets fileoffset",

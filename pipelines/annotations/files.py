@@ -114,7 +114,8 @@ def are_media(paths: Any, extensions: Iterable[str] = MEDIA_EXTENSIONS) -> np.nd
 
 def are_audio(paths: Any) -> np.ndarray:
     """Tell which paths are those of audio files. Downloaders also save audio as .webm or .mp4, in a folder for it."""
-    pattern = rf"{_pattern(AUDIO_EXTENSIONS)}|(^|/)audios?/.*\.(webm|mp4)$"
+    youtube = r"\.f(249|250|251)(-\w+)?\.webm$"  # yt-dlp's names of the formats with Opus alone.
+    pattern = rf"{_pattern(AUDIO_EXTENSIONS)}|(^|/)audios?/.*\.(webm|mp4)$|{youtube}"
     return to_mask(pc.match_substring_regex(paths, pattern)) & ~are_hidden(paths)
 
 

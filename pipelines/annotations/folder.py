@@ -14,9 +14,9 @@ from typing import Any
 import pyarrow as pa
 
 from gblend.errors import InputError
-from gblend.pipelines.annotations.audio_files import lie_beside_video, without_media_folders
+from gblend.pipelines.annotations.audio_files import clips_and_folders
 from gblend.pipelines.annotations.class_names import class_names
-from gblend.pipelines.annotations.columns import pc, to_mask
+from gblend.pipelines.annotations.columns import pc
 from gblend.pipelines.annotations.files import (
     are_media,
     clip_paths,
@@ -78,15 +78,17 @@ def from_folder(
     files = files.take(pc.sort_indices(files))
     if not len(files) and (others := explain_files(every_file)):
         raise InputError(f"the folder holds no media file but {others}")
-    beside_video = lie_beside_video(files)
-    # Folders that only keep videos and their audio apart are no classes.
-    folders = pc.replace_substring_regex(without_media_folders(files) if beside_video.any() else files, r"[^/]*$", "")
+    media = files
+    files, folders = clips_and_folders(media)
+    beside_video = len(media) - len(files)
     folders = folders.dictionary_encode()  # Few, even of millions of files.
     levels = find_levels(folders.dictionary.to_pylist())
     label = pa.array(levels.label, pa.string()).take(folders.indices)
     in_class = pc.not_equal(label, "")
     if not pc.any(in_class).as_py():
-        count = len(files)
+        if beside_video:
+            find_levels(pc.unique(pc.replace_substring_regex(media, r"[^/]*$", "")).to_pylist())  # Names the cause.
+        count = len(media)
         found_text = f"{count} media file{'s lie' if count > 1 else ' lies'} in it without a class"
         if not count:
             kinds = [f"{kind}: {number}" for kind, number in count_other_files(every_file).items()]
@@ -95,12 +97,11 @@ def from_folder(
             f"the folder holds no media file as SPLIT/CLASS/FILE or CLASS/FILE ({found_text}); put the files of each "
             "class into a folder named for it, or list them in a table: gblend manifest csv"
         )
-    kept = pa.array(to_mask(in_class) & ~beside_video)
-    files, label = files.filter(kept), label.filter(kept)
+    files, label = files.filter(in_class), label.filter(in_class)
     if groups == "names":
         _refuse_frames(files, label)
     notes = list(levels.notes) if groups == "names" else []
-    notes += counted(int(beside_video.sum()), "audio files beside a video of the same name are no clips")
+    notes += counted(beside_video, "audio files beside a video of the same name are no clips")
     notes += explain_left_out(every_file)
     names = class_names(pc.unique(label).to_pylist())
     labels = [names[folder] for folder in label.to_pylist()]
@@ -123,7 +124,7 @@ def from_folder(
         if known and (kept := sum(each in known for each in group)) and kept < len(group):
             notes.append(f"{kept} clips keep their split of the earlier manifest; to draw all again, delete it first")
     else:
-        split = pa.array(levels.split, pa.string()).take(folders.indices).filter(kept)
+        split = pa.array(levels.split, pa.string()).take(folders.indices).filter(in_class)
     single_task = Task(name=task, kind="single", classes=tuple(classes))
     columns = {"name": files, "split": split, "group": pa.array(group), "video": pa.array(group)}
     columns[single_task.column] = pc.index_in(pa.array(labels), pa.array(classes))

@@ -94,6 +94,62 @@ def test_a_folder_is_paired_by_path(videos, audio, tmp_path):
     assert clips.tasks[0].classes == ("cat", "dog", "owl")
 
 
+@pytest.mark.parametrize(
+    ("video", "audio"),
+    [
+        ("train/sound/1.mp4", "train/sound/1.wav"),
+        ("train/sound/1.mp4", "train/audio/1.wav"),
+        ("train/sound/1.mp4", "audio/train/sound/1.wav"),
+    ],
+)
+def test_a_class_may_be_called_sound(video, audio, tmp_path):
+    others = ["train/sound/2.mp4", "train/silence/3.mp4", "train/music/4.mp4"]
+    clips = gblend.Manifest.from_folder(touch(tmp_path, video, audio, *others))
+    assert pairs(clips) == {video: audio, **dict.fromkeys(others)}
+    assert clips.tasks[0].classes == ("music", "silence", "sound")
+
+
+@pytest.mark.parametrize(
+    ("video", "audio"),
+    [
+        ("dog/1_video.mp4", "dog/1_audio.wav"),
+        ("dog/1.f137.mp4", "dog/1.f140.m4a"),
+        ("dog/1.f137.mp4", "dog/1.f251.webm"),
+        ("dog/1.mp4", "dog/1.mp4.wav"),
+        ("dog/1/video.mp4", "dog/1/audio.wav"),
+        ("dog/1.mp4", "audio/1.wav"),
+        ("dog/1.mp4", "extracted_audio/1_audio.wav"),
+    ],
+)
+def test_suffixes_and_a_folder_for_all_audio_are_paired(video, audio, tmp_path):
+    expected = {f"{split}/{video}": f"{split}/{audio}" for split in ("train", "val")}
+    clips = gblend.Manifest.from_folder(touch(tmp_path, *expected, *expected.values()))
+    assert (pairs(clips), clips.tasks[0].classes) == (expected, ("dog",))
+    assert "not paired" not in " ".join(clips.report.notes)
+
+
+def test_audio_whose_video_is_missing_is_no_class(tmp_path):
+    clips = gblend.Manifest.from_folder(touch(tmp_path, "dog/1.mp4", "cat/2.mp4", "audio/1.wav", "audio/3.wav"))
+    assert (clips.tasks[0].classes, clips.report.ignored) == (("cat", "dog"), ("audio/3.wav",))
+
+
+@pytest.mark.parametrize(
+    ("others", "paired"),
+    [
+        (["AudioWAV/1.wav"], True),
+        (["cat/1.wav"], False),
+        (["sound/1.wav"], False),
+        (["audio/test/1.wav"], False),
+        (["audio/1.wav", "cat/1.mp4"], False),
+        (["audio/1.wav", "raw_audio/1.wav"], False),
+    ],
+)
+def test_a_table_is_paired_by_a_unique_stem_or_gets_a_note(others, paired, tmp_path):
+    clips = table_of(touch(tmp_path / "v", "video/dog/1.mp4", *others), ["video/dog/1.mp4,,,train,x"])
+    assert ("audio.uri" in clips.table.column_names) == paired
+    assert ("are not paired" in " ".join(clips.report.notes)) != paired
+
+
 @pytest.mark.slow
 def test_audio_files_are_aligned_in_time_and_corrected(tmp_path):
     root, data, camera = tmp_path / "v", tmp_path / "data", tone(440, seconds=2)

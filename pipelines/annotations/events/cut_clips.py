@@ -105,6 +105,11 @@ def cut_clips(
     """
     notes = list(found.notes)
     paths = {name: path for name in found.videos if (path := videos.find(name))}
+    if not paths and (refused := [name for name in found.videos if name in videos.refused]):
+        raise InputError(
+            f"none of the annotated videos exists, such as {refused[0]}: {videos.refused[refused[0]]}; if it is that "
+            "video, write its path below the video root"
+        )
     events, late = events_by_video(found.events, paths, videos)
     groups = dict(zip(events, join_groups(source_names(list(events)), list(events), copies), strict=True))
     if len(set(groups.values())) < 3 <= len(groups):

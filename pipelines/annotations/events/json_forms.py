@@ -11,8 +11,8 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any
 
 from gblend.errors import InputError
-from gblend.pipelines.annotations.events.video_names import path_of
-from gblend.pipelines.annotations.events.videos import LABEL_STUDIO_RATE, EventList, SourceVideos
+from gblend.pipelines.annotations.events.video_names import is_other_format, path_of
+from gblend.pipelines.annotations.events.videos import LABEL_STUDIO_RATE, EventList, Mark, SourceVideos
 from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS, is_media
 from gblend.pipelines.annotations.splits import canonical_split
 from gblend.pipelines.annotations.text_files import BadRow, counted, plain_name
@@ -30,6 +30,11 @@ COUNTED_BY_TASK = (
     "frames are counted at the frame rate in the data of each task; if your <Video> tag has another frameRate, add "
     "--frame-rate to gblend manifest events"
 )
+
+OTHER_FORMAT = "the videos of some tasks do not exist; their events go to the file of the task with the same stem"
+
+MEDIA_KEYS = ("video", "videourl", "audio", "audiourl")
+"""Plain names of the annotated file in the data of a task, as the templates of Label Studio have them."""
 
 RATE_KEY = r"(video)?(fps|framerate|framespersecond)"
 """Matches plain names of the frame rate in the data of a task."""
@@ -69,20 +74,29 @@ def _read_label_studio(tasks: Sequence[Entry], *, what: str, videos: SourceVideo
     for number, task in enumerate(_with_tasks(tasks), start=1):
         annotations = task.get("annotations") or task.get("completions") or []
         done = [each for each in annotations if isinstance(each, dict) and not _is_true(each.get("was_cancelled"))]
-        done.sort(key=lambda each: not _is_true(each.get("ground_truth")))
         if not done:
             unseen += 1
             continue
         repeated += len(done) - 1
-        regions = [result.get("value", {}) for result in done[0].get("result") or [] if isinstance(result, dict)]
+        chosen = next((each for each in done if _is_true(each.get("ground_truth"))), None)
+        chosen = next(filter(_has_events, done), done[0]) if chosen is None else chosen
+        regions = _regions(chosen)
         video = _add_regions(events, task.get("data") or {}, regions, what=what, task=number, videos=videos)
-        if done[0].get("is_cut_off"):
+        if chosen.get("is_cut_off"):
             events.leave_out(video, f"task {number} has a list that is cut off", what=what)
     events.notes.extend(counted(unseen, f"tasks of {what} are not annotated yet; their videos are left out"))
-    events.notes.extend(
-        counted(repeated, "further annotations of tasks with several are not read; ground truth is first")
-    )
+    used = "ground truth is used, or else the first with events"
+    events.notes.extend(counted(repeated, f"further annotations of tasks with several are not read; {used}"))
     return events
+
+
+def _regions(annotation: Entry) -> list[Entry]:
+    return [result.get("value", {}) for result in annotation.get("result") or [] if isinstance(result, dict)]
+
+
+def _has_events(annotation: Entry) -> bool:
+    has_span = any(any(_spans_s(region, LABEL_STUDIO_RATE)) for region in _regions(annotation))
+    return has_span or bool(annotation.get("is_cut_off"))
 
 
 def _with_tasks(entries: Sequence[Entry]) -> list[Entry]:
@@ -130,9 +144,13 @@ def read_short_form(rows: Sequence[Entry], *, what: str, videos: SourceVideos) -
 
 
 def _media_names(data: Entry) -> list[str]:
-    """Return the media files of a task, videos first."""
-    names = [value for value in data.values() if isinstance(value, str) and is_media(path_of(value))]
-    return sorted(names, key=lambda name: path_of(name).lower().endswith(AUDIO_EXTENSIONS))
+    """Return the media files of a task: videos first, and of these the one whose key says so."""
+    names = {key: value for key, value in data.items() if isinstance(value, str) and is_media(path_of(value))}
+
+    def rank(key: str) -> tuple[bool, bool]:
+        return path_of(names[key]).lower().endswith(AUDIO_EXTENSIONS), plain_name(key) not in MEDIA_KEYS
+
+    return [names[key] for key in sorted(names, key=rank)]
 
 
 def _frame_rate(data: Entry, videos: SourceVideos) -> tuple[float, str]:
@@ -158,10 +176,13 @@ def _add_regions(
 ) -> str:
     """Add the events of a task, and return the name of its video."""
     names = _media_names(data)
-    video = next((name for name in names if videos.find(name)), names[0] if names else "")
-    if not video:
+    if not names:
         events.bad.append(BadRow(source=what, line=0, reason=f"task {task} names no video or audio file"))
         return ""
+    formats = [names[0], *(name for name in names if is_other_format(name, names[0]))]
+    video = next(filter(videos.find, formats), names[0])
+    if video != names[0] and OTHER_FORMAT not in events.notes:
+        events.notes.append(OTHER_FORMAT)
     events.videos.setdefault(video, "")
     rate, note = _frame_rate(data, videos)
     if note and note not in events.notes and any("ranges" in region for region in regions):
@@ -179,7 +200,7 @@ def _add_regions(
             by_span.setdefault(span, []).extend(labels)
     for (start_s, end_s), labels in by_span.items():
         for label in labels or [""]:
-            events.add(video, start_s, end_s, label, what=what, by=f"task {task}")
+            events.add(video, start_s, end_s, label, what=what, mark=Mark(part=str(task)))
     return video
 
 

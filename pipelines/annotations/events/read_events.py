@@ -54,10 +54,12 @@ def read_events(
         files = {f"{path.rstrip('/')}/{name}": name for name in names}
         if not files:
             raise InputError(f"{path} holds no annotations; their files end with {', '.join(EXTENSIONS)}")
+    names_of_videos = {file: name.rpartition(".")[0] or name for file, name in files.items()}
+    videos.annotation_files.update(names_of_videos.values())
     splits: dict[str, str] = {}
     classes: dict[str, str] = {}
     for file, name in files.items():
-        video = name.rpartition(".")[0] or name
+        video = names_of_videos[file]
         if names := _class_names(file):
             classes |= names
             continue
@@ -99,6 +101,7 @@ def read_events(
     videos.compare_names(events.videos)
     place_segments(events, videos)
     remove_repeats(events, videos)
+    events.notes.extend(videos.inexact_notes(events.videos))
     return events
 
 

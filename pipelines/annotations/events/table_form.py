@@ -15,17 +15,18 @@ import pyarrow as pa
 from gblend.errors import InputError
 from gblend.pipelines.annotations.column_names import Columns
 from gblend.pipelines.annotations.columns import pc
-from gblend.pipelines.annotations.events.videos import EventList, SourceVideos
+from gblend.pipelines.annotations.events.videos import EventList, Mark, SourceVideos
 from gblend.pipelines.annotations.table import OWN_PREFIX, AnnotationRows
 from gblend.pipelines.annotations.table_files import json_rows
 from gblend.pipelines.annotations.text_files import counted, csv_rows, lines, open_texts, plain_name
-from gblend.pipelines.annotations.times import to_seconds
+from gblend.pipelines.annotations.times import time_meaning, to_seconds
 from gblend.pipelines.annotations.user_table import check_cells, read_cells, read_labels
 from gblend.schemas.task import UNCLEAR_EVENT
 
-ABSENT = r"notpresent|absent|neg(ative)?|false|no|n|0+"
-UNCERTAIN = r"uncertain|unsure|unk(nown)?|maybe"
-"""Match plain cells of the column `present`."""
+PRESENT = r"present|pos(itive)?|true|t|yes|y|1(\.0*)?"
+ABSENT = r"not[_ -]?present|absent|neg(ative)?|false|f|no|n|0+(\.0*)?"
+UNCERTAIN = r"uncertain|unsure|unk(nown)?|maybe|\?"
+"""Match cells of the column `present`, in lower case."""
 
 TOLERANCE_S = 1.0
 """How much the length that an annotation tool states of a video may differ from that of its file."""
@@ -44,6 +45,8 @@ class Row:
     line: int
     others: dict[str, str]
     """Cells of the columns of `gblend.pipelines.annotations.column_names.EVENT_DETAILS`."""
+    unread: tuple[str, ...]
+    """Cells of the other columns, except for times. They tell events at nearly the same time apart."""
 
 
 def read_table(path: str, *, video: str, videos: SourceVideos) -> EventList:
@@ -63,7 +66,7 @@ def read_table(path: str, *, video: str, videos: SourceVideos) -> EventList:
     if not cells.num_rows:
         return events
     rows = _good_rows(cells, columns, events, what=path)
-    rows = _only_present(rows, events) if "present" in columns.details else rows
+    rows = _only_present(rows, events, what=path) if "present" in columns.details else rows
     for row in _in_own_files(rows, columns, events, videos, what=path):
         if events.videos.get(row.video) not in (None, "", row.split):
             reason = f"{row.video} is in {events.videos[row.video]} and in {row.split}; a video belongs to one split"
@@ -72,8 +75,9 @@ def read_table(path: str, *, video: str, videos: SourceVideos) -> EventList:
         events.videos[row.video] = row.split
         has_times = row.start_s is not None or row.end_s is not None
         span = row.start_s or 0.0, math.inf if row.end_s is None else row.end_s  # It goes on to the end of the video.
+        mark = Mark(annotator=row.others.get("annotator", ""), part=row.others.get("observation", ""), cells=row.unread)
         for label in ([""] if has_times else []) if row.labels is None else row.labels:
-            events.add(row.video, *span, label, what=path, line=row.line, by=row.others.get("annotator", ""))
+            events.add(row.video, *span, label, what=path, line=row.line, mark=mark)
     return events
 
 
@@ -91,13 +95,29 @@ def _good_rows(cells: pa.Table, columns: Columns, events: EventList, *, what: st
     events.bad.extend(rows.bad)
     splits = checked["split"].to_pylist() if "split" in columns.names else [""] * cells.num_rows
     details = {name: rows[OWN_PREFIX + given].to_pylist() for name, given in columns.details.items()}
+    own = [name.removeprefix(OWN_PREFIX) for name in columns.kept if name.startswith(OWN_PREFIX)]
+    unread = [
+        rows[OWN_PREFIX + name].to_pylist()
+        for name in own
+        if name not in columns.details.values() and time_meaning(plain_name(name))[0] is None
+    ]
     values = (each.to_pylist() for each in (checked["name"], checked["start_s"], checked["end_s"], rows["line"]))
     good = []
     for at, (video, start_s, end_s, line) in enumerate(zip(*values, strict=True)):
         if rows.good[at]:
             others = {name: of_rows[at] or "" for name, of_rows in details.items()}
-            times = {"start_s": start_s, "end_s": end_s}
-            good.append(Row(video=video, split=splits[at], **times, labels=labels[at], line=line, others=others))
+            good.append(
+                Row(
+                    video=video,
+                    split=splits[at],
+                    start_s=start_s,
+                    end_s=end_s,
+                    labels=labels[at],
+                    line=line,
+                    others=others,
+                    unread=tuple(column[at] or "" for column in unread),
+                )
+            )
         elif start_s is None or end_s is None or end_s < start_s:
             events.mark_unclear(video)
         else:
@@ -116,15 +136,22 @@ def _count_rows(path: str, videos: set[str]) -> Counter[str]:
     return Counter(video for row in rows for video in videos & {cell.strip() for cell in row if isinstance(cell, str)})
 
 
-def _only_present(rows: list[Row], events: EventList) -> list[Row]:
-    """Remove rows that deny their class. Such tables have a row for each short frame, so neighbours are one event."""
+def _only_present(rows: list[Row], events: EventList, *, what: str) -> list[Row]:
+    """Empty the rows that deny their class. Such tables have a row per short frame, so neighbours are one event."""
     kept: list[Row] = []
     absent = 0
     by_end: dict[tuple[object, ...], int] = {}
     for row in sorted(rows, key=lambda row: row.start_s or 0.0):
-        answer = plain_name(row.others["present"])
-        if re.fullmatch(ABSENT, answer):
-            absent += 1
+        answer = row.others["present"].strip().lower()
+        is_absent = re.fullmatch(ABSENT, answer) is not None
+        if is_absent or (row.start_s is None and row.end_s is None and not row.labels):
+            absent += is_absent
+            kept.append(replace(row, start_s=None, end_s=None, labels=()))  # Somebody has looked at its video.
+            continue
+        if not re.fullmatch(f"{PRESENT}|{UNCERTAIN}", answer):
+            reason = f"present must be PRESENT or 1, NOT_PRESENT or 0, or UNCERTAIN, got {row.others['present']!r}"
+            end_s = math.inf if row.end_s is None else row.end_s
+            events.leave_out(row.video, reason, what=what, line=row.line, start_s=row.start_s or 0.0, end_s=end_s)
             continue
         row = replace(row, labels=(UNCLEAR_EVENT,)) if re.fullmatch(UNCERTAIN, answer) else row
         kind = row.video, row.labels, row.others.get("annotator")
@@ -133,7 +160,7 @@ def _only_present(rows: list[Row], events: EventList) -> list[Row]:
         if row.end_s is not None:
             by_end[*kind, row.end_s] = at
     events.notes.extend(counted(absent, "rows say that their class is not present, and are no events"))
-    return kept
+    return sorted(kept, key=lambda row: row.line)
 
 
 def _in_own_files(

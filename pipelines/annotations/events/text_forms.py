@@ -13,7 +13,7 @@ import re
 from collections.abc import Iterator, Sequence
 
 from gblend.errors import InputError
-from gblend.pipelines.annotations.events.videos import EventList
+from gblend.pipelines.annotations.events.videos import EventList, Mark
 from gblend.pipelines.annotations.times import to_seconds
 
 CUE = r"\s*([\d:.,]+)\s*-->\s*([\d:.,]+)(\s.*)?"
@@ -119,7 +119,7 @@ def read_textgrid(text: str, *, video: str, what: str, tiers: Sequence[str] = ()
                 if is_read and len(times) == 1:
                     points += 1
                 elif is_read and label.strip():
-                    events.add(video, times[0], times[1], label, what=what, by=name)
+                    events.add(video, times[0], times[1], label, what=what, mark=Mark(tier=name))
             if points:
                 events.notes.append(f"the tier {name!r} has points and no intervals, so it is not read; see --tiers")
     except (StopIteration, ValueError, RuntimeError):

@@ -9,6 +9,9 @@ The video may also be missing, and then a file with a similar name must not get 
 - it lies in another folder, and folders count: the name is a relative path, its folder exists, or the folders of other
   names agree with their files
 - the annotations name another video that fits the file at least as well
+
+Names share a file only as spellings of one video, or as its copies of several annotators: in their home directories, or
+as annotation files in a folder for each. Every match that is a guess gets a note.
 """
 
 import re
@@ -19,6 +22,7 @@ from unicodedata import normalize
 from urllib.parse import parse_qs, unquote
 
 from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS, MEDIA_EXTENSIONS, is_media
+from gblend.pipelines.annotations.text_files import shorten
 
 UPLOADED = r"[0-9a-f]{8}-(?=.)"
 """Matches what Label Studio writes before the name of an uploaded file, and dates such as ``20240131-``."""
@@ -29,8 +33,10 @@ SEGMENT = r"([\w-]{11})_(\d+)"
 SUFFIX = r"(?i)\.(table\.\d+\.selections|[a-z]{2,}([-_][a-z]+)*)$"
 """Matches what the name of an annotation file adds to that of its video: ``match.en.srt``, ``match.labels.txt``."""
 
-OF_SAME_VIDEO = r"(?i)(\.([a-z]{2}(-[a-z]+)?|table\.\d+\.selections))*"
-"""Matches suffixes that never name another video: languages, and Raven's."""
+LANGUAGE = r"ar|bg|bn|ca|cs|da|de|el|en|es|fa|fi|fr|he|hi|hu|id|it|ja|ko|nb|nl|pl|pt|ro|ru|sk|sv|th|tr|uk|ur|vi|zh"
+
+OF_SAME_VIDEO = rf"(?i)(\.(({LANGUAGE})(-[a-z]+)?|labels|annotations|events|mp[34]|table\.\d+\.selections))*"
+"""Matches suffixes that name no other video: common languages, words for annotations, and Raven's."""
 
 ELSEWHERE = r"/|\.\./|[A-Za-z][\w+.-]*:"
 """Matches the start of paths that are not below the video root."""
@@ -47,20 +53,20 @@ class Match:
     """The part of the name that stands for the video."""
     extension: str
     """That of the name, if it is one of a video file."""
-    is_shortened: bool
-    """Whether a suffix was dropped that may also belong to the name of another video."""
     fit: tuple[int, bool, bool, bool]
     """Folders that agree, and whether the name is complete, has the letter case of the file, and its extension."""
     is_in_other_folder: bool
     origin: str
-    """Whose folders these are. Two annotators keep the same video in different ones."""
+    """Whose folders these are, if they tell. Two annotators keep the same video in different ones."""
+    difference: str
+    """How the file differs from the name. Empty: at most by what the name leaves open."""
 
     def may_be_same_video(self, other: "Match") -> bool:
         """Whether two names can be spellings of one video."""
         have_same_folders = all(one == two for one, two in zip(self.folders, other.folders, strict=False))
         return (
             (have_same_folders or (self.origin != other.origin and self.fit[0] == other.fit[0]))
-            and (self.stem, self.is_shortened) == (other.stem, other.is_shortened)
+            and self.stem == other.stem
             and len({self.extension, other.extension} - {""}) < 2
         )
 
@@ -71,6 +77,7 @@ class VideoNames:
     def __init__(self, paths: Iterable[str], *, root: str = "") -> None:
         self.ambiguous: dict[str, tuple[str, str]] = {}  # Names that two files fit equally well.
         self.refused: dict[str, str] = {}  # Names whose most similar file is another video -> the reason.
+        self.annotation_files: set[str] = set()  # Names that are their paths, so the folders are not the video's.
         self._root = _folders(f"{root}/")
         self._matches: dict[str, Match | None] = {}
         self._by_stem: dict[str, list[str]] = defaultdict(list)
@@ -120,13 +127,24 @@ class VideoNames:
                         how = "is" if other.fit > match.fit else "may as well be"
                         self.refused[name] = f"{path} {how} {other_name} of the annotations"
 
+    def inexact_notes(self, names: Iterable[str]) -> list[str]:
+        """Return a note for each way in which files differ from the names that they are taken for."""
+        by_difference: dict[str, list[str]] = defaultdict(list)
+        for name in names:
+            if (match := self._match(name)) and match.difference and name not in self.refused:
+                by_difference[match.difference].append(f"{match.path} for {name}")
+        return [
+            f"{len(pairs)} videos of the annotations are taken to be files {difference}: {shorten(pairs)}"
+            for difference, pairs in by_difference.items()
+        ]
+
     def _match(self, name: str) -> Match | None:
         if name not in self._matches:
-            spellings = dict.fromkeys((name.replace("\\", "/"), path_of(name).replace("\\", "/")))
+            paths = [path_of(name)] if "?d=" in name else [name, path_of(name)]
+            spellings = dict.fromkeys(path.replace("\\", "/") for path in paths)
             match = self._matches[name] = next(filter(None, (self._best(name, each) for each in spellings)), None)
             if match is not None and match.is_in_other_folder:
-                # A name without an extension may be that of an annotation file, whose folders are not the video's.
-                is_relative = is_media(name) and not re.match(ELSEWHERE, name.replace("\\", "/"))
+                is_relative = name not in self.annotation_files and not re.match(ELSEWHERE, name.replace("\\", "/"))
                 if is_relative or (match.folders[0] in self._folders and not match.fit[0]):
                     self.refused[name] = f"{match.path} lies in another folder"
         return self._matches[name]
@@ -148,17 +166,26 @@ class VideoNames:
             self.ambiguous[name] = (path, others[0])
             return None
         _, agreeing, has_same_case, has_same_extension, _ = rank(path)
-        is_shortened = whole.startswith(stem) and not re.fullmatch(OF_SAME_VIDEO, whole[len(stem) :])
+        is_complete = not is_upload and re.fullmatch(OF_SAME_VIDEO, whole[len(stem) :]) is not None
         is_segment = re.fullmatch(SEGMENT, stem) is not None  # A whole video can have several.
+        is_in_other_folder = agreeing < min(len(folders), path.count("/"))
+        differences = {
+            "in another folder": is_in_other_folder,
+            "without the prefix of an upload": is_upload,
+            "with a shorter name": not is_complete,
+            "with another spelling": not has_same_case,
+            "with another extension": bool(extension) and not has_same_extension,
+            "without the outer folders": agreeing < len(folders),
+        }
         return Match(
             path=path,
             folders=folders,
-            stem=_split_name(path)[0] if is_upload or is_segment or not extension else stem,
+            stem=whole if not is_complete else _split_name(path)[0] if is_segment else stem,
             extension=extension if _is_video(extension) else "",
-            is_shortened=is_shortened,
-            fit=(agreeing, not is_shortened, has_same_case, has_same_extension),
-            is_in_other_folder=agreeing < min(len(folders), path.count("/")),
-            origin=_origin(spelling, has_extension=bool(extension)),
+            fit=(agreeing, is_complete, has_same_case, has_same_extension),
+            is_in_other_folder=is_in_other_folder,
+            origin=name.rpartition("/")[0] if name in self.annotation_files else _home(spelling),
+            difference=next((text for text, differs in differences.items() if differs), ""),
         )
 
     def _candidates(self, stem: str, spelling: str, *, has_extension: bool) -> tuple[str, list[str], bool]:
@@ -194,6 +221,17 @@ def path_of(name: str) -> str:
     return parse_qs(query).get("d", [unquote(path)])[0]
 
 
+def is_other_format(name: str, other: str) -> bool:
+    """Whether two names have the same stem and different extensions, as a video and its audio do.
+
+    >>> is_other_format("/upload/0a1b2c3d-a.mp4", "x/a.wav"), is_other_format("mon/a.mp4", "tue/a.mp4")
+    (True, False)
+    """
+    (stem, extension), (other_stem, other_extension) = (_split_name(path_of(each)) for each in (name, other))
+    stems = {re.sub(rf"^(?!\d{{8}}){UPLOADED}", "", each) for each in (stem, other_stem)}
+    return len(stems) == 1 and extension != other_extension
+
+
 def _split_name(path: str) -> tuple[str, str]:
     """Return the name of a file without its extension, and the extension. Only those of media files count."""
     name = normalize("NFC", path.rpartition("/")[2])
@@ -202,11 +240,10 @@ def _split_name(path: str) -> tuple[str, str]:
     return (stem, extension) if extension in MEDIA_EXTENSIONS else (name, "")
 
 
-def _origin(path: str, *, has_extension: bool) -> str:
-    """Return the home directory or top folder of an absolute path, or the folder of an annotation file."""
-    if top := re.match(r"(?i).*?/(users|home)/[^/]+/|([\w+.-]+:)?/+([a-z]:/)?[^/]+/", path):
-        return top[0]
-    return "" if has_extension else path.rpartition("/")[0]
+def _home(path: str) -> str:
+    """Return the home directory in which a path lies; empty if there is none."""
+    home = re.match(r"(?i).*?/(users|home)/[^/]+/", path)
+    return home[0] if home else ""
 
 
 def _is_video(extension: str) -> bool:
@@ -228,7 +265,7 @@ def _folded(name: str) -> str:
 
 def _folders(path: str) -> tuple[str, ...]:
     """Return the folders of a file, the innermost first."""
-    return tuple(folder for folder in reversed(_folded(path).split("/")[:-1]) if folder not in ("", "."))
+    return tuple(folder for folder in reversed(_folded(path).split("/")[:-1]) if folder not in ("", ".", "file:"))
 
 
 def _common(one: tuple[str, ...], other: tuple[str, ...]) -> int:

@@ -82,11 +82,24 @@ class SourceVideos(VideoNames):
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
+class Mark:
+    """What annotations say about an event, apart from its video, time and class."""
+
+    annotator: str = ""
+    part: str = ""
+    """Task or observation. Another one of the same video is like another file of annotations."""
+    tier: str = ""
+    cells: tuple[str, ...] = ()
+    """The other cells of a row, such as the subject of BORIS."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
 class MarkedEvent(Event):
     """An event of annotations."""
 
-    marked_by: tuple[str, str] = field(compare=False)
-    """The file of the annotations, and the annotator, task or tier in it."""
+    source: str = field(compare=False)
+    """The file of the annotations."""
+    mark: Mark = field(compare=False)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -101,12 +114,20 @@ class EventList:
     """The time of these events, without labels. Something happens then, so it is no time between events."""
     notes: list[str] = field(default_factory=list)
     duplicates: list[str] = field(default_factory=list)
-    """Video and span of the events that are left out because they repeat another one."""
+    """Video and span of the events that are left out because they repeat another one, or another annotator."""
 
     def add(
-        self, video: str, start_s: float, end_s: float, label: str, *, what: str, line: int = 0, by: str = ""
+        self,
+        video: str,
+        start_s: float,
+        end_s: float,
+        label: str,
+        *,
+        what: str,
+        line: int = 0,
+        mark: Mark | None = None,
     ) -> None:
-        """Add an event, or a bad row if it is none. ``what`` and ``line`` say where it stands, ``by`` whose it is."""
+        """Add an event, or a bad row if it is none. ``what`` and ``line`` say where it stands."""
         self.videos.setdefault(video, "")
         label = " ".join(label.split())
         if not label:
@@ -116,7 +137,9 @@ class EventList:
         elif not end_s > start_s:
             reason = f"end must be after start, got {start_s:g} and {end_s:g} s for {label!r}; mark a span of time"
         else:
-            self.events.append(MarkedEvent(file=video, start_s=start_s, end_s=end_s, label=label, marked_by=(what, by)))
+            self.events.append(
+                MarkedEvent(file=video, start_s=start_s, end_s=end_s, label=label, source=what, mark=mark or Mark())
+            )
             return
         if not (0 <= start_s < math.inf and end_s >= start_s):
             start_s, end_s = 0.0, math.inf  # It may be anywhere.

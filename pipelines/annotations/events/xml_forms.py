@@ -16,7 +16,7 @@ from xml.parsers import expat
 
 from gblend.errors import InputError
 from gblend.pipelines.annotations.events.text_forms import require_tiers
-from gblend.pipelines.annotations.events.videos import EventList, SourceVideos
+from gblend.pipelines.annotations.events.videos import EventList, Mark, SourceVideos
 from gblend.pipelines.annotations.text_files import BadRow, counted
 
 ONLY_TRACKS = (
@@ -56,6 +56,8 @@ def read_elan(root: Element, *, video: str, what: str, videos: SourceVideos, tie
     video = next((name for name in names if videos.find(name)), next(iter(names)))
     origin_s = names[video]  # Where in this video the time of the document begins.
     events = EventList(videos={video: ""})
+    if video != (first := next(iter(names))):
+        events.notes.append(f"{what} is about {first}, which does not exist; {videos.find(video)} gets its events")
     require_tiers(tiers, [tier.get("TIER_ID", "") for tier in root.iterfind("TIER")], what=what)
     spans_s = _annotation_spans_s(root, what=what)
     for tier in root.iterfind("TIER"):
@@ -68,7 +70,7 @@ def read_elan(root: Element, *, video: str, what: str, videos: SourceVideos, tie
                 raise InputError(f"{what}: the annotation {name} has no time; save it again in ELAN")
             start_s, end_s = spans_s[name]
             label = (each.findtext("ANNOTATION_VALUE") or "").strip() or tier_name
-            events.add(video, start_s + origin_s, end_s + origin_s, label, what=what, by=tier_name)
+            events.add(video, start_s + origin_s, end_s + origin_s, label, what=what, mark=Mark(tier=tier_name))
     return events
 
 

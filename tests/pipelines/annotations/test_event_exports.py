@@ -44,6 +44,13 @@ NAMES = {
     "suffixes": (["a.mp4", "b.1.mp4"], {"a.labels": "a.mp4", "b.1.mp4.en-US": "b.1.mp4"}),
     "other folder": (["monday/cam.mp4"], {"monday/cam.mp4": "monday/cam.mp4", "tuesday/cam.mp4": None}),
     "other folder alone": (["monday/cam.mp4"], {"tuesday/cam.mp4": None}),
+    "other folder without extension": (["monday/cam.mp4"], {"tuesday/cam": None}),
+    "no language": (["cam.mp4"], {"cam": "cam.mp4", "cam.up": None}),
+    "two suffixes": (["cam.mp4"], {"cam.left": None, "cam.right": None}),
+    "two without extension": (["cam.mp4"], {"mon/cam": None, "tue/cam": None}),
+    "two top folders": (["cam.mp4"], {"D:/mon/cam.mp4": None, "D:/tue/cam.mp4": None}),
+    "two uploads": (["cam.mp4"], {"/data/upload/1/aaaaaaa1-cam.mp4": None, "/data/upload/1/bbbbbbb2-cam.mp4": None}),
+    "upload and file": (["v/cam.mp4"], {"cam": "v/cam.mp4", "/data/upload/1/bbbbbbb2-cam.mp4": None}),
     "windows": (["mon/cam.mp4"], {"C:\\x\\mon\\cam.mp4": "mon/cam.mp4", "C:\\x\\tue\\cam.mp4": None}),
     "same tree": (["mon/a.mp4", "wed/b.mp4"], {"/x/mon/a.mp4": "mon/a.mp4", "/x/tue/b.mp4": None}),
     "folder exists": (["mon/a.mp4", "tue/b.mp4"], {"/x/tue/a.mp4": None}),
@@ -70,6 +77,50 @@ def test_events_of_a_missing_video_go_to_no_other_file(case, read):
     assert [event[0] for event in events] == list(expected.values())
 
 
+@pytest.mark.parametrize(
+    ("name", "difference"),
+    [
+        ("/x/tuesday/cam.mp4", "in another folder"),
+        ("cam.left", "with a shorter name"),
+        ("CAM.mp4", "with another spelling"),
+        ("cam.avi", "with another extension"),
+        ("/data/upload/1/aaaaaaa1-cam.mp4", "without the prefix of an upload"),
+        ("/x/monday/cam.mp4", "without the outer folders"),
+        ("cam", None),
+        ("./monday/cam.mp4", None),
+        ("file:///data/site/monday/cam.mp4", None),
+        ("/data/local-files/?d=monday/cam.mp4", None),
+    ],
+)
+def test_a_file_that_differs_from_its_name_gets_a_note(name, difference, read):
+    events, found, _ = read(f"{HEADER}{name},1,2,x\n", ["monday/cam.mp4"], root="/data/site")
+    assert events == [("monday/cam.mp4", 1, 2, "x")]
+    note = f"1 videos of the annotations are taken to be files {difference}: monday/cam.mp4 for {name}"
+    assert [each for each in found.notes if "taken" in each] == ([note] if difference else [])
+
+
+@pytest.mark.parametrize(
+    ("data", "expected"),
+    [
+        ({"video": "gone.mp4", "reference": "b.mp4"}, None),
+        ({"reference": "b.mp4", "video": "gone.mp4"}, None),
+        ({"video": "tuesday/b.mp4", "reference": "v/b.mp4"}, None),
+        ({"video": "gone/b.mp4", "audio": "v/b.wav"}, "v/b.mp4"),
+    ],
+)
+def test_a_task_falls_back_only_to_another_format_of_its_video(data, expected, read):
+    task = {"data": data, "annotations": [{"result": [{"value": bark(2, 8)[0]}]}]}
+    assert read({"x.json": [task]}, ["v/b.mp4"])[0] == [(expected, 2, 8, "bark")]
+
+
+def test_an_empty_annotation_hides_events_only_as_ground_truth(read):
+    marked = {"result": [{"value": bark(2, 8)[0]}]}
+    firsts = {"a": {"result": []}, "b": {"result": [{"value": {"choices": ["ok"]}}]}, "c": {"ground_truth": True}}
+    tasks = [{"data": {"video": f"{name}.mp4"}, "annotations": [first, marked]} for name, first in firsts.items()]
+    events, _, seen = read({"x.json": tasks}, ["a.mp4", "b.mp4", "c.mp4"])
+    assert (events, len(seen)) == ([("a.mp4", 2, 8, "bark"), ("b.mp4", 2, 8, "bark")], 3)
+
+
 def test_the_report_has_missing_videos_duplicates_and_moments(tmp_path):
     write_media(tmp_path / "videos/monday/cam.mkv", pts_s=steady(20, fps=1))
     rows = ["monday/cam.mkv,1,6,fox"] * 2 + ["monday/cam.mkv,15.5,15.5,peck", "tuesday/cam.mkv,8,12,deer"]
@@ -83,6 +134,13 @@ def test_the_report_has_missing_videos_duplicates_and_moments(tmp_path):
         "monday/cam.mkv,train,1.000,6.000,fox",
         "monday/cam.mkv,train,15.500,15.501,?",
     ]
+
+
+def test_the_error_says_why_no_file_is_taken(tmp_path):
+    write_media(tmp_path / "videos/cam.mkv", pts_s=steady(2, fps=1))
+    (tmp_path / "events.csv").write_text(f"{HEADER}aaaaaaa1-cam.mkv,0,1,x\nbbbbbbb2-cam.mkv,1,2,x\n")
+    with pytest.raises(gblend.InputError, match=r"cam\.mkv may as well be bbbbbbb2-cam\.mkv"):
+        gblend.Manifest.from_dataset("events", tmp_path / "videos", annotations=tmp_path / "events.csv")
 
 
 def bark(start_s, end_s):
@@ -149,7 +207,7 @@ def test_videos_of_a_project_without_any_mark_are_left_out(read):
 REPEATS = {
     "spellings": (HEADER + "a.mp4,3,9,x\n./a.mp4,3,9,x\na,3.0,9.0,x\n", [(3, 9)]),
     "nearly": (HEADER + "a.mp4,2.2,8.1,x\na.mp4,2,8,x\n", [(2.2, 8.1)]),
-    "annotators": ("file,start,end,label,rater\na,2,8,x,1\na,4,9,x,2\na,20,22,x,2\n", [(2, 8), (20, 22)]),
+    "annotators": ("file,start,end,label,rater\na,2,8,x,1\na,4,9,x,2\na,20,22,x,2\n", [(2, 8)]),
     "files": ({"a.txt": "2\t8\tx\n", "all.csv": HEADER + "a.mp4,4,9,x\n"}, [(2, 8)]),
     "folders": ({"anna/a.txt": "2\t8\tx\n", "ben/a.txt": "3\t9\tx\n"}, [(2, 8)]),
     "two events": (HEADER + "a.mp4,2,8,x\na.mp4,4,9,x\na.mp4,9,12,x\n", [(2, 8), (4, 9), (9, 12)]),
@@ -161,6 +219,45 @@ REPEATS = {
 def test_an_event_counts_once(case, read):
     texts, spans = REPEATS[case]
     assert [event[1:3] for event in read(texts, ["a.mp4"])[0]] == spans
+
+
+SUBJECTS = "file,start,end,label,Subject\na,1,5,x,A\n"
+OF_USERS = "file,start,end,label,user\na,2,10,x,1\na,2,4,x,2\na,5,7,x,2\na,8,10,x,2\nb,1,3,x,2\n"
+
+
+@pytest.mark.parametrize(
+    ("texts", "spans", "note"),
+    [
+        (SUBJECTS + "a,1.2,5.1,x,B\n", [(1, 5), (1.2, 5.1)], "1 events overlap"),
+        (SUBJECTS + "a,1.2,5.1,x,A\n", [(1, 5)], "1 events repeat"),
+        (SUBJECTS + "a,1,5,x,B\n", [(1, 5)], "1 events repeat"),
+        (OF_USERS, [(2, 10), (1, 3)], "3 events of further annotators"),
+        ({"anna/a.txt": "2\t10\tx\n", "ben/a.txt": "2\t4\tx\n5\t7\tx\n5\t6\ty\n"}, [(2, 10), (5, 6)], "2 events are"),
+        ({"1.csv": HEADER + "a,1,5,x\n", "2.csv": HEADER + "a,5,9,x\n"}, [(1, 5), (5, 9)], ""),
+    ],
+    ids=["two subjects", "one subject", "same times", "users", "files of annotators", "files of parts"],
+)
+def test_subjects_are_kept_and_annotators_are_chosen(texts, spans, note, read):
+    events, found, _ = read(texts, ["a.mp4", "b.mp4"])
+    assert [event[1:3] for event in events] == spans
+    assert note in " ".join(found.notes)
+
+
+PRESENCE = "file,start,end,label,present,split\na,1,2,x,1.0,train\n"
+
+
+def test_a_video_whose_rows_all_deny_their_class_has_no_events(read):
+    events, found, _ = read(PRESENCE + "b,1,2,x,NOT_PRESENT,val\nc,,,,,test\n", ["a.mp4", "b.mp4", "c.mp4"])
+    assert (events, found.videos) == ([("a.mp4", 1, 2, "x")], {"a": "train", "b": "val", "c": "test"})
+
+
+@pytest.mark.parametrize("cell", ["-1", "0.5", "10", "nein", ""])
+def test_an_unknown_value_of_present_is_a_bad_row(cell, read):
+    text = f"{PRESENCE}a,5,6,x,{cell},train\n"
+    with pytest.raises(gblend.InputError, match=f"line 3: present must be .* got '{cell}'"):
+        read(text, ["a.mp4"])
+    events, found, _ = read(text, ["a.mp4"], bad_rows="report")
+    assert (len(events), [(each.start_s, each.end_s) for each in found.unclear]) == (1, [(5, 6)])
 
 
 def test_rows_that_deny_their_class_are_no_events(read):
