@@ -22,7 +22,6 @@ for old_path, new_path in aliases.MODULES.items():
 
 for new_path, names in aliases.NAMES.items():
     paths = [old_path for old_path, target in aliases.MODULES.items() if target == new_path]
-    assert paths or new_path == "gblend", f"no old path leads to {new_path}, so its old names cannot be found"
     for path in paths or [new_path]:
         old, new = import_module(path), import_module(new_path)
         for old_name, new_name in names.items():

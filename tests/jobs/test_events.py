@@ -23,23 +23,21 @@ SMALLER = {
 
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory):
-    """Videos, an export of Label Studio, and what the commands of the page make of them."""
+    """Videos, a table of their events, and what the commands of the page make of them."""
     folder = tmp_path_factory.mktemp("events")
-    rng, tasks = np.random.default_rng(0), []
+    rng, rows = np.random.default_rng(0), ["file,start,end,label\n"]
     for number, name in enumerate(VIDEOS):
         events = random_events(rng, seconds=SECONDS)
         write_event_video(folder / "videos" / f"{name}.mp4", events, seconds=SECONDS, seed=number)
-        regions = [{"value": {"start": start, "end": end, "labels": [label]}} for start, end, label in events]
-        data = {"video": f"/data/upload/1/0a1b2c3d-{name}.mp4"}
-        tasks.append({"id": number, "data": data, "annotations": [{"result": regions}]})
-    (folder / "export.json").write_text(json.dumps(tasks))
+        rows += [f"{name}.mp4,{start},{end},{label}\n" for start, end, label in events]
+    (folder / "events.csv").write_text("".join(rows))
     events = random_events(rng, seconds=SECONDS)
     write_event_video(folder / "new.mp4", events, seconds=SECONDS, seed=99)
     (folder / "new").mkdir()
     shutil.copy(folder / "new.mp4", folder / "new")
     rows = [f"new.mp4,{start},{end},{label}\n" for start, end, label in events]
     (folder / "truth.csv").write_text("".join(["file,start,end,label\n", *rows]))
-    (page,) = re.findall(r"```sh\n(.*?)```", (ROOT / "docs" / "events.md").read_text(), flags=re.DOTALL)[:1]
+    page = "".join(re.findall(r"```sh\n(.*?)```", (ROOT / "docs" / "events.md").read_text(), flags=re.DOTALL))
     with pytest.MonkeyPatch.context() as patch:
         patch.chdir(folder)
         for command in commands_in(page):

@@ -179,7 +179,7 @@ def test_vectors_of_an_earlier_version_are_not_extended_and_their_run_predicts_a
 
 
 def test_transcripts_of_an_earlier_version_are_not_extended_and_their_run_warns(
-    made, data, tmp_path, capsys, caplog, monkeypatch
+    made, data, tmp_path, capsys, monkeypatch
 ):
     class ToneWhisper:
         sample_rate_hz, window_s, weights_sha256 = 16_000, 30.0, "5f" * 32
@@ -202,6 +202,6 @@ def test_transcripts_of_an_earlier_version_are_not_extended_and_their_run_warns(
     assert main(whisper) == 1
     assert "with an earlier version of gblend, which lost words; choose another --name" in capsys.readouterr().err
     assert main(["predict", "--run", run, str(made[1] / "test-0.mkv")]) == 0
-    assert "trained on transcripts ('said') of an earlier version" in caplog.text
+    assert "trained on transcripts ('said') of an earlier version" in capsys.readouterr().err
     assert main([*whisper, "--on-change", "redo"]) == 0
     assert "3 shards (0 kept)" in capsys.readouterr().out

@@ -124,7 +124,7 @@ def test_the_dataset_must_have_the_rate_of_the_encoder(folders):
 
 def test_the_size_of_images_needs_an_encoder_of_images(folders):
     encoders = EncodersConfig(waveform=f"transformers:{folders['wav2vec2']}", size_px=32)
-    with pytest.raises(ValueError, match="size_px is for pre-trained encoders of images, and the run has none"):
+    with pytest.raises(ValueError, match="size_px is for pre-trained encoders of frames, and the run has none"):
         make_model(("rgb", "waveform"), 3, ModelConfig(encoders=encoders), seed=0)
 
 

@@ -38,7 +38,7 @@ def two_tasks(method, seed, verb, noun, action, *, heads=("rgb", "fused")):
 RUNS = [
     two_tasks("uni:rgb", 0, 0.5, 0.3, 0.2, heads=("rgb",)),
     two_tasks("naive", 0, 0.6, 0.25, 0.18, heads=("fused",)),
-    two_tasks("equal", 0, 0.55, 0.4, 0.25),
+    two_tasks("equal", 0, 0.55, 0.4, 0.35),
 ]
 
 
@@ -60,8 +60,8 @@ def test_there_is_a_table_for_all_tasks_together_and_one_for_each():
         "noun accuracy",
     ]
     assert all(table.heads == ("rgb", "fused") for table in tables)
-    assert [table.row("equal").test["fused"].mean for table in tables] == [0.25, 0.55, 0.4]
-    assert [table.row("equal").differences["best single"].mean for table in tables] == pytest.approx([0.05, 0.05, 0.1])
+    assert [table.row("equal").test["fused"].mean for table in tables] == [0.35, 0.55, 0.4]
+    assert [table.row("equal").differences["best single"].mean for table in tables] == pytest.approx([0.15, 0.05, 0.1])
 
 
 def test_one_task_has_one_table_without_task_names():
@@ -89,7 +89,7 @@ def test_for_map_only_the_noise_of_the_seeds_is_known():
 
 def test_the_headline_of_several_tasks_is_about_all_of_them_together():
     sentence = advise(comparison_tables(RUNS)[0], None).sentence
-    assert sentence.startswith("Use equal weights: 0.250 accuracy of verb and noun together on 200 test clips")
+    assert sentence.startswith("Use equal weights: 0.350 accuracy of verb and noun together on 200 test clips")
 
 
 def test_the_progress_line_names_the_metric():
@@ -198,7 +198,7 @@ def test_the_report_of_two_tasks_has_tables_and_panels_of_each(tmp_path):
     for title in ("naive, verb", "naive, noun", "offline, verb: OGR = |O / G|", "offline, noun: O against G"):
         assert title in text, title
     assert "For verb, trained alone" in text
-    assert "Offline G-Blend for noun gives the largest weight to rgb (0.70)" in text
+    assert "Offline Gradient-Blending for noun gives the largest weight to rgb (0.70)" in text
     assert "no training clip of 12 noun classes; no training clip of 1 verb class<" in text
     ids = re.findall(r'\bid="([^"]*)"', text)
     assert len(ids) == len(set(ids))
