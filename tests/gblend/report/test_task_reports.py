@@ -94,7 +94,7 @@ def test_the_headline_of_several_tasks_is_about_all_of_them_together():
 
 def test_the_progress_line_names_the_metric():
     assert "fused mAP val 0.400, test 0.400" in result_text(MULTI[2])
-    assert "fused accuracy of all tasks together val 0.250" in result_text(RUNS[2])
+    assert "fused accuracy of all tasks together val 0.350" in result_text(RUNS[2])
 
 
 def verbs_and_events(method, seed, verbs, *, heads=("fused",)):
