@@ -89,7 +89,7 @@ def blend_weights(
 
     >>> start = LossPair(train=[1.8, 1.8, 1.8], valid=[1.8, 1.8, 1.8])
     >>> end = LossPair(train=[0.9, 0.5, 0.4], valid=[1.1, 1.6, 1.0])  # the second modality overfits
-    >>> blend_weights(start, end).weights.round(3).tolist()  # 0.7/.2^2, 0.2/1.1^2, 0.8/.6^2
+    >>> blend_weights(start, end).weights.round(3).tolist()  # 0.7/0.2^2, 0.2/1.1^2, 0.8/0.6^2
     [0.88, 0.008, 0.112]
     """
     losses = [np.asarray(values, dtype=np.float64) for values in (start.train, start.valid, end.train, end.valid)]

@@ -35,5 +35,5 @@ def test_the_page_runs_as_it_is_printed(tmp_path, monkeypatch, capsys):
             assert program == "gblend"
             assert main(arguments) == 0, capsys.readouterr().err
     assert names["probabilities"]["fused"].shape == (4, 3)
-    assert (tmp_path / "network.onnx").exists()
+    assert (tmp_path / "model.onnx").exists()
     assert (tmp_path / "shards" / "test" / "000000.tar").exists()

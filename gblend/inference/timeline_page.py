@@ -200,5 +200,5 @@ def _short(time_s: float) -> str:
     >>> _short(62.5), _short(3725.0)
     ('1:02.5', '1:02:05')
     """
-    text = clock(time_s, ".")[:-2].removesuffix("0.0")
+    text = clock(time_s, ".")[:-2].removesuffix(".0")
     return text.removeprefix("00:").removeprefix("0")

@@ -170,7 +170,7 @@ def test_a_run_on_s3_is_the_one_on_a_disk(trained, comparison, run):
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        (["--methods", "bogus"], "unknown method 'bogus'; allowed here: uni:rgb, uni:logmel, naive"),
+        (["--methods", "bogus"], "there is no method 'bogus'; allowed: uni:<modality>, linear, naive"),
         (["--modalities", "rgb", "--methods", "naive"], "method naive joins modalities, and there is only rgb"),
         (["--workers", "20"], "18 training clips in batches of 18 (batch_size 16) are too few for 20 workers"),
         (

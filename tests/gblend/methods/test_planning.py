@@ -66,13 +66,12 @@ def test_tracked_is_refused_if_no_epoch_follows_its_first_super_epoch():
 
 
 def test_every_method_is_accepted_for_the_modalities_it_is_listed_for():
-    check_methods(
-        all_methods(PAIR), PAIR, tiny_config(blend=BlendConfig(first_epochs=2, fixed_weights=(0.2, 0.3, 0.5)))
-    )
+    config = tiny_config(blend=BlendConfig(first_epochs=2, fixed_weights=(0.2, 0.3, 0.5)))
+    check_methods(all_methods(("pose", "touch")), ("pose", "touch"), config)
 
 
 @pytest.mark.parametrize("recipe", sorted(RECIPES))
-@pytest.mark.parametrize("method", [name for name in all_methods(MODALITIES) if name not in ("fixed", "tracked")])
+@pytest.mark.parametrize("method", sorted({*all_methods(MODALITIES)} - {"fixed", "tracked", "linear"}))
 def test_every_recipe_can_run_every_method_by_itself(recipe, method):
     check_methods([method], MODALITIES, RECIPES[recipe]())
 

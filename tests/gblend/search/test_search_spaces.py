@@ -2,7 +2,6 @@
 
 import itertools
 import math
-import re
 from dataclasses import replace
 
 import pytest
@@ -13,7 +12,6 @@ from gblend.schedule import super_epochs
 from gblend.search import search_spaces
 from gblend.search.sampling import grid_points, random_points
 from gblend.search.search_spaces import SPACES, blends, schedules, weights
-from tests.support.paths import ROOT
 
 HEADS = ("rgb", "logmel", "fused")
 TASKS = ("verb/rgb", "verb/logmel", "verb/fused", "noun/rgb", "noun/logmel", "noun/fused")
@@ -83,12 +81,16 @@ def test_the_end_of_probes_is_drawn_only_if_a_probe_has_several_epochs():
     assert seen == {True, False}
 
 
-def test_the_space_on_the_tuning_page_works_at_the_end_of_the_module():
-    (example,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs" / "tuning.md").read_text(), flags=re.DOTALL)
-    names = {**vars(search_spaces), "SPACES": dict(SPACES)}
-    exec(compile(example, "tuning.md", "exec"), names)
+def test_a_space_may_be_added_to_the_table_of_spaces_as_earlier_manuals_showed(monkeypatch):
+    def mine(draw, config, heads):
+        settings = {"blend.first_epochs": draw.integer("blend.first_epochs", 1, config.epochs - 1)}
+        return search_spaces.TrialConfig(
+            method="online", settings={**settings, **search_spaces.learning_rate(draw, config)}
+        )
+
+    monkeypatch.setitem(SPACES, "mine", mine)
     config = short(6)
-    for sample in random_points(space_of(config, space=names["SPACES"]["mine"]), seed=0, count=25):
+    for sample in random_points(space_of(config, space=search_spaces.find_space("mine")), seed=0, count=25):
         check_methods([sample.output.method], ("rgb", "logmel"), sample.output.config(config))
 
 
