@@ -43,6 +43,9 @@ SETTINGS_FILE, MANIFEST_FILE, DATA, MODEL = "auto.json", "clips.parquet", "data"
 MAX_ERROR_RATE = 0.05
 """As in `preprocess`."""
 
+SEEDS = (0, 1)
+"""The fewest seeds that show how much scores vary. A third one would add an eighth to the time."""
+
 VAL = 0.1
 """Share of the training clips that become val if a table has none. Methods are chosen on val."""
 
@@ -99,9 +102,9 @@ def _run_steps(
 
     # Without this, a clip that lacks audio would be left out, and such a file would get no prediction.
     config, flags = (features(), []) if is_complete else (replace(features(), missing="zero"), ["--missing", "zero"])
-    _log_command("compare", "features", "--data", f"{out}/{DATA}", "--out", out, *flags)
+    _log_command("compare", "features", "--data", f"{out}/{DATA}", "--out", out, "--seeds", *map(str, SEEDS), *flags)
     try:
-        comparison = compare(f"{out}/{DATA}", config, out=out)
+        comparison = compare(f"{out}/{DATA}", config, out=out, seeds=SEEDS)
     except OtherRunsError as error:
         raise InputError(
             f"{out}/runs was trained on other clips, labels or settings; delete that folder and repeat the command, "

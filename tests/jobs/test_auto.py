@@ -49,7 +49,7 @@ def tiny(tmp_path_factory):
 @pytest.fixture(autouse=True)
 def in_empty_folder(tiny, tmp_path, monkeypatch):
     monkeypatch.setattr("gblend.api.auto.FOR_CPU", tiny)
-    monkeypatch.setattr("gblend.api.auto.compare", partial(gblend.compare, methods=["linear"], seeds=[0]))
+    monkeypatch.setattr("gblend.api.auto.compare", partial(gblend.compare, methods=["linear"]))
     monkeypatch.chdir(tmp_path)
 
 
@@ -85,7 +85,7 @@ def test_videos_become_a_model_that_needs_nothing_else_and_the_logged_commands_d
     commands = [shlex.split(line)[2:] for line in lines if line.startswith("$ gblend")]
     assert [words[0] for words in commands] == ["manifest", "preprocess", "embed", "embed", "compare"]
     written = times_of("made", "*.arrow") | times_of("made", "*.pt")
-    commands[-1] += ["--methods", "linear", "--seeds", "0"]
+    commands[-1] += ["--methods", "linear"]
     assert [main(words) for words in commands] == [0] * 5
     assert times_of("made", "*.arrow") | times_of("made", "*.pt") == written
 
