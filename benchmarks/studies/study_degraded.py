@@ -36,7 +36,7 @@ from torch import Tensor, nn
 
 from benchmarks.shared.table import table
 from benchmarks.studies.study import run_all
-from benchmarks.studies.study_runs import StudySet, Variant
+from benchmarks.studies.study_runs import CONV_ENCODERS, StudySet, Variant
 from benchmarks.studies.study_tables import spread
 from gblend.config import EncodersConfig, TrainConfig
 from gblend.data.annotations import read_annotations, rows_by_shard
@@ -46,7 +46,6 @@ from gblend.data.run_data import load_run_data
 from gblend.data.shard_reader import ClipReader
 from gblend.embedding.column import ColumnConfig, add_column
 from gblend.methods import RunSpec, needed_runs
-from gblend.networks.encoders import TENSOR_WIDTH
 from gblend.runs.run_files import read_result
 from gblend.runs.runner import Runner
 from gblend.schemas.run import WEIGHTS_FILE, estimate_record
@@ -81,7 +80,7 @@ class WideEncoder(nn.Module):
 
     def __init__(self, channels: int, *, factor: int) -> None:
         super().__init__()
-        self.output_dim = factor * TENSOR_WIDTH
+        self.output_dim = factor * CONV_ENCODERS["model.tensor_width"]
         sizes = itertools.pairwise((channels, self.output_dim, self.output_dim))
         self.layers = nn.Sequential(
             *(m for size in sizes for m in (nn.Linear(*size), nn.LayerNorm(self.output_dim), nn.ReLU()))

@@ -36,7 +36,7 @@ EPOCHS = {"small-cpu": 40, "features": 60, "fine-tuned": 40}
 SHORT_EPOCHS = {"small-cpu": 8, "features": 10, "fine-tuned": 8}
 """Epochs by recipe if all runs train the same number (patience 0)."""
 
-CONV_ENCODERS = {
+CONV_ENCODERS: dict[str, Any] = {
     "model.tensor_encoder": "conv",
     "model.tensor_width": 64,
     "model.tensor_dropout": ModelConfig().tensor_dropout,

@@ -245,10 +245,8 @@ def cut_windows(
             others = dict.fromkeys(set(STORED_MODALITIES) - {encoder.reads})
             part, fps = decode_clip(replace(clip, **others), features), features.rgb.fps
             images: Any = getattr(part, encoder.reads)
-            spans = [
-                range(0 if images is None else len(images))[first_frame(s, fps) :][: count_frames(length_s, fps)]
-                for s in starts_s
-            ]
+            stored = range(0 if getattr(part, encoder.reads) is None else len(images))
+            spans = [stored[first_frame(s, fps) :][: count_frames(length_s, fps)] for s in starts_s]
             cuts: list[Any] = [{encoder.reads: images[span]} if span else None for span in spans]
             vectors = [None if cut is None else encoder.extract(replace(part, **cut)) for cut in cuts]
         elif encoder.encode_spans is not None and trained.inputs.encoders[name].options.frames:

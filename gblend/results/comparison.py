@@ -204,7 +204,8 @@ def bars(advice: Advice) -> str:
     lines = [(s.name, s.cost_text, s.value, " (recommended)" * s.recommended) for s in advice.scores]
     if lines and advice.guess is not None:
         lines.append(("guessing", "", advice.guess, ""))
-    names, costs = (max((len(line[at]) for line in lines), default=0) for at in (0, 1))
+    names = max((len(line[0]) for line in lines), default=0)
+    costs = max((len(line[1]) for line in lines), default=0)
     return "\n".join(
         f"  {name:<{names}}  {cost:>{costs}}  {'█' * round(value * BAR_COLUMNS)} {decimal(value)}{mark}"
         for name, cost, value, mark in lines

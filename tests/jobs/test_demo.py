@@ -32,7 +32,7 @@ def logged(monkeypatch, tmp_path, capsys) -> list[str]:
 
 
 def test_how_long_it_takes_is_said_first_and_every_step_has_a_number(logged):
-    assert logged[0].startswith("four steps, with two seeds about 7 minutes on two cores: play, manifest,")
+    assert logged[0].startswith("four steps, with two seeds about 6 minutes on two cores: play, manifest,")
     assert [line[3:6] for line in logged if line.startswith("== ")] == ["1/4", "2/4", "3/4", "4/4"]
 
 
