@@ -91,12 +91,13 @@ def test_the_dashboard_shows_the_step_that_wrote_the_shards(preprocessed):
 def test_a_training_submitted_from_the_users_own_folders_has_two_workers_on_two_nodes(job_server, preprocessed, root):
     """A node has one core and a worker takes one, so they cannot be on the same node."""
     write_folders(root / "project")
-    line = f"-m gblend train small-cpu --data {root}/data --out {root}/run --method equal --epochs 1 --workers 2"
+    (root / "project" / "my_lab.py").write_text("import gblend\n\nclass Mine(gblend.Method):\n    pass\n")
+    line = f"-m gblend train small-cpu --data {root}/data --out {root}/run --method my_lab:Mine --epochs 1 --workers 2"
     line += f" --input.frames 4 --blend.refit-epochs 0 {LOSS}"
     ended = job_server.ended(*line.split(), cwd=root / "project")
     assert ended.returncode == 0, ended.stdout + ended.stderr
     result = read_run(f"{root}/run").result
-    assert (result.method, result.workers, result.train_clips + result.heldout_clips) == ("equal", 2, 12)
+    assert (result.method, result.workers, result.train_clips + result.heldout_clips) == ("my_lab:Mine", 2, 12)
     assert result.scores["test"]["fused"].count == 2
     assert (root / "run" / "report.html").is_file()
 
