@@ -208,7 +208,7 @@ def listen_to_workers(compute: ComputeConfig) -> Iterator[Listener]:
     """Pass on what workers send during a ``with`` block."""
     fewest = compute.world_size if compute.min_workers is None else compute.min_workers
     amounts = amounts_text(resources_of(compute))
-    waits = f"no workers yet: {fewest} with {amounts} each are starting, or the cluster has no room for them now"
+    waits = f"no workers yet: a run needs {fewest} with {amounts} each; they are starting, or the cluster is full"
     listener, done = Listener(waits=waits, log=WorkerLog(queue=queue_on_this_node())), threading.Event()
     queue = listener.log.queue
 

@@ -46,7 +46,7 @@ def to_text(inventory: Inventory) -> str:
         ["splits", *_splits(inventory)],
         *(_classes(classes) for classes in inventory.classes),
         ["texts", *_texts(inventory)] if inventory.summary.texts else [],
-        ["clips that are missing", *_missing(inventory)],
+        ["clips of the manifest that were not stored", *_missing(inventory)],
         ["notes on stored clips", *_noted(inventory)],
         ["storage", *_storage(inventory)],
         [_media_title(inventory), *_media(inventory)] if _has_media(inventory) else [],

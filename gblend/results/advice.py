@@ -150,6 +150,9 @@ def _nothing_learned(
     elif table.tasks:
         helps = f"{EACH_TASK} {helps}"
     reached, clips = decimal(table.score(best)), table.clips_text_of(best)
+    if table.clips < FEW and table.score(best) >= 1:
+        sentence = f"The best model is right on all {clips}, which are too few to rule out luck."
+        return sentence, helps
     if table.tasks:  # A prediction is right only if it is for all tasks, so one of them may well have been learned.
         sentence = (
             f"By {table.metric_label}, no model is clearly better than guessing ({decimal(guess.score)}): the best "

@@ -118,8 +118,8 @@ def from_folder(
         notes += single or _group_notes(uris, group, groups)
         if 0 < (tested := drawn.count("test")) < FEW and shares[1] < MORE:
             notes.append(
-                f"the test split has {tested} clip{'s' if tested > 1 else ''}, on which scores say little; --val 0.2 "
-                f"--test {MORE} gives it more"
+                f"the test split has {tested} clip{'s' if tested > 1 else ''}, on which scores say little; "
+                f"`gblend manifest folder --val 0.2 --test {MORE}` gives it more, and so do folders SPLIT/CLASS"
             )
         if known and (kept := sum(each in known for each in group)) and kept < len(group):
             notes.append(f"{kept} clips keep their split of the earlier manifest; to draw all again, delete it first")
