@@ -46,7 +46,8 @@ def advice_figure(advice: Advice, table: ComparisonTable) -> str:
             above = {"xytext": (0, 3), "textcoords": "offset points", "ha": "center"}
             axes.annotate(f"guessing {decimal(advice.guess)}", (advice.guess, -0.6), color=MUTED, **above)
         name_rows(axes, [textwrap.fill(score.name, NAME_COLUMNS) for score in advice.scores])
-        axes.set_xlim(0.0, min(max(score.value for score in advice.scores) + advice.noise / 2, 1.0) * 1.4)
+        highest = min(max(score.value for score in advice.scores) + advice.noise / 2, 1.0)
+        axes.set_xlim(0.0, (highest or 1.0) * 1.4)
         axes.set_xticks([tick for tick in axes.get_xticks() if tick <= min(1.0, axes.get_xlim()[1])])
         axes.xaxis.set_major_formatter(lambda value, _: decimal(value, 1))
         axes.set_xlabel(metric)

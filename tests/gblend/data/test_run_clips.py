@@ -8,12 +8,12 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from gblend.api.settings import resolve_config
 from gblend.config import BlendConfig, TrainConfig
 from gblend.data import run_clips
 from gblend.data.run_data import load_run_data
 from gblend.data.shared_loader import LoaderSettings
 from gblend.data.text_column import TextColumn
-from gblend.recipes import with_begun_holdout
 from gblend.runs.run_files import describe_data_change
 from gblend.schemas import FeatureSpec, Task
 from gblend.search.trial_task import shared_config
@@ -58,18 +58,18 @@ def test_work_that_an_earlier_release_has_begun_keeps_its_v(data, tmp_path):
     large = json.loads(Path(data, "dataset.json").read_text())
     large["shards"][0]["clips"] = 200_000
     (tmp_path / "dataset.json").write_text(json.dumps(large))
-    config, folders = TrainConfig(name="test"), (str(tmp_path), str(tmp_path))
-    assert with_begun_holdout(config, *folders) == config
+    config, folders = TrainConfig(name="test"), {"data": str(tmp_path), "out": str(tmp_path)}
+    assert resolve_config(config, **folders) == config
     stored = config.to_json()
     del stored["blend"]["holdout_max_clips"]
     (tmp_path / "config.json").write_text(json.dumps(stored))
-    assert with_begun_holdout(config, *folders) == config_with(0)
-    assert with_begun_holdout(config_with(60), *folders) == config_with(60)
+    assert resolve_config(config, **folders) == config_with(0)
+    assert resolve_config(config_with(60), **folders) == config_with(60)
 
 
 def test_another_limit_is_named_as_the_cause_of_other_clips():
     stored = {**config_with(60).to_json(), "data_fingerprint": "with 60"}
-    assert describe_data_change(stored, config_with(0).to_json())[1].endswith("--blend.holdout-max-clips 60")
+    assert describe_data_change("run", stored, config_with(0).to_json(), {})[1].endswith("--blend.holdout-max-clips 60")
 
 
 def test_the_shared_runs_of_a_search_have_the_v_of_its_trials():

@@ -164,8 +164,9 @@ def slow_features():
 
 
 def test_a_schedule_replaces_the_settings_of_a_custom_recipe_and_unused_ones_are_named(data, tmp_path, lines):
-    schedule = gb.TrialConfig(method="linear", settings={"optim.learning_rate": 0.007})
-    assert gb.fit(data, slow_features, schedule=schedule, out=tmp_path).config.optim.learning_rate == 0.007
+    schedule = gb.TrialConfig(method="equal", settings={"optim.learning_rate": 0.007, "epochs": 1})
+    assert gb.fit(data, slow_features, schedule=schedule, out=tmp_path / "tuned").config.optim.learning_rate == 0.007
+    gb.fit(data, slow_features, method="linear", out=tmp_path / "linear")
     assert "note: linear makes no gradient steps, so it does not use optim.learning_rate" in lines
 
 
