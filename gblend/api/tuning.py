@@ -26,13 +26,13 @@ from gblend.report.search_page import trial_row, write_search_page
 from gblend.report.trial_figures import importance, why_no_importance
 from gblend.results.table import ComparisonTable
 from gblend.results.table_columns import table_to_text
-from gblend.results.text_format import aligned
+from gblend.results.text_format import aligned, wrapped
 from gblend.runs.finished_runs import read_run
 from gblend.runs.plan import Plan, make_plan
 from gblend.schemas.checks import require_one_of
 from gblend.schemas.heads import FUSED, head_names
 from gblend.scoring.head_metrics import metric_text
-from gblend.search.final_comparison import FINAL_DIRECTORY, compare_rows, plan_rows
+from gblend.search.final_comparison import FINAL_DIRECTORY, PAPER_SCHEDULE, WINNER, compare_rows, plan_rows
 from gblend.search.run_search import max_parallel_trials, run_search
 from gblend.search.search_config import (
     SchedulerName,
@@ -99,7 +99,11 @@ class SearchResult(Tabular):
 
     def to_text(self, *, columns: int | None = None) -> str:
         """Return the winner beside its baselines on test, wrapped at a width."""
-        return "\n".join(table_to_text(table, columns=columns) for table in self._tables)
+        legend = (
+            f"'{WINNER}' is the best trial ({self.best_method}), trained again with new seeds; '{PAPER_SCHEDULE}' is "
+            "the paper's schedule. All rows have the optimizer settings of the best trial."
+        )
+        return "\n".join([*(table_to_text(table, columns=columns) for table in self._tables), wrapped(legend, columns)])
 
     def __repr__(self) -> str:
         best = (
