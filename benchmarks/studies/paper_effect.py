@@ -1,6 +1,6 @@
 """Asks whether the paper's effect shows on features: does naive joint training lose to the best unimodal model?
 
-    python -m benchmarks.paper_effect DATASET --out DIR [--epochs 20] [--seeds 5]     (6 minutes for UTD-MHAD)
+    python -m benchmarks.paper_effect DATASET --out DIR [--epochs 40] [--seeds 5]     (11 minutes for UTD-MHAD)
 
 DATASET has two modalities of features. Every model has the recipe ``features`` and is scored by its fused head, as in
 the paper. Beside offline and online Gradient-Blending, a grid of fixed loss weights shows what any estimate could gain.
@@ -45,7 +45,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
     parser.add_argument("data", help="dataset with two modalities of features")
     parser.add_argument("--out", type=Path, required=True, help="directory that keeps the runs")
-    parser.add_argument("--epochs", type=int, default=20, help="for UTD-MHAD, 20 epochs are 100 passes")
+    parser.add_argument("--epochs", type=int, default=40, help="for UTD-MHAD, 40 epochs are 200 passes")
     parser.add_argument("--seeds", type=int, default=5)
     args = parser.parse_args()
     config, seeds = gb.recipes.features().with_settings({"epochs": args.epochs}), range(args.seeds)
