@@ -90,7 +90,7 @@ def measure(data: gb.Dataset, folds: str, out: Path, more: list[str]) -> dict[st
         "scikit-learn": f"{theirs:.3f}",
         **{name: marked(values, test["equal"]) for name, values in rows.items()},
         "recommended": method,
-        GAIN: f"{np.mean(test[method]) - theirs:+.3f}",
+        GAIN: f"{np.mean(test[method]) - theirs:+z.3f}",
     }
 
 
