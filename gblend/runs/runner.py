@@ -194,9 +194,14 @@ class Runner:
             logger.info(warning)
         trainer.reporter = ProgressReporter(title=title, whole=whole, report=self.step)
         log = open_log(self.compute.log, directory, run=trainer.spec.name, settings=settings)
+        history: list[dict[str, Any]] = []  # Converting all epochs again after each would dominate short epochs.
 
         def write(*records: EpochRecord | EstimateRecord) -> None:
-            _write_records(directory, trainer, *records)
+            if lines := [_history_line(record) for record in records if isinstance(record, EpochRecord)]:
+                history.extend(lines)
+                write_lines(f"{directory}/{HISTORY_FILE}", history)
+            if any(isinstance(record, EstimateRecord) for record in records):
+                write_lines(f"{directory}/{WEIGHTS_FILE}", trainer.estimates)
             log.write(*records)
 
         with closing(log):
@@ -248,16 +253,11 @@ class Runner:
         )
 
 
-def _write_records(directory: str, trainer: Trainer, *new: EpochRecord | EstimateRecord) -> None:
-    """Rewrite the files that the new records belong to."""
-    if any(isinstance(record, EpochRecord) for record in new):
-        lines = [to_json(record) for record in trainer.history]
-        for line in lines:
-            if line["val"] is None:  # Without patience, a line is as in 0.1.0.
-                del line["val"]
-        write_lines(f"{directory}/{HISTORY_FILE}", lines)
-    if any(isinstance(record, EstimateRecord) for record in new):
-        write_lines(f"{directory}/{WEIGHTS_FILE}", trainer.estimates)
+def _history_line(record: EpochRecord) -> dict[str, Any]:
+    line = to_json(record)
+    if line["val"] is None:  # Without patience, a line is as in 0.1.0.
+        del line["val"]
+    return line
 
 
 def _write_run(directory: str, data: RunData, scores: RunScores, trainer: Trainer | None, result: RunResult) -> None:

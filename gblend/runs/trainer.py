@@ -10,7 +10,7 @@ import json
 import math
 import time
 from collections.abc import Callable, Mapping
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import dataclass, field, replace
 from typing import Literal
 
 import torch
@@ -39,6 +39,7 @@ from gblend.schemas.run import (
 )
 from gblend.scoring.compared_by import chosen_metric, measured_by
 from gblend.scoring.head_metrics import ACCURACY
+from gblend.storage.documents import field_values
 from gblend.termination import RunStoppedError, is_stop_requested
 from gblend.training.loop import EpochRange, begin_refit, continue_refit, train_networks
 from gblend.training.snapshots import LossSnapshot, snapshots_from_state, snapshots_to_state, take_snapshot
@@ -220,7 +221,7 @@ class Trainer:
     def state_dict(self) -> State:
         """Everything that the rest of the run depends on, except its settings."""
         records = {
-            "history": [asdict(record) for record in self.history],
+            "history": self.history,
             "weights": self.weights,
             "workers": self.workers,
             "kept_epoch": self.kept_epoch,
@@ -228,7 +229,7 @@ class Trainer:
         }
         # The names must stay, so that states saved by earlier versions can be loaded.
         return {
-            "records": json.dumps(records),
+            "records": json.dumps(records, default=field_values),
             "kept": self.kept_parameters,
             APPENDED: list(self._snapshot_states),
             **with_prefix("lesson", self.train_state.state_dict()),

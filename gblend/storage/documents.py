@@ -27,6 +27,16 @@ def to_json(record: Any) -> Any:
     return _finite(dataclasses.asdict(record))
 
 
+def field_values(record: Any) -> dict[str, Any]:
+    """Return the fields of a dataclass. As ``default`` of `json.dumps`, it saves the deep copy of `dataclasses.asdict`.
+
+    >>> from gblend.schemas.run import HeadScore
+    >>> json.dumps([HeadScore(loss_nats=0.7, metrics={"accuracy": 0.5}, count=2)], default=field_values)
+    '[{"loss_nats": 0.7, "metrics": {"accuracy": 0.5}, "count": 2}]'
+    """
+    return {field.name: getattr(record, field.name) for field in dataclasses.fields(record)}
+
+
 def write_json(path: str, values: Any) -> None:
     """Write JSON values to a file atomically."""
     write_text(path, json.dumps(values, indent=1, allow_nan=False) + "\n")
