@@ -1,4 +1,4 @@
-r"""Score a finished run on a split, with several windows per clip.
+r"""Score a finished run, or all runs of a comparison, on a split, with several windows per clip.
 
 ray job submit --working-dir . -- \
     gblend evaluate --run s3://b/runs/online --data s3://b/data --split test --workers 8
@@ -12,8 +12,9 @@ from gblend.config import ComputeConfig
 from gblend.data.choose_window import Crops
 from gblend.errors import InputError
 from gblend.jobs.cli import EventsFlag, MinDurationFlag, StrideFlag, main, prints_log, refuse_unused
-from gblend.jobs.terminal import Result, echo
-from gblend.storage.paths import require_suffix
+from gblend.jobs.terminal import Result, echo, terminal_columns
+from gblend.storage.files import is_directory
+from gblend.storage.paths import absolute, require_suffix
 
 COMPUTE = ComputeConfig()
 
@@ -47,8 +48,11 @@ def evaluate(
 ) -> Result:
     """Score every head and every predictor of a finished run, averaged over several windows of each clip.
 
+    The predictions for every clip are saved beside the scores, also if the split has no labels.
+
     Args:
-        run: Run directory, written by `gblend train`.
+        run: Run directory, written by `gblend train`. Or a comparison directory: then all its runs are scored, and its
+            table and report compare the methods by these scores.
         data: Dataset directory with the same features. Its classes are matched with those of the run by name. Default:
             the one that the run was trained on.
         split: The split to score.
@@ -78,8 +82,8 @@ def evaluate(
         cache_gib: Largest size of these copies together.
     """
     require_suffix(out, ".json", holds="JSON")
-    finished = gblend.load_run(run)
     if over_time:
+        finished = gblend.load_run(run)
         refuse_unused(
             evaluate,
             "with --events",
@@ -129,7 +133,15 @@ def evaluate(
         cache_dir=cache_dir,
         cache_gib=cache_gib,
     )
-    evaluation = finished.evaluate(
+    if is_directory(f"{absolute(run)}/runs"):
+        refuse_unused(evaluate, "for a comparison", missing=missing, without=without, out=out)
+        if split == "train":
+            raise InputError("--split train does not compare methods; use val or test, or name one run with --run")
+        comparison = gblend.load_comparison(run).evaluate(data, split=split, views=clips, crops=crops, compute=compute)
+        comparison.save(comparison.path)
+        echo(f"\n{comparison.to_text(columns=terminal_columns())}")
+        return Result(path=f"{comparison.path}/report.html", data=comparison.to_json())
+    evaluation = gblend.load_run(run).evaluate(
         data, split=split, views=clips, crops=crops, missing=missing, without=without, out=out, compute=compute
     )
     echo(str(evaluation))

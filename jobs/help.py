@@ -52,7 +52,7 @@ COMMON_FLAGS = {
         **_TRAINING,
     },
     "evaluate": {
-        **_RUN,
+        "--run DIR": "run directory, or comparison directory",
         "--data DIR": "dataset; default: the one that the run was trained on",
         "--split NAME": "train, val or test",
         "--events": "score event detection; needs --annotations and --videos",

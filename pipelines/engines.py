@@ -16,7 +16,7 @@ from typing import Protocol, runtime_checkable
 import pyarrow as pa
 
 from gblend.errors import JobError, StoreError
-from gblend.pipelines.decoding.downloads import hold_download
+from gblend.pipelines.decoding.downloads import keep_download
 from gblend.pipelines.decoding.subprocess_client import DecoderClient, shared_decoder
 from gblend.pipelines.settings import PreprocessConfig, is_table
 from gblend.pipelines.shards.finished_shards import FinishedShard
@@ -61,7 +61,7 @@ def group_tasks(tasks: Iterable[ShardTask]) -> Iterator[tuple[str, Iterator[Shar
 
 def hold_source(source: str, config: PreprocessConfig) -> AbstractContextManager[object]:
     """Keep the download of a shared source during a ``with`` block."""
-    return hold_download(config.videos, source) if source else nullcontext()
+    return keep_download(config.videos, source) if source else nullcontext()
 
 
 @runtime_checkable
@@ -82,6 +82,11 @@ class Engine(Protocol):
         ...
 
 
+def uses_ray() -> bool:
+    """Whether Ray decodes the media files, and not the threads of this process."""
+    return is_on_cluster() or count_cores() > MAX_THREADS
+
+
 @contextmanager
 def open_engine(config: PreprocessConfig, *, cluster: Callable[[], AbstractContextManager[object]]) -> Iterator[Engine]:
     """Provide the engine for a job. ``cluster`` connects to a Ray cluster, and is called only if Ray is needed."""
@@ -89,7 +94,7 @@ def open_engine(config: PreprocessConfig, *, cluster: Callable[[], AbstractConte
     if is_table(config.videos):  # It is read once, by one process.
         with LocalEngine(features, threads=1) as engine:
             yield engine
-    elif is_on_cluster() or cores > MAX_THREADS:
+    elif uses_ray():
         from gblend.pipelines.ray_writer import RayEngine
 
         with cluster():

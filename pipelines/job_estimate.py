@@ -4,6 +4,7 @@ The clips are written by the same function as in the job, to a temporary directo
 the same manifest gives the same clips.
 """
 
+import math
 import random
 import tempfile
 import time
@@ -17,13 +18,14 @@ import pyarrow as pa
 from jaxtyping import Int
 
 from gblend.durations import duration_text
-from gblend.pipelines.decoding.downloads import hold_download
+from gblend.pipelines.decoding.downloads import hold_download, keep_download
 from gblend.pipelines.decoding.errors import DecodeError
 from gblend.pipelines.decoding.subprocess_client import shared_decoder
+from gblend.pipelines.engines import uses_ray
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.dataset_plan import DatasetPlan
 from gblend.pipelines.shards.finished_shards import audio_file, rows_hash, stored_modalities
-from gblend.pipelines.shards.plan import TYPICAL_CLIP_MS, clip_lengths_ms
+from gblend.pipelines.shards.plan import TYPICAL_CLIP_MS, clip_lengths_ms, group_by_source
 from gblend.pipelines.shards.write_shard import write_shard
 from gblend.schemas.features import FeatureSpec
 from gblend.schemas.tables import pc
@@ -62,6 +64,8 @@ class JobEstimate:
     size_bytes: Range
     problem: str
     """Why the first of the tried clips that failed did so. Empty if none failed."""
+    longest_fraction: float = 0.0
+    """Part of the work in the longest task. One core does it, so more cores do not make the job shorter than that."""
 
     def text(self, *, cores: int) -> str:
         """Describe the estimate in one line.
@@ -70,12 +74,16 @@ class JobEstimate:
         >>> JobEstimate(clips=9000, tried=8, work_s=work_s, size_bytes=size_bytes, problem="").text(cores=2)
         '9000 clips take about 62 min on 2 CPU cores and 2.0 GB to 5.0 GB of storage (estimated from 8 of them)'
         """
-        time_text = _range_text(self.work_s, lambda work_s: duration_text(work_s / cores))
+        time_text = _range_text(
+            self.work_s, lambda work_s: duration_text(work_s * max(1 / cores, self.longest_fraction))
+        )
+        busy = math.ceil(1 / self.longest_fraction) if self.longest_fraction else cores
+        bound = f"; the longest video or shard bounds it, so more than {busy} cores do not help" if busy < cores else ""
         size_text = _range_text(self.size_bytes, lambda size: f"{size / 1e9:.{1 if size >= 1e9 else 2}f} GB")
         failed = f"; a clip that was tried failed: {self.problem}" if self.problem else ""
         return (
             f"{self.clips} clips take {time_text} on {cores} CPU cores and {size_text} of storage (estimated from "
-            f"{self.tried} of them){failed}"
+            f"{self.tried} of them){bound}{failed}"
         )
 
 
@@ -128,7 +136,7 @@ def estimate_job(
     chosen = _choose(positions, manifest.table["uri"], seed=rows_hash(manifest.table.slice(0, 1)))
     if downloads is not None and not is_on_cluster() and pc.count_distinct(manifest.table["uri"]).as_py() < FEW_SOURCES:
         for position in chosen:
-            downloads.enter_context(hold_download(config.videos, manifest.table["uri"][position].as_py()))
+            downloads.enter_context(keep_download(config.videos, manifest.table["uri"][position].as_py()))
     tried: list[tuple[float, float, str]] = []
     end_s = time.monotonic() + MAX_TRY_S
     while len(tried) < len(chosen) and time.monotonic() < end_s:
@@ -144,7 +152,16 @@ def estimate_job(
         work_s=estimate_total(work_s, tried_ms, total_length=total_ms),
         size_bytes=estimate_total(size_bytes, tried_ms, total_length=total_ms),
         problem=next(filter(None, problems), ""),
+        longest_fraction=_longest_task_ms(dataset_plan, lengths_ms) / max(total_ms, 1.0),
     )
+
+
+def _longest_task_ms(dataset_plan: DatasetPlan, lengths_ms: Int[np.ndarray, " rows"]) -> int:
+    """Return the length of the clips of the longest task: a shard or, on Ray, all shards of a remote video."""
+    tasks = [[plan] for plan in dataset_plan.todo]
+    if uses_ray() and not is_local(dataset_plan.config.videos):
+        tasks = group_by_source(dataset_plan.todo, dataset_plan.manifest).values()
+    return max(sum(int(lengths_ms[plan.positions[plan.positions >= 0]].sum()) for plan in task) for task in tasks)
 
 
 def _try_clip(row: pa.Table, config: PreprocessConfig, *, clips_of_source: int) -> tuple[float, float, str]:

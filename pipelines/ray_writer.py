@@ -1,7 +1,7 @@
 """Writes the shards of a job on a Ray cluster. Resuming and the stored bytes depend on the plan, not on Ray.
 
 Each CPU writes one shard at a time. The shards of one remote video are one row, so that one task downloads it; if its
-worker dies, the next one keeps the shards that are finished.
+worker dies, the next one keeps the shards that are finished. A task yields each shard when it is written.
 
 If a model computes the flow, and the cluster has GPUs or can add some, there are two steps, so that GPU machines only
 do what needs them:
@@ -13,7 +13,7 @@ sends a shard only through the step that it lacks. The second step decodes the v
 before frames are compressed, and uncompressed frames are too large to store.
 """
 
-from collections.abc import Generator, Iterable
+from collections.abc import Generator, Iterable, Iterator
 from contextlib import closing
 from dataclasses import dataclass, replace
 from functools import partial
@@ -42,6 +42,8 @@ from gblend.schemas.features import FeatureSpec
 from gblend.schemas.layout import ShardDone
 from gblend.storage.machine_limits import can_add_nodes
 
+Row = dict[str, Any]
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class RayEngine:
@@ -68,10 +70,11 @@ class RayEngine:
         gpus, cpu_features, selector = self._gpus(), self.cpu_features, cpu_nodes_only()
         # Ray Data asks for machines for all steps together, so its own requests cannot have the selector of one step.
         shards = make_rows(rows, label_selector=None if gpus else selector)
+        shards.context.target_max_block_size = 1  # Otherwise a task would collect its results until it ends.
         steps: list[tuple[Literal["CPU", "GPU"], Any]] = []
         if not gpus or cpu_features.modalities:
             steps.append(("CPU", attempts := count_attempts()))
-            shards = shards.map(
+            shards = shards.flat_map(
                 partial(
                     write_first if gpus else write_shard,
                     config=replace(config, features=cpu_features),
@@ -82,7 +85,7 @@ class RayEngine:
             )
         if gpus:
             steps.append(("GPU", attempts := count_attempts()))
-            shards = shards.map(
+            shards = shards.flat_map(
                 cast(Any, AddFlow),
                 fn_constructor_args=(config, attempts),
                 compute=actor_pool(DECODERS_PER_GPU * count_gpus(), most=DECODERS_PER_GPU * gpus),
@@ -94,9 +97,9 @@ class RayEngine:
                 for row in results:
                     if row["error"] is not None:
                         raise ShardError(row["error"])
-                    for shard in from_bytes(row["finished"]).to_pylist():
-                        done, ledger = ShardDone.loads(shard["done"]), from_bytes(shard["ledger"])
-                        yield FinishedShard(name=shard["name"], done=done, ledger=ledger)
+                    yield FinishedShard(
+                        name=row["name"], done=ShardDone.loads(row["done"]), ledger=from_bytes(row["ledger"])
+                    )
         except WorkerError as error:
             raise ShardError(f"workers died or failed, finished shards are kept: {error}") from error
 
@@ -105,7 +108,7 @@ class RayEngine:
         return count_gpus(can_be_added=True) if self.features.wants_gpu else 0
 
 
-def _to_row(source: str, tasks: Iterable[ShardTask]) -> dict[str, Any]:
+def _to_row(source: str, tasks: Iterable[ShardTask]) -> Row:
     shards = [
         {"name": task.name, "rows": to_bytes(task.rows), "in_dataset": task.in_dataset, "only_grows": task.only_grows}
         for task in tasks
@@ -113,32 +116,35 @@ def _to_row(source: str, tasks: Iterable[ShardTask]) -> dict[str, Any]:
     return {"source": source, "tasks": to_bytes(pa.Table.from_pylist(shards))}
 
 
-def write_shard(row: dict[str, Any], config: PreprocessConfig, attempts: Any) -> dict[str, Any]:
-    """Run `write_task` for the shards of a row in a Ray task, which has this name on Ray's dashboard."""
+def write_shard(row: Row, config: PreprocessConfig, attempts: Any) -> Iterator[Row]:
+    """Run `write_task` for the shards of a row in a Ray task, which has this name on Ray's dashboard.
+
+    Every shard yields a result, also after an error: if Ray repeats the task, it skips as many as it has already.
+    """
     shared_decoder().use_gpus(ray.get_gpu_ids())  # Ray hides no GPU from a task that has none.
-    finished = []
+    error: str | None = row.get("error")
     with hold_source(row["source"], config):
         for values in from_bytes(row["tasks"]).to_pylist():
             task = ShardTask(**{**values, "rows": from_bytes(values["rows"])})
-            if (problem := begin_row(attempts, task.name)) is not None:
-                return _failed_row(f"shard {task.name} could not be written: {problem}")
-            try:
-                shard = write_task(task, config)
-            except ShardError as error:
-                return _failed_row(str(error))
-            if row["source"]:  # A death at a later shard repeats the row, and must not count against this one.
-                ray.get(attempts.forget.remote(task.name))
-            finished.append({"name": task.name, "ledger": to_bytes(shard.ledger), "done": shard.done.dumps()})
-    return {"finished": to_bytes(pa.Table.from_pylist(finished)), "error": None}
+            result = {"name": task.name, "ledger": b"", "done": ""}
+            if error is None and (problem := begin_row(attempts, task.name)) is not None:
+                error = f"shard {task.name} could not be written: {problem}"
+            if error is None:
+                try:
+                    shard = write_task(task, config)
+                except ShardError as failure:
+                    error = str(failure)
+                else:
+                    result |= {"ledger": to_bytes(shard.ledger), "done": shard.done.dumps()}
+                    if row["source"]:  # A death at a later shard repeats the row, and must not count against this one.
+                        ray.get(attempts.forget.remote(task.name))
+            yield {**result, "error": error}
 
 
-def _failed_row(problem: str) -> dict[str, Any]:
-    return {"finished": b"", "error": problem}
-
-
-def write_first(row: dict[str, Any], config: PreprocessConfig, attempts: Any) -> dict[str, Any]:
-    """Write the part of a shard that needs no GPU, and pass its row on."""
-    return {**row, "error": write_shard(row, config, attempts)["error"]}
+def write_first(row: Row, config: PreprocessConfig, attempts: Any) -> Iterator[Row]:
+    """Write the part of the shards of a row that needs no GPU, and pass the row on."""
+    *_, last = write_shard(row, config, attempts)
+    yield {**row, "error": last["error"]}
 
 
 class AddFlow:
@@ -147,11 +153,9 @@ class AddFlow:
     def __init__(self, config: PreprocessConfig, attempts: Any) -> None:
         self.config, self.attempts = config, attempts
 
-    def __call__(self, row: dict[str, Any]) -> dict[str, Any]:
+    def __call__(self, row: Row) -> Iterator[Row]:
         """Add flow to a shard. If a clip fails now, the whole shard is written again, as it would be in one step."""
-        if row.get("error") is not None:
-            return _failed_row(row["error"])
-        return write_shard(row, self.config, self.attempts)
+        yield from write_shard(row, self.config, self.attempts)
 
 
 def to_bytes(table: pa.Table) -> bytes:

@@ -234,7 +234,7 @@ class RunResult:
     fold: str = ""
     """Fold that is the test split, as "COLUMN=VALUE"; empty if the dataset decides the splits."""
     notes: tuple[str, ...] = ()
-    """What users should know about the clips of the run, in sentences: which were left out, and why."""
+    """What users should know about the run, in sentences: which clips were left out, and if it has not learned."""
 
     @property
     def primary(self) -> str:

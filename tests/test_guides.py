@@ -3,15 +3,19 @@
 import json
 import re
 import shlex
+import subprocess
 import sys
+import zipfile
 from itertools import groupby
 
+import numpy as np
 import pytest
 
 import gblend as gb
 from gblend.config.settings import to_flags
 from gblend.jobs.cli import main
 from tests.support.commands import commands_in
+from tests.support.feature_tables import write_features
 from tests.support.media import ordinary_clip
 from tests.support.paths import ROOT
 from tests.support.tone_videos import RGB, SETTINGS, write_videos
@@ -20,15 +24,17 @@ pytestmark = pytest.mark.slow
 
 DOCS = ROOT / "docs"
 
-ONE_CPU = (
-    "--workers 1 --gpus-per-worker 0 --cpus-per-worker 1 --loader-processes 0 --micro-batches 1 --precision fp32 "
-    "--batch-norm local --epochs 1 --batch-size 4 --input.frames 2 --input.crop-px 16 --input.scale-px 16 "
-    "--input.jitter-px 16 20 --input.mel-frames 8 --model.visual-depth 18 --model.visual-width 4 "
-    "--model.audio-depth 18 --model.audio-width 4 --model.fused-hidden 8 --optim.schedule constant --optim.milestones "
-    "--optim.warmup-epochs 0 --optim.learning-rate 0.001 --blend.holdout-share 0.3 --blend.refit-epochs 0"
+ONE_CPU = "--workers 1 --gpus-per-worker 0 --cpus-per-worker 1 --loader-processes 0 --micro-batches 1 --precision fp32"
+"""Resources in place of those of the guides. None of these flags changes a gradient by more than rounding."""
+
+ONE_STEP = (
+    f"{ONE_CPU} --epochs 1 --input.frames 2 --input.crop-px 16 --input.scale-px 16 --input.jitter-px 16 20 "
+    "--input.mel-frames 8 --model.visual-depth 18 --model.visual-width 4 --model.audio-depth 18 --model.audio-width 4 "
+    "--model.fused-hidden 8 --blend.holdout-share 0.3 --blend.refit-epochs 0"
 )
-SMALL = {"compare": ONE_CPU, "evaluate": "--workers 1 --gpus-per-worker 0", "preprocess": "--rgb.short-side-px 32"}
-"""Flags that replace those of the guides, by job."""
+"""For the way through the commands, on a few videos. Whether the models learn is tested on more clips."""
+
+SMALL = {"compare": ONE_STEP, "evaluate": "--workers 1 --gpus-per-worker 0"}
 
 
 def blocks(text, language):
@@ -66,7 +72,7 @@ def write_table(path, header, rows):
 
 
 def kinetics(directory):
-    for split, count in (("train", 8), ("val", 2), ("test", 2)):
+    for split, count in (("train", 8), ("val", 2)):
         ids = [f"-{split}_{number}".ljust(11, "x") for number in range(count)]
         rows = [f"{('juggling', 'yoga')[at % 2]},{name},10,20,{split},0" for at, name in enumerate(ids)]
         write_table(directory / f"annotations/{split}.csv", "label,youtube_id,time_start,time_end,split,is_cc", rows)
@@ -74,7 +80,7 @@ def kinetics(directory):
             ordinary_clip(directory / "videos" / split / f"{name}_000010_000020.mp4", hz=400 + 800 * (at % 2))
     (directory / "videos/train/-train_0xxx_000010_000020.mp4").write_bytes(b"damaged")
     ordinary_clip(directory / "videos/replacement/-train_0xxx_000010_000020.mp4")
-    return {"train": 8, "val": 2, "test": 2}, "accuracy"
+    return {"train": 8, "val": 2}, "accuracy"
 
 
 def audioset(directory):
@@ -88,7 +94,7 @@ def audioset(directory):
         write_table(directory / f"annotations/{part}_segments.csv", header, rows)
         for name in ids:
             ordinary_clip(directory / "videos" / f"{name}.mp4")
-    return {"train": 8, "val": 2, "test": 3}, "mAP"
+    return {"train": 9, "val": 1, "test": 3}, "mAP"
 
 
 def epic_kitchens(directory):
@@ -108,33 +114,81 @@ def epic_kitchens(directory):
             for at in range(2)
         ]
         write_table(directory / f"annotations/EPIC_100_{split}.csv", header, rows)
-    everyone = [name for names in participants.values() for name in names]
+    unlabelled = [f"P06_01_{at},P06,P06_01,00:00:00.100,00:00:0{at}.20,00:00:0{at}.90,1,2" for at in range(2)]
+    write_table(directory / "annotations/EPIC_100_test_timestamps.csv", header.partition(",narration,")[0], unlabelled)
+    write_table(directory / "annotations/EPIC_100_unseen_participant_ids_validation.csv", "participant_id", ["P05"])
+    for kind in ("verb", "noun"):
+        write_table(directory / f"annotations/EPIC_100_tail_{kind}s.csv", kind, ["1"])
+    everyone = ["P06", *(name for names in participants.values() for name in names)]
     rows = [f"{name}_01,2.0,25.0,64x48" for name in everyone]
     write_table(directory / "annotations/EPIC_100_video_info.csv", "video_id,duration,fps,resolution", rows)
     for name in everyone:
         ordinary_clip(directory / "videos/EPIC-KITCHENS" / name / "videos" / f"{name}_01.MP4", seconds=2.0)
-    return {"train": 8, "val": 2}, "accuracy"
+    return {"train": 8, "val": 2, "test": 2}, "accuracy"
 
 
 @pytest.mark.parametrize("download", [kinetics, audioset, epic_kitchens])
 def test_a_guide_leads_from_the_download_to_the_report(download, tmp_path, capsys):
     splits, metric = download(tmp_path)
     commands = guide_commands(download.__name__.replace("_", "-"), tmp_path)
-    assert [command[0] for command in commands] == [
-        "manifest",
-        "preprocess",
-        "inspect",
-        "compare",
-        "evaluate",
-        "report",
-    ]
+    assert [command[0] for command in commands][:5] == ["manifest", "preprocess", "inspect", "compare", "evaluate"]
     for command in commands:
-        if download is audioset and command[0] == "evaluate":  # As its last step says.
-            command[:] = with_flags([word.replace("offline-s0", "fixed-s0") for word in command], "--split test")
         assert main(with_flags(command, SMALL.get(command[0], ""))) == 0, capsys.readouterr().err
     assert gb.Dataset(tmp_path / "data").splits == splits
-    assert json.loads((tmp_path / "comparison/table.json").read_text())["metric"] == metric
-    assert "naive" in (tmp_path / "report.html").read_text()
+    table = json.loads((tmp_path / "comparison/table.json").read_text())
+    assert table["metric"] == metric
+    assert table["windows"][table["split"]] == {"windows_in_time": 10, "crops": "centre"}
+    assert "(10 windows)" in (tmp_path / "comparison/report.html").read_text()
+    page = (DOCS / "guides" / f"{download.__name__.replace('_', '-')}.md").read_text().replace("$DIR", str(tmp_path))
+    for script, *arguments in map(shlex.split, re.findall(r"^python (examples/.*)", page, flags=re.MULTILINE)):
+        subprocess.run([sys.executable, ROOT / script, *arguments], cwd=tmp_path, check=True)
+        submission = json.loads(zipfile.ZipFile(tmp_path / arguments[-1]).read("test.json"))
+        assert len(submission["results"]) == 2
+
+
+CLIPS = {"train": 3000, "val": 600, "test": 600}
+
+
+def four_hundred_classes(rng, clips):
+    classes = rng.integers(400, size=clips)
+    return {"label": [f"c{each}" for each in classes]}, np.eye(400)[classes]
+
+
+def audioset_labels(rng, clips):
+    """About two of 527 labels per clip; two of them are as frequent as speech and music."""
+    truth = np.eye(527, dtype=bool)[rng.integers(527, size=clips)]
+    truth[:, :2] |= rng.random((clips, 2)) < 0.4
+    return {"labels": [[f"c{each}" for each in np.flatnonzero(row)] for row in truth]}, truth
+
+
+def verbs_and_nouns(rng, clips):
+    verbs, nouns = rng.integers(97, size=clips), rng.integers(300, size=clips)
+    labels = {"label_verb": [f"v{each}" for each in verbs], "label_noun": [f"n{each}" for each in nouns]}
+    return labels, np.hstack([np.eye(97)[verbs], np.eye(300)[nouns]])
+
+
+@pytest.mark.parametrize(
+    ("guide", "labels_of", "blending"),
+    [
+        ("kinetics", four_hundred_classes, ["offline", "online"]),
+        ("audioset", audioset_labels, ["fixed"]),
+        ("epic-kitchens", verbs_and_nouns, ["offline"]),
+    ],
+)
+def test_the_training_command_of_a_guide_learns_a_task_of_its_shape(guide, labels_of, blending, tmp_path, capsys):
+    """Loss, sampling, batch size, optimizer and schedule are the guide's. Guessing scores below 0.02."""
+    rng, splits = np.random.default_rng(0), np.repeat(list(CLIPS), list(CLIPS.values()))
+    labels, truth = labels_of(rng, len(splits))
+    features = {
+        name: truth @ rng.normal(size=(truth.shape[1], 64)) + noise * rng.normal(size=(len(splits), 64))
+        for name, noise in (("a", 0.5), ("b", 1.0))
+    }
+    write_features(tmp_path, features, labels, splits)
+    (command,) = [each for each in guide_commands(guide, tmp_path) if each[0] == "compare"]
+    narrow = f"{ONE_CPU} --modalities a b --model.tensor-width 128 --model.fused-hidden 256"
+    assert main(with_flags(command, narrow)) == 0, capsys.readouterr().err
+    scores = {run.method: run.scores["test"] for run in gb.load_comparison(tmp_path / "comparison").runs}
+    assert min(scores[method] for method in ["naive", *blending]) > 0.3, scores
 
 
 @pytest.fixture

@@ -3,12 +3,15 @@
 import html
 import os
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Any, Literal
 
 import pyarrow as pa
 
+from gblend.api.evaluation import evaluate_runs
 from gblend.api.run import Run
 from gblend.api.tabular import Tabular
+from gblend.config import ComputeConfig
+from gblend.data.choose_window import Crops, Views
 from gblend.errors import InputError
 from gblend.report.comparison_report import CLIPS_PER_SPLIT, TITLE, report_on
 from gblend.report.page import standalone
@@ -16,7 +19,7 @@ from gblend.report.score_figures import advice_figure
 from gblend.results.comparison import ComparisonResult, compare_runs
 from gblend.results.run_notes import name_by_settings
 from gblend.results.table_columns import table_cells
-from gblend.runs.finished_runs import FinishedRun, read_runs, unfinished_runs
+from gblend.runs.finished_runs import FinishedRun, read_run, read_runs, unfinished_runs
 from gblend.schemas.checks import require_one_of
 from gblend.schemas.heads import FUSED
 from gblend.schemas.run import BEST_HEAD, MEAN, REPORT_FILE, STACK
@@ -46,7 +49,7 @@ class Comparison(Tabular):
         """The comparison directory; of several, the first."""
         self.unfinished = tuple(unfinished)
         """Names of the runs in it that have not finished, and are left out."""
-        self._result, self._data = result, data
+        self._result, self._data, self._commands = result, data, commands
         self._best = result.run_of(result.advice.method)
         self._next_steps = None if commands is None else [] if self._best is None else commands(self._best)
 
@@ -90,6 +93,33 @@ class Comparison(Tabular):
         """Return the text that `gblend compare` prints, wrapped at a width. Its commands start with ``program``."""
         commands = [f"{program}{line.removeprefix('gblend')}" for line in self._next_steps or ()]
         return self._result.to_text(columns=columns, next_steps=commands)
+
+    def evaluate(
+        self,
+        data: PathLike | None = None,
+        *,
+        split: Literal["val", "test"] = "test",
+        views: int = 10,
+        crops: Crops = "centre",
+        compute: ComputeConfig | None = None,
+    ) -> "Comparison":
+        """Evaluate every run as `Run.evaluate` does, and return the comparison by these scores.
+
+        Later reports use them, too. `save` writes the table and the report again.
+
+        Args:
+            data: Where the dataset of the runs is, if it has moved.
+            split: The split to score.
+            views: Windows per clip, spread evenly in time.
+            crops: Crops per window: ``centre``, or ``three`` along the longer side of the frame.
+            compute: Workers and their resources.
+        """
+        require_one_of("split", split, ("val", "test"))
+        windows = Views(windows_in_time=views, crops=crops)
+        runs = [read_run(run.directory) for run in self._result.runs]  # With the names and predictors of their own.
+        evaluate_runs(runs, data=absolute(data) if data else "", split=split, views=windows, compute=compute)
+        result = compare_runs(self._result.runs)
+        return Comparison(result, path=self.path, data=self._data, commands=self._commands, unfinished=self.unfinished)
 
     def save(self, out: PathLike) -> None:
         """Write ``table.json``, ``comparison.svg`` and ``report.html`` into a directory. `compare` has done that."""

@@ -1,16 +1,30 @@
-"""`Evaluation`: the scores of a finished run on a split."""
+"""`Evaluation`: the scores of a finished run on a split, and how one run or all runs of a comparison get them."""
 
-from collections.abc import Mapping
+import logging
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 import pyarrow as pa
 
+from gblend.api.settings import resolve_compute
 from gblend.api.tabular import Tabular
+from gblend.cluster.evaluate_run import EvaluationTask, evaluate_split
+from gblend.config import ComputeConfig, TrainConfig
+from gblend.data.choose_window import Views
+from gblend.errors import InputError
+from gblend.methods import RunSpec, find_method, needed_runs
 from gblend.results.text_format import aligned, decimal
-from gblend.runs.evaluation import SplitScores
+from gblend.runs.dataset_location import find_dataset, is_dataset_of
+from gblend.runs.evaluation import evaluate_ensemble
+from gblend.runs.evaluation_files import SplitScores, clip_scores_path, evaluation_path
+from gblend.runs.finished_runs import FinishedRun, stored_inputs
 from gblend.schemas.run import HeadScore
 from gblend.scoring.head_metrics import metric_text
-from gblend.storage.documents import to_json
+from gblend.storage.documents import to_json, write_json
+from gblend.storage.outputs import require_writable_file
+
+logger = logging.getLogger(__name__)
 
 
 class Evaluation(Tabular):
@@ -19,6 +33,8 @@ class Evaluation(Tabular):
     def __init__(self, scores: SplitScores, *, path: str) -> None:
         self.path = path
         """The JSON file with the scores; empty if the run directory is read-only and no other file was named."""
+        self.clips_path = clip_scores_path(path)
+        """The Parquet file with the log-probabilities of every clip, also of unlabelled ones; empty with `path`."""
         self._scores = scores
         self._by_name = scores.heads | {name: score for name, score in scores.ways.items() if name not in scores.heads}
 
@@ -26,7 +42,7 @@ class Evaluation(Tabular):
     def scores(self) -> dict[str, float]:
         """All metrics of the run's main predictor by name, such as ``accuracy``. Empty if it could score no clip."""
         score = self._scores.primary_score
-        return {} if score is None else dict(score.metrics)
+        return {} if score is None or not score.count else dict(score.metrics)
 
     def to_arrow(self) -> pa.Table:
         """Return a row for every head and predictor."""
@@ -43,13 +59,62 @@ class Evaluation(Tabular):
         return to_json(self._scores)
 
     def __repr__(self) -> str:
-        scores = self._scores
+        scores, saved = self._scores, f"\n\npredictions for every clip: {self.clips_path}"
+        clips = scores.clips or scores.unlabelled_clips
         return (
-            f"{scores.method} seed {scores.seed}: {scores.clips} clips of {scores.split}, {scores.clips_per_video} "
+            f"{scores.method} seed {scores.seed}: {clips} clips of {scores.split}, {scores.clips_per_video} "
             f"windows of each, {'three crops' if scores.crops == 'three' else 'centre crop'}"
             f"{''.join(f', without {name}' for name in scores.without)}; main predictor: {scores.predict_by}\n\n"
-            f"{score_table(self._by_name)}"
+            f"{score_table(self._by_name) if scores.clips else 'No clip has a label, so there are no scores.'}"
+            f"{saved if self.clips_path else ''}"
         )
+
+
+def evaluate_and_save(task: EvaluationTask, compute: ComputeConfig | None, *, out: str) -> Evaluation:
+    """Carry out an evaluation, and write its files, unless ``out`` is empty."""
+    task = replace(task, clips_out=clip_scores_path(out))
+    scores = evaluate_split(task, resolve_compute(compute, task.data), storage=out.rpartition("/")[0])
+    if out:
+        write_json(out, to_json(scores))
+    return Evaluation(scores, path=out)
+
+
+def evaluate_runs(
+    runs: Sequence[FinishedRun], *, data: str, split: str, views: Views, compute: ComputeConfig | None
+) -> None:
+    """Evaluate runs on their own dataset, one after another, and then join the predictions for their ensembles."""
+    paths = {run.directory: evaluation_path(run.directory, split, views) for run in runs}
+    ensembles = {run.directory: _members(run) for run in runs if find_method(run.result.method).is_ensemble}
+    for run in runs:  # Before the first evaluation, which may take an hour.
+        require_writable_file(paths[run.directory])
+        if data and not is_dataset_of(run.directory, run.config, data):
+            raise InputError(f"{data} is not the dataset of {run.directory}; evaluate single runs on other datasets")
+        if absent := [member for member in ensembles.get(run.directory, {}).values() if member not in paths]:
+            raise InputError(f"{run.directory} joins {absent[0]}, which is not among the runs; add it")
+    for number, run in enumerate(sorted(runs, key=lambda run: run.directory in ensembles), 1):
+        logger.info(f"[{number}/{len(runs)}] evaluating {run.name}")
+        out = paths[run.directory]
+        if run.directory in ensembles:
+            members = {name: paths[member] for name, member in ensembles[run.directory].items()}
+            write_json(out, to_json(evaluate_ensemble(run, members, clips_out=clip_scores_path(out))))
+        else:
+            dataset = data or find_dataset(run.directory, run.config)
+            evaluate_and_save(
+                EvaluationTask(run=run.directory, data=dataset, split=split, views=views), compute, out=out
+            )
+
+
+def _members(ensemble: FinishedRun) -> dict[str, str]:
+    """Return the directories of the runs that an ensemble joins, by the names that its heads begin with."""
+    inputs = stored_inputs(ensemble.directory)
+    if inputs is None:
+        raise InputError(f"{ensemble.directory} was written by an earlier version; evaluate the other runs one by one")
+    spec, folder = (
+        RunSpec(method=ensemble.result.method, seed=ensemble.result.seed),
+        ensemble.directory.rpartition("/")[0],
+    )
+    needed = needed_runs(spec, inputs.modalities, TrainConfig(name=""))
+    return {name: f"{folder}/{member.name}" for name, member in needed.items()}
 
 
 def score_table(scores: Mapping[str, HeadScore]) -> str:

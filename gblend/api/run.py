@@ -9,10 +9,9 @@ from typing import Any, Literal
 import pyarrow as pa
 import torch
 
-from gblend.api.evaluation import Evaluation
+from gblend.api.evaluation import Evaluation, evaluate_and_save
 from gblend.api.predictions import Detections, Predictions
-from gblend.api.settings import resolve_compute
-from gblend.cluster.evaluate_run import EvaluationTask, evaluate_split
+from gblend.cluster.evaluate_run import EvaluationTask
 from gblend.cluster.train_runs import result_text
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.data.choose_window import Crops, Views
@@ -31,10 +30,11 @@ from gblend.pipelines.decoding.clip_types import DecodeJob, DecodeLimits
 from gblend.report.commands import use_command
 from gblend.results.run_notes import require_useful
 from gblend.runs.dataset_location import find_dataset, is_dataset_of
+from gblend.runs.evaluation_files import evaluation_path
 from gblend.runs.finished_runs import FinishedRun, TrainedNetwork, load_trained, read_run
 from gblend.schemas.checks import require, require_one_of
 from gblend.storage.dataset_files import read_dataset_info
-from gblend.storage.documents import to_json, write_json
+from gblend.storage.documents import to_json
 from gblend.storage.files import write_bytes
 from gblend.storage.machine_limits import is_on_cluster
 from gblend.storage.outputs import choose_output, require_writable_file
@@ -64,9 +64,7 @@ class Run:
     def config(self) -> TrainConfig:
         """The settings that it was trained with."""
         stored, known = self._finished.config, {item.name for item in fields(TrainConfig)}
-        # In 0.1.0, `blend.probes` had another name.
-        blend = {name: value for name, value in stored.get("blend", {}).items() if name != "probe_pass"}
-        return TrainConfig(name="").with_settings({**{n: v for n, v in stored.items() if n in known}, "blend": blend})
+        return TrainConfig(name="").with_settings({name: value for name, value in stored.items() if name in known})
 
     @property
     def scores(self) -> dict[str, float]:
@@ -119,6 +117,8 @@ class Run:
     ) -> Evaluation:
         """Score every head and predictor on a split, averaged over several windows of each clip.
 
+        The predictions for every clip are saved beside the scores (`Evaluation.clips_path`), also without labels.
+
         Args:
             data: A dataset with the same features; classes are matched by name. Default: the one it was trained on.
             split: The split to score.
@@ -137,17 +137,13 @@ class Run:
         is_other = bool(data) and not is_dataset_of(self.path, stored, absolute(data or ""))
         data = absolute(data or find_dataset(self.path, stored))
         without = (without,) if isinstance(without, str) else tuple(without)
-        prefix, hidden = f"{data.rpartition('/')[2]}-" if is_other else "", "".join(f"-without-{m}" for m in without)
-        out = choose_output(
-            absolute(out) if out else "", f"{self.path}/evaluation/{prefix}{split}-{windows.name}{hidden}.json"
-        )
+        dataset = data.rpartition("/")[2] if is_other else ""
+        default = evaluation_path(self.path, split, windows, dataset=dataset, without=without)
+        out = choose_output(absolute(out) if out else "", default)
         if is_other and (others := [name for name in read_dataset_info(data).splits if name != split]):
             logger.info(f"{data} has clips in {' and '.join(others)}, too; --split chooses them")
         task = EvaluationTask(run=self.path, data=data, split=split, views=windows, missing=missing, without=without)
-        scores = evaluate_split(task, resolve_compute(compute, data), storage=out.rpartition("/")[0])
-        if out:
-            write_json(out, to_json(scores))
-        return Evaluation(scores, path=out)
+        return evaluate_and_save(task, compute, out=out)
 
     def predict(self, files: Files, **options: Any) -> Predictions:
         """Classify media files, and those in folders. A file that fails is logged, and has an ``error``.

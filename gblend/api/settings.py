@@ -8,32 +8,21 @@ import os
 from dataclasses import replace
 from typing import Any
 
-from gblend.config import BlendConfig, ComputeConfig, TrainConfig
-from gblend.config.settings import LATER_SETTINGS, flatten_settings, settings_to_repeat, with_defaults
+from gblend.config import ComputeConfig, TrainConfig
+from gblend.config.settings import flatten_settings, settings_to_repeat
 from gblend.config.train_config import Auto
+from gblend.config.versions import HOLDOUT_LIMIT, VERSION_KEY, former_defaults, upgrade_settings
 from gblend.errors import InputError
-from gblend.recipes import Recipe, features, for_dataset, load_recipe, recipe_of
-from gblend.runs.run_files import HOLDOUT_LIMIT
+from gblend.recipes import RECIPES, Recipe, features, for_dataset, load_recipe, recipe_of
 from gblend.schedule import last_estimate, late_changes
 from gblend.schemas.run import CONFIG_FILE
-from gblend.search.trial_config import TrialConfig, read_schedule
-from gblend.search.trial_files import SEARCH_FILE
+from gblend.search.trial_config import SEARCH_FILE, TrialConfig, read_schedule
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import read_object
 from gblend.storage.files import exists, is_local, list_directory
 from gblend.storage.paths import PathLike, absolute
 
 logger = logging.getLogger(__name__)
-
-CHANGED_IN_FEATURES = (
-    *LATER_SETTINGS,
-    "model.fused_dropout",
-    "optim.learning_rate",
-    "blend.holdout_share",
-    "blend.refit_epochs",
-    "predict_by",
-)
-"""Settings in which the recipe ``features`` differs from that of earlier releases."""
 
 Schedule = PathLike | TrialConfig
 """``best.json`` of a search, or its contents."""
@@ -57,12 +46,14 @@ def resolve_config(config: TrainConfig, *, data: str, out: str, schedule: TrialC
     if schedule is not None:
         recipe = recipe_of(config)
         config = schedule.config(recipe).with_settings(settings_to_repeat(recipe, config))
-    info, started = read_dataset_info(data), _started_settings(out)
+    info = read_dataset_info(data)
+    has_multi_label = any(task.kind == "multi" for task in info.tasks)
+    started = _started_settings(out, has_multi_label=has_multi_label)
     clips = sum(shard.clips for shard in info.shards)
     if isinstance(config.batch_size, Auto) and "batch_size" in started:
         config = replace(config, batch_size=started["batch_size"])
-    if config.name == features().name and started and "model.tensor_encoder" not in started:
-        config = _with_former_recipe(config, started)
+    if started:
+        config = _with_former_defaults(config, started, has_multi_label=has_multi_label)
     config = for_dataset(config, clips=clips)
     if config.name == features().name and not config.modalities:
         if not info.columns:
@@ -77,29 +68,30 @@ def resolve_config(config: TrainConfig, *, data: str, out: str, schedule: TrialC
         and model.fused_hidden != recipe_of(config).model.fused_hidden
     ):
         logger.warning("note: --model.fused-hidden changes nothing in a linear head; add --model.fused-layers 2")
-    # Earlier releases had no limit on V. One that the user has chosen stays, so that the run directories reject it.
-    is_limited = config.blend.holdout_max_clips == BlendConfig().holdout_max_clips and config.blend.holdout_limit(clips)
-    if is_limited and started and not started.get(f"blend.{HOLDOUT_LIMIT}"):
-        config = replace(config, blend=replace(config.blend, holdout_max_clips=0))
     return config
 
 
-def _with_former_recipe(config: TrainConfig, started: dict[str, Any]) -> TrainConfig:
-    """Return the settings of work that an earlier release has started with its recipe ``features``."""
-    stored = {**flatten_settings(with_defaults({})), **started}
-    changed = settings_to_repeat(features(), config)
-    return config.with_settings({name: stored[name] for name in CHANGED_IN_FEATURES if name not in changed})
+def _with_former_defaults(config: TrainConfig, started: dict[str, Any], *, has_multi_label: bool) -> TrainConfig:
+    """Return the settings with the values that work has started with, in place of defaults that have changed since.
+
+    Settings that the user has chosen stay, so that the run directories reject them.
+    """
+    former = former_defaults(started[VERSION_KEY], recipe=config.name, has_multi_label=has_multi_label)
+    # Releases that wrote no version may have continued the work of an earlier one, without a limit on V.
+    names = {*former, *([HOLDOUT_LIMIT] if started.get(HOLDOUT_LIMIT) == 0 else [])}
+    defaults = recipe_of(config) if config.name in RECIPES else TrainConfig(name=config.name)
+    return config.with_settings({name: started[name] for name in names - settings_to_repeat(defaults, config).keys()})
 
 
-def _started_settings(out: str) -> dict[str, Any]:
+def _started_settings(out: str, *, has_multi_label: bool) -> dict[str, Any]:
     """Return the settings, by dotted name, of the run, comparison or search that has started in a directory, if any."""
     base = out.rstrip("/")
     folders = (f"{base}/runs", f"{base}/probes")  # A run begins with those that it builds on.
     runs = (f"{folder}/{name}/{CONFIG_FILE}" for folder in folders for name in list_directory(folder))
-    own = next(filter(exists, (f"{base}/{CONFIG_FILE}", f"{base}/{SEARCH_FILE}")), None)
-    started = (flatten_settings(read_object(file)) for file in ([own] if own else filter(exists, runs)))
-    # A later release may have added runs. Those of the earliest one have the fewest settings.
-    return min(started, key=len, default={})
+    files = filter(exists, (f"{base}/{CONFIG_FILE}", f"{base}/{SEARCH_FILE}", *runs))
+    started = [flatten_settings(upgrade_settings(read_object(file), has_multi_label=has_multi_label)) for file in files]
+    # A later version may have added runs.
+    return min(started, key=lambda settings: settings[VERSION_KEY], default={})
 
 
 def resolve_compute(compute: ComputeConfig | None, data: str) -> ComputeConfig:

@@ -16,6 +16,7 @@ from gblend.cluster.train_runs import train_plans
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.custom_code import name_of, require_importable
 from gblend.config.settings import flatten_settings, settings_to_repeat
+from gblend.config.versions import VERSION
 from gblend.data.run_data import load_run_data, without_test
 from gblend.errors import InputError, JobError
 from gblend.invocation import current_invocation
@@ -44,7 +45,7 @@ from gblend.search.search_config import (
     require_usable_flags,
 )
 from gblend.search.search_spaces import SearchSpace, find_space
-from gblend.search.trial_config import CHOICE_OF_CLIPS, TrialConfig, write_schedule
+from gblend.search.trial_config import CHOICE_OF_CLIPS, TrialConfig, search_version, write_schedule
 from gblend.search.trial_files import RUN_DIRECTORY, begun_workers, first_data_path, require_same_search, write_search
 from gblend.search.trial_results import Trial, best_trial, pareto_trials, to_table
 from gblend.storage.outputs import claim_output
@@ -171,7 +172,7 @@ def tune(
         # With the user's changes, because the winner is the best of runs with them.
         changes = settings_to_repeat(plain, best.trial_config.config(searched.recipe))
         winner = replace(best.trial_config, settings={**changes, **best.trial_config.settings})
-        write_schedule(f"{out}/best.json", winner, about=about(best, searched))
+        write_schedule(f"{out}/best.json", winner, about=about(best, searched), version=search_version(out) or VERSION)
         logger.info(f"\n{in_table(pareto_trials(trials), best)}\n")
         rows = plan_rows(best.trial_config, searched.recipe, final_seeds, data=data, out=out, compute=compute)
         train_plans([row.plan for row in rows], compute, storage=f"{out}/{FINAL_DIRECTORY}")

@@ -13,7 +13,8 @@ from gblend.durations import Report
 from gblend.errors import InputError, JobError
 from gblend.global_state import compute_threads
 from gblend.progress import progress
-from gblend.runs.evaluation import SplitData, SplitScores, evaluate, open_evaluation
+from gblend.runs.evaluation import SplitData, evaluate, open_evaluation
+from gblend.runs.evaluation_files import SplitScores
 from gblend.runs.finished_runs import TrainedNetwork
 from gblend.storage.machine_limits import is_on_cluster
 
@@ -32,6 +33,8 @@ class EvaluationTask:
     """What to do with clips that lack a modality (`gblend.runs.evaluation.open_evaluation`)."""
     without: tuple[str, ...] = ()
     """Modalities to hide from the model."""
+    clips_out: str = ""
+    """File for the scores of every clip; empty if they are not saved."""
 
     @property
     def title(self) -> str:
@@ -42,7 +45,7 @@ class EvaluationTask:
         """Score the run, on all processes of a worker together."""
         trained, data = self.open(process.loader_settings)
         trained.to(process.device)
-        return evaluate(trained, data, without=self.without, report=process.report)
+        return evaluate(trained, data, without=self.without, clips_out=self.clips_out, report=process.report)
 
     def open(self, loader: LoaderSettings | None) -> tuple[TrainedNetwork, SplitData]:
         """Load the run and open the split (`gblend.runs.evaluation.open_evaluation`)."""
@@ -90,6 +93,6 @@ def evaluate_split(task: EvaluationTask, compute: ComputeConfig, *, storage: str
             threads = max(1, int(compute.cpus_per_worker))
             with compute_threads(torch_threads=threads, opencv_threads=threads):
                 trained.to(process.device)
-                return evaluate(trained, opened, without=task.without, report=bar.report)
+                return evaluate(trained, opened, without=task.without, clips_out=task.clips_out, report=bar.report)
         except RuntimeError as error:
             raise JobError(f"evaluation failed: {error}") from error

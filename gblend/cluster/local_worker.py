@@ -4,7 +4,8 @@ They are forked from a fork server, a clean process that has imported PyTorch on
 second instead of four. A group of Ray Train would start five new processes for every worker and import PyTorch in
 three of them. A plain fork of this process would copy its threads, and any lock that one of them holds.
 
-The output of a worker goes to a file. If the process is lost, the last line of it is shown.
+What Python code prints, warns and logs reaches the driver. Other output goes to a file, whose last line is shown if the
+process is lost.
 """
 
 import logging
@@ -13,6 +14,7 @@ import os
 import signal
 import sys
 import tempfile
+import threading
 import traceback
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
@@ -24,10 +26,10 @@ from typing import Any
 
 from gblend.cluster.placement import workers_per_gpu
 from gblend.cluster.worker import WorkerTask, error_text, process_here
+from gblend.cluster.worker_output import Output, forward_output, log_levels
 from gblend.config import ComputeConfig
 from gblend.data.shared_loader import Failure, end_with_parent
 from gblend.durations import Report
-from gblend.logs import redirect_log
 from gblend.storage.machine_limits import visible_gpus
 from gblend.storage.system import prepare_child_processes
 from gblend.termination import defer_sigterm, is_stop_requested
@@ -107,8 +109,8 @@ class LocalWorker:
                 self._kill()
                 self._end()
                 raise message.as_error()
-            if isinstance(message, str):
-                logger.info(message)
+            if isinstance(message, Output):
+                message.show()
             else:
                 report(*message)
 
@@ -116,7 +118,7 @@ class LocalWorker:
         ours, theirs = multiprocessing.Pipe()
         # The fork server has the environment variables of the moment when it started.
         environment = worker_environment(self._number, self._compute)
-        arguments = (theirs, self._sharers, self._compute, environment, self._output.name)
+        arguments = (theirs, self._sharers, self._compute, environment, self._output.name, log_levels())
         process = fork_server().Process(target=_serve, args=arguments)
         with _without_main_module():
             process.start()
@@ -176,7 +178,14 @@ def _without_main_module() -> Iterator[None]:
         sys.modules["__main__"] = main
 
 
-def _serve(connection: Any, sharers: int, compute: ComputeConfig, environment: Mapping[str, str], log: str) -> None:
+def _serve(
+    connection: Any,
+    sharers: int,
+    compute: ComputeConfig,
+    environment: Mapping[str, str],
+    log: str,
+    levels: Mapping[str, int],
+) -> None:
     """Work on every task that the driver sends, in the new process. ``sharers`` workers are on this machine."""
     os.environ.clear()
     os.environ.update(environment)
@@ -186,19 +195,23 @@ def _serve(connection: Any, sharers: int, compute: ComputeConfig, environment: M
     with open(log, "a") as output:
         os.dup2(output.fileno(), 1)
         os.dup2(output.fileno(), 2)
-    process = process_here(
-        compute,
-        sharers=sharers,
-        report=lambda share, note: connection.send((share, note)),
-    )
-    with suppress(EOFError), redirect_log(connection.send):
+    sending = threading.RLock()  # Custom code may print from threads of its own.
+
+    def send(message: object) -> None:
+        with sending:
+            connection.send(message)
+
+    process = process_here(compute, sharers=sharers, report=lambda share, note: send((share, note)))
+    with suppress(EOFError):
         while not is_stop_requested():
             task: WorkerTask = connection.recv()
             try:
-                connection.send(Result(value=task.work(process)))
+                with forward_output(send, levels):
+                    result = task.work(process)
+                send(Result(value=result))
             except Exception as error:
                 if not is_stop_requested():
-                    connection.send(Failure(line=error_text(error), trace=traceback.format_exc(), of_the_user=False))
+                    send(Failure(line=error_text(error), trace=traceback.format_exc(), of_the_user=False))
     if is_stop_requested():  # If the driver has got no signal, it continues the run in a new process.
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
         signal.raise_signal(signal.SIGTERM)

@@ -30,7 +30,6 @@ from gblend.cluster.worker import Worker, WorkerProcess, WorkerTask, set_up_proc
 from gblend.cluster.worker_log import Listener, Presence, Progress, WorkerLog, error_reason, start_on_this_node
 from gblend.config import ComputeConfig
 from gblend.durations import Report
-from gblend.logs import redirect_log
 from gblend.networks import distributed
 from gblend.runs.run_files import RAY_PREFIX
 from gblend.storage.files import delete
@@ -184,7 +183,7 @@ def _work_on_tasks(settings: dict[str, Any]) -> None:
     while (sent := ray.get(relay.take.remote())) is not None:
         task, number = ray.get(sent[0])
         try:
-            with redirect_log(log.put):
+            with log.forward():
                 result = task.work(process)
         except RunStoppedError as error:
             distributed.barrier()  # The first worker writes last.

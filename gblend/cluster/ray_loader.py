@@ -13,6 +13,7 @@ import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict
 from functools import lru_cache, partial
+from itertools import groupby
 from typing import Any, cast
 
 import numpy as np
@@ -88,22 +89,22 @@ class RayLoader:
 
 
 def join_batches(batches: Sequence[BatchIndex], *, readers: int) -> Iterator[BatchIndex]:
-    """Yield the clips of each task: one batch, or several small ones. All batches have the same entropy.
+    """Yield the clips of each task: one batch, or several small ones with the same entropy.
 
     >>> batches = [([i] * 10, None) for i in range(14)]
     >>> [len(task) for task, _ in join_batches(batches, readers=1)], len([*join_batches(batches, readers=4)])
     ([40, 40, 40, 20], 14)
     """
-    assert len({entropy for _, entropy in batches}) <= 1
     least = min(CLIPS_PER_TASK, sum(len(positions) for positions, _ in batches) // (TASKS_PER_READER * readers))
-    task: list[int] = []
-    for positions, entropy in batches:
-        task += positions
-        if len(task) >= least:
+    for entropy, alike in groupby(batches, key=lambda batch: batch[1]):
+        task: list[int] = []
+        for positions, _ in alike:
+            task += positions
+            if len(task) >= least:
+                yield task, entropy
+                task = []
+        if task:
             yield task, entropy
-            task = []
-    if task:
-        yield task, batches[0][1]
 
 
 def split_blocks(blocks: Iterable[Columns], sizes: Sequence[int]) -> Iterator[Columns]:

@@ -17,7 +17,6 @@ from gblend.cluster.worker_log import Listener, Presence, Progress, WorkerLog, e
 from gblend.config import ComputeConfig
 from gblend.durations import Report
 from gblend.errors import InputError
-from gblend.logs import redirect_log
 from gblend.storage.outputs import find_unshared
 
 
@@ -105,7 +104,7 @@ class WorkerActor:
     def run(self, task: WorkerTask, number: int) -> Any:
         """Return the result of a task."""
         self._task = number
-        with redirect_log(self._log.put):
+        with self._log.forward():
             return task.work(self._process)
 
 

@@ -1,4 +1,4 @@
-"""Lines and progress that workers send to the driver, which prints them. Their own output goes to log files of Ray.
+"""Output and progress that workers send to the driver, which shows them. What C code prints goes to log files of Ray.
 
 The queue for them stays on the driver's node, so that losing another node loses no line. A line that cannot be sent is
 written to the worker's own log, because a message must never end a run.
@@ -12,7 +12,7 @@ import threading
 import time
 import uuid
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -23,6 +23,7 @@ from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
 from gblend.cluster.placement import amounts_text, resources_of
 from gblend.cluster.worker import error_text
+from gblend.cluster.worker_output import Output, forward_output, log_levels
 from gblend.config import ComputeConfig
 from gblend.durations import LINE_EVERY_S, Report, Timer
 from gblend.storage.outputs import held_claims
@@ -127,6 +128,13 @@ class WorkerLog:
     """Name of an actor whose existence asks the workers to stop. A busy actor takes no call, and the thread of a worker
     of Ray Train no signal."""
 
+    levels: dict[str, int] = field(default_factory=log_levels)
+    """Levels of the driver's loggers."""
+
+    def forward(self) -> AbstractContextManager[None]:
+        """Send what this process prints, warns and logs during a ``with`` block."""
+        return forward_output(self.put, self.levels)
+
     def watch_for_stop(self) -> None:
         """Pass on the driver's request to stop to the training in this process, from now on."""
 
@@ -139,12 +147,12 @@ class WorkerLog:
 
         threading.Thread(target=watch, daemon=True).start()
 
-    def put(self, message: str | Presence | Progress) -> None:
+    def put(self, message: str | Output | Presence | Progress) -> None:
         """Send a message. If the driver cannot be reached, write it to this worker's log."""
         try:
             self.queue.put(message)
         except RayError as error:
-            print(f"{message} (not passed on: {error})", file=sys.stderr)  # The logger would call this method again.
+            print(f"{message} (not passed on: {error})", file=sys.__stderr__)  # Others lead to this method again.
 
 
 @dataclass(kw_only=True)
@@ -187,6 +195,8 @@ class Listener:
             self.timer.restart()
         elif isinstance(message, Progress):
             self.reports.get(message.task, lambda *_: None)(message.share, message.note)
+        elif isinstance(message, Output):
+            message.show()
         else:
             logger.info(str(message))
 

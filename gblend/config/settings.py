@@ -110,6 +110,7 @@ LATER_SETTINGS = (
     "model.tensor_width",
     "model.tensor_dropout",
     "model.fused_layers",
+    "sampling",
 )
 """Settings that were added after names of directories had been made from hashes of all settings."""
 
@@ -117,6 +118,7 @@ LATER_SETTINGS = (
 def settings_to_hash(config: TrainConfig) -> dict[str, Any]:
     """Return the nested settings without those of `LATER_SETTINGS` that have their defaults, so that hashes stay."""
     settings = config.to_json()
+    del settings["loss"]["multi_label"]  # All runs in a directory have the same value, which was "mean" before it.
     for name in LATER_SETTINGS:
         if setting_of(config, name) == setting_of(TrainConfig(name=""), name):
             section, _, field = name.rpartition(".")
@@ -146,6 +148,22 @@ def flatten_settings(settings: Settings) -> dict[str, Any]:
         nested = flatten_settings(value) if isinstance(value, Mapping) else None
         flat |= {name: value} if nested is None else {f"{name}.{key}": each for key, each in nested.items()}
     return flat
+
+
+def nest_settings(settings: Settings) -> dict[str, Any]:
+    """Return settings with a dictionary for each section, whether they have dotted names or are nested already.
+
+    >>> nest_settings({"optim": {"name": "adamw"}, "optim.momentum": None})
+    {'optim': {'name': 'adamw', 'momentum': None}}
+    """
+    nested: dict[str, Any] = {}
+    for name, value in settings.items():
+        section, _, rest = name.partition(".")
+        if rest or isinstance(value, Mapping):
+            nested[section] = nest_settings({**nested.get(section, {}), **({rest: value} if rest else value)})
+        else:
+            nested[name] = value
+    return nested
 
 
 def changed_settings(before: Settings, now: Settings) -> dict[str, Any]:

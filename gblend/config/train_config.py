@@ -19,7 +19,7 @@ from typing import Any, Literal
 from gblend.config.blend_config import BlendConfig
 from gblend.config.model_config import ModelConfig
 from gblend.errors import InputError
-from gblend.schemas.checks import require, require_choices
+from gblend.schemas.checks import require, require_choices, require_one_of
 from gblend.schemas.features import STORED_MODALITIES
 from gblend.schemas.tensor import is_custom_name
 
@@ -102,8 +102,13 @@ class LossConfig:
     The callable gets logits, float32 (batch, classes), and labels, int64 (batch).
     Labels of multi-label tasks are float32 (batch, classes).
     It returns a loss per clip, float (batch)."""
+    multi_label: Literal["sum", "mean"] = "sum"
+    """How training joins the binary cross-entropies of the classes of a multi-label task.
+    With ``sum``, the gradient is as large as with one label, and the heads start at the frequencies of the classes.
+    ``mean`` is for runs that an earlier release has started. With many classes, it hardly learns."""
 
     def __post_init__(self) -> None:
+        require_one_of("loss.multi_label", self.multi_label, ("sum", "mean"))
         require(0.0 <= self.label_smoothing < 1.0, "loss.label_smoothing", "in [0, 1)", self.label_smoothing)
         weights = self.class_weights
         if isinstance(weights, str):
@@ -190,6 +195,9 @@ class TrainConfig:
     0 trains all epochs and keeps the last one."""
     batch_size: int = 32
     """Clips per step, over all workers together."""
+    sampling: Literal["uniform", "balanced"] = "uniform"
+    """Which training clips an epoch has. ``uniform``: every clip once.
+    ``balanced``: as many clips, drawn so that rare classes come about as often as frequent ones."""
     micro_batches: int = 1
     """Number of pieces into which each worker cuts its share of a batch, to save memory.
     The gradient stays the same except for rounding, BatchNorm and dropout."""
@@ -223,7 +231,7 @@ class TrainConfig:
     measure_by: Literal["auto", "accuracy", "balanced-accuracy", "f1"] = "auto"
     """Metric by which methods are compared and chosen if clips have one label. All metrics are reported.
     ``balanced-accuracy`` and ``f1`` (macro) count every class the same, however rare it is.
-    ``auto`` is ``accuracy``, or ``balanced-accuracy`` with ``loss.class_weights``."""
+    ``auto`` is ``accuracy``, or ``balanced-accuracy`` with ``loss.class_weights`` or balanced ``sampling``."""
 
     def __post_init__(self) -> None:
         for name in ("epochs", "batch_size", "micro_batches"):
@@ -236,6 +244,11 @@ class TrainConfig:
         require(0 <= self.modality_dropout < 1, "modality_dropout", "at least 0 and below 1", self.modality_dropout)
         require(not self.fold or 0 < self.fold.find("=") < len(self.fold) - 1, "fold", "COLUMN=VALUE", repr(self.fold))
         require_choices(self, "")
+        if self.sampling == "balanced" and self.loss.class_weights == "balanced":
+            raise InputError(
+                "sampling and loss.class_weights are both balanced, so rare classes would count far more than "
+                "frequent ones; leave one of them out"
+            )
 
     @property
     def missing_in_training(self) -> Literal["drop", "zero"]:

@@ -13,6 +13,7 @@ import torch
 from torch import Tensor
 
 from gblend.config import TrainConfig
+from gblend.data.sampler import ClipWeights, sample_epoch
 from gblend.data.stored_clip_dataset import BatchIndex, Sample, StoredClipDataset, WindowDataset, window_indices
 from gblend.errors import InputError
 
@@ -91,11 +92,18 @@ def passes_per_epoch(count: int, config: TrainConfig) -> int:
 
 
 def training_batches(
-    count: int, *, batch_size: int, entropy: tuple[int, ...], rank: int, world: int, micro_batches: int = 1
+    count: int,
+    *,
+    batch_size: int,
+    entropy: tuple[int, ...],
+    rank: int,
+    world: int,
+    micro_batches: int = 1,
+    weights: ClipWeights | None = None,
 ) -> list[list[int]]:
     """Return one worker's share of the batches of an epoch, as positions of clips.
 
-    A random permutation of all clips is divided into nearly equal batches, and each batch is divided among the workers.
+    The clips of `sample_epoch` are divided into nearly equal batches, and each batch is divided among the workers.
     Batch sizes differ by at most one clip, so no clip is dropped. The number of workers does not change the batches.
     Too many workers are an error, because larger batches with the same learning rate would be a different training.
 
@@ -116,13 +124,21 @@ def training_batches(
             f"batch_size as their number allows; {hint} {'fewer micro_batches or ' if micro_text else ''}a larger "
             "batch_size"
         )
-    order = np.random.default_rng(entropy).permutation(count)
+    order = sample_epoch(count, entropy=entropy, weights=weights)
     return [batch[rank::world].tolist() for batch in np.array_split(order, steps)]
 
 
-def training_loader(data: WindowDataset, batches: list[list[int]], entropy: tuple[int, ...]) -> Iterator[Batch]:
-    """Load batches of random windows. ``entropy`` and the position of the clip alone decide a window."""
-    return _load(data, [(batch, entropy) for batch in batches])
+def training_loader(
+    data: WindowDataset, batches: list[list[int]], entropy: tuple[int, ...], first_step: int | None = None
+) -> Iterator[Batch]:
+    """Load batches of random windows. ``entropy`` and the position of the clip decide a window.
+
+    With ``first_step``, the number of the first batch, the step does too. So a clip that is drawn many times in an
+    epoch shows many windows.
+    """
+    if first_step is None:
+        return _load(data, [(batch, entropy) for batch in batches])
+    return _load(data, [(batch, (*entropy, step)) for step, batch in enumerate(batches, first_step)])
 
 
 def measuring_loader(

@@ -10,6 +10,7 @@ from gblend.data.clip_memory import ClipMemory
 from gblend.data.inputs import require_size, window_spec
 from gblend.data.run_clips import open_run_clips
 from gblend.data.run_dataset_info import RunDatasetInfo
+from gblend.data.sampler import ClipWeights, balanced_weights
 from gblend.data.shard_reader import ClipReader
 from gblend.data.shared_loader import LoaderSettings, feed_from_loader
 from gblend.data.stored_clip_dataset import StoredClipDataset, WindowDataset
@@ -64,6 +65,8 @@ class RunData:
     """Positions in ``train`` of the clips that short probes train on; they include ``train_slice``. None: all clips."""
     class_counts: Mapping[str, Sequence[int]] | None = None
     """Per task key, the number of clips of every class in T, from which class weights are computed."""
+    sampling_weights: ClipWeights | None = None
+    """Weight of every clip of T, by which an epoch draws them (`gblend.data.sampler`). None: every clip comes once."""
     inputs: RunDatasetInfo | None = None
     """What the model reads and predicts, for ``inputs.json`` of a run. None if the clips do not come from a dataset
     directory."""
@@ -138,6 +141,7 @@ def load_run_data(data: str, config: TrainConfig, feeding: LoaderSettings | None
         notes=tuple(clips.notes),
         probe_part=clips.probe_part,
         class_counts=clips.class_counts,
+        sampling_weights=balanced_weights(train.labels, inputs.by_key) if config.sampling == "balanced" else None,
         inputs=inputs,
     )
 

@@ -277,15 +277,23 @@ def label_values(labels: pa.Array, task: Task) -> np.ndarray:
     if task.kind == "single":
         return labels.fill_null(-1).to_numpy().astype(np.int64)
     values = np.zeros((len(labels), len(task.classes)), dtype=np.float32)
-    values[_clips_and_classes(labels)] = 1.0
+    values[clips_and_classes(labels)] = 1.0
     values[labels.is_null().to_numpy(zero_copy_only=False)] = -1.0
     return values
 
 
-def _clips_and_classes(labels: pa.Array) -> tuple[np.ndarray, np.ndarray]:
-    """Return the position of the clip and the class, for every label of a multi-label task."""
-    lengths = pc.list_value_length(labels).fill_null(0).to_numpy()
-    return np.repeat(np.arange(len(labels)), lengths), pc.list_flatten(labels).to_numpy()
+def clips_and_classes(labels: pa.Array) -> tuple[np.ndarray, np.ndarray]:
+    """Return the position of the clip and the class, for every label of a task. A repeated label counts once.
+
+    >>> [part.tolist() for part in clips_and_classes(pa.array([[1, 1, 0], None, [2]]))]
+    [[0, 0, 2], [0, 1, 2]]
+    """
+    if not pa.types.is_list(labels.type):
+        return np.flatnonzero(labels.is_valid().to_numpy(zero_copy_only=False)), labels.drop_null().to_numpy()
+    clips = np.repeat(np.arange(len(labels)), pc.list_value_length(labels).fill_null(0).to_numpy())
+    classes = pc.list_flatten(labels).to_numpy()
+    bound = int(classes.max(initial=0)) + 1
+    return np.divmod(np.unique(clips * bound + classes), bound)
 
 
 def count_classes(labels: pa.Array, classes: int) -> list[int]:
@@ -294,10 +302,7 @@ def count_classes(labels: pa.Array, classes: int) -> list[int]:
     >>> count_classes(pa.array([0, 1, None, 1]), 3), count_classes(pa.array([[0, 1], None, [], [1, 1]]), 3)
     ([1, 2, 0], [1, 2, 0])
     """
-    if not pa.types.is_list(labels.type):
-        return np.bincount(labels.drop_null().to_numpy(), minlength=classes).tolist()
-    clips, of_clips = _clips_and_classes(labels)
-    return np.bincount(np.unique(clips * classes + of_clips) % classes, minlength=classes).tolist()
+    return np.bincount(clips_and_classes(labels)[1], minlength=classes).tolist()
 
 
 def strata(index: ClipIndex) -> Sequence[int] | Sequence[Collection[Label]]:

@@ -26,7 +26,7 @@ FORMER_DEFAULTS = (PretrainEqual(), Online())
 """Default methods of earlier releases. A comparison that has started with them keeps them."""
 
 CLIP_SETTINGS = ("modalities", "fold", "annotations_file", "missing", "input.", "blend.holdout_")
-DATA_SETTINGS = (*CLIP_SETTINGS, "modality_dropout", "blend.probe_fraction")
+DATA_SETTINGS = (*CLIP_SETTINGS, "sampling", "modality_dropout", "blend.probe_fraction")
 """Starts of the names of the settings that decide the clips and windows of a run."""
 
 SOLVER_SETTINGS = (*CLIP_SETTINGS, "loss.class_weights", "measure_by", "predict_by")

@@ -8,6 +8,7 @@ from typing import Any
 
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.settings import changed_settings, parse_change, to_flags, with_defaults, with_settings
+from gblend.config.versions import VERSION_KEY
 from gblend.data.clip_index import resolve_modalities
 from gblend.data.split import open_split, strata
 from gblend.estimation.estimate_weights import MIN_CLIPS
@@ -25,7 +26,7 @@ from gblend.storage.dataset_files import find_dataset_info, read_dataset_info, r
 from gblend.storage.files import Store
 from gblend.storage.paths import absolute
 
-ABOUT_THE_RUN = ("name", "method", "seed", "data", "data_fingerprint", ANNOTATIONS, METHOD_CODE)
+ABOUT_THE_RUN = ("name", "method", "seed", "data", "data_fingerprint", ANNOTATIONS, METHOD_CODE, VERSION_KEY)
 """Keys of ``config.json`` that are no settings of `TrainConfig`."""
 
 

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 
 from gblend.config import ComputeConfig, InputConfig
 from gblend.config.settings import differing_settings, with_settings
+from gblend.config.versions import VERSION_KEY
 from gblend.data.dataset_summary import summarize_dataset
 from gblend.errors import InputError
 from gblend.invocation import current_invocation
@@ -114,6 +115,7 @@ def _difference_notes(runs: Sequence[FinishedRun]) -> list[str]:
         "blend",
         "fold",
         METHOD_CODE,
+        VERSION_KEY,
         PREDICT_BY,
         MEASURE_BY,
         ANNOTATIONS,

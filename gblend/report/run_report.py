@@ -20,11 +20,11 @@ from gblend.results.advice import best_joint_method, best_method
 from gblend.results.comparison import ComparisonResult, next_steps_title
 from gblend.results.method_runs import estimated_groups
 from gblend.results.table import ComparisonTable
-from gblend.results.table_columns import Column, comparison_columns, predictor_columns, same_seeds
+from gblend.results.table_columns import Column, comparison_columns, predictor_columns, same_seeds, views_columns
 from gblend.results.text_format import PREDICTOR_MEANINGS, PREDICTOR_NAMES, decimal, ogr_text, seeds_text
 from gblend.runs.finished_runs import stored_inputs
 from gblend.schemas.heads import tasks_by_key
-from gblend.scoring.head_metrics import ACCURACY, metric_text
+from gblend.scoring.head_metrics import ACCURACY, TOP5, metric_text
 
 
 def write_report(
@@ -68,6 +68,11 @@ def write_report(
             (table, [row.method for row in rows], predictor_columns(rows))
             for table, rows in zip(comparison.tables, comparison.predictors, strict=True)
             if rows
+        ],
+        view_tables=[
+            (table, *views_columns(comparison.views, table, metrics=(table.metric, TOP5, "mAUC")))
+            for table in comparison.tables
+            if comparison.views
         ],
         figures=_figures(comparison, dataset_summary),
         estimates=estimated_groups(runs),

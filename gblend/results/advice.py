@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from gblend.estimation.estimate_weights import MIN_CLIPS
 from gblend.methods import Linear, Offline, Online, Tracked, label_of_row, method_of_row, modality_of_row
 from gblend.results.comparison_table import EQUAL, NAIVE
-from gblend.results.noise import LARGEST_DIFFERENCE, Guess
+from gblend.results.noise import LARGEST_DIFFERENCE
 from gblend.results.table import ComparisonTable, MethodRow
 from gblend.results.text_format import (
     PREDICTOR_NAMES,
@@ -25,6 +25,7 @@ from gblend.results.text_format import (
 )
 from gblend.schemas.heads import FUSED
 from gblend.schemas.run import BEST_HEAD, STACK
+from gblend.scoring.guessing import Guess
 from gblend.scoring.head_metrics import ACCURACY, BALANCED_ACCURACY
 
 STANDARD_ERRORS = 1.96

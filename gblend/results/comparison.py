@@ -3,25 +3,26 @@
 `compare_runs` computes it once. The terminal, ``table.json`` and the report show the same object.
 """
 
-import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
 
+from gblend.data.choose_window import CENTRAL
 from gblend.results.advice import LONGER, Advice, advise
 from gblend.results.comparison_table import comparison_tables
-from gblend.results.noise import Guess, guess
 from gblend.results.predictor_scores import PredictorRow, left_without, predictor_rows
-from gblend.results.run_notes import divergence, has_diverged, has_stopped_improving, notes_on
+from gblend.results.run_notes import divergence, has_diverged, has_stopped_improving, notes_on, without_diverged_scores
 from gblend.results.table import ComparisonTable
-from gblend.results.table_columns import table_to_text
+from gblend.results.table_columns import columns_to_text, table_to_text, views_columns
 from gblend.results.text_format import decimal, wrapped
+from gblend.results.views import ViewScores, with_evaluations
 from gblend.runs.finished_runs import FinishedRun
 from gblend.schemas.heads import branch_of, task_key_of
 from gblend.schemas.run import OUTPUTS_FILE, HeadScore, RunResult, ScoresBySplit
 from gblend.scoring.compared_by import change_scores
+from gblend.scoring.guessing import Guess, guess
 from gblend.scoring.head_metrics import ACCURACY, BALANCED_ACCURACY, F1
 from gblend.scoring.head_outputs import HeadOutputs, load_outputs
 from gblend.storage.documents import to_json
@@ -44,6 +45,8 @@ class ComparisonResult:
     """What the main table advises."""
     notes: tuple[str, ...] = ()
     """What readers must know about the runs (`gblend.results.run_notes`)."""
+    views: tuple[ViewScores, ...] = ()
+    """Scores by the number of windows per clip; empty if no run was evaluated with more than the central one."""
 
     @property
     def table(self) -> ComparisonTable:
@@ -67,6 +70,8 @@ class ComparisonResult:
         for table in self.tables:
             title = f"{table.metric_label}\n\n" if len(self.tables) > 1 else ""
             parts.append(title + table_to_text(table, columns=columns))
+        if self.views:
+            parts.append(columns_to_text(*views_columns(self.views, self.table, metrics=(self.table.metric,))))
         remarks = [*advice.reasons, *self.notes]
         return "\n".join(["\n\n".join(parts), *(wrapped(f"- {remark}", columns) for remark in remarks)])
 
@@ -79,6 +84,7 @@ class ComparisonResult:
         return {
             **main,
             "notes": list(self.notes),
+            **({"views": [to_json(each) for each in self.views]} if self.views else {}),
             **({"by_task": {values["task"]: values for values in by_task}} if by_task else {}),
         }
 
@@ -90,8 +96,9 @@ def next_steps_title(commands: Sequence[str]) -> str:
 
 def compare_runs(runs: Sequence[FinishedRun]) -> ComparisonResult:
     """Compare finished runs, or describe a single one."""
-    results = without_empty_folds([_without_diverged_scores(run) for run in runs])
-    tables = comparison_tables(results)
+    evaluated = with_evaluations(runs)
+    results = without_empty_folds(evaluated.results)
+    tables = tuple(replace(table, windows=evaluated.views) for table in comparison_tables(results))
     advice = advise(tables[0], guess_of(runs, tables[0]))
     trained = [run for run in runs if run.history]
     if trained and all(map(has_diverged, trained)):  # More clips would not help.
@@ -99,7 +106,10 @@ def compare_runs(runs: Sequence[FinishedRun]) -> ComparisonResult:
         advice = replace(advice, sentence=useless, explanation="", reasons=(), method=None, scores=())
     elif advice.method is not None:
         dropout = max(r.config.get("modality_dropout", 0.0) for r in runs if r.result.method == advice.method)
-        left = left_without(results, tables[0], advice.method, modality_dropout=dropout)
+        central = without_empty_folds([without_diverged_scores(run) for run in runs])
+        left = left_without(central, tables[0], advice.method, modality_dropout=dropout)
+        if left and tables[0].windows.get(tables[0].split, CENTRAL) != CENTRAL:
+            left += " These scores are those of the central window."
         advice = replace(advice, reasons=(*advice.reasons, *filter(None, [left])))
     if trained and all(map(has_stopped_improving, trained)):  # More epochs would not have helped.
         advice = replace(advice, reasons=tuple(reason for reason in advice.reasons if reason != LONGER))
@@ -108,22 +118,9 @@ def compare_runs(runs: Sequence[FinishedRun]) -> ComparisonResult:
         tables=tables,
         predictors=tuple(predictor_rows(results, table) for table in tables),
         advice=advice,
-        notes=notes_on(runs),
+        notes=(*notes_on(runs), *evaluated.notes),
+        views=evaluated.side_by_side,
     )
-
-
-def _without_diverged_scores(run: FinishedRun) -> RunResult:
-    """Return the result of a run, without scores if it has diverged. Its accuracy of 0 is not that of a model."""
-    if not has_diverged(run):
-        return run.result
-
-    def unscored(scores: ScoresBySplit) -> ScoresBySplit:
-        return {
-            split: {name: replace(score, metrics=dict.fromkeys(score.metrics, math.nan)) for name, score in by.items()}
-            for split, by in scores.items()
-        }
-
-    return change_scores(run.result, unscored)
 
 
 def without_empty_folds(results: Sequence[RunResult]) -> list[RunResult]:

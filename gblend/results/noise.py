@@ -1,7 +1,6 @@
-"""How much scores vary by chance: between seeds, with the choice of the clips that are scored, and by lucky guesses.
+"""How much scores vary by chance: between seeds, and with the choice of the clips that are scored.
 
-A difference between two methods that is smaller than the noise shows nothing about the methods. Guessing has no seeds:
-a model has learned something if it is right more often than a lucky guess.
+A difference between two methods that is smaller than the noise shows nothing about the methods.
 """
 
 import math
@@ -9,7 +8,6 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 import numpy as np
-from jaxtyping import Bool, Float, Int
 
 from gblend.schemas.run import HeadScore
 from gblend.scoring.head_metrics import ACCURACY
@@ -20,8 +18,6 @@ _T_95 += (2.120, 2.110, 2.101, 2.093, 2.086, 2.080, 2.074, 2.069, 2.064, 2.060, 
 
 LARGEST_DIFFERENCE = 1.0
 """All metrics that methods are compared by lie between 0 and 1. So no two scores differ by more."""
-
-Labels = Int[np.ndarray, " clips"] | Bool[np.ndarray, "clips classes"]
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -104,78 +100,3 @@ def student_t_95(degrees_of_freedom: int) -> float:
         return _T_95[degrees_of_freedom - 1]
     # Expansion about the quantile of the normal distribution.
     return 1.95996 + 2.372 / degrees_of_freedom + 2.82 / degrees_of_freedom**2
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Guess:
-    """What is reached without any model."""
-
-    score: float
-    limit: float
-    """The best of as many guesses as there are methods scores higher in 1 of 40 cases at most, by luck."""
-    balanced_limit: float = math.inf
-    """Same for balanced accuracy, if methods are compared by accuracy; otherwise infinite."""
-
-
-def guess(labels_by_fold: Sequence[Labels], metric: str, *, methods: int = 1) -> Guess:
-    """Return the score of guessing on clips with these labels, as a mean over folds.
-
-    For accuracy, a guess names the most frequent class, and the number of right clips is binomial. For other metrics,
-    the predictions are the labels of other clips. ``methods`` is the number of methods, the best of which is judged.
-
-    >>> by_accuracy = guess([np.repeat([0, 1, 2], 100)], "accuracy")
-    >>> round(by_accuracy.score, 3), round(by_accuracy.limit, 2)
-    (0.333, 0.39)
-    >>> round(guess([np.repeat([0, 1, 2], 100)], "accuracy", methods=10).limit, 2)
-    0.41
-    """
-    return Guess(
-        score=spread(score_of_guessing(labels, metric) for labels in labels_by_fold).mean,
-        limit=_lucky(labels_by_fold, metric, methods),
-        balanced_limit=_lucky(labels_by_fold, "", methods) if metric == ACCURACY else math.inf,
-    )
-
-
-def score_of_guessing(labels: Labels, metric: str = ACCURACY) -> float:
-    """Return the accuracy of always naming the most frequent class, or the expected score of random predictions.
-
-    Random predictions reach 1 / classes by balanced accuracy and F1, and for a multi-label task the mean frequency by
-    mAP.
-
-    >>> score_of_guessing(np.array([0, 1, 1, 2])), score_of_guessing(np.array([0, 1, 1, 1]), "f1")
-    (0.5, 0.5)
-    >>> score_of_guessing(np.array([[True, False], [True, True], [False, False], [True, False]]), "mAP")
-    0.5
-    """
-    if labels.ndim == 2:
-        frequencies = labels.mean(axis=0)
-        return float(frequencies[frequencies > 0].mean())
-    counts = np.bincount(labels)
-    return float(counts.max() / len(labels)) if metric == ACCURACY else 1 / int(np.count_nonzero(counts))
-
-
-def _lucky(labels_by_fold: Sequence[Labels], metric: str, methods: int) -> float:
-    """Return the score that the best of some guesses exceeds in 1 of 40 cases at most (Bonferroni)."""
-    rng = np.random.default_rng(0)
-    scores = np.mean([_guessed_scores(labels, metric, rng) for labels in labels_by_fold], axis=0)
-    return float(np.quantile(scores, 1 - 1 / (40 * methods), method="higher"))
-
-
-def _guessed_scores(labels: Labels, metric: str, rng: np.random.Generator) -> Float[np.ndarray, " guesses"]:
-    clips = len(labels)
-    if metric == ACCURACY:
-        return rng.binomial(clips, score_of_guessing(labels), size=10_000) / clips
-    if labels.ndim == 2:
-        counts = labels.sum(axis=0).tolist()
-        return np.array([spread(_random_precision(clips, n, rng) for n in counts if n).mean for _ in range(100)])
-    counts = np.bincount(labels)
-    right = np.array(
-        [np.bincount(labels[labels == rng.permutation(labels)], minlength=counts.size) for _ in range(200)]
-    )
-    return (right[:, counts > 0] / counts[counts > 0]).mean(axis=1)  # Predictions have the frequencies of the labels.
-
-
-def _random_precision(clips: int, of_class: int, rng: np.random.Generator) -> float:
-    """Return the average precision of a random order of the clips for a class with this number of clips."""
-    ranks = np.sort(rng.choice(clips, of_class, replace=False, shuffle=False)) + 1
-    return float((np.arange(1, of_class + 1) / ranks).mean())

@@ -15,7 +15,8 @@ from gblend.results.text_format import join_words
 from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.run_files import ANNOTATIONS, identifying_settings
 from gblend.schemas.heads import FUSED, branches_of, heads_by_task
-from gblend.schemas.run import RunResult
+from gblend.schemas.run import RunResult, ScoresBySplit
+from gblend.scoring.compared_by import change_scores
 
 NO_SETTINGS = ("name", "method", "seed", "fold", "data", "data_fingerprint")
 """Entries of ``config.json`` in which runs of one row may differ."""
@@ -46,6 +47,20 @@ def divergence(run: FinishedRun) -> str:
 def has_diverged(run: FinishedRun) -> bool:
     """Whether no head of a run has a finite loss at its end, so that the model is of no use."""
     return bool(run.history) and len(_diverged_heads(run)) == len(run.history[-1].train)
+
+
+def without_diverged_scores(run: FinishedRun) -> RunResult:
+    """Return the result of a run, without scores if it has diverged. Its accuracy of 0 is not that of a model."""
+    if not has_diverged(run):
+        return run.result
+
+    def unscored(scores: ScoresBySplit) -> ScoresBySplit:
+        return {
+            split: {name: replace(score, metrics=dict.fromkeys(score.metrics, math.nan)) for name, score in by.items()}
+            for split, by in scores.items()
+        }
+
+    return change_scores(run.result, unscored)
 
 
 def has_stopped_improving(run: FinishedRun) -> bool:

@@ -5,11 +5,13 @@ one for each task. A table compares methods by one metric, and knows which diffe
 """
 
 import math
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Literal
 
+from gblend.data.choose_window import Views
 from gblend.methods import method_of_row
 from gblend.results.noise import LARGEST_DIFFERENCE, Spread, total_noise
+from gblend.results.text_format import views_text
 from gblend.schemas.heads import FUSED
 from gblend.scoring.head_metrics import MEAN_OF_TASKS, metric_text
 from gblend.storage.documents import to_json
@@ -100,6 +102,8 @@ class ComparisonTable:
     """One row per method, in the order of `gblend.methods.method_order`."""
     folds: int = 0
     """Number of folds that were test splits, each with a seed of its own; 0 if the dataset decides the splits."""
+    windows: dict[str, Views] = field(default_factory=dict)
+    """By split, the windows of a clip whose probabilities were averaged. Empty for features of whole clips."""
 
     @property
     def repeat(self) -> str:
@@ -168,7 +172,15 @@ class ComparisonTable:
     def _clips_text(self, clips: int, folds: int) -> str:
         in_folds = f" in {'one fold' if folds == 1 else f'{folds} folds'}" if folds else ""
         unit = "clip" if clips == 1 else "clips"
-        return f"{clips} {self.split} {unit}{in_folds}{' (sum over tasks)' if self.metric == MEAN_OF_TASKS else ''}"
+        summed = " (sum over tasks)" if self.metric == MEAN_OF_TASKS else ""
+        windows = f" ({views_text(self.windows[self.split])})" if self.split in self.windows else ""
+        return f"{clips} {self.split} {unit}{in_folds}{summed}{windows}"
+
+    @property
+    def windows_text(self) -> str:
+        """A sentence on the windows behind the scores of each split; empty for features of whole clips."""
+        parts = [f"{split}, {views_text(views)}" for split, views in self.windows.items()]
+        return f"Scores per clip: {'; '.join(parts)}." if parts else ""
 
     @property
     def joint_predictor(self) -> str:

@@ -12,6 +12,7 @@ from gblend.results.noise import Spread
 from gblend.results.predictor_scores import PredictorRow
 from gblend.results.table import ComparisonTable, Difference
 from gblend.results.text_format import PREDICTOR_NAMES, aligned, decimal, wrapped
+from gblend.results.views import ViewScores
 from gblend.scoring.head_metrics import ACCURACY, BALANCED_ACCURACY, metric_text
 
 Group = Literal["score", "differences", "cost", "heads", "other heads", "metrics", "repeats"]
@@ -124,7 +125,30 @@ def table_to_text(table: ComparisonTable, *, columns: int | None = None) -> str:
     titles, *lines = table_cells(table)
     note = f"Mean ± standard deviation over {table.repeat}s. " if table.min_seeds > 1 else ""
     note += "'epochs' is the cost, with the training of all models that a method builds on."
+    note = " ".join(filter(None, [note, table.windows_text]))
     return f"{aligned(titles, lines)}\n{wrapped(note, columns)}"
+
+
+def views_columns(
+    views: Sequence[ViewScores], table: ComparisonTable, *, metrics: Sequence[str]
+) -> tuple[list[str], list[Column]]:
+    """Return the methods of a table, and a column for each of these metrics on every split and choice of windows."""
+    methods = [row.method for row in table.rows]
+    columns = [
+        _column(
+            f"{metric_text(metric)}: {each.title}",
+            (each.scores.get(table.task, {}).get(method, {}).get(metric) for method in methods),
+        )
+        for metric in metrics
+        for each in views
+    ]
+    return methods, [column for column in columns if column.is_filled]
+
+
+def columns_to_text(methods: Sequence[str], columns: Sequence[Column]) -> str:
+    """Return columns aligned, with a line for each method."""
+    lines = [[method, *(str(column.cells[at]) for column in columns)] for at, method in enumerate(methods)]
+    return aligned(["method", *(column.title for column in columns)], lines)
 
 
 def _balanced(table: ComparisonTable) -> list[Column]:

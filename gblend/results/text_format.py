@@ -7,6 +7,7 @@ import math
 import textwrap
 from collections.abc import Callable, Iterable, Sequence
 
+from gblend.data.choose_window import Views
 from gblend.methods import label_of_row, method_of_row
 from gblend.schemas.features import STORED_MODALITIES
 from gblend.schemas.heads import FUSED
@@ -48,6 +49,16 @@ def method_with_predictor(method: str, predictor: str) -> str:
     if method_of_row(method).heads in ("unimodal", "fused"):
         return label_of_row(method)
     return f"{label_of_row(method)} with {PREDICTOR_NAMES[predictor]}"
+
+
+def views_text(views: Views) -> str:
+    """Name the windows of a clip.
+
+    >>> views_text(Views(windows_in_time=1)), views_text(Views()), views_text(Views(crops="three"))
+    ('central window', '10 windows', '10 windows x 3 crops')
+    """
+    in_time = "central window" if views.windows_in_time == 1 else f"{views.windows_in_time} windows"
+    return in_time + (" x 3 crops" if views.crops == "three" else "")
 
 
 def seeds_text(count: int, repeat: str = "seed") -> str:

@@ -5,7 +5,7 @@ were chosen on V when the run was trained, from central windows; a stack fitted 
 and the run would have two stacks. With the central window alone, the scores equal the run's own.
 """
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Literal
 
@@ -21,51 +21,19 @@ from gblend.durations import PROGRESS_INTERVAL_S, Report, Timer
 from gblend.errors import InputError
 from gblend.networks import distributed
 from gblend.networks.model import BlendModel
-from gblend.runs.finished_runs import TrainedNetwork, load_trained
+from gblend.runs.evaluation_files import SplitScores, clip_scores_path, read_evaluation
+from gblend.runs.finished_runs import FinishedRun, TrainedNetwork, load_trained, main_prediction
 from gblend.runs.run_scores import scores_of_first_worker
 from gblend.schemas import FeatureSpec
 from gblend.schemas.heads import tasks_by_key
-from gblend.schemas.run import HeadScore
-from gblend.scoring.head_outputs import HeadOutputs, average_views
-from gblend.scoring.predictors import score_heads, score_predictors
+from gblend.schemas.run import RunResult
+from gblend.scoring.clip_scores import ClipScores, read_clip_scores, write_clip_scores
+from gblend.scoring.combine_heads import MaskedLogProbs
+from gblend.scoring.head_outputs import HeadOutputs, average_views, join_outputs
+from gblend.scoring.predictors import choice_of, score_heads, score_predictors
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.shard_files import ShardFiles
 from gblend.training.measure import keep_on_first_worker, measure_outputs, pieces_of
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class SplitScores:
-    """Scores of a finished run on one split."""
-
-    run: str
-    method: str
-    seed: int
-    data: str
-    split: str
-    clips_per_video: int
-    """Number of windows in time per clip."""
-    crops: str
-    """Crops of every window: ``centre`` or ``three``."""
-    clips: int
-    excluded_clips: int
-    """Clips left out by the missing-modality policy of the run."""
-    unlabelled_clips: int
-    """Clips left out because no task has a label for them."""
-    without: tuple[str, ...]
-    """Modalities that were hidden from the model."""
-    notes: tuple[str, ...]
-    """What users should know about the clips, in sentences: which were left out, and why."""
-    predict_by: str
-    """What the run is scored by: its only branch, or a predictor."""
-    heads: dict[str, HeadScore]
-    """Score per head; with several tasks also per branch, on all tasks together."""
-    ways: dict[str, HeadScore]
-    """Score per predictor, named like the heads; empty for a model with a single branch."""
-
-    @property
-    def primary_score(self) -> HeadScore | None:
-        """The score by ``predict_by``; with several tasks, on all of them together."""
-        return self.heads.get(self.predict_by, self.ways.get(self.predict_by))
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -78,7 +46,10 @@ class SplitData:
     excluded: int
     """Clips left out by the missing-modality policy."""
     unlabelled: int
-    """Clips left out because no task has a label for them."""
+    """Those of ``clips`` that no task has a label for."""
+    left_out_ids: tuple[str, ...]
+    """The other clips of the split, for any reason."""
+    annotations_file: str
     notes: tuple[str, ...]
 
 
@@ -103,7 +74,9 @@ def open_evaluation(
     require_size(info.features, config.input, inputs.modalities)
     fold = trained.fold_on(data, info)
     files = ShardFiles.by_checked_ranges(data)
-    stored = open_split(files, info, split, inputs.modalities, missing="zero", fold=fold, tasks=inputs.by_key)
+    stored = open_split(
+        files, info, split, inputs.modalities, missing="zero", unlabelled="keep", fold=fold, tasks=inputs.by_key
+    )
     policy = config.missing if missing == "auto" else missing
     opened = choose_clips(stored.clips, missing=policy, unlabelled="keep")
     opened = replace(opened, stored=stored.stored, left_out=(*stored.left_out, *opened.left_out))
@@ -118,6 +91,8 @@ def open_evaluation(
         notes = (
             f"Every clip of {split} lacks {' or '.join(lacking)}; each head is scored on those that it can predict.",
         )
+    if unlabelled := int((~opened.clips.labelled()).sum()):
+        notes += (f"{unlabelled} of {len(opened.clips)} {split} clips have no label: they are predicted, not scored.",)
     if split != "train" and (leak := trained.leak_note(data, info, opened.clips.clip_ids)):
         notes += (leak,)
     notes += unknown_class_notes(tasks_by_key(info.tasks), inputs.by_key)
@@ -141,7 +116,9 @@ def open_evaluation(
         split=split,
         clips=clips,
         excluded=opened.count("missing"),
-        unlabelled=stored.count("unlabelled"),
+        unlabelled=unlabelled,
+        left_out_ids=tuple(each for clips in opened.left_out if clips.reason != "unscored" for each in clips.clip_ids),
+        annotations_file=info.annotations,
         notes=notes,
     )
 
@@ -151,11 +128,13 @@ def evaluate(
     data: SplitData,
     *,
     without: tuple[str, ...] = (),
+    clips_out: str = "",
     report: Report = lambda *_: None,
 ) -> SplitScores:
     """Score a run on a split. Several workers call this together, and each of them processes a share of the clips.
 
-    The modalities in ``without`` are hidden from the model, as if all clips lacked them.
+    The modalities in ``without`` are hidden from the model, as if all clips lacked them. ``clips_out`` is the file for
+    the scores of every clip.
     ``report`` is called about once a second on worker 0, with the finished share and the name of the split.
     """
     total = len(data.clips.index) * (1 if trained.refitted is None else 2)
@@ -171,9 +150,14 @@ def evaluate(
         missing = trained.config.missing_in_training
         return measure_views(model, data.clips, spec=trained.spec, missing=missing, without=without, after=count)
 
-    outputs = outputs_of(trained.model)
-    refitted = None if trained.refitted is None else outputs_of(trained.refitted)
-    views = data.clips.views
+    index, views = data.clips.index, data.clips.views
+    clips = ClipScores(
+        clip_ids=list(index.clip_ids), tasks=data.clips.tasks, labels=index.labels, outputs=outputs_of(trained.model)
+    )
+    outputs = clips.labelled(clips.outputs)
+    refitted = None if trained.refitted is None else clips.labelled(outputs_of(trained.refitted))
+    if clips_out and distributed.rank() == 0:
+        write_clip_scores(clips_out, clips, _main_predictions(trained.result, clips), left_out=data.left_out_ids)
     return SplitScores(
         run=trained.directory,
         method=trained.result.method,
@@ -182,7 +166,7 @@ def evaluate(
         split=data.split,
         clips_per_video=views.windows_in_time,
         crops=views.crops,
-        clips=len(data.clips.index),
+        clips=len(index) - data.unlabelled,
         excluded_clips=data.excluded,
         unlabelled_clips=data.unlabelled,
         without=without,
@@ -192,7 +176,31 @@ def evaluate(
         ways=scores_of_first_worker(
             lambda: score_predictors(outputs, trained.choices, refitted) if trained.choices else {}, trained.model
         ),
+        annotations_file=data.annotations_file,
     )
+
+
+def evaluate_ensemble(run: FinishedRun, members: Mapping[str, str], *, clips_out: str) -> SplitScores:
+    """Score an ensemble from the evaluations of its members, given their JSON files by the names of the members."""
+    read = {name: read_clip_scores(clip_scores_path(path)) for name, path in members.items()}
+    first, predictions = next(iter(read.values())), run.result.predictions
+    assert predictions is not None, "an ensemble has predictors"
+    joined = {key: join_outputs({name: each.outputs[key] for name, each in read.items()}) for key in first.tasks}
+    clips = replace(first, outputs=joined)
+    write_clip_scores(clips_out, clips, _main_predictions(run.result, clips))
+    choices = {key: choice_of(predictions, outputs.heads, key) for key, outputs in joined.items()}
+    return replace(
+        read_evaluation(next(iter(members.values()))),
+        run=run.directory,
+        method=run.result.method,
+        predict_by=run.result.primary,
+        heads={},
+        ways=score_predictors(clips.labelled(joined), choices),
+    )
+
+
+def _main_predictions(result: RunResult, clips: ClipScores) -> dict[str, MaskedLogProbs]:
+    return {key: main_prediction(result, outputs, task=key) for key, outputs in clips.outputs.items()}
 
 
 def measure_views(
@@ -206,14 +214,16 @@ def measure_views(
 ) -> dict[str, HeadOutputs]:
     """Return the outputs of all heads per task key, averaged over the windows of every clip; on worker 0 only.
 
-    ``missing`` and ``without`` are those of `measure_outputs`. ``after`` is called with the number of clips of every
-    finished piece, on every worker.
+    ``missing`` and ``without`` are those of `measure_outputs`. Clips without a label count, too. ``after`` is called
+    with the number of clips of every finished piece, on every worker.
     """
     views, world = clips.views.count, distributed.world_size()
 
     def measure(piece: range) -> dict[str, HeadOutputs]:
         windows = shared_order(piece, views=views, world=world)
-        outputs = measure_outputs(model, clips, windows, spec=spec, missing=missing, without=without)
+        outputs = measure_outputs(
+            model, clips, windows, spec=spec, missing=missing, without=without, unlabelled="predict"
+        )
         after(len(piece))
         return {key: average_views(of_task, views) for key, of_task in outputs.items()}
 

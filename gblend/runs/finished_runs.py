@@ -16,6 +16,7 @@ from jaxtyping import Bool, Float, Int
 
 from gblend.config import TrainConfig
 from gblend.config.settings import with_settings
+from gblend.config.versions import upgrade_settings
 from gblend.data.annotations import fold_of_run, read_annotations
 from gblend.data.clip_index import resolve_modalities
 from gblend.data.inputs import window_spec
@@ -47,6 +48,7 @@ from gblend.schemas.run import (
     estimate_record,
 )
 from gblend.schemas.task import decode_tasks
+from gblend.scoring.combine_heads import MaskedLogProbs
 from gblend.scoring.compared_by import as_compared, chosen_metric
 from gblend.scoring.head_metrics import ACCURACY
 from gblend.scoring.head_outputs import HeadOutputs, load_outputs
@@ -80,7 +82,10 @@ def read_run(directory: str, predict_by: str | None = None, measure_by: str | No
     if not exists(f"{base}/{RESULT_FILE}"):
         raise InputError(f"{directory} holds no result.json; {_hint(base)}")
     result = read_result(f"{base}/{RESULT_FILE}")
-    config = read_object(f"{base}/{CONFIG_FILE}") if exists(f"{base}/{CONFIG_FILE}") else {}
+    config = {}
+    if exists(f"{base}/{CONFIG_FILE}"):
+        has_multi_label = any("mAP" in score.metrics for heads in result.scores.values() for score in heads.values())
+        config = upgrade_settings(read_object(f"{base}/{CONFIG_FILE}"), has_multi_label=has_multi_label)
     if config.get("data"):
         config["data"] = read_location(base, config).path
     chosen = {PREDICT_BY: predict_by, **({} if measure_by is None else {MEASURE_BY: measure_by})}
@@ -354,11 +359,16 @@ def load_predictions(run: FinishedRun, *, split: str, task: str = "") -> RunPred
 
 def predictions_of(run: FinishedRun, outputs: HeadOutputs, *, task: str = "") -> RunPredictions:
     """Return the predictions of the predictor that a run is scored by, given the outputs of its heads."""
-    predictor, scores = run.result.primary, run.result.predictions
+    prediction = main_prediction(run.result, outputs, task=task)
+    return RunPredictions(
+        log_probs=prediction.log_probs, has_prediction=prediction.has_prediction, labels=outputs.labels
+    )
+
+
+def main_prediction(result: RunResult, outputs: HeadOutputs, *, task: str = "") -> MaskedLogProbs:
+    """Return the predictions of the head or predictor that a run is scored by."""
+    predictor, scores = result.primary, result.predictions
     if predictor in outputs.heads or scores is None:
         head = outputs.heads.index(predictor)
-        log_probs, has_prediction = outputs.log_probs[head], np.asarray(outputs.usable()[head])
-    else:
-        predictions = combine_outputs(predictor, outputs, choice_of(scores, outputs.heads, task))
-        log_probs, has_prediction = predictions.log_probs, predictions.has_prediction
-    return RunPredictions(log_probs=log_probs, has_prediction=has_prediction, labels=outputs.labels)
+        return MaskedLogProbs(log_probs=outputs.log_probs[head], has_prediction=np.asarray(outputs.usable()[head]))
+    return combine_outputs(predictor, outputs, choice_of(scores, outputs.heads, task))

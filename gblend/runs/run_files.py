@@ -7,6 +7,7 @@ from typing import Any, TypeVar
 from gblend.config import TrainConfig
 from gblend.config.code_checksum import checksum_of_code
 from gblend.config.settings import flatten_settings, setting_differences, with_defaults
+from gblend.config.versions import MULTI_LABEL_LOSS, VERSION, VERSION_KEY, upgrade_settings, version_of
 from gblend.data.run_data import RunData
 from gblend.errors import InputError
 from gblend.methods import RunSpec, find_method, is_custom
@@ -45,6 +46,7 @@ def run_settings(spec: RunSpec, config: TrainConfig, data: RunData, data_path: s
     """Return the contents of ``config.json``: everything that decides the run."""
     return {
         **config.to_json(),
+        VERSION_KEY: VERSION,
         "method": spec.method,
         "seed": spec.seed,
         "data": data_path,
@@ -63,12 +65,17 @@ def _checksum_of_method(name: str) -> str:
 def identifying_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
     """Return the settings that identify a run.
 
-    These are all but `PREDICT_BY`, `MEASURE_BY`, `PROBES`, `HOLDOUT_LIMIT` and what says more of the annotations.
+    These are all but `PREDICT_BY`, `MEASURE_BY`, `PROBES`, `HOLDOUT_LIMIT`, the version and details of the annotations.
 
     >>> identifying_settings({"epochs": 3, "blend": {"probes": "spread", "smoothing": 0.5}, "predict_by": "stack"})
     {'epochs': 3, 'blend': {'smoothing': 0.5}}
     """
-    others = (ANNOTATIONS, ANNOTATIONS_FILE, *(() if settings.get("patience") else (PREDICT_BY, MEASURE_BY)))
+    others = (
+        VERSION_KEY,
+        ANNOTATIONS,
+        ANNOTATIONS_FILE,
+        *(() if settings.get("patience") else (PREDICT_BY, MEASURE_BY)),
+    )
     identifying = {key: value for key, value in settings.items() if key not in others}
     if "blend" in identifying:
         blend = identifying["blend"]
@@ -84,6 +91,17 @@ def settings_to_keep(directory: str, settings: dict[str, Any]) -> dict[str, Any]
     path = f"{directory}/{CONFIG_FILE}"
     stored = read_object(path) if exists(path) else settings
     return {**stored, **{name: settings[name] for name in (PREDICT_BY, MEASURE_BY)}}
+
+
+def with_loss_of(settings: Mapping[str, Any], config: TrainConfig) -> TrainConfig:
+    """Return a configuration with the multi-label loss of `settings_to_keep`, which a run keeps to its end."""
+    kept = flatten_settings(upgrade_settings(settings, has_multi_label=True))
+    return config.with_settings({MULTI_LABEL_LOSS: kept[MULTI_LABEL_LOSS]})
+
+
+def unchosen_settings(stored: Mapping[str, Any]) -> tuple[str, ...]:
+    """Return the settings that the version of stored work did not offer. The work keeps them, whatever is asked now."""
+    return (MULTI_LABEL_LOSS,) if version_of(stored) < 3 else ()
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -153,7 +171,7 @@ def finished_run(
     # If only one of the two runs has patience, only its identity names these settings.
     ignored = () if stored.get("patience") and settings.get("patience") else (PREDICT_BY, MEASURE_BY)
     for flat in (before, now):
-        for name in ("data", "data_fingerprint", *ignored):
+        for name in ("data", "data_fingerprint", *ignored, *unchosen_settings(written)):
             flat.pop(name, None)
     data_change, hint = describe_data_change(directory, written, settings, checksums or {})
     changes = [*setting_differences(before, now), *data_change]

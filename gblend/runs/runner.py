@@ -20,7 +20,7 @@ from gblend.durations import Report
 from gblend.errors import InputError
 from gblend.estimation.probes import SubmitProbes
 from gblend.logs import redirect_log
-from gblend.methods import Method, RunSpec, find_method, needed_runs
+from gblend.methods import RunSpec, find_method, needed_runs
 from gblend.networks import distributed
 from gblend.networks.checkpoint import save_checkpoint
 from gblend.runs.checkpoints import CheckpointManager
@@ -28,7 +28,14 @@ from gblend.runs.dataset_location import DatasetLocation, write_location
 from gblend.runs.loggers import open_log
 from gblend.runs.make_learner import make_learner
 from gblend.runs.progress import ProgressReporter
-from gblend.runs.run_files import finished_run, identifying_settings, read_result, run_settings, settings_to_keep
+from gblend.runs.run_files import (
+    finished_run,
+    identifying_settings,
+    read_result,
+    run_settings,
+    settings_to_keep,
+    with_loss_of,
+)
 from gblend.runs.run_scores import RunScores, join_runs, score_run
 from gblend.runs.trainer import Trainer
 from gblend.schemas.heads import FUSED, head_names
@@ -136,7 +143,7 @@ class Runner:
         if method.is_ensemble:
             scores = join_runs(needed, self.data.tasks, metric) if distributed.rank() == 0 else None
         else:
-            trainer = self._trainer(spec, method, needed, checkpoints, started_s)
+            trainer = self._trainer(spec, with_loss_of(settings, self.config), needed, checkpoints, started_s)
             self._train(trainer, checkpoints, directory, settings)
             scores = score_run(
                 trainer.model,
@@ -157,9 +164,15 @@ class Runner:
         return result or run_result(json.loads(text))
 
     def _trainer(
-        self, spec: RunSpec, method: Method, needed: Mapping[str, str], checkpoints: CheckpointManager, started_s: float
+        self,
+        spec: RunSpec,
+        config: TrainConfig,
+        needed: Mapping[str, str],
+        checkpoints: CheckpointManager,
+        started_s: float,
     ) -> Trainer:
-        config = method.configure(self.config)
+        method = find_method(spec.method)
+        config = method.configure(config)
         learner, fresh_head = make_learner(
             method, self.data, config, needed, seed=spec.seed, compute=self.compute, device=self.device
         )
@@ -191,7 +204,7 @@ class Runner:
         if state is not None:
             logger.info(f"{title} was stopped and goes on: {trainer.status}")
         if trainer.config.precision == "bf16" and (warning := slow_bf16_warning(self.device)):
-            logger.info(warning)
+            logger.warning(warning)
         trainer.reporter = ProgressReporter(title=title, whole=whole, report=self.step)
         log = open_log(self.compute.log, directory, run=trainer.spec.name, settings=settings)
         history: list[dict[str, Any]] = []  # Converting all epochs again after each would dominate short epochs.
@@ -223,6 +236,7 @@ class Runner:
         borrowed_epochs = sum(other.branch_epochs for other in others)
         passes = 1 if trainer is None else passes_per_epoch(len(self.data.train), trainer.config)
         refitted = trainer is not None and trainer.refitted is not None
+        warning = "" if trainer is None else trainer.learning_warning(trainer.kept_epoch or trainer.train_state.epoch)
         return RunResult(
             method=spec.method,
             seed=spec.seed,
@@ -249,7 +263,7 @@ class Runner:
             kept_epoch=None if trainer is None else trainer.kept_epoch,
             refit_epochs=self.config.blend.refit_epochs if refitted else 0,
             fold=self.config.fold,
-            notes=self.data.notes,
+            notes=(*self.data.notes, *filter(None, [warning])),
         )
 
 

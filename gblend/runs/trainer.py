@@ -7,6 +7,7 @@ values, and `Trainer.stage` derives the next stage from it.
 
 import copy
 import json
+import logging
 import math
 import time
 from collections.abc import Callable, Mapping
@@ -26,6 +27,7 @@ from gblend.methods import Method, RunSpec, SuperEpoch, find_method
 from gblend.networks import distributed
 from gblend.networks.model import BlendModel
 from gblend.runs.checkpoints import CheckpointManager
+from gblend.runs.learning_check import LearningCheck, first_judged_epoch
 from gblend.runs.progress import ProgressReporter, RunStatus
 from gblend.runs.run_scores import best_epoch, score_heldout, score_split
 from gblend.schedule import super_epoch_at
@@ -44,6 +46,8 @@ from gblend.termination import RunStoppedError, is_stop_requested
 from gblend.training.loop import EpochRange, begin_refit, continue_refit, train_networks
 from gblend.training.snapshots import LossSnapshot, snapshots_from_state, snapshots_to_state, take_snapshot
 from gblend.training.train_state import APPENDED, State, TrainState, with_prefix, without_prefix
+
+logger = logging.getLogger(__name__)
 
 Stage = Literal["start", "weights", "epochs", "refit", "scores"]
 """What a run does next: measure the untrained model, decide the loss weights of a super-epoch, train its epochs,
@@ -98,10 +102,11 @@ class Trainer:
     reporter: ProgressReporter | None = None
     """Reports the progress; on worker 0 only."""
     after_record: Callable[[EpochRecord | EstimateRecord], object] | None = None
+    _learning: LearningCheck = field(init=False)
     _snapshot_states: list[State] = field(default_factory=list, init=False)
 
     def __post_init__(self) -> None:
-        self.method = find_method(self.spec.method)
+        self.method, self._learning = find_method(self.spec.method), LearningCheck(self.data)
         self.estimator = WeightEstimator(
             model=self.model,
             data=self.data,
@@ -388,6 +393,14 @@ class Trainer:
             record = self.history[-1] = replace(record, val=self.score_main_predictor("val"))
         if self.after_record is not None:
             self.after_record(record)
+        is_judged = epoch == first_judged_epoch(self.config) and distributed.rank() == 0
+        if is_judged and (warning := self.learning_warning(epoch)):
+            logger.warning(f"warning: {warning}")
+
+    def learning_warning(self, epoch: int) -> str:
+        """Describe that the model was no better than guessing after an epoch; empty if it was."""
+        warning = self._learning.warning(self.history[epoch], self.snapshots[epoch].heldout)
+        return warning and f"{self.spec.method} seed {self.spec.seed}: {warning}"
 
     def _add_snapshot(self, snapshot: LossSnapshot) -> None:
         """Keep a snapshot as a state, which is what is saved, and as arrays in the same memory."""

@@ -36,7 +36,7 @@ def with_predictor(result: RunResult, predictor: str) -> RunResult:
 def chosen_metric(settings: Mapping[str, Any]) -> str:
     """Return the metric by which the settings of a run compare methods on single-label tasks.
 
-    Whoever gives rare classes more weight in the loss accepts a lower accuracy.
+    Whoever gives rare classes more weight in training accepts a lower accuracy.
 
     >>> chosen_metric({"measure_by": "auto", "loss": {"class_weights": "balanced"}}), chosen_metric({})
     ('balanced_accuracy', 'accuracy')
@@ -44,7 +44,9 @@ def chosen_metric(settings: Mapping[str, Any]) -> str:
     measure_by = settings.get("measure_by", "auto")
     if measure_by != "auto":
         return measure_by.replace("-", "_")
-    weighted = settings.get("loss", {}).get("class_weights", "equal") != "equal"
+    weighted = (
+        settings.get("loss", {}).get("class_weights", "equal") != "equal" or settings.get("sampling") == "balanced"
+    )
     return "balanced_accuracy" if weighted else "accuracy"
 
 

@@ -13,6 +13,7 @@ from typing import Any
 
 from gblend.config import BlendConfig, ComputeConfig, TrainConfig
 from gblend.config.settings import parse_change, settings_to_hash, with_defaults
+from gblend.config.versions import upgrade_settings
 from gblend.methods import Equal, Online, RunSpec
 from gblend.methods.planning import METHOD_SETTINGS
 from gblend.results.comparison_table import ComparisonTable, comparison_tables
@@ -101,7 +102,8 @@ def _row_directory(final: str, name: str, method: str, config: TrainConfig) -> s
     # Earlier releases had fewer settings, and so other hashes.
     for row in (each for each in list_directory(final) if each.rpartition("-")[0] == prefix):
         for file in filter(exists, (f"{final}/{row}/{run}/{CONFIG_FILE}" for run in list_directory(f"{final}/{row}"))):
-            stored = identifying_settings(with_defaults(read_object(file)))
+            upgraded = upgrade_settings(read_object(file), has_multi_label=config.loss.multi_label == "mean")
+            stored = identifying_settings(with_defaults(upgraded))
             if all(stored.get(key) == value for key, value in wanted.items()):
                 return f"{final}/{row}"
     settings = json.dumps(settings_to_hash(config), sort_keys=True)

@@ -1,20 +1,29 @@
 """The method and settings of a trial. The file ``best.json`` stores those of the winner.
 
 ``--schedule best.json`` trains a run of the same recipe with them. They replace the recipe's settings, and flags on the
-command line replace them.
+command line replace them. If the recipe has changed since the search, the run gets the former one, which was tuned.
 """
 
 import json
+import logging
+import posixpath
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
+from functools import cache
 from typing import Any
 
 from gblend.config import BlendConfig, TrainConfig
-from gblend.config.settings import with_settings
+from gblend.config.settings import LATER_SETTINGS, with_settings
+from gblend.config.versions import HOLDOUT_LIMIT, VERSION, VERSION_KEY, former_defaults, version_of
 from gblend.errors import InputError
 from gblend.methods import MethodLike, find_method, method_name
-from gblend.storage.documents import write_json
-from gblend.storage.files import read_bytes
+from gblend.scoring.head_metrics import MEAN_OF_TASKS
+from gblend.storage.documents import read_object, write_json
+from gblend.storage.files import exists, read_bytes
+
+logger = logging.getLogger(__name__)
+
+SEARCH_FILE = "search.json"
 
 FORMAT = 1
 """Version of the format of ``best.json``."""
@@ -73,16 +82,23 @@ class TrialConfig:
         return cls(method=values["method"], settings=settings)
 
 
-def write_schedule(path: str, winner: TrialConfig, *, about: Mapping[str, Any]) -> None:
+def write_schedule(path: str, winner: TrialConfig, *, about: Mapping[str, Any], version: int = VERSION) -> None:
     """Write ``best.json``.
 
-    ``about`` tells readers where the schedule comes from. gblend does not read it.
+    ``about`` tells where the schedule comes from. ``version`` is that of the recipe (`gblend.config.versions`).
     """
-    write_json(path, {"format": FORMAT, **winner.without(CHOICE_OF_CLIPS).to_json(), "about": dict(about)})
+    schedule = winner.without(CHOICE_OF_CLIPS).to_json()
+    write_json(path, {"format": FORMAT, VERSION_KEY: version, **schedule, "about": dict(about)})
+
+
+def search_version(directory: str) -> int | None:
+    """Return the version of the settings that the search in a directory began with; None if there is none."""
+    path = posixpath.join(directory, SEARCH_FILE)
+    return version_of(read_object(path)) if exists(path) else None
 
 
 def read_schedule(path: str) -> TrialConfig:
-    """Read ``best.json``."""
+    """Read ``best.json``, with the defaults that have changed since its search."""
     try:
         values = json.loads(read_bytes(path))
     except FileNotFoundError:
@@ -93,8 +109,35 @@ def read_schedule(path: str) -> TrialConfig:
         stated = values.get("format") if isinstance(values, dict) else None
         raise InputError(f"{path} is no schedule of format {FORMAT} (it says {stated}); `gblend tune` writes best.json")
     try:
-        return TrialConfig.from_json(values)
+        schedule, about = TrialConfig.from_json(values), values.get("about", {})
+        former = former_defaults(
+            _schedule_version(path, values),
+            recipe=about.get("recipe", ""),
+            has_multi_label=not {"mAP", MEAN_OF_TASKS}.isdisjoint(about.get("val", ())),
+        )
+        former.pop(HOLDOUT_LIMIT, None)  # The size of V is a choice of clips.
+        return replace(schedule, settings={**former, **schedule.settings})
     except (KeyError, TypeError, AttributeError) as error:
         raise InputError(
             f"{path} is no schedule (a key is missing or has a wrong value: {error}); `gblend tune` writes best.json"
         ) from None
+
+
+def _schedule_version(path: str, values: Mapping[str, Any]) -> int:
+    """Return the version of a schedule. Versions 1 and 2 wrote the same file, so the search beside it tells."""
+    if VERSION_KEY in values:
+        return version_of(values)
+    if (version := search_version(posixpath.dirname(path))) is not None and version < 3:
+        return version
+    if values.get("about", {}).get("recipe") != "features" or values["settings"].keys() & {*LATER_SETTINGS}:
+        return 2
+    _warn_of_unknown_release(path)
+    return 1
+
+
+@cache  # The command line reads a schedule twice.
+def _warn_of_unknown_release(path: str) -> None:
+    logger.warning(
+        f"warning: {path} has no {SEARCH_FILE} beside it that tells its release, so it trains the recipe features of "
+        f'releases before 0.2.0; if 0.2.0 wrote it, add "{VERSION_KEY}": 2 to the file'
+    )

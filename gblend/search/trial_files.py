@@ -17,18 +17,25 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Literal
 
 from gblend.config.settings import flatten_settings, setting_differences, with_defaults
+from gblend.config.versions import VERSION, VERSION_KEY
 from gblend.errors import InputError
 from gblend.runs.checkpoints import copy_checkpoint
 from gblend.runs.dataset_location import DatasetLocation, write_location
-from gblend.runs.run_files import ANNOTATIONS_FILE, HOLDOUT_LIMIT, describe_data_change, identifying_settings
+from gblend.runs.run_files import (
+    ANNOTATIONS_FILE,
+    HOLDOUT_LIMIT,
+    describe_data_change,
+    identifying_settings,
+    unchosen_settings,
+)
 from gblend.schemas.run import CHECKPOINT_FILE, CONFIG_FILE, STATE_DIRECTORY
 from gblend.search.sampling import Point
-from gblend.search.trial_config import TrialConfig
+from gblend.search.trial_config import SEARCH_FILE, TrialConfig, search_version
 from gblend.search.trial_results import Trial, TrialEpoch, trial_epoch
 from gblend.storage.documents import read_json, read_object, to_json, write_json
 from gblend.storage.files import delete, exists, list_directory
 
-SEARCH_FILE, TRIALS_DIRECTORY = "search.json", "trials"
+TRIALS_DIRECTORY = "trials"
 
 TRIAL_FILE, REACHED_FILE, END_FILE, RUN_DIRECTORY = "trial.json", "reached.json", "end.json", "run"
 
@@ -46,8 +53,9 @@ def require_same_search(out: str, settings: Mapping[str, Any], checksums: Mappin
     written = read_object(path)
     stored = {**defaults, **written}
     data_change, hint = describe_data_change(out.rstrip("/"), written, current, checksums or {})
+    ignored = ("data", "data_fingerprint", ANNOTATIONS_FILE, f"blend.{HOLDOUT_LIMIT}", VERSION_KEY)
     for settings in (stored, current):
-        for name in ("data", "data_fingerprint", ANNOTATIONS_FILE, f"blend.{HOLDOUT_LIMIT}"):
+        for name in (*ignored, *unchosen_settings(written)):
             settings.pop(name, None)
     if differences := [*setting_differences(stored, current), *data_change]:
         raise InputError(
@@ -57,9 +65,10 @@ def require_same_search(out: str, settings: Mapping[str, Any], checksums: Mappin
 
 def write_search(out: str, settings: Mapping[str, Any], checksums: Mapping[str, str] | None = None) -> None:
     """Write the settings of a search to ``search.json``, and where its dataset is now to ``data.json``."""
-    first = first_data_path(out)
+    path, first = f"{out.rstrip('/')}/{SEARCH_FILE}", first_data_path(out)
+    kept = {VERSION_KEY: search_version(out) or VERSION, **({"data": first} if first else {})}
     write_location(out.rstrip("/"), DatasetLocation(path=settings.get("data", ""), checksums=checksums or {}))
-    write_json(f"{out.rstrip('/')}/{SEARCH_FILE}", _json_values({**settings, "data": first} if first else settings))
+    write_json(path, _json_values({**settings, **kept}))
 
 
 def first_data_path(out: str) -> str:

@@ -24,6 +24,9 @@ from gblend.storage.system import NoLocksError, lock_file, unlock_file, user_id
 
 LOCK_FILE = "owner.lock"
 
+PROCESS_PREFIX = "gblend-"
+"""Start of the name of every `process_scratch`."""
+
 NEW_LOCK_FILE = "new"
 """Name of the lock file until it is locked."""
 
@@ -149,7 +152,7 @@ def _remove(path: str) -> None:
 @lru_cache(maxsize=1)
 def process_scratch() -> str:
     """Return the directory for downloads and uploads of this process. It is removed when the process ends."""
-    scratch = make_scratch("gblend-")
+    scratch = make_scratch(PROCESS_PREFIX)
     atexit.register(scratch.remove)
     return scratch.path
 

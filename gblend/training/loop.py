@@ -14,6 +14,7 @@ short, but goes through the whole learning-rate schedule of the run.
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
+import numpy as np
 import torch
 from torch import Tensor
 
@@ -21,6 +22,7 @@ from gblend.config import TrainConfig
 from gblend.data.batches import Batch, passes_per_epoch, training_batches, training_loader
 from gblend.data.inputs import to_inputs
 from gblend.data.run_data import RunData
+from gblend.data.sampler import ClipWeights
 from gblend.errors import InputError
 from gblend.networks import distributed
 from gblend.networks.backbones.encoder import PretrainedEncoder
@@ -118,13 +120,16 @@ def train_networks(
     modalities = tuple(m for m in data.modalities if any(m in learner.model.modalities for learner in learners))
     clips = data.train.select_modalities(modalities)
     positions = range(len(data.train)) if part is None else part
+    weights = None if data.sampling_weights is None else data.sampling_weights[np.asarray(positions)]
+    if config.sampling == "balanced" and weights is None:
+        raise InputError("sampling is balanced, and the data have no sampling_weights; load them with this setting")
     is_resumed = (train_state.epoch, train_state.step) != (epoch_range.start_epoch, 0)
 
     while train_state.epoch < epoch_range.end_epoch:
         # The seed, the stream and the epoch decide the batches. Steps that are done already are left out.
         entropy = (seed, stream, train_state.epoch)
         repeats = [(*entropy, repeat) for repeat in range(1, passes_per_epoch(len(data.train), config))]
-        batches = [batch for each in (entropy, *repeats) for batch in _choose_batches(positions, config, each)]
+        batches = [batch for each in (entropy, *repeats) for batch in _choose_batches(positions, config, each, weights)]
         epochs = [train_state.epoch + step / len(batches) for step in range(len(batches))]
         rates = [learning_rate_at(config.optim, epoch * epoch_range.stretch, config.epochs) for epoch in epochs]
         # Within an epoch, generators are seeded anew only if another number of workers or kind of device resumes.
@@ -141,7 +146,8 @@ def train_networks(
                 repeat_first_pass(active, batch, config)
         is_resumed = False
 
-        for batch in training_loader(clips, batches[train_state.step :], entropy):
+        first_step = None if weights is None else train_state.step
+        for batch in training_loader(clips, batches[train_state.step :], entropy, first_step):
             masks = [head_masks(learner, batch, device) for learner in learners]
             batch = _to_network_inputs(batch, data, device)
             for active, mask in zip(active_learners, masks, strict=True):
@@ -159,7 +165,9 @@ def train_networks(
             after_epoch(train_state.epoch, rates[-1])
 
 
-def _choose_batches(positions: Sequence[int], config: TrainConfig, entropy: tuple[int, ...]) -> list[list[int]]:
+def _choose_batches(
+    positions: Sequence[int], config: TrainConfig, entropy: tuple[int, ...], weights: ClipWeights | None
+) -> list[list[int]]:
     """Return this worker's part of every batch of one pass, as positions in the training clips."""
     batches = training_batches(
         len(positions),
@@ -168,6 +176,7 @@ def _choose_batches(positions: Sequence[int], config: TrainConfig, entropy: tupl
         rank=distributed.rank(),
         world=distributed.world_size(),
         micro_batches=config.micro_batches,
+        weights=weights,
     )
     return [[positions[index] for index in batch] for batch in batches]
 

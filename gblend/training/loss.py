@@ -1,8 +1,11 @@
 """The blended loss (Eq. 7) and its parts: the loss of every clip, and class weights.
 
-The loss is cross-entropy, or binary cross-entropy for multi-label tasks. The latter is the mean over the classes, as in
-the authors' code, so its unit is nats per class. The label tensor shows the type of the task: int64 (batch), or float32
-(batch, classes) of 0 and 1 for a multi-label task. A label of -1 means that the clip has none.
+The loss is cross-entropy, or binary cross-entropy for multi-label tasks. The label tensor shows the type of the task:
+int64 (batch), or float32 (batch, classes) of 0 and 1 for a multi-label task. A clip without a label has -1.
+
+Training sums binary cross-entropy over the classes. The gradient of every logit is then probability minus label, as
+with softmax, so one learning rate and weight decay suit both kinds of task. With the mean over AudioSet's 527 classes,
+weight decay outweighs the gradient. Measurements report the mean, in nats per class; the unit cancels in the weights.
 
 Class weights and label smoothing apply to training only. O and G come from the plain loss (`gblend.training.measure`).
 A custom loss replaces cross-entropy in both.
@@ -10,6 +13,7 @@ A custom loss replaces cross-entropy in both.
 
 import math
 from collections.abc import Mapping, Sequence
+from typing import Literal
 
 import torch
 import torch.nn.functional as F
@@ -51,7 +55,7 @@ def blended_loss(
         masks: Labelled clips that each head can predict for, bool (batch) by head.
         weights: Loss weight of each head.
         counts: Number of clips that count for each head, or the sum of their class weights.
-        loss: Label smoothing or custom loss.
+        loss: Label smoothing, the reduction over the classes of a multi-label task, or a custom loss.
         class_weights: Class weights by task key, float (classes). None means that all classes count 1.
 
     >>> logits = {"rgb": torch.zeros(2, 4), "fused": torch.zeros(2, 4)}
@@ -109,6 +113,7 @@ def weighted_losses(
             custom_loss=loss.callable,
             label_smoothing=loss.label_smoothing,
             class_weights=class_weights.get(task_key_of(name)),
+            multi_label=loss.multi_label,
         )
         for name, values in logits.items()
     ]
@@ -122,13 +127,15 @@ def clip_losses(
     custom_loss: str | None = None,
     label_smoothing: float = 0.0,
     class_weights: Tensor | None = None,
+    multi_label: Literal["sum", "mean"] = "mean",
 ) -> Tensor:
     """Compute the loss of every clip, float32 (batch): cross-entropy, binary cross-entropy or a custom loss.
 
     An unlabelled clip has loss 0 with gradient 0. It must not be without a gradient, because all workers must agree on
     the parameters that have one. ``label_smoothing`` is the share s of the target that is spread evenly over the
     classes; in a multi-label task, the target y becomes y (1 - s) + s / 2. ``class_weights`` are those of the clips of
-    each class, or of each class in the mean of a multi-label task. A custom loss (``module:callable``) ignores both.
+    each class, or of each class of a multi-label task, over whose classes ``multi_label`` is the reduction. A custom
+    loss (``module:callable``) ignores all three.
 
     >>> clip_losses(torch.zeros(2, 4), torch.tensor([0, 1]))
     tensor([1.3863, 1.3863])
@@ -148,7 +155,7 @@ def clip_losses(
         )
     target = label * (1.0 - label_smoothing) + 0.5 * label_smoothing
     losses = F.binary_cross_entropy_with_logits(logits.float(), target, weight=class_weights, reduction="none")
-    return torch.where(labelled(label), losses.mean(dim=1), 0.0)
+    return torch.where(labelled(label), losses.sum(dim=1) if multi_label == "sum" else losses.mean(dim=1), 0.0)
 
 
 def _custom_losses(logits: Tensor, label: Tensor, path: str) -> Tensor:

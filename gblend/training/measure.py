@@ -148,17 +148,19 @@ def measure_outputs(
     spec: FeatureSpec,
     missing: Literal["zero", "drop"] = "zero",
     without: Collection[str] = (),
+    unlabelled: Literal["skip", "predict"] = "skip",
 ) -> dict[str, HeadOutputs]:
     """Return the log-probabilities of every head for every clip, by task key, as `measure` gets them.
 
     ``missing`` matters only for clips that were not selected by the policy of the run
-    (`gblend.scoring.combine_heads.head_mask`). ``without`` names modalities that all clips are taken to lack.
+    (`gblend.scoring.combine_heads.head_mask`). ``without`` names modalities that all clips are taken to lack. With
+    ``unlabelled="predict"``, clips without a label count, too.
     """
     chosen = list(range(len(data))) if positions is None else list(positions)
     device = next(model.parameters()).device
     gathered = _GatheredOutputs.empty(model, data.tasks, len(chosen))
     counted = torch.zeros(len(model.head_names), len(chosen), dtype=torch.int64, device=device)
-    for batch in _forward_clips(model, data, chosen, spec, missing, without):
+    for batch in _forward_clips(model, data, chosen, spec, missing, without, unlabelled):
         gathered.add(batch)
         for index, head in enumerate(model.head_names):
             counted[index, batch.indices] = batch.counted[head].long()
@@ -209,6 +211,7 @@ def _forward_clips(
     spec: FeatureSpec,
     missing: Literal["zero", "drop"] = "zero",
     without: Collection[str] = (),
+    unlabelled: Literal["skip", "predict"] = "skip",
 ) -> Iterator[_MeasuredBatch]:
     """Run the model on this worker's part of the chosen clips, in eval mode and without gradients."""
     index_of = {position: index for index, position in enumerate(chosen)}
@@ -231,7 +234,8 @@ def _forward_clips(
                     name: log_probs_of(values, multilabel=labels[name].dim() == 2) for name, values in logits.items()
                 },
                 counted={
-                    name: head_mask(name, present, missing=missing).to(device) & labelled(label)
+                    name: head_mask(name, present, missing=missing).to(device)
+                    & (labelled(label) | (unlabelled == "predict"))
                     for name, label in labels.items()
                 },
             )

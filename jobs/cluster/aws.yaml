@@ -58,8 +58,8 @@ available_node_types:
       ImageId: AMI
       IamInstanceProfile: {"Arn": "arn:aws:iam::ACCOUNT:instance-profile/gblend-node"}
       InstanceMarketOptions: {"MarketType": spot}
-      BlockDeviceMappings:  # The image, and a source video of up to 8 GB for each of 16 cores.
-        - {"DeviceName": /dev/sda1, "Ebs": {"VolumeSize": 200, "VolumeType": gp3}}
+      BlockDeviceMappings:  # The image, and a video for each core; the 16 longest of EPIC-KITCHENS have up to 260 GB.
+        - {"DeviceName": /dev/sda1, "Ebs": {"VolumeSize": 350, "VolumeType": gp3}}
   # For train, compare and tune: --workers 8 --gpus-per-worker 1 asks for two of them.
   gpu:
     resources: {}

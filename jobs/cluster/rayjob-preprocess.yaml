@@ -52,9 +52,9 @@ spec:
             containers:
               - name: ray-worker
                 image: REGISTRY/gblend:cpu
-                resources:
-                  requests: {cpu: "16", memory: 32Gi}
-                  limits: {cpu: "16", memory: 32Gi}
+                resources:  # The disk holds videos from a bucket; the 16 longest of EPIC-KITCHENS have up to 260 GB.
+                  requests: {cpu: "16", memory: 32Gi, ephemeral-storage: 300Gi}
+                  limits: {cpu: "16", memory: 32Gi, ephemeral-storage: 300Gi}
                 volumeMounts:
                   - {name: shared, mountPath: /shared}
             volumes:

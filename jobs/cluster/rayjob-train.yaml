@@ -17,7 +17,7 @@ spec:
   entrypoint: >-
     gblend train paper-r3d50 --data /shared/data --out /shared/runs/online --method online
     --workers 8 --gpus-per-worker 1 --cpus-per-worker 11 --loader-processes 10
-    --micro-batches 6 --precision bf16 --batch-norm sync
+    --micro-batches 8 --precision bf16 --batch-norm sync
   shutdownAfterJobFinishes: true
   # The job replaces lost workers itself (--restarts). This retry is for the loss of the head node: the job continues on
   # a new cluster from its last save. Use 0 if a useless retry after an error costs too much.
@@ -58,9 +58,9 @@ spec:
             containers:
               - name: ray-worker
                 image: REGISTRY/gblend:gpu
-                resources:
-                  requests: {cpu: "44", memory: 128Gi, nvidia.com/gpu: 4}
-                  limits: {cpu: "44", memory: 128Gi, nvidia.com/gpu: 4}
+                resources:  # The disk is the cache of a dataset in a bucket (--cache-gib).
+                  requests: {cpu: "44", memory: 128Gi, ephemeral-storage: 120Gi, nvidia.com/gpu: 4}
+                  limits: {cpu: "44", memory: 128Gi, ephemeral-storage: 120Gi, nvidia.com/gpu: 4}
                 volumeMounts:
                   - {name: shared, mountPath: /shared}
             volumes:

@@ -17,7 +17,7 @@ spec:
   entrypoint: >-
     gblend tune paper-r3d50 --data /shared/data --out /shared/search --num-samples 32 --search optuna
     --workers 8 --gpus-per-worker 1 --cpus-per-worker 11 --loader-processes 10
-    --micro-batches 6 --precision bf16 --batch-norm sync
+    --micro-batches 8 --precision bf16 --batch-norm sync
   shutdownAfterJobFinishes: true
   # Two trials of eight GPUs train side by side; a search that is submitted again keeps those that ended.
   # The job replaces lost workers itself (--restarts). This retry is for the loss of the head node: the job continues on
@@ -59,9 +59,9 @@ spec:
             containers:
               - name: ray-worker
                 image: REGISTRY/gblend:gpu
-                resources:
-                  requests: {cpu: "44", memory: 128Gi, nvidia.com/gpu: 4}
-                  limits: {cpu: "44", memory: 128Gi, nvidia.com/gpu: 4}
+                resources:  # The disk is the cache of a dataset in a bucket (--cache-gib).
+                  requests: {cpu: "44", memory: 128Gi, ephemeral-storage: 120Gi, nvidia.com/gpu: 4}
+                  limits: {cpu: "44", memory: 128Gi, ephemeral-storage: 120Gi, nvidia.com/gpu: 4}
                 volumeMounts:
                   - {name: shared, mountPath: /shared}
             volumes:

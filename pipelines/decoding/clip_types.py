@@ -32,8 +32,9 @@ class DecodeLimits:
     max_stored_side_px: int = 32_000
     """Longer side of a stored frame. JPEG allows 65,500, and a flow image is twice as high as its frame. Without this
     limit a file of 3 KB that declares frames of 16000 x 16 px would take gigabytes after scaling."""
-    max_stored_pixels: int = 300_000_000
-    """Pixels of all stored frames of a clip. Each has three bytes. 600 s of 128 x 228 at 15 fps are 263 million."""
+    max_stored_pixels: int = 1_200_000_000
+    """Pixels of all stored frames of a clip. Each has three bytes, so the default fits into ``max_memory_gib``. The
+    longest segment of EPIC-KITCHENS-100, 297 s of 256 x 456 at 30 fps, has 1,041 million."""
     max_duration_s: float = 600.0
     """Length of a clip. Spans in the manifest cut a longer file into clips."""
     max_decode_s: float = 300.0

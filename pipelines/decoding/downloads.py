@@ -2,7 +2,8 @@
 
 The worker downloads, not its decoder process. So the transfer does not count towards ``limits.max_decode_s``, and a
 decoder that crashes does not lose the file. A download is deleted when its last holder leaves; after a kill,
-`gblend.storage.scratch` removes it.
+the next download of the machine removes it. A process that waits for room on the disk first deletes the downloads that
+it only keeps for later, so that no two processes wait for each other.
 """
 
 import threading
@@ -10,6 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 
 from gblend.pipelines.decoding.clip_types import DecodeLimits
+from gblend.pipelines.decoding.download_space import NoSpaceError
 from gblend.pipelines.decoding.local_media import local_media
 
 
@@ -18,24 +20,43 @@ class Download:
 
     def __init__(self, videos: str, uri: str) -> None:
         self.holders = 0
+        self.readers = 0
+        """The holders that need the file now."""
         self._videos, self._uri = videos, uri
         self._paths: dict[str, str] = {}
         self._files, self._fetching = ExitStack(), threading.Lock()
+        self._no_space: NoSpaceError | None = None
 
     def fetch(self, limits: DecodeLimits, *, audio_uri: str = "", on_chunk: Callable[[], object] = lambda: None) -> str:
-        """Return the local path, or raise a `DecodeError`. Other threads wait, and try again if this one fails.
+        """Return the local path, or raise a `DecodeError`. Other threads wait, and try again unless the disk is full.
 
         With ``audio_uri``, it is that of the video's audio file, which is kept as long as the video.
         """
+
+        def on_wait() -> None:
+            on_chunk()
+            _delete_unread()
+
         uri = audio_uri or self._uri
         with self._fetching:
+            if self._no_space is not None:
+                raise self._no_space
             if uri not in self._paths:
-                media = local_media(self._videos, uri, max_bytes=limits.max_file_bytes, on_chunk=on_chunk)
-                self._paths[uri] = self._files.enter_context(media)
+                # An audio file must not wait, because its video holds room that others may wait for.
+                waiting = None if audio_uri else on_wait
+                media = local_media(
+                    self._videos, uri, max_bytes=limits.max_file_bytes, on_chunk=on_chunk, on_wait=waiting
+                )
+                try:
+                    self._paths[uri] = self._files.enter_context(media)
+                except NoSpaceError as error:
+                    self._no_space = error
+                    raise
             return self._paths[uri]
 
     def delete(self) -> None:
         """Delete the local copy, if there is one."""
+        self._paths.clear()
         self._files.close()
 
 
@@ -44,8 +65,8 @@ _held_lock = threading.Lock()
 
 
 @contextmanager
-def hold_download(videos: str, uri: str) -> Iterator[Download]:
-    """Keep the download of a file during a ``with`` block, whichever thread fetches it. This transfers nothing."""
+def keep_download(videos: str, uri: str) -> Iterator[Download]:
+    """Keep the download of a file for later during a ``with`` block, unless the disk is needed. It fetches nothing."""
     with _held_lock:
         download = _held.setdefault((videos, uri), Download(videos, uri))
         download.holders += 1
@@ -56,3 +77,23 @@ def hold_download(videos: str, uri: str) -> Iterator[Download]:
             download.holders -= 1
             if not download.holders:
                 _held.pop((videos, uri)).delete()
+
+
+@contextmanager
+def hold_download(videos: str, uri: str) -> Iterator[Download]:
+    """Hold the download of a file during a ``with`` block, in which this thread may fetch and read it."""
+    with keep_download(videos, uri) as download:
+        with _held_lock:
+            download.readers += 1
+        try:
+            yield download
+        finally:
+            with _held_lock:
+                download.readers -= 1
+
+
+def _delete_unread() -> None:
+    with _held_lock:
+        for download in _held.values():
+            if not download.readers:
+                download.delete()

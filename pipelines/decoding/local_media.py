@@ -10,10 +10,11 @@ import os
 import stat
 import tempfile
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from typing import Any
 
 from gblend.errors import StoreError
+from gblend.pipelines.decoding.download_space import DOWNLOAD_PREFIX, HINT, NoSpaceError, reserve
 from gblend.pipelines.decoding.errors import (
     DecoderStartError,
     MissingFileError,
@@ -22,7 +23,7 @@ from gblend.pipelines.decoding.errors import (
     TooLargeError,
     UnavailableError,
 )
-from gblend.storage.files import Store, one_line_no_space
+from gblend.storage.files import NO_SPACE, Store
 from gblend.storage.scratch import process_scratch
 from gblend.storage.store_errors import error_text, is_missing, is_object_store
 
@@ -80,11 +81,13 @@ def local_media(
     max_bytes: int | None = None,
     follow_links: bool = False,
     on_chunk: Callable[[], object] = lambda: None,
+    on_wait: Callable[[], object] | None = None,
 ) -> Iterator[str]:
     """Yield the local path of a media file, or raise a `DecodeError`.
 
     The size of a download is checked against what the store states and again while downloading, because the stated size
-    may be wrong. ``on_chunk`` can end a download by raising `DecoderStartError`.
+    may be wrong. ``on_chunk`` can end a download by raising `DecoderStartError`. With ``on_wait``, a download waits for
+    room on the disk (`reserve`). One that finds none is a `NoSpaceError`.
     """
     root = Store(videos)
     if root.is_local:
@@ -95,36 +98,52 @@ def local_media(
         raise OutsideRootError(f"{uri!r} asks for a version of an object; give the path alone")
     if not uri or uri.endswith("/"):
         raise NotAFileError(f"{uri!r} is not a file")
-    with tempfile.TemporaryDirectory(dir=process_scratch()) as folder:
+    with tempfile.TemporaryDirectory(prefix=DOWNLOAD_PREFIX, dir=process_scratch()) as folder:
         # Only the file name extension is kept, because FFmpeg recognizes some containers by it.
         extension = os.path.splitext(uri)[1]
         path = os.path.join(folder, "media" + (extension if extension.isascii() and extension[1:].isalnum() else ""))
         try:
-            with one_line_no_space(folder, "make room or set TMPDIR to where there is some, and run again"):
-                _download(root, uri, path, max_bytes=max_bytes, on_chunk=on_chunk)
-        except (TooLargeError, NotAFileError, UnavailableError, DecoderStartError):
+            _download(root, uri, path, max_bytes=max_bytes, on_chunk=on_chunk, on_wait=on_wait)
+        except (TooLargeError, NotAFileError, UnavailableError, DecoderStartError, NoSpaceError):
             raise
         except StoreError as error:
             raise UnavailableError(f"{uri!r} cannot be fetched: {error}") from None
         except Exception as error:  # Clients raise errors of their own, which share no class.
+            if isinstance(error, OSError) and error.errno in NO_SPACE:
+                raise NoSpaceError(
+                    f"there is no space left in TMPDIR ({tempfile.gettempdir()}) to download {uri!r}: "
+                    f"{error.strerror}; {HINT}: what is finished is kept"
+                ) from error
             if isinstance(error, FileNotFoundError) and is_missing(error):
                 raise MissingFileError(f"{uri!r} does not exist below the video root") from None
             raise UnavailableError(f"{uri!r} cannot be fetched: {error_text(error)}") from None
         yield resolve(folder, os.path.basename(path))
 
 
-def _download(root: Store, uri: str, target: str, *, max_bytes: int | None, on_chunk: Callable[[], object]) -> None:
+def _download(
+    root: Store,
+    uri: str,
+    target: str,
+    *,
+    max_bytes: int | None,
+    on_chunk: Callable[[], object],
+    on_wait: Callable[[], object] | None,
+) -> None:
     """Copy a remote file to the local path ``target``; fail if it does not arrive whole."""
     fs, path = root.fs, root.path(uri)
-    # Without a cache, because fsspec would read up to 50 MB ahead. As a stream from web servers, which may lack ranges.
-    options = {"block_size": 0} if root.is_web else {"cache_type": "none"}
-    with fs.open(path, "rb", **options) as source, open(target, "wb") as file:
-        info: dict[str, Any] = (not root.is_web and getattr(source, "details", None)) or fs.info(path)
+    with ExitStack() as files:
+        # Without a cache, because fsspec would read up to 50 MB ahead. This transfers nothing yet.
+        source = None if root.is_web else files.enter_context(fs.open(path, "rb", cache_type="none"))
+        info: dict[str, Any] = getattr(source, "details", None) or fs.info(path)
         if info["type"] != "file":
             raise NotAFileError(f"{uri!r} is not a file")
         size: int | None = info.get("size")
         if max_bytes is not None and size is not None and size > max_bytes:
             raise TooLargeError(f"{uri!r} has {size:,} bytes, allowed are {max_bytes:,}")
+        file = files.enter_context(open(target, "wb"))
+        reserve(file, size or 0, on_wait=on_wait if size else None)
+        if source is None:  # As one stream, because web servers may lack ranges. They would end it during a wait.
+            source = files.enter_context(fs.open(path, "rb", block_size=0))
         copied = 0
         while chunk := source.read(READ_BYTES):
             on_chunk()

@@ -101,6 +101,31 @@ def test_a_ray_task_writes_all_shards_of_a_video(
     assert contents(tmp_path) == expected
 
 
+def test_on_ray_progress_moves_with_every_shard_of_a_video(tmp_path, monkeypatch, ray_session, s3_client, s3_bucket):
+    def step(done, *_):
+        written.append(len(list((tmp_path / "data").glob("train/*/done.json"))))
+
+    video, written, shards = ordinary_clip(tmp_path / "a.mp4", seconds=4.0), [], 60
+    s3_client.upload_file(str(video), s3_bucket, "a.mp4")
+    rows = "".join(f"a.mp4,{at / 100},{3 + at / 100},train,x\n" for at in range(shards))
+    table, _ = build_manifest(parse_table(f"path,start,end,split,label\n{rows}", what="x"), files=["a.mp4"])
+    write_manifest(table, str(tmp_path / "clips.parquet"))
+    monkeypatch.setattr(engines, "MAX_THREADS", 0)
+    config = replace(settings(tmp_path, tmp_path / "data"), videos=f"s3://{s3_bucket}", clips_per_shard=1)
+    dataset.preprocess(config, step=step)
+    assert len(written) == shards
+    assert written[0] < shards, "the first shard was reported only after the task had written all"
+
+
+def test_on_ray_the_longest_video_bounds_the_estimate(root, store, tmp_path, monkeypatch):
+    monkeypatch.setattr(engines, "MAX_THREADS", 0)
+    estimate, _ = dataset.preview(settings(root, tmp_path))
+    assert estimate.longest_fraction == pytest.approx(0.5, abs=0.01)
+    of_hours = replace(estimate, work_s=estimate.work_s._replace(low=36_000.0, high=36_000.0))
+    assert "about 5.0 h on 64 CPU cores" in of_hours.text(cores=64)
+    assert "the longest video or shard bounds it" in of_hours.text(cores=64)
+
+
 def test_a_download_may_take_longer_than_the_limit_for_decoding(root, store, monkeypatch):
     monkeypatch.setattr("gblend.pipelines.decoding.subprocess_client.GRACE_S", 0.0)
     store.take_counts(latency_s=0.8)  # For each of two requests.

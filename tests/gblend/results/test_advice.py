@@ -7,8 +7,9 @@ import pytest
 
 from gblend.results.advice import advise
 from gblend.results.comparison_table import ComparisonTable, comparison_table
-from gblend.results.noise import Guess, Spread
+from gblend.results.noise import Spread
 from gblend.schemas.run import HeadScore, RunResult
+from gblend.scoring.guessing import Guess
 from tests.support.synthetic import result, score
 
 JOINT = ["naive joint training", "equal weights", "offline Gradient-Blending"]

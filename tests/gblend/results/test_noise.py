@@ -10,7 +10,8 @@ import scipy.stats
 from sklearn.metrics import average_precision_score, balanced_accuracy_score, f1_score
 
 from gblend.results.comparison_table import comparison_table
-from gblend.results.noise import guess, student_t_95
+from gblend.results.noise import student_t_95
+from gblend.scoring.guessing import guess
 from tests.gblend.results.test_comparison_table import RESULTS
 from tests.support.synthetic import result
 

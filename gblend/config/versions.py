@@ -1,0 +1,77 @@
+"""Versions of stored settings, and the one function that upgrades them.
+
+``config.json``, ``search.json`` and ``best.json`` name the version whose defaults their work began with:
+
+    1   releases before 0.2.0
+    2   0.2.0: the recipe ``features`` has other models, and V has a limit
+    3   the loss of a multi-label task is a sum over classes
+
+When a default changes what is trained, raise `VERSION` and add the former value to `former_defaults`.
+"""
+
+from typing import Any
+
+from gblend.config.settings import Settings, flatten_settings, nest_settings
+from gblend.errors import InputError
+
+VERSION = 3
+
+VERSION_KEY = "settings_version"
+
+MULTI_LABEL_LOSS, HOLDOUT_LIMIT = "loss.multi_label", "blend.holdout_max_clips"
+
+FEATURES_OF_VERSION_1 = {
+    "min_epoch_steps": 0,
+    "model.tensor_encoder": "conv",
+    "model.tensor_width": 64,
+    "model.tensor_dropout": (0.0, 0.0),
+    "model.fused_layers": 2,
+    "model.fused_dropout": 0.5,
+    "optim.learning_rate": 1e-3,
+    "blend.holdout_share": 0.2,
+    "blend.refit_epochs": 2,
+    "predict_by": "stack",
+}
+"""Settings in which the recipe ``features`` differed from today's."""
+
+
+def version_of(stored: Settings) -> int:
+    """Return the version of complete stored settings. Versions 1 and 2 wrote no number, and differ in their keys.
+
+    >>> version_of({"settings_version": 3}), version_of({"epochs": 3})
+    (3, 1)
+    """
+    if VERSION_KEY not in stored:
+        return 2 if {"model.tensor_encoder", HOLDOUT_LIMIT} <= flatten_settings(stored).keys() else 1
+    version = stored[VERSION_KEY]
+    if not isinstance(version, int) or not 1 <= version <= VERSION:
+        raise InputError(f"{VERSION_KEY} is {version!r}, and this gblend reads 1 to {VERSION}; upgrade gblend")
+    return version
+
+
+def former_defaults(version: int, *, recipe: str, has_multi_label: bool) -> dict[str, Any]:
+    """Return the settings, by dotted name, that a recipe had in a version and no longer has.
+
+    >>> former_defaults(2, recipe="small-cpu", has_multi_label=True)
+    {'loss.multi_label': 'mean'}
+    """
+    former: dict[str, Any] = {}
+    if version < 2:
+        former |= {HOLDOUT_LIMIT: 0, **(FEATURES_OF_VERSION_1 if recipe == "features" else {})}
+    if version < 3 and has_multi_label:
+        former[MULTI_LABEL_LOSS] = "mean"
+    return former
+
+
+def upgrade_settings(stored: Settings, *, has_multi_label: bool) -> dict[str, Any]:
+    """Return stored settings, nested, with their version and all that it implied. Other settings have their defaults.
+
+    >>> upgrade_settings({"name": "doc", "blend": {"probe_pass": "spread"}}, has_multi_label=False)
+    {'name': 'doc', 'blend': {'holdout_max_clips': 0}, 'settings_version': 1}
+    """
+    version, upgraded = version_of(stored), nest_settings(stored)
+    flat = flatten_settings(stored)
+    former = former_defaults(version, recipe=flat.get("name", ""), has_multi_label=has_multi_label)
+    implied = {name: list(v) if isinstance(v, tuple) else v for name, v in former.items() if name not in flat}
+    upgraded.get("blend", {}).pop("probe_pass", None)  # It decided where probes train, which changes no result.
+    return nest_settings({**upgraded, **implied, VERSION_KEY: version})

@@ -1,0 +1,92 @@
+"""Scores by several windows: for a whole comparison, in its report, and for every clip."""
+
+import json
+import shutil
+
+import numpy as np
+import pandas as pd
+import pyarrow as pa
+import pytest
+
+import gblend as gb
+from gblend.jobs.cli import main
+from tests.support.feature_tables import CLASSES, SPLITS, noisy_vectors, write_features
+from tests.support.tone_videos import SETTINGS
+
+CONFIG = gb.recipes.small_cpu().with_settings({**SETTINGS, "modalities": ["rgb", "logmel"], "epochs": 2})
+
+
+@pytest.fixture(scope="module")
+def trained(tone_data, tmp_path_factory):
+    out = tmp_path_factory.mktemp("comparison")
+    gb.compare(tone_data, CONFIG, out=out, methods=["equal", "ensemble"], seeds=[0])
+    return out
+
+
+@pytest.fixture
+def comparison(trained, tmp_path):
+    return shutil.copytree(trained, tmp_path / "comparison")
+
+
+def test_without_an_evaluation_the_scores_name_the_central_window(trained):
+    assert "test clips (central window)" in (trained / "report.html").read_text()
+    assert json.loads((trained / "table.json").read_text())["windows"]["test"]["windows_in_time"] == 1
+
+
+def test_table_and_report_compare_by_the_stored_scores(comparison):
+    assert main(["evaluate", "--run", str(comparison), "--clips", "3"]) == 0
+    assert "test clips (3 windows)" in (comparison / "report.html").read_text()
+    clips = {
+        run.name: pd.read_parquet(run / "evaluation/test-3xcentre.clips.parquet")
+        for run in (comparison / "runs").iterdir()
+    }
+    rgb, logmel, ensemble = (
+        np.exp(np.stack(clips[f"{name}-s0"]["log_probs"])) for name in ("uni-rgb", "uni-logmel", "ensemble")
+    )
+    assert ensemble == pytest.approx((rgb + logmel) / 2, abs=1e-6)
+    table = json.loads((comparison / "table.json").read_text())
+    assert [(each["split"], each["windows"]["windows_in_time"]) for each in table["views"]] == [
+        ("val", 1),
+        ("test", 1),
+        ("test", 3),
+    ]
+    for row in table["rows"]:
+        of_run = clips[f"{row['method'].replace(':', '-')}-s0"]
+        assert row["test"][row["primary"]]["mean"] == (of_run["log_probs"].map(np.argmax) == of_run["label"]).mean()
+
+    path = comparison / "runs/equal-s0/evaluation/test-3xcentre.json"
+    scores = json.loads(path.read_text())
+    scores["ways"]["stack"]["metrics"]["accuracy"] = 0.123
+    path.write_text(json.dumps(scores))
+    rows = gb.load_comparison(comparison).table.to_pylist()
+    assert next(row["test"] for row in rows if row["method"] == "equal") == 0.123
+
+    path.write_text(json.dumps({**scores, "annotations_file": "annotations-corrected.parquet"}))
+    again = gb.load_comparison(comparison).to_json()
+    assert again["windows"]["test"]["windows_in_time"] == 1
+    assert "other clips or labels" in again["notes"][-2]
+    assert again["notes"][-1].startswith("Only 3 of 4 runs have test scores with 3 windows")
+
+
+def test_flags_for_one_run_are_refused(comparison, capsys):
+    assert main(["evaluate", "--run", str(comparison), "--without", "rgb"]) == 1
+    assert "--without changes nothing for a comparison" in capsys.readouterr().err
+
+
+def test_every_clip_has_a_row_with_or_without_label_and_modality(tmp_path):
+    labels = [None if split == "test" or at == 120 else f"class{CLASSES[at]}" for at, split in enumerate(SPLITS)]
+    features = {"a": list(noisy_vectors(8, seed=0)), "b": list(noisy_vectors(8, seed=1))}
+    features["b"][121] = None
+    data = write_features(tmp_path, features, {"label": pa.array(labels)})
+    run = gb.fit(data, gb.recipes.features().with_settings({"epochs": 2}), out=tmp_path / "run")
+
+    val = run.evaluate(split="val", views=1)
+    rows = pd.read_parquet(val.clips_path).set_index("clip_id")
+    assert len(rows) == 60
+    assert rows.index[rows["log_probs"].isna()].tolist() == ["clip121"]
+    assert val.scores["accuracy"] == run.scores["val"]
+
+    test = run.evaluate(split="test", views=1)
+    assert test.scores == {}
+    predicted = pd.read_parquet(test.clips_path).sort_values("clip_id")["log_probs"].map(np.argmax)
+    assert (predicted.to_numpy() == CLASSES[SPLITS == "test"]).mean() > 0.7
