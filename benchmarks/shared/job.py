@@ -8,8 +8,13 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from gblend.cluster.private_access import new_token_environment
+
 ROOT = str(Path(__file__).resolve().parents[2])
 """Root of the checkout. Jobs run here, so benchmarks measure this code from any working directory."""
+
+TOKEN = new_token_environment()
+"""Environment variables that the clusters which this process starts share with their jobs."""
 
 
 def environment(address: str | None = None, *, root: str = ROOT) -> dict[str, str]:
@@ -18,9 +23,9 @@ def environment(address: str | None = None, *, root: str = ROOT) -> dict[str, st
     Every process of the job computes on one thread.
     """
     variables = {name: value for name, value in os.environ.items() if name != "RAY_ADDRESS"}
-    variables.update(OMP_NUM_THREADS="1", RAY_AUTH_MODE="disabled")
+    variables["OMP_NUM_THREADS"] = "1"
     variables["PYTHONPATH"] = os.pathsep.join(filter(None, [root, os.environ.get("PYTHONPATH")]))
-    return variables if address is None else {**variables, "RAY_ADDRESS": address}
+    return variables if address is None else {**variables, **TOKEN, "RAY_ADDRESS": address}
 
 
 def make_manifest(names: Sequence[str], *, videos: Path, out: Path) -> Path:

@@ -10,7 +10,6 @@ driver. Every node has one CPU and so works on one shard at a time.
 """
 
 import argparse
-import inspect
 import os
 import shutil
 import signal
@@ -22,11 +21,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import IO, Any
+from typing import IO
 
-from benchmarks.shared.job import ROOT, environment
+from benchmarks.shared.job import ROOT, TOKEN, environment
 from benchmarks.shared.processes import Process, descendants, read_process
-from gblend.cluster.session import offline_head_environment
+from gblend.cluster.session import ONE_MACHINE_SETTINGS, offline_head_environment
 
 OBJECT_STORE_BYTES = 100 * 2**20
 """Object store of a node. By default, every simulated node would reserve a share of the whole machine's memory."""
@@ -87,6 +86,8 @@ def simulated_nodes(count: int, *, temporary: Path | None = None, root: str = RO
         [sys.executable, "-m", "benchmarks.shared.nodes", str(count)],
         env={
             **environment(root=root),
+            **TOKEN,
+            **ONE_MACHINE_SETTINGS,
             **SETTINGS,
             "RAY_TMPDIR": scratch,
             **({"TMPDIR": str(temporary)} if temporary else {}),
@@ -125,13 +126,9 @@ def main() -> None:
     from ray.cluster_utils import Cluster
 
     settings = {"num_cpus": 1, "object_store_memory": OBJECT_STORE_BYTES, "include_dashboard": False}
-    # Since Ray 2.61, these clusters want a token by default, whatever RAY_AUTH_MODE says, and write it into the home
-    # directory.
-    has_option = "enable_token_auth" in inspect.signature(Cluster).parameters
-    options: dict[str, Any] = {"enable_token_auth": False} if has_option else {}
     with tempfile.TemporaryDirectory(dir=os.environ.get("RAY_TMPDIR")) as scratch:
         os.environ.update(offline_head_environment(scratch))
-        cluster = Cluster(initialize_head=True, head_node_args=settings, **options)
+        cluster = Cluster(initialize_head=True, head_node_args=settings)
         for _ in range(count - 1):
             cluster.add_node(num_cpus=1, object_store_memory=OBJECT_STORE_BYTES)
         print(cluster.address, flush=True)

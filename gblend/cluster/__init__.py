@@ -10,5 +10,6 @@
         worker_log.py          lines and progress on their way from a cluster to the terminal
 
 ``probe_service.py`` trains probes beside their run, and ``evaluate_run.py`` evaluates one. ``embed_workers.py`` adds
-features to a dataset, and ``ray_loader.py`` reads clips with Ray Data.
+features to a dataset, and ``ray_loader.py`` reads clips with Ray Data. ``session.py`` joins a cluster or starts a
+private one, which ``private_access.py`` protects.
 """

@@ -1,7 +1,7 @@
 """Connect a job to a Ray cluster: the one in ``RAY_ADDRESS``, or a private one that ends with the job.
 
 A plain ``ray.init()`` would join any cluster on the machine, write an authentication token into the home directory,
-send requests to cloud metadata addresses, and print much. So its defaults are set here.
+listen on all interfaces, send requests to cloud metadata addresses, and print much. So its defaults are set here.
 """
 
 import json
@@ -10,11 +10,12 @@ import os
 import site
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import Any
 
 import gblend
+from gblend.cluster.private_access import LOOPBACK_ENVIRONMENT, private_access
 from gblend.errors import ClusterError
 from gblend.global_state import environment_variables, log_levels
 from gblend.storage.machine_limits import CLUSTER_CONFIG_FILE, count_cores, free_memory_bytes
@@ -27,6 +28,18 @@ JOB_CONFIG = "RAY_JOB_CONFIG_JSON_ENV_VAR"
 
 ACCELERATOR_OVERRIDE = "RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO"
 """Without a value for this variable, Ray warns at its start."""
+
+ONE_MACHINE_SETTINGS = {
+    # Beside a program that keeps all cores busy, workers with Ray's low priority would need minutes to start.
+    "RAY_worker_niceness": "0",
+    # A node ends itself if its helper processes take longer than 30 s to start.
+    "RAY_agent_register_timeout_ms": "300000",
+    # Ray Train would notice only every 2 s that its workers have ended.
+    "RAY_TRAIN_HEALTH_CHECK_INTERVAL_S": "0.2",
+    # It is a process for every run, and nobody announces that this machine will be taken away.
+    "RAY_TRAIN_ENABLE_PREEMPTION_WATCHER": "0",
+}
+"""Environment variables of a cluster that shares one machine with other programs, unless the user has set them."""
 
 SCRATCH_PREFIX = "gb-"
 """Prefix of the directories of private clusters."""
@@ -55,11 +68,11 @@ def connect(*, num_cpus: int | None = None) -> Iterator[None]:
         yield
         return
     # Ray Data would warn that its progress bars are off.
-    levels = dict.fromkeys(("ray.data", "ray.train", "ray.tune"), logging.WARNING)
+    levels: dict[str, int] = dict.fromkeys(("ray.data", "ray.train", "ray.tune"), logging.WARNING)
     variables = {ACCELERATOR_OVERRIDE: os.environ.get(ACCELERATOR_OVERRIDE, "0")}
-    if not os.environ.get("RAY_ADDRESS"):
-        variables["RAY_AUTH_MODE"] = "disabled"  # Ray versions differ in whether a local cluster wants a token.
-    with environment_variables(variables), log_levels({**levels, "ray.data._internal.progress": logging.ERROR}):
+    levels["ray.data._internal.progress"] = logging.ERROR
+    access = nullcontext() if os.environ.get("RAY_ADDRESS") else private_access()
+    with environment_variables(variables), log_levels(levels), access:
         with keep_sigterm_handler():  # That of Ray would exit before the workers have saved.
             scratch = _start(num_cpus)
         try:
@@ -84,10 +97,11 @@ def _start(num_cpus: int | None) -> Scratch | None:
             ray.init(address=address, runtime_env={"env_vars": environment}, **quiet)
         scratch = None
     else:
+        environment |= {name: os.environ.get(name, value) for name, value in ONE_MACHINE_SETTINGS.items()}
         environment["PYTHONPATH"] = os.pathsep.join(_import_paths())
         # Ray puts sockets below this directory, and a socket path may have 107 bytes.
         scratch = make_scratch(SCRATCH_PREFIX, root=short_temporary_directory())
-        environment |= offline_head_environment(scratch.path)
+        environment |= offline_head_environment(scratch.path) | LOOPBACK_ENVIRONMENT
         # Workers need the user's credentials and cached models.
         of_workers = {"HOME": os.path.expanduser("~")}
         with _connection_errors("cannot start a private Ray cluster"), environment_variables(environment):

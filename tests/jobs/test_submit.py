@@ -36,7 +36,9 @@ with connect():
         steps, deadline = [], time.monotonic() + 60
         while not steps and time.monotonic() < deadline:
             time.sleep(0.2)
-            with urllib.request.urlopen(dashboard + ray.get_runtime_context().get_job_id(), timeout=60) as response:
+            request = urllib.request.Request(dashboard + ray.get_runtime_context().get_job_id())
+            request.add_header("Authorization", f"Bearer {os.environ['RAY_AUTH_TOKEN']}")
+            with urllib.request.urlopen(request, timeout=60) as response:
                 steps = [step["name"] for each in json.load(response)["datasets"] for step in each["operators"]]
         print("steps:", json.dumps(steps))
 """

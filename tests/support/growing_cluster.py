@@ -13,9 +13,9 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from benchmarks.shared.job import environment
+from benchmarks.shared.job import TOKEN, environment
 from benchmarks.shared.processes import descendants
-from gblend.cluster.session import offline_head_environment
+from gblend.cluster.session import ONE_MACHINE_SETTINGS, offline_head_environment
 from tests.support.job_server import RAY, free_port
 
 OBJECT_STORE_BYTES = 80 * 2**20
@@ -87,6 +87,8 @@ def growing_cluster() -> Iterator[GrowingCluster]:
     home = Path(offline["HOME"])
     (home / "ray_bootstrap_config.yaml").write_text(json.dumps(cluster))
     settings = {
+        **TOKEN,
+        **ONE_MACHINE_SETTINGS,
         "AUTOSCALER_UPDATE_INTERVAL_S": "1",
         "RAY_FAKE_CLUSTER": "1",
         "RAY_enable_autoscaler_v2": "1",

@@ -16,7 +16,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from benchmarks.shared.processes import descendants
-from gblend.cluster.session import offline_head_environment
+from gblend.cluster.private_access import new_token_environment
+from gblend.cluster.session import ONE_MACHINE_SETTINGS, offline_head_environment
 from tests.support.paths import ROOT
 
 RAY = str(Path(sys.executable).with_name("ray"))
@@ -55,9 +56,10 @@ def free_port() -> int:
         return probe.getsockname()[1]
 
 
-def responses(url: str) -> bool:
+def responds(url: str, token: str) -> bool:
+    request = urllib.request.Request(url, headers={"Authorization": f"Bearer {token}"})
     try:
-        with urllib.request.urlopen(url, timeout=10):
+        with urllib.request.urlopen(request, timeout=10):
             return True
     except OSError:
         return False
@@ -68,7 +70,7 @@ def cluster_of_two() -> Iterator[JobServer]:
     """Two nodes of one core each."""
     with tempfile.TemporaryDirectory(prefix="gb-", dir="/tmp", ignore_cleanup_errors=True) as scratch:
         environment = {k: v for k, v in os.environ.items() if k != "RAY_ADDRESS"}
-        environment |= {"RAY_AUTH_MODE": "disabled", **offline_head_environment(scratch)}
+        environment |= new_token_environment() | ONE_MACHINE_SETTINGS | offline_head_environment(scratch)
         dashboard, port = free_port(), free_port()
         nodes: list[subprocess.Popen] = []
 
@@ -84,7 +86,7 @@ def cluster_of_two() -> Iterator[JobServer]:
         try:
             start("--head", f"--port={port}", "--include-dashboard=true", f"--dashboard-port={dashboard}")
             deadline = time.monotonic() + 120
-            while not responses(f"http://127.0.0.1:{dashboard}/api/jobs/"):
+            while not responds(f"http://127.0.0.1:{dashboard}/api/jobs/", environment["RAY_AUTH_TOKEN"]):
                 assert nodes[0].poll() is None, "ray start --head ended by itself"
                 assert time.monotonic() < deadline, "the job server did not come up"
                 time.sleep(0.2)

@@ -1,0 +1,87 @@
+"""Who may use a private cluster. Each test starts one in a new process, with the environment of a user."""
+
+import ipaddress
+import json
+import os
+import subprocess
+import sys
+
+import pytest
+
+from tests.support.paths import ROOT
+
+JOB = """
+import json, os, sys
+import ray  # Before gblend, as a user's program may do.
+import psutil  # That of Ray.
+from gblend.cluster.session import connect
+
+before = dict(os.environ)
+for _ in range(int(sys.argv[1])):
+    with connect(num_cpus=1):
+        token = ray.get(ray.remote(lambda: os.environ["RAY_AUTH_TOKEN"]).remote())
+        processes = [psutil.Process(), *psutil.Process().children(recursive=True)]
+        sockets = [each for process in processes for each in process.net_connections() if each.status == "LISTEN"]
+        cluster = {
+            "address": ray.get_runtime_context().gcs_address,
+            "token": token,
+            "hosts": [each.laddr.ip for each in sockets],
+            "commands": [" ".join(process.cmdline()) for process in processes],
+        }
+        print(json.dumps(cluster), flush=True)
+        sys.stdin.readline()
+token_now = ray._raylet.AuthenticationTokenLoader.instance().has_token(ignore_auth_mode=True)
+token_now = token_now and ray._raylet.AuthenticationTokenLoader.instance().get_raw_token()
+changed = [name for name in os.environ if "AUTH" in name and os.environ[name] != before.get(name)]
+print(json.dumps([token_now, changed]))
+"""
+
+USERS_TOKEN = "the-token-of-the-users-other-cluster"
+
+
+def start_job(home, clusters: int, **variables: str) -> subprocess.Popen[str]:
+    environment = {name: value for name, value in os.environ.items() if not name.startswith(("RAY_", "OMP_"))}
+    environment |= {"HOME": str(home), **variables}
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True, "bufsize": 1}
+    return subprocess.Popen([sys.executable, "-c", JOB, str(clusters)], env=environment, cwd=ROOT, **pipes)
+
+
+def status_of_client(address: str, token: str | None) -> str:
+    """Ask the head for its id, as every client does, and return the status of gRPC."""
+    import grpc
+
+    assert address.startswith("127.0.0.1:")
+    with grpc.insecure_channel(address, options=[("grpc.enable_http_proxy", 0)]) as channel:
+        call = channel.unary_unary("/ray.rpc.NodeInfoGcsService/GetClusterId")
+        try:
+            call(b"", timeout=60, metadata=[("authorization", f"Bearer {token}")] if token else [])
+        except grpc.RpcError as error:
+            return error.code().name
+    return "OK"
+
+
+def is_loopback(host: str) -> bool:
+    return ipaddress.ip_address(host.removeprefix("::ffff:")).is_loopback
+
+
+@pytest.mark.parametrize("mode", [None, pytest.param("disabled", marks=pytest.mark.slow)])
+def test_a_private_cluster_listens_on_loopback_and_refuses_clients_without_its_token(tmp_path, mode):
+    with start_job(tmp_path, 1, **({"RAY_AUTH_MODE": mode} if mode else {})) as job:
+        cluster = json.loads(job.stdout.readline())
+        assert {*map(is_loopback, cluster["hosts"])} == {True}
+        assert status_of_client(cluster["address"], cluster["token"]) == "OK"
+        assert status_of_client(cluster["address"], None) == "UNAUTHENTICATED"
+        assert not any(cluster["token"] in command for command in cluster["commands"])
+        assert json.loads(job.communicate("\n")[0]) == [False, []]
+    assert not (tmp_path / ".ray").exists()
+
+
+@pytest.mark.slow
+def test_every_private_cluster_has_a_new_token_and_that_of_the_user_holds_afterwards(tmp_path):
+    with start_job(tmp_path, 2, RAY_AUTH_MODE="token", RAY_AUTH_TOKEN=USERS_TOKEN) as job:
+        first = json.loads(job.stdout.readline())
+        job.stdin.write("\n")
+        second = json.loads(job.stdout.readline())
+        statuses = [status_of_client(second["address"], token) for token in (USERS_TOKEN, first["token"])]
+        assert statuses == ["UNAUTHENTICATED"] * 2
+        assert json.loads(job.communicate("\n")[0]) == [USERS_TOKEN, []]
