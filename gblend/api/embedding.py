@@ -19,7 +19,7 @@ from gblend.global_state import compute_threads
 from gblend.progress import progress
 from gblend.schemas.checks import require_one_of
 from gblend.storage.dataset_files import read_dataset_info
-from gblend.storage.machine_limits import count_cores, is_on_cluster
+from gblend.storage.machine_limits import count_cores, count_threads, is_on_cluster
 from gblend.storage.outputs import claim_output
 from gblend.storage.paths import absolute
 
@@ -75,10 +75,10 @@ def on_devices(work: Callable[..., Summary], config: Any, device: Device, *, tit
                 return work(config, step=bar.step, embed_shards=partial(embed_on_cluster, device=device))
         if device == "cuda" and not torch.cuda.is_available():
             raise InputError("device cuda: there is no such GPU here; leave --device out")
-        threads = count_cores()
+        threads = count_threads()
         if device != "cpu" and torch.cuda.is_available():
             config = replace(config, device="cuda")
             if isinstance(config, EmbedConfig):  # A GPU is faster than one core can decode, so every core decodes.
-                config, threads = replace(config, threads=threads), 1
+                config, threads = replace(config, threads=count_cores()), 1
         with compute_threads(torch_threads=threads):
             return work(config, step=bar.step)

@@ -17,7 +17,7 @@ from typing import Any
 
 import numpy as np
 import torch
-from jaxtyping import Float32
+from jaxtyping import Float, Float32
 from torch import Tensor, nn
 
 from gblend.data.embedding_options import DEFAULT_OPTIONS, EmbeddingOptions
@@ -87,7 +87,7 @@ class _AudioModel:
     """A model of a library, and how to call it."""
 
     network: nn.Module
-    forward: Callable[[Audio], Float32[Tensor, "step channel"]]
+    forward: Callable[[Audio], Float[Tensor, "step channel"]]
     sample_rate_hz: int
     chunk_s: float = LONGEST_CHUNK_S
     sums_up: bool = False

@@ -29,7 +29,7 @@ from gblend.pipelines.decoding.clip_types import ClipFailure, DecodeJob
 from gblend.pipelines.decoding.errors import DecoderCrashError
 from gblend.pipelines.decoding.subprocess_client import DecoderClient, shared_decoder
 from gblend.runs.finished_runs import TrainedNetwork
-from gblend.storage.machine_limits import count_cores, is_on_cluster
+from gblend.storage.machine_limits import count_cores, count_threads, is_on_cluster
 from gblend.storage.paths import absolute
 
 MAX_AT_ONCE = 4
@@ -99,7 +99,7 @@ def predict_videos(
     """
     if not is_on_cluster():
         # The decoders need cores, too. Threads of a model that wait for a busy core take ten times as long.
-        with compute_threads(torch_threads=max(1, count_cores() // 2)):
+        with compute_threads(torch_threads=min(count_threads(), max(1, count_cores() // 2))):
             yield from _predict_here(sources, predictor, total=total, step=step)
         return
     with connect():

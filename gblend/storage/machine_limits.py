@@ -20,11 +20,22 @@ __all__ = [
     "NodeLimits",
     "can_add_nodes",
     "count_cores",
+    "count_threads",
     "free_memory_bytes",
     "is_on_cluster",
     "read_node_limits",
     "visible_gpus",
 ]
+
+
+def count_threads() -> int:
+    """Return the threads with which a model may compute: one for each core, or fewer if OMP_NUM_THREADS says so.
+
+    PyTorch's own default knows no quota of a cgroup. OpenMP ignores a value that is no positive number, and reads a
+    list as the threads of nested levels.
+    """
+    wanted = os.environ.get("OMP_NUM_THREADS", "").partition(",")[0].strip()
+    return min(int(wanted), count_cores()) if wanted.isdecimal() and int(wanted) else count_cores()
 
 
 def visible_gpus() -> list[str]:

@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 import torch
 import torch.nn.functional as F
-from jaxtyping import Float32
+from jaxtyping import Float, Float32
 from torch import Tensor, nn
 
 from gblend.errors import InputError
@@ -49,18 +49,19 @@ class AudioFeatures(nn.Module):
         return features[:, :steps].mean(dim=1)
 
 
-def features_of(outputs: Any) -> Float32[Tensor, "clip step channel"]:
+def features_of(outputs: Any) -> Float[Tensor, "clip step channel"]:
     """Return the features that a model has put out: one vector for each clip if it sums up, or one for each step."""
     pooled = getattr(outputs, "pooler_output", None)
     return outputs.last_hidden_state if pooled is None else pooled[:, None]
 
 
-def encode_audio(network: Any, extractor: Any, audio: Any) -> Float32[Tensor, "step channel"]:
+def encode_audio(network: Any, extractor: Any, audio: Any) -> Float[Tensor, "step channel"]:
     """Return the features of an audio, prepared by the library itself.
 
     Codecs and translators give none, because they have other outputs, or need other inputs.
     """
-    inputs = extractor(audio, sampling_rate=extractor.sampling_rate, return_tensors="pt").to(network.device)
+    with torch.autocast("cpu", enabled=False):  # Extractors compute with PyTorch, and NumPy has no bfloat16.
+        inputs = extractor(audio, sampling_rate=extractor.sampling_rate, return_tensors="pt").to(network.device)
     try:
         return features_of(network(**inputs))[0]
     except (AttributeError, RuntimeError, TypeError) as error:
@@ -161,7 +162,7 @@ def _log_mel(waveforms: Waveforms, extractor: Any) -> Float32[Tensor, "clip mel 
     return (torch.maximum(log_mel, floor) + 4.0) / 4.0
 
 
-def encode_unpadded(network: Any, extractor: Any, audio: Tensor) -> Float32[Tensor, "step channel"]:
+def encode_unpadded(network: Any, extractor: Any, audio: Tensor) -> Float[Tensor, "step channel"]:
     """Return the features by Whisper's encoder of up to 30 s of audio, without the silence that would fill it up.
 
     The library refuses shorter input, so this calls the layers itself. The audio is padded to whole seconds, because
@@ -173,7 +174,8 @@ def encode_unpadded(network: Any, extractor: Any, audio: Tensor) -> Float32[Tens
     states = F.gelu(network.conv2(F.gelu(network.conv1(log_mel)))).transpose(1, 2)
     states = (states + network.embed_positions.weight[: states.shape[1]]).contiguous()
     for layer in network.layers:
-        states = layer(states, None)
+        output = layer(states, None)
+        states = output if isinstance(output, Tensor) else output[0]  # A tuple up to transformers 5.3.
     return network.layer_norm(states)[0]
 
 

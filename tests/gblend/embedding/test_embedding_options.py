@@ -149,6 +149,32 @@ def test_auto_computes_in_bf16_only_where_that_is_fast(models, monkeypatch, is_f
         np.testing.assert_allclose(features, expected, atol=0.05)
 
 
+@pytest.mark.parametrize("model", ["ast", "whisper", "wav2vec2"])
+def test_feature_extractors_of_transformers_work_beside_bf16(models, monkeypatch, model):
+    monkeypatch.setattr("gblend.embedding.precision.has_fast_bf16", lambda device: True)
+    audio = tone(440, seconds=1.0)
+    exact, auto = (audio_encoder(models[model], precision=each).encode(audio, fps=2.0) for each in ("fp32", "auto"))
+    assert not np.array_equal(auto, exact)
+    np.testing.assert_allclose(auto, exact, atol=0.1)
+
+
+def test_a_cpu_with_instructions_for_bf16_uses_it_however_busy_it_is(monkeypatch):
+    monkeypatch.setattr(torch.cpu, "_is_avx512_bf16_supported", lambda: True)  # Without them, bf16 is timed as slow.
+    assert has_fast_bf16(CPU)
+
+
+def threads(images):
+    return torch.full((len(images), 1), float(torch.get_num_threads()))
+
+
+@pytest.mark.parametrize(("variable", "expected"), [("1", 1), ("3,1", 3), ("64", 4), ("", 4), ("0", 4)])
+def test_embed_computes_with_the_cores_or_the_threads_that_the_user_allows(dataset, monkeypatch, variable, expected):
+    monkeypatch.setattr("gblend.storage.machine_limits.count_cores", lambda: 4)
+    monkeypatch.setenv("OMP_NUM_THREADS", variable)
+    dataset.embed(f"{__name__}:threads", name="x", device="cpu")
+    assert {*stored(dataset, 0)[1].ravel()} == {expected}
+
+
 def test_a_cpu_without_instructions_for_bf16_does_not_use_it():
     with open("/proc/cpuinfo") as file:
         if "bf16" in file.read():
