@@ -37,6 +37,7 @@ class RunStoppedError(RuntimeError):
 
 _requested_s: float | None = None
 _timers: list[threading.Timer] = []
+_interrupt = threading.Event()
 
 
 def request_stop() -> None:
@@ -86,6 +87,27 @@ def _defer(*_: object) -> None:
     exit_after(EXIT_S)
 
 
+def _stop(*_: object) -> None:
+    if _interrupt.is_set():
+        _interrupt.clear()
+        raise KeyboardInterrupt
+    if not is_stop_requested():  # Slurm and a batch script may both send it.
+        request_stop()
+        exit_after(EXIT_S)
+        raise Terminated
+
+
+def interrupt(thread: threading.Thread) -> None:
+    """Unwind a thread as Ctrl-C does, at once and without saving, if SIGTERM would stop it (`stop_on_sigterm`).
+
+    SIGINT itself would not do: jobs that a script starts in the background ignore it.
+    """
+    is_stoppable = thread is threading.main_thread() and signal.getsignal(signal.SIGTERM) is _stop
+    if is_stoppable and hasattr(signal, "pthread_kill"):  # Windows has none.
+        _interrupt.set()
+        signal.pthread_kill(thread.ident or 0, signal.SIGTERM)
+
+
 @contextmanager
 def stop_on_sigterm() -> Iterator[None]:
     """Raise `Terminated` on SIGTERM during a ``with`` block, unless the program has a handler of its own."""
@@ -96,19 +118,12 @@ def stop_on_sigterm() -> Iterator[None]:
         yield
         return
 
-    def handle(*_: object) -> None:
-        if not is_stop_requested():  # Slurm and a batch script may both send it.
-            request_stop()
-            exit_after(EXIT_S)
-            raise Terminated
-
-    signal.signal(signal.SIGTERM, handle)
+    signal.signal(signal.SIGTERM, _stop)
     try:
         yield
     except BaseException as error:
-        if (
-            is_stop_requested()
-        ):  # Ray wraps what a handler raises, and processes that got the same signal cause other errors.
+        # Ray wraps what a handler raises, and processes that got the same signal cause other errors.
+        if is_stop_requested():
             raise Terminated from error
         raise
     finally:

@@ -5,7 +5,8 @@ locks, which object stores and some cluster file systems lack, nor an atomic ren
 withdraw, and try again after a random time.
 
 The file's name says which process it belongs to. On the same machine, the claim of a killed job is therefore void at
-once. Jobs on other machines watch the contents, which a live job changes every few seconds.
+once. Jobs on other machines watch the contents, which a live job changes every few seconds. They remove a
+claim that stays the same, as that of a suspended job does. A job that finds its claim removed stops without saving.
 
 Workers on other nodes look for the same file (`find_unshared`). If they do not see it, their results would be lost.
 """
@@ -23,10 +24,10 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from gblend.errors import InputError, StoreError
+from gblend.errors import InputError, JobError, StoreError
 from gblend.storage.files import CLAIM, Store, make_parent
 from gblend.storage.system import is_running, process_start, process_table_id
-from gblend.termination import stop_on_sigterm
+from gblend.termination import interrupt, stop_on_sigterm
 
 logger = logging.getLogger(__name__)
 
@@ -39,7 +40,7 @@ SILENT_S = 30.0
 """A claim of another machine is void if it is not seen to change for this long."""
 
 OLD_S = 600.0
-"""A claim whose last change is this old by its own clock is not watched. The clocks of nodes differ by less."""
+"""A claim is not watched if its last change is this old, by the clock of its job and by that of the store."""
 
 VISIBLE_S = 5.0
 """Time that a network file system may take to show a new file on another node."""
@@ -91,6 +92,7 @@ def claim_output(directory: str) -> Iterator[None]:
 
     Raises:
         InputError: The directory is temporary, cannot be written, or a live job writes to it.
+        JobError: The claim was removed meanwhile.
     """
     store = Store(directory)
     _require_permanent(store)
@@ -161,24 +163,48 @@ def _explain_unwritable(path: str) -> Iterator[None]:
 
 @contextmanager
 def _claimed(store: Store) -> Iterator[None]:
-    """Hold a claim, and keep it changing."""
-    name, done = _acquire(store), threading.Event()
+    """Hold a claim, keep it changing, and stop the work if it is lost."""
+    name, worker = _acquire(store), threading.current_thread()
+    done, lost = threading.Event(), threading.Event()
 
     def beat() -> None:
+        renewed_s = time.time()  # Unlike the monotonic clock, this one runs while the machine sleeps.
         while not done.wait(HEARTBEAT_S):
+            began_s = time.time()
             try:
-                _write(store, name)
+                # After a long silence, another job may have removed the claim just while it was renewed.
+                if not _renew(store, name) or (time.time() - renewed_s > SILENT_S and _other_claims(store)):
+                    lost.set()
+                    interrupt(worker)
+                    return
+                renewed_s = began_s
             except OSError as error:  # The work has the same problem, and reports it.
                 logger.debug(f"the claim of {store.url} was not renewed: {error}")
 
     thread = threading.Thread(target=beat, daemon=True)
     try:
-        thread.start()
-        yield
+        try:
+            thread.start()
+            yield
+        finally:
+            done.set()
+            thread.join()
+    except BaseException as error:  # Ray wraps the interrupt, and the other job may cause any error.
+        if lost.is_set():
+            raise _lost_error(store) from error
+        raise
+    else:
+        if lost.is_set() or store.info(name) is None:
+            raise _lost_error(store)
     finally:
-        done.set()
-        thread.join()
         _withdraw(store, name)
+
+
+def _lost_error(store: Store) -> JobError:
+    return JobError(
+        f"this job has lost its claim of {store.url}: another job has taken the directory over while this one was "
+        "suspended or cut off, or it was deleted; when no other job writes there, run the same command again"
+    )
 
 
 def _acquire(store: Store) -> str:
@@ -239,7 +265,7 @@ def _require_void(store: Store, name: str) -> None:
     changed_s, _, host = first.decode(errors="replace").strip().partition(" ")
     job = f"process {owner['pid']}{f' on {host}' if host else ''}"
     is_alive = _is_alive(owner)
-    if is_alive is None and not (changed_s.isdecimal() and time.time() - int(changed_s) > OLD_S):
+    if is_alive is None and not _is_old(store, name, changed_s):
         logger.warning(f"{store.url} was in use by {job}; waiting up to {SILENT_S:.0f} s to see whether that has ended")
         deadline_s, now = time.monotonic() + SILENT_S, first
         while now == first and time.monotonic() < deadline_s:
@@ -254,11 +280,33 @@ def _require_void(store: Store, name: str) -> None:
     _remove(store, name)
 
 
-def _write(store: Store, name: str) -> None:
+def _is_old(store: Store, name: str, changed_s: str) -> bool:
+    """Whether a claim has not changed for `OLD_S`. The time in it is not enough, because a clock can be behind."""
+    if not changed_s.isdecimal() or time.time() - int(changed_s) <= OLD_S:
+        return False
+    try:
+        return time.time() - store.request(name, lambda fs, path: fs.modified(path)).timestamp() > OLD_S
+    except (FileNotFoundError, NotImplementedError):  # It is gone, or the store has no clock.
+        return True
+
+
+def _renew(store: Store, name: str) -> bool:
+    """Change a claim, unless it has been removed. Return whether it exists."""
+    if not store.is_local and store.info(name) is None:
+        return False
+    try:
+        _write(store, name, create=False)
+    except FileNotFoundError:
+        return False
+    return True
+
+
+def _write(store: Store, name: str, *, create: bool = True) -> None:
     """Write a claim in place, because jobs delete the temporary files in their directory."""
     text = f"{time.time():.0f} {socket.gethostname()}\n".encode()
     if store.is_local:
-        with open(os.open(store.path(name), os.O_WRONLY | os.O_CREAT, 0o644), "wb", buffering=0) as file:
+        flags = os.O_WRONLY | (os.O_CREAT if create else 0)
+        with open(os.open(store.path(name), flags, 0o644), "wb", buffering=0) as file:
             file.write(text)
         return
     try:

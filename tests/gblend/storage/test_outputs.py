@@ -1,6 +1,7 @@
 """Claims of output directories, with real processes that hold them, start together, or are killed."""
 
 import os
+import signal
 import subprocess
 import sys
 import threading
@@ -10,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from gblend.errors import InputError
+from gblend.errors import InputError, JobError
 from gblend.storage import outputs
 from gblend.storage.files import Store
 from gblend.storage.outputs import (
@@ -120,8 +121,64 @@ def test_a_job_on_another_machine_counts_while_its_claim_changes(tmp_path, fast)
 
 def test_an_old_claim_of_another_machine_costs_no_wait(tmp_path, caplog):
     (tmp_path / ELSEWHERE).write_text(f"{time.time() - 3600:.0f} node7")
+    os.utime(tmp_path / ELSEWHERE, (time.time() - 3600,) * 2)
     with claim_output(str(tmp_path)):
         assert "waiting" not in caplog.text
+
+
+ON_ANOTHER_MACHINE = """
+import signal, socket, sys, time
+from gblend.errors import JobError
+from gblend.storage import outputs
+
+signal.signal(signal.SIGINT, signal.SIG_IGN)  # As in the background of a script.
+socket.gethostname, now = lambda: "node7", time.time
+time.time = lambda: now() - float(sys.argv[2])
+outputs.HEARTBEAT_S = 0.05
+try:
+    with outputs.claim_output(sys.argv[1]):
+        print("works", flush=True)
+        sys.stdin.readline()
+except JobError as error:
+    print(error)
+"""
+
+
+def start_on_another_machine(out: str, *, clock_behind_s: float = 0.0) -> subprocess.Popen:
+    command = [sys.executable, "-c", ON_ANOTHER_MACHINE, out, str(clock_behind_s)]
+    job = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, cwd=ROOT)
+    assert job.stdout.readline() == "works\n"
+    return job
+
+
+@pytest.mark.parametrize("store", ["path", pytest.param("s3", marks=pytest.mark.slow)])
+def test_a_job_that_was_suspended_stops_when_another_has_taken_over(tmp_path, fast, store, request):
+    out = f"s3://{request.getfixturevalue('s3_bucket')}/out" if store == "s3" else str(tmp_path)
+    with start_on_another_machine(out) as job:
+        job.send_signal(signal.SIGSTOP)
+        try:
+            with claim_output(out):
+                job.send_signal(signal.SIGCONT)
+                assert job.stdout.readline().startswith(f"this job has lost its claim of {out}: another job")
+                assert len(Store(out).entries()) == 1
+        finally:
+            job.kill()
+
+
+def test_a_job_whose_clock_is_behind_keeps_its_claim(tmp_path, monkeypatch):
+    monkeypatch.setattr(outputs, "HEARTBEAT_S", 0.05)
+    with start_on_another_machine(str(tmp_path), clock_behind_s=3600) as job:
+        with (
+            pytest.raises(InputError, match=r"in use by another job \(process \d+ on node7"),
+            claim_output(str(tmp_path)),
+        ):
+            pass
+        assert job.communicate("\n")[0] == ""
+
+
+def test_work_that_ends_before_the_next_heartbeat_does_not_succeed_without_its_claim(tmp_path):
+    with pytest.raises(JobError, match="has lost its claim"), claim_output(str(tmp_path)):
+        os.unlink(*held_claims())
 
 
 def test_a_claim_changes_while_its_job_works(tmp_path, fast):
