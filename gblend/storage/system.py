@@ -195,12 +195,13 @@ def machine_free_bytes() -> int:
 
 
 MEMORY_FILES = (
-    ("memory.max", "memory.current", "inactive_file"),
-    ("memory.high", "memory.current", "inactive_file"),
-    ("memory.limit_in_bytes", "memory.usage_in_bytes", "total_inactive_file"),
+    ("memory.max", "memory.current", ("inactive_file", "active_file")),
+    ("memory.high", "memory.current", ("inactive_file", "active_file")),
+    ("memory.limit_in_bytes", "memory.usage_in_bytes", ("total_inactive_file", "total_active_file")),
 )
-"""Files of a cgroup with a limit and with the usage, and the entry of ``memory.stat`` for cached files, which the
-kernel frees when memory is needed. The last row is for version 1."""
+"""Files of a cgroup with a limit and with the usage, and the entries of ``memory.stat`` for cached files, which the
+kernel frees when memory is needed. A file that was read twice is active; shared memory is in neither entry. The last
+row is for version 1."""
 
 
 def free_memory_bytes() -> int:
@@ -210,7 +211,7 @@ def free_memory_bytes() -> int:
         for limit_file, usage_file, cached in MEMORY_FILES:
             if (limit := _read(group / limit_file)).isdecimal():
                 statistics = dict(line.split() for line in _read(group / "memory.stat").splitlines())
-                used = int(_read(group / usage_file) or 0) - int(statistics.get(cached, 0))
+                used = int(_read(group / usage_file) or 0) - sum(int(statistics.get(name, 0)) for name in cached)
                 free.append(int(limit) - max(0, used))
     return max(0, min(free))
 

@@ -32,7 +32,8 @@ def allocate(tmp_path, monkeypatch):
 
 SLURM_2 = {
     "job_7/memory.max": GB,
-    "job_7/memory.current": 0,
+    "job_7/memory.current": GB,
+    "job_7/memory.stat": f"file {GB}\nshmem {GB // 4}\nactive_file {GB // 2}\ninactive_file {GB // 4}",
     "job_7/cpu.max": "400000 100000",
     "job_7/step/task_0/memory.max": "max",
     "job_7/step/task_0/cpu.max": "max 100000",
@@ -42,7 +43,7 @@ SLURM_1 = {
     "memory/memory.limit_in_bytes": 9223372036854771712,
     "memory/slurm/job_7/memory.limit_in_bytes": 8 * GB,
     "memory/slurm/job_7/memory.usage_in_bytes": 5 * GB,
-    "memory/slurm/job_7/memory.stat": f"inactive_file 1\ntotal_inactive_file {2 * GB}",
+    "memory/slurm/job_7/memory.stat": f"inactive_file 1\ntotal_inactive_file {GB}\ntotal_active_file {GB}",
     "cpu,cpuacct/slurm/cpu.cfs_quota_us": 250000,
     "cpu,cpuacct/slurm/cpu.cfs_period_us": 100000,
     "cpu,cpuacct/slurm/job_7/cpu.cfs_quota_us": -1,
@@ -53,7 +54,7 @@ SLURM_1 = {
 @pytest.mark.parametrize(
     ("own", "files", "cores", "free_bytes"),
     [
-        ("0::/job_7/step/task_0", SLURM_2, 4, GB),
+        ("0::/job_7/step/task_0", SLURM_2, 4, 3 * GB // 4),
         ("4:memory:/slurm/job_7/step_0\n2:cpu,cpuacct:/slurm/job_7\n0::/", SLURM_1, 2, 5 * GB),
         ("0::/", {"memory.max": 4 * GB, "memory.current": GB, "cpu.max": "50000 100000"}, 1, 3 * GB),
         ("4:memory:/docker/abc", {"memory/memory.limit_in_bytes": 2 * GB}, 64, 2 * GB),
