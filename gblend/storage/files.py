@@ -4,7 +4,7 @@
   object store publishes an object only when all of it has arrived.
 - A request to a remote store that fails is repeated a few times (`gblend.storage.store_errors.retry`). When that does
   not help, the error is a `StoreError`: one line with the URL and a hint, whatever exception the client of the store
-  has raised. Errors of local files are raised as they are.
+  has raised. Credentials that a store refuses are read again. Errors of local files are raised as they are.
 - Listings never come from a cache, because other processes write to the same directories.
 
 `Store` is for many files of one directory. It keeps its file system open, so that threads share the connections.
@@ -16,11 +16,13 @@ import os
 import posixpath
 import tarfile
 import tempfile
+import threading
 import uuid
 import zipfile
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass, field
+from functools import cache
 from pathlib import Path
 from typing import Any, TypeVar
 from urllib.parse import quote, unquote
@@ -31,7 +33,14 @@ from fsspec.implementations.local import LocalFileSystem
 
 from gblend.errors import InputError, StoreError
 from gblend.storage.scratch import process_scratch
-from gblend.storage.store_errors import error_text, is_object_store, missing_client_text, refuse_credentials, retry
+from gblend.storage.store_errors import (
+    error_text,
+    is_about_credentials,
+    is_object_store,
+    missing_client_text,
+    refuse_credentials,
+    retry,
+)
 from gblend.storage.system import sync
 
 Response = TypeVar("Response")
@@ -79,6 +88,12 @@ def _fs_options(scheme: str) -> dict[str, Any]:
     return {"max_concurrency": 1, "config_kwargs": {"max_pool_connections": REQUESTS_IN_FLIGHT, **of_user}}
 
 
+@cache
+def _replacing_client(process: int) -> AbstractContextManager[Any]:
+    """Return the lock of a process. A forked one must not inherit it, because another thread may hold it."""
+    return threading.Lock()
+
+
 @dataclass(slots=True)
 class Store:
     """A directory, addressed by path or URL. Names of files are relative to it; an empty name is the directory."""
@@ -118,7 +133,24 @@ class Store:
     def request(self, name: str, request: Callable[[Any, str], Response]) -> Response:
         """Call ``request(file_system, path)`` for a file and return its result; repeat it if a remote store fails."""
         path = self.path(name)
-        return request(self.fs, path) if self.is_local else retry(lambda: request(self.fs, path), url=self.url)
+        return request(self.fs, path) if self.is_local else retry(lambda: self._authorized(request, path), url=self.url)
+
+    def _authorized(self, request: Callable[[Any, str], Response], path: str) -> Response:
+        """Make a request. If the credentials are refused, try once more with those that the user has now.
+
+        A client reads its keys once, and fsspec keeps the client for as long as the process lives.
+        """
+        fs = self.fs
+        try:
+            return request(fs, path)
+        except Exception as error:  # Clients raise errors of their own, which share no class.
+            if not (is_object_store(fs) and is_about_credentials(error)):
+                raise
+        with _replacing_client(os.getpid()):
+            if open_fs(self.url)[0] is fs:  # Otherwise, another thread or `Store` has made a new one.
+                fs.clear_instance_cache()
+            self.fs = open_fs(self.url)[0]
+        return request(self.fs, path)
 
     def read(self, name: str) -> bytes | None:
         """Return the contents of a file; None if it does not exist."""

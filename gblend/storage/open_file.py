@@ -5,6 +5,7 @@ import os
 from typing import Any
 
 from gblend.storage.files import Store
+from gblend.storage.store_errors import no_ranges_error
 
 BUFFER_BYTES = 1 << 16
 
@@ -56,7 +57,12 @@ class _RemoteFile(io.RawIOBase):
             if attempts > 1:
                 self._file = self._open(fs, path)
             self._file.seek(position)
-            return self._file.read(len(buffer))
+            try:
+                return self._file.read(len(buffer))
+            except ValueError as error:
+                if "support range requests" in str(error):  # fsspec has no class for it.
+                    raise no_ranges_error(self._store.url) from error
+                raise
 
         data = self._store.request("", read)
         buffer[: len(data)] = data

@@ -30,6 +30,7 @@ import pyarrow as pa
 from gblend.errors import InputError
 from gblend.storage.open_file import open_file
 from gblend.storage.scratch import is_at, locked
+from gblend.storage.store_errors import NoRangesError
 from gblend.storage.system import has_locks, lock_file, require_unix, temporary_directory_with_locks, user_id
 
 CHECKED_NS = 1_000_000_000 * 10**9
@@ -225,10 +226,16 @@ class ShardCache:
         return sorted(copies, key=lambda copy: 0 if copy[0].endswith(".part") else copy[1].st_atime_ns)
 
     def _download(self, file: StoredFile, descriptor: int) -> None:
+        try:
+            self._download_in_blocks(file, descriptor, block_bytes=CHUNK_BYTES)
+        except NoRangesError:  # As one stream, which cannot continue after an error.
+            self._download_in_blocks(file, descriptor, block_bytes=0)
+
+    def _download_in_blocks(self, file: StoredFile, descriptor: int, *, block_bytes: int) -> None:
         for _ in range(DOWNLOAD_ATTEMPTS):
             os.lseek(descriptor, 0, os.SEEK_SET)
             digest, size = hashlib.sha256(), 0
-            for chunk in _chunks(file):
+            for chunk in _chunks(file, block_bytes):
                 size += len(chunk)
                 if size > file.size:
                     break
@@ -254,10 +261,10 @@ def default_directory() -> str:
     return os.path.join(temporary_directory_with_locks(), f"gblend-shards-{user_id()}")
 
 
-def _chunks(file: StoredFile) -> Iterator[bytes]:
+def _chunks(file: StoredFile, block_bytes: int) -> Iterator[bytes]:
     """Yield the bytes of a remote file."""
     try:
-        with open_file(file.url, block_size=CHUNK_BYTES) as source:
+        with open_file(file.url, block_size=block_bytes) as source:
             while chunk := source.read(CHUNK_BYTES):
                 yield chunk
     except FileNotFoundError:

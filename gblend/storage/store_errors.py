@@ -60,9 +60,23 @@ HINTS = {
 }
 """Explanations and hints by error code or exception class. Another attempt does not help against these errors."""
 
+WRONG_URL = frozenset({"NoSuchBucket", "ContainerNotFound", "ParamValidationError", "InvalidBucketName"})
+"""Those of them that are not about the credentials."""
 
 FILE_ERROR = re.compile(r" cannot be used[:,]|no space left|\[Errno \d+\]", re.IGNORECASE)
 """Finds an error of a store or disk in a message, also from another process, where its type is lost."""
+
+
+class NoRangesError(StoreError):
+    """A web server sends whole files instead of the byte ranges that were asked for."""
+
+
+def no_ranges_error(url: str) -> NoRangesError:
+    """Return the error for a file on a web server that ignores byte ranges."""
+    return NoRangesError(
+        f"{url} cannot be used: its web server does not support byte ranges; use one that does, such as nginx, or "
+        "download the files. Training also works with a --cache-gib that holds the whole dataset"
+    )
 
 
 def retry(request: Callable[[], Response], *, url: str) -> Response:
@@ -121,10 +135,10 @@ def is_missing(error: BaseException) -> bool:
     return isinstance(error, FileNotFoundError | NotADirectoryError) and _error_code(error) != "NoSuchBucket"
 
 
-def _http_status(error: BaseException) -> int | None:
+def http_status(error: BaseException) -> int | None:
     """Return the HTTP status of an error. Clients name it differently.
 
-    >>> _http_status(OSError("Forbidden: https://storage.googleapis.com/b/o"))
+    >>> http_status(OSError("Forbidden: https://storage.googleapis.com/b/o"))
     403
     """
     for each in (error, error.__cause__):
@@ -138,7 +152,12 @@ def _http_status(error: BaseException) -> int | None:
 
 def _is_denied(error: BaseException) -> bool:
     """Whether the store knows the request and refuses it."""
-    return isinstance(error, PermissionError) or _http_status(error) in (401, 403)
+    return isinstance(error, PermissionError) or http_status(error) in (401, 403)
+
+
+def is_about_credentials(error: BaseException) -> bool:
+    """Whether the error of a client means that its credentials are missing, wrong or expired."""
+    return _is_denied(error) or _error_code(error) in HINTS.keys() - WRONG_URL
 
 
 def is_permanent(error: BaseException) -> bool:
@@ -154,7 +173,7 @@ def error_text(error: BaseException) -> str:
     if isinstance(error, FileNotFoundError):  # Callers handle missing files, and gcsfs drops the reason of a 404.
         return "there is no such bucket or container; make it or correct the URL"
     if _is_denied(error):
-        status = _http_status(error)
+        status = http_status(error)
         return (
             f"access is denied ({code if status is None else f'HTTP {status}'}); the credentials must be allowed to "
             "list, read, write and delete there (S3: s3:ListBucket, s3:GetObject, s3:PutObject, s3:DeleteObject; "

@@ -67,12 +67,15 @@ def test_a_removal_that_is_denied_is_an_error(s3_client, s3_bucket, monkeypatch)
     put(s3_client, s3_bucket, "done.json", b"1")
     store = Store(f"s3://{s3_bucket}")
 
-    def denied(path):
+    async def denied(fs, path):
         raise PermissionError("Access Denied")
 
-    monkeypatch.setattr(store.fs, "rm_file", denied)
+    monkeypatch.setattr(type(store.fs), "_rm_file", denied)
+    store.fs.clear_instance_cache()  # A client binds its methods when it is made.
+    store = Store(store.url)
     with pytest.raises(StoreError, match="access is denied"):
         store.remove("done.json")
+    store.fs.clear_instance_cache()
 
 
 def test_credentials_that_are_wrong_or_may_not_write_are_said_without_repeating_them(s3_server, s3_bucket, monkeypatch):
