@@ -1,10 +1,12 @@
 #!/bin/bash
-# Starts Ray on the nodes of a Slurm allocation, and runs one gblend job on it. It has not been run on a real cluster.
+# Starts Ray on the nodes of a Slurm allocation, and runs one gblend job on it. It was tried with Slurm 22.05 on two
+# simulated nodes, and not on a real cluster.
 #
 #   sbatch jobs/cluster/slurm.sbatch train small-cpu --data /shared/data --out /shared/run --workers 4
 #
 # `gblend`, `ray` and `python3` must be on PATH on all nodes, and all need the same ~/.ray/auth_token, which
 # `ray get-auth-token --generate` writes once. Flags of sbatch replace the sizes below: sbatch --nodes 4 --gpus-per-node 4
+# Give the memory with --mem. sbatch rejects --mem-per-cpu and --mem-per-gpu, unless you delete the line with --mem.
 #SBATCH --job-name=gblend
 #SBATCH --nodes=2
 #SBATCH --ntasks-per-node=1
@@ -20,11 +22,23 @@ set -u
 # Other users can reach the nodes, and other jobs on them may run Ray, too.
 export RAY_AUTH_MODE=${RAY_AUTH_MODE:-token} RAY_USAGE_STATS_ENABLED=0
 port=$((20000 + SLURM_JOB_ID % 10000))
-head=$(scontrol show hostnames "$SLURM_JOB_NODELIST" | head -n 1)
-address=$(python3 -c 'import socket, sys; print(socket.gethostbyname(sys.argv[1]))' "$head"):$port
+mapfile -t nodes < <(scontrol show hostnames "$SLURM_JOB_NODELIST")
+head=${SLURMD_NODENAME:-${nodes[0]}} # The node on which this script runs.
+
+# The head's address is that of its route to another node, to which nothing is sent. A name of Slurm need not be a host
+# name, and Debian resolves a machine's own name to loopback.
+peer=${nodes[-1]}
+[ "$peer" = "$head" ] && peer=${nodes[0]}
+peer_address=$(scontrol show node "$peer" | sed -n 's/.*NodeAddr=\([^ ]*\).*/\1/p')
+route='import socket, sys; s = socket.socket(type=socket.SOCK_DGRAM); s.connect((sys.argv[1], 9)); print(s.getsockname()[0])'
+if [ -z "$peer_address" ] || ! address=$(python3 -c "$route" "$peer_address" 2> /dev/null):$port; then
+    echo "error: python3 on $head finds no IPv4 route to $peer (NodeAddr '$peer_address'); check PATH and slurm.conf" >&2
+    exit 1
+fi
 
 # Ray would take the cores and the memory of the whole node. The paths of its sockets are too long for most TMPDIRs.
-memory=$((${SLURM_MEM_PER_NODE:-$((${SLURM_MEM_PER_CPU:-0} * SLURM_CPUS_PER_TASK))} * 1024 * 1024))
+mebibytes=$((${SLURM_MEM_PER_CPU:-0} * SLURM_CPUS_PER_TASK + ${SLURM_MEM_PER_GPU:-0} * ${SLURM_GPUS_ON_NODE:-0}))
+memory=$((${SLURM_MEM_PER_NODE:-$mebibytes} * 1024 * 1024))
 node=(ray start --block --num-cpus="$SLURM_CPUS_PER_TASK" --num-gpus="${SLURM_GPUS_ON_NODE:-0}"
     --min-worker-port=0 --max-worker-port=0 --dashboard-agent-listen-port=0 --temp-dir="/tmp/ray-$SLURM_JOB_ID")
 if [ "$memory" -gt 0 ]; then # With --mem 0, the job has all memory of the node.

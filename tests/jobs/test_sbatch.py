@@ -11,7 +11,8 @@ import pytest
 from tests.support.paths import ROOT
 
 PROGRAMS = {
-    "scontrol": '[ "$1" = show ] && echo localhost && echo other; true',
+    "scontrol": r"""[ "$2" = hostnames ] && printf 'n1\nn2\n'
+        [ "$2 $3" = "node n2" ] && echo "   NodeAddr=${ADDRESS_OF_N2-127.0.0.3} NodeHostName=n2"; true""",
     "srun": "",
     "ray": r"printf 'Active:\n 1 node_a\n 1 node_b\nPending:\n'",
     "gblend": """[ "$1" = fails ] && exit 1
@@ -49,9 +50,23 @@ def test_a_job_that_fails_is_not_requeued(sbatch, tmp_path):
     assert "requeue" not in (tmp_path / "calls").read_text()
 
 
-@pytest.mark.parametrize(("per_node", "store_bytes"), [("", [4 * 250 * 2**20 // 10]), ("0", [])])
-def test_memory_may_be_given_per_cpu_or_be_that_of_the_node(sbatch, tmp_path, per_node, store_bytes):
-    with sbatch("fails", SLURM_MEM_PER_NODE=per_node, SLURM_MEM_PER_CPU="250") as script:
+def test_nothing_starts_without_an_address_for_the_head(sbatch, tmp_path, capfd):
+    with sbatch("train", ADDRESS_OF_N2="") as script:
+        assert script.wait() == 1
+    assert capfd.readouterr().err.startswith("error: python3 on n1 finds no IPv4 route to n2")
+    assert "srun" not in (tmp_path / "calls").read_text()
+
+
+@pytest.mark.parametrize(
+    ("variables", "store_bytes"),
+    [
+        ({"SLURM_MEM_PER_CPU": "250"}, [4 * 250 * 2**20 // 10]),
+        ({"SLURM_MEM_PER_GPU": "300", "SLURM_GPUS_ON_NODE": "2"}, [2 * 300 * 2**20 // 10]),
+        ({"SLURM_MEM_PER_NODE": "0"}, []),
+    ],
+)
+def test_memory_may_be_given_per_cpu_or_gpu_or_be_that_of_the_node(sbatch, tmp_path, variables, store_bytes):
+    with sbatch("fails", **{"SLURM_MEM_PER_NODE": "", **variables}) as script:
         script.wait()
     sizes = re.findall(r"--object-store-memory=(\d+)", (tmp_path / "calls").read_text())
     assert [*{*map(int, sizes)}] == store_bytes
