@@ -28,7 +28,8 @@ from gblend.training.feature_pass import read_features
 from gblend.training.loss import class_weights_by_task, clip_losses, labelled
 
 STRENGTHS = (1e-4, 1e-3, 1e-2, 0.1, 1.0, 10.0)
-"""Values of scikit-learn's C that val chooses from, from the strongest regularization on."""
+"""Values of scikit-learn's C that val chooses from, from the strongest regularization on. With two classes, its C is
+twice as large, because it then fits one vector of weights instead of two."""
 
 CHOICE_CLIPS = 20_000
 """Of more training clips, a sample of this size serves to choose the hyperparameters. One fit on all clips follows."""

@@ -1,10 +1,12 @@
 """The method `linear` against scikit-learn, and the recipe `features` around it."""
 
 import json
+from functools import partial
 
 import numpy as np
 import pytest
 import torch
+import torch.nn.functional as F
 from sklearn.linear_model import LogisticRegression
 from sklearn.metrics import average_precision_score, log_loss
 from sklearn.multiclass import OneVsRestClassifier
@@ -12,6 +14,7 @@ from sklearn.preprocessing import StandardScaler
 
 import gblend as gb
 from gblend.api.settings import resolve_config
+from gblend.logistic import regularization_path
 from gblend.methods import check_methods
 from gblend.methods.linear import STRENGTHS
 from gblend.recipes import features
@@ -173,3 +176,12 @@ def test_a_schedule_replaces_the_settings_of_a_custom_recipe_and_unused_ones_are
 def test_a_method_may_not_choose_other_clips_than_its_rivals():
     with pytest.raises(gb.InputError, match="configure may not change missing, because all methods get the same"):
         check_methods(["tests.support.custom_code:KeepsAllClips"], ("a", "b"), features())
+
+
+def test_with_two_classes_our_c_is_half_that_of_scikit_learn():
+    x = np.random.default_rng(0).normal(size=(40, 3))
+    y = (x[:, 0] > 0).astype(np.int64)
+    vectors, loss = torch.tensor(x).float(), partial(F.cross_entropy, target=torch.tensor(y), reduction="sum")
+    ((weight, bias),) = regularization_path(vectors, loss, classes=2, strengths=[0.1])
+    expected = LogisticRegression(C=0.2, tol=1e-8).fit(x, y).predict_proba(x)
+    np.testing.assert_allclose((vectors @ weight.T + bias).softmax(1), expected, atol=0.002)
