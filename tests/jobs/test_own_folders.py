@@ -27,6 +27,9 @@ def packages(tmp_path_factory) -> Path:
     source, wheels = tmp_path_factory.mktemp("source"), tmp_path_factory.mktemp("wheels")
     for name in ("gblend", "jobs", "pipelines", "schemas"):
         shutil.copytree(ROOT / name, source / name, symlinks=True, ignore=shutil.ignore_patterns("__pycache__"))
+    for name in ("jobs", "pipelines", "schemas"):  # As Git writes links on Windows, and as a ZIP archive is unpacked.
+        (source / "gblend" / name).unlink()
+        (source / "gblend" / name).write_text(f"../{name}")
     for name in ("pyproject.toml", "README.md", "LICENSE"):
         shutil.copy(ROOT / name, source)
     pip = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check"]
@@ -67,7 +70,7 @@ def test_training_works_beside_them(packages, tmp_path):
     assert read_run(str(tmp_path / "run")).result.epochs == 1
 
 
-def test_the_old_import_names_prediction_where_the_user_has_no_such_folder(packages, tmp_path):
+def test_the_old_import_names_work_where_the_user_has_no_such_folder(packages, tmp_path):
     program = "import jobs.recipes, schemas, gblend.schemas; print(schemas.FeatureSpec is gblend.schemas.FeatureSpec)"
     assert run(packages, "-c", program, cwd=tmp_path) == "True\n"
     assert "usage: gblend train" in run(packages, "-m", "jobs.train", "--help", cwd=tmp_path)
