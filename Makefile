@@ -3,12 +3,10 @@ PYTHON ?= python3
 VENV := .venv
 STAMP := $(VENV)/.installed
 DEMO_STAMP := $(VENV)/.installed-demo
-LOWER_VENV := .venv-lower-bounds
-# Ray decides by this whether local clusters want a token; state it, so fresh and used hosts agree.
-export RAY_AUTH_MODE ?= disabled
-export OMP_NUM_THREADS ?= 1
+BOUNDS_VENV = .venv-$@
+USER_EXTRAS := backbones,demo,huggingface,lance,lightning,mlflow,onnx,s3,tensorboard,tune,wandb,webdataset
 
-.PHONY: venv demo test check quick-tests compat lower-bounds lint types docs clean
+.PHONY: venv demo test test-slow compat lower-bounds upper-bounds lint types docs clean
 
 venv: $(STAMP)
 
@@ -26,28 +24,45 @@ $(STAMP) $(DEMO_STAMP): pyproject.toml constraints.txt
 demo: $(DEMO_STAMP)
 	$(VENV)/bin/gblend demo --out demo-out
 
-test: lint types docs
-	$(VENV)/bin/python -m pytest -n 2
+# Every test is in exactly one of these two.
+test: venv
+	$(MAKE) --jobs=2 --output-sync=target --no-print-directory types docs lint
+	$(VENV)/bin/python -m pytest -n 2 -m 'guarantee or not slow'
 
-# For every small step: all at the same time, without the tests that start Ray or take long.
-check: venv
-	$(MAKE) --jobs=3 --output-sync=target --no-print-directory lint types quick-tests
-
-quick-tests: venv
-	$(VENV)/bin/python -m pytest -q -n 2 -m 'not slow and not gpu'
+test-slow: venv
+	$(VENV)/bin/python -m pytest -n 2 -m 'slow and not guarantee'
 
 # Programs written against earlier releases, and data stored with them, must work with this one.
 compat: venv
 	@if [ -d ../shared/compat ]; then ../shared/compat/check.sh .; else echo 'make compat: skipped, there is no ../shared/compat'; fi
 
-# The README's commands with the oldest versions that pyproject.toml allows, in a new environment of 6 GB. These have
-# wheels for Python 3.11 and 3.12.
+# The README's commands with other versions than the pinned ones, each in a new environment of up to 9 GB.
+INSTALL = $(BOUNDS_VENV)/bin/uv pip install --quiet --python $(BOUNDS_VENV)/bin/python
+
+define new_environment
+$(PYTHON) -m venv --clear $(BOUNDS_VENV)
+$(BOUNDS_VENV)/bin/python -m pip install --quiet uv
+$(INSTALL) --target $(BOUNDS_VENV)/moto -c constraints.txt 'moto[server]'
+endef
+
+define run_commands
+$(BOUNDS_VENV)/bin/python -m tests.support.installed_chain $(BOUNDS_VENV)/moto
+rm -rf $(BOUNDS_VENV)
+endef
+
+# The oldest versions that pyproject.toml allows. These have wheels for Python 3.11 and 3.12.
 lower-bounds:
-	$(PYTHON) -m venv --clear $(LOWER_VENV)
-	$(LOWER_VENV)/bin/python -m pip install --quiet uv
-	$(LOWER_VENV)/bin/uv pip install --quiet --python $(LOWER_VENV)/bin/python --resolution lowest-direct --editable .
-	$(LOWER_VENV)/bin/python -m tests.support.lower_bounds
-	rm -rf $(LOWER_VENV)
+	$(new_environment)
+	$(INSTALL) --resolution lowest-direct --editable '.[backbones,s3]'
+	$(BOUNDS_VENV)/bin/python -m tests.support.lower_bounds backbones s3
+	$(run_commands)
+
+# The wheel with the newest versions, which is what `pip install` gives a user today.
+upper-bounds:
+	$(new_environment)
+	$(BOUNDS_VENV)/bin/uv build --quiet --python $(BOUNDS_VENV)/bin/python --out-dir $(BOUNDS_VENV)/dist
+	$(INSTALL) "$$(ls $(BOUNDS_VENV)/dist/*.whl)[$(USER_EXTRAS)]"
+	$(run_commands)
 
 lint: venv
 	$(VENV)/bin/ruff check .
@@ -63,4 +78,4 @@ docs: venv
 	NO_MKDOCS_2_WARNING=1 $(VENV)/bin/mkdocs build --strict
 
 clean:
-	rm -rf $(VENV) $(LOWER_VENV) demo-out site .pytest_cache .ruff_cache .import_linter_cache
+	rm -rf $(VENV) .venv-*-bounds demo-out site .pytest_cache .ruff_cache .import_linter_cache

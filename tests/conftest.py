@@ -1,6 +1,5 @@
 """Fixtures shared by all tests: a private Ray cluster, an S3 server, and the media files beside the checkout."""
 
-import functools
 import gc
 import multiprocessing
 import os
@@ -27,16 +26,10 @@ os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False
 check_types()
 
-os.environ.setdefault("RAY_AUTH_MODE", "disabled")
+# Several test processes share the cores, and say so as users do. Ray gets no settings here, which could hide a fault.
+os.environ.setdefault("OMP_NUM_THREADS", "1")
 # Without credentials, the S3 client would ask the metadata address of EC2 for some.
 os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
-# Ray Train looks at its workers every 2 s, and nobody announces that a machine here will be taken away.
-os.environ.setdefault("RAY_TRAIN_HEALTH_CHECK_INTERVAL_S", "0.2")
-os.environ.setdefault("RAY_TRAIN_ENABLE_PREEMPTION_WATCHER", "0")
-# Ray gives its workers a low priority. Beside a program that keeps all cores busy, they would need minutes to start.
-os.environ.setdefault("RAY_worker_niceness", "0")
-# A node ends itself when its helper processes take longer than 30 s to start, and an autoscaler then starts it again.
-os.environ.setdefault("RAY_agent_register_timeout_ms", "300000")
 
 FIXTURES = SHARED / "fixtures"
 
@@ -56,43 +49,26 @@ EXPENSIVE = ("ray_session", "undisturbed", "job_server")
 """Fixtures of the session that cost so much that only one of two test processes makes each."""
 
 
-@functools.cache
-def kind_of(file: Path) -> str:
-    """Which of those fixtures a test file asks for; else whether it takes long ("slow"), or nothing."""
-    text = file.read_text()
-    for fixture in EXPENSIVE:
-        if re.search(rf"def \w+\([^)]*\b{fixture}\b", text):
-            return fixture
-    return "slow" if "pytest.mark.slow" in text else ""
-
-
-@pytest.hookimpl(optionalhook=True)
-def pytest_xdist_make_scheduler(config: pytest.Config, log: Any) -> Any:
-    """With two test processes (`pytest -n 2`), each has all files that share such a fixture; others go one by one."""
-    from xdist.scheduler import LoadScopeScheduling
-
-    class BySharedFixture(LoadScopeScheduling):
-        def _split_scope(self, nodeid: str) -> str:
-            file = nodeid.partition("::")[0]
-            kind = kind_of(config.rootpath / file)
-            return kind if kind in EXPENSIVE else file
-
-    config.option.loadscopereorder = False
-    return BySharedFixture(config, log)
+def group_of(item: pytest.Item) -> str:
+    """The name of the tests that one process runs: those that share such a fixture, or else the fixtures of a file."""
+    used = getattr(item, "fixturenames", ())
+    return next((fixture for fixture in EXPENSIVE if fixture in used), item.nodeid.partition("::")[0])
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Mark tests that need Ray or a server as slow, and put what takes longest first.
 
-    So several test processes end at about the same time.
+    So several test processes (`pytest -n 2`) end at about the same time.
     """
     for item in items:
+        item.add_marker(pytest.mark.xdist_group(group_of(item)))
         if not {*EXPENSIVE, "s3_server"}.isdisjoint(getattr(item, "fixturenames", ())):
             item.add_marker(pytest.mark.slow)
     if hasattr(config, "workerinput"):
-        order = [*EXPENSIVE, "slow", ""]
-        items.sort(key=lambda item: order.index(kind_of(item.path)))
+        order = dict.fromkeys([*EXPENSIVE, *(group_of(item) for item in items if item.get_closest_marker("slow"))])
+        places = {group: place for place, group in enumerate(order)}
+        items.sort(key=lambda item: places.get(group_of(item), len(places)))
 
 
 @pytest.hookimpl(wrapper=True)

@@ -40,9 +40,3 @@ def test_the_check_of_the_python_version_is_not_shown(tmp_path):
     ended = make("venv", f"VENV={tmp_path}/venv", "PYTHON=false")
     assert ended.returncode != 0
     assert "sys.exit" not in ended.stdout
-
-
-def test_what_installing_costs_is_said_before_it_begins(tmp_path):
-    # It makes no environment, so its pip is not there.
-    logged = make("venv", f"VENV={tmp_path}/venv", "PYTHON=true").stdout.splitlines()
-    assert logged[0] == f"installing the pinned packages into {tmp_path}/venv: about 5 minutes, 8.3 GB"

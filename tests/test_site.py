@@ -73,6 +73,14 @@ def test_hooks_run_tools_of_the_pinned_environment():
 
 def test_contributing_takes_four_commands_that_exist():
     (block,) = re.findall(r"```sh\n(.*?)```", (ROOT / "CONTRIBUTING.md").read_text(), flags=re.DOTALL)
-    targets = set(re.findall(r"^make (\w+)", block, flags=re.MULTILINE))
+    targets = set(re.findall(r"^make ([\w-]+)", block, flags=re.MULTILINE))
     assert len(block.splitlines()) == 4
-    assert targets <= set(re.findall(r"^(\w+):", (ROOT / "Makefile").read_text(), flags=re.MULTILINE))
+    assert targets <= set(re.findall(r"^([\w-]+):", (ROOT / "Makefile").read_text(), flags=re.MULTILINE))
+
+
+def test_every_guarantee_has_a_test_that_make_test_runs():
+    section = (ROOT / "CONTRIBUTING.md").read_text().partition("## Guarantees")[2].partition("\n## ")[0]
+    tests = "".join(path.read_text() for path in (ROOT / "tests").rglob("test_*.py"))
+    marked = set(re.findall(r'mark\.guarantee\("([\w-]+)"\)', tests))
+    assert marked
+    assert marked == set(re.findall(r"^\| `([\w-]+)` \|", section, flags=re.MULTILINE))

@@ -17,10 +17,10 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
       - name: Free disk space for the environment of 8 GB
@@ -30,3 +30,4 @@ jobs:
       - run: make test
         env:
           PIP_NO_CACHE_DIR: "1"
+      - run: make test-slow

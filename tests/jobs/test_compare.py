@@ -55,6 +55,7 @@ def concluded(tmp_path):
     return conclude_with
 
 
+@pytest.mark.slow
 def test_terminal_report_document_and_commands_name_the_same_method(concluded, tmp_path):
     done, printed = concluded(0.5)
     sentence = done.advice[0]
@@ -68,6 +69,7 @@ def test_terminal_report_document_and_commands_name_the_same_method(concluded, t
     assert "gblend train small-cpu --data data --out cmp/best --method equal" in page
 
 
+@pytest.mark.slow
 def test_the_figure_is_a_file_of_its_own_with_every_score_and_that_of_guessing(concluded, tmp_path):
     concluded(0.5)
     figure = (tmp_path / "cmp" / "comparison.svg").read_text()

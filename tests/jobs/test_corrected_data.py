@@ -71,6 +71,7 @@ def test_a_correction_does_not_reach_the_trials_of_a_search_that_has_begun(tmp_p
         assert (found.plan.runs[0].directory == former) == is_kept
 
 
+@pytest.mark.guarantee("present-inputs")
 def test_one_refusal_names_all_runs_that_were_trained_on_other_data(tmp_path):
     """`train` has the runs that a run builds on inside its directory, and `compare` all runs side by side."""
     label = np.arange(40) % 2

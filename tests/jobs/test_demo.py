@@ -1,15 +1,16 @@
-"""What the demo says around its steps; the steps themselves are those of other jobs."""
+"""`gblend demo` at a small size, and what it says around its steps."""
 
 import shlex
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import pytest
 
 import gblend.jobs.demo
-from gblend.jobs.cli import run
+from gblend.jobs.cli import main, run
 from gblend.jobs.demo import next_steps
 from gblend.jobs.terminal import Result
+from gblend.storage.dataset_files import read_dataset_info
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -31,8 +32,24 @@ def logged(monkeypatch, tmp_path, capsys) -> list[str]:
     return capsys.readouterr().out.splitlines()
 
 
-def test_how_long_it_takes_is_said_first_and_every_step_has_a_number(logged):
-    assert logged[0].startswith("four steps, with two seeds about 6 minutes on two cores: play, manifest,")
+@pytest.mark.slow
+def test_the_demo_plays_a_game_and_compares_all_its_methods(monkeypatch, tmp_path, capsys):
+    pytest.importorskip("ale_py", reason="the games need gblend[demo]")
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(gblend.jobs.demo, "GAMES", ("enduro",))
+    monkeypatch.setattr(gblend.jobs.demo, "CLIPS_PER_CLASS", {"train": 4, "val": 1, "test": 1})
+    monkeypatch.setattr(gblend.jobs.demo, "recipe", lambda: replace(gblend.recipes.demo(), epochs=1))
+    assert main(["demo", "--seeds", "0"]) == 0
+    report = Path(capsys.readouterr().out.splitlines()[-1])
+    assert report == tmp_path / "demo-out/comparison/report.html"
+    assert "Gradient-Blending" in report.read_text()
+    runs = gblend.load_comparison(report.parent).runs
+    assert {run.method for run in runs} == set(gblend.jobs.demo.METHODS)
+    present = read_dataset_info(str(tmp_path / "demo-out/data")).present
+    assert present["train"] == {"rgb": 24, "flow": 24, "logmel": 24}
+
+
+def test_every_step_has_a_number(logged):
     assert [line[3:6] for line in logged if line.startswith("== ")] == ["1/4", "2/4", "3/4", "4/4"]
 
 

@@ -200,6 +200,7 @@ def test_label_studio_gets_frames_at_the_rate_of_its_project(made, equal, capsys
     assert "--frame-rate changes nothing without --format label-studio" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_subtitles_of_several_videos_go_to_a_folder_and_text_to_the_terminal(made, equal, tmp_path, capsys):
     videos = [str(made[1] / f"test-{i}.mkv") for i in (0, 3)]
     always = ["predict", "--run", equal, "--stride-s", "0.5", "--threshold", "0"]

@@ -60,6 +60,7 @@ def test_the_page_ends_with_the_command_that_trains_these_runs_and_the_one_that_
     assert f"{trained}\ngblend report {tmp_path}/cmp" in text
 
 
+@pytest.mark.slow
 def test_a_page_says_that_its_runs_were_trained_on_different_annotations(tmp_path: Path):
     write_dataset(tmp_path / "data")
     for method, annotations in (("naive", "0a"), ("equal", "1b")):
@@ -74,6 +75,7 @@ def test_a_page_says_that_its_runs_were_trained_on_different_annotations(tmp_pat
         assert "differ in data_fingerprint" not in text
 
 
+@pytest.mark.slow
 def test_runs_of_different_releases_differ_only_in_settings_that_both_know(tmp_path: Path):
     write_dataset(tmp_path / "data")
     now = {**small_cpu().to_json(), "input": INPUT, "data": str(tmp_path / "data")}

@@ -143,6 +143,7 @@ def test_other_videos_with_the_same_ids_and_labels_are_another_dataset(project, 
         gblend.fit(write_data(tmp_path / "noisy", first_seed=1), SHORT, out=project / "runs/rgb")
 
 
+@pytest.mark.slow
 def test_other_videos_at_the_same_path_give_a_warning(project, lines):
     data, run = project / "data/tiny", project / "runs/rgb"
     gblend.fit(data, SHORT, out=run)

@@ -27,7 +27,16 @@ from tests.support.small_jobs import FEATURES, GOOD, config, contents, run
 pytestmark = pytest.mark.slow
 
 
-def test_every_clip_is_accounted_for_and_bad_ones_cost_only_themselves(ray_session, videos, tmp_path):
+@pytest.mark.guarantee("accounted")
+def test_every_clip_is_accounted_for_in_one_process(one_process, videos, tmp_path):
+    assert_bad_clips_cost_only_themselves(videos, tmp_path)
+
+
+def test_every_clip_is_accounted_for_on_a_cluster(ray_session, videos, tmp_path):
+    assert_bad_clips_cost_only_themselves(videos, tmp_path)
+
+
+def assert_bad_clips_cost_only_themselves(videos, tmp_path):
     names = [*GOOD[:3], "corrupt.mp4", "mute.mkv", "missing.mp4", "sound.mkv", *GOOD[3:]]
     summary, _ = run(config(videos, tmp_path, names, max_error_rate=0.2))
     assert (summary.ok, summary.failed) == (len(names) - 2, 2)

@@ -72,6 +72,7 @@ def test_a_file_put_back_is_tried_again_and_lasting_failures_are_kept(one_proces
     assert repaired.failed == 0
 
 
+@pytest.mark.guarantee("present-inputs")
 def test_clips_of_a_replaced_video_are_made_again_on_request(one_process, videos, tmp_path):
     root = shutil.copytree(videos, tmp_path / "videos")
     settings = config(root, tmp_path, GOOD)

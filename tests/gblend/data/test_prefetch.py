@@ -65,6 +65,7 @@ def assert_same(some, others) -> None:
             assert values.equal(other.arrays[modality])
 
 
+@pytest.mark.guarantee("batches")
 def test_training_reads_the_same_through_a_cache_and_only_what_it_trains_on(local, remote, tmp_path):
     cache = ShardCache(str(tmp_path / "cache"), limit_bytes=2**30)
     assert_same(batches_of(str(local)), batches_of(remote, LoaderSettings(cache=cache)))

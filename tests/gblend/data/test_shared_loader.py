@@ -73,7 +73,7 @@ def assert_same(batches: list[Batch], expected_batches: list[Batch]) -> None:
             assert all(torch.equal(values[key], expected_values[key]) for key in values)
 
 
-@pytest.mark.slow
+@pytest.mark.guarantee("batches")
 def test_batches_are_identical_for_any_number_of_processes(data, shared_run):
     alone = load_run_data(data, CONFIG)
     for run in (

@@ -40,6 +40,7 @@ def two_workers(tmp_path_factory) -> list[dict]:
     return [torch.load(directory / f"{rank}.pt", weights_only=False) for rank in range(2)]
 
 
+@pytest.mark.guarantee("exact-losses")
 def test_losses_of_an_odd_number_of_clips_equal_those_of_one_worker(two_workers):
     for head, losses in measured(joint_model()).items():
         np.testing.assert_allclose(two_workers[0]["measured"][head], losses, rtol=1e-6)

@@ -76,6 +76,7 @@ def test_a_loss_has_gradients_only_in_the_encoders_of_its_head(head):
     assert {name for name, h in network.heads.items() if any(p.grad is not None for p in h.parameters())} == {head}
 
 
+@pytest.mark.guarantee("no-substitution")
 def test_a_missing_modality_does_not_affect_the_logits():
     network, one, other = model().eval(), inputs(), inputs()
     other["logmel"][[1, 3]] = 1e3

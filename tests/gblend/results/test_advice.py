@@ -101,6 +101,7 @@ def test_without_labels_in_val_it_is_said_why_nothing_is_recommended():
     assert (advice.method, "no clip there has a label" in advice.explanation) == (None, True)
 
 
+@pytest.mark.guarantee("honest-scores")
 def test_the_test_split_has_no_part_in_the_choice():
     other = [replace(run, scores={**run.scores, "test": {h: score(0.1) for h in run.heads}}) for run in runs(0)]
     assert [advise(comparison_table(results), None).method for results in (runs(0), other)] == ["equal", "equal"]
@@ -149,6 +150,7 @@ def test_a_network_has_learned_something_if_it_is_better_than_a_lucky_guess(gues
     assert (advise(table(noise=1.0), guessing).method is not None) is expected
 
 
+@pytest.mark.guarantee("honest-scores")
 def test_the_first_sentence_says_what_to_use_how_good_it_is_and_how_sure_that_is():
     assert advise(table(noise=0.13), guess(0.2)).sentence == (
         "Use equal weights: 0.600 accuracy on 200 test clips, clearly above the best unimodal model (rgb, +0.150) and "
@@ -191,6 +193,7 @@ def test_few_held_out_clips_are_named_if_the_recommended_network_depends_on_them
     assert "; only 9 holdout clips decided how much each of its heads counts." in advise(stacked, None).sentence
 
 
+@pytest.mark.guarantee("honest-scores")
 def test_networks_that_only_guess_are_not_recommended():
     nothing = advise(table(), guess(0.66, 0.7))
     assert nothing.sentence == (

@@ -132,6 +132,7 @@ def test_another_number_of_workers_is_refused_with_the_hook(tmp_path):
     assert saved_by(str(tmp_path / "nothing"), SETTINGS) is None
 
 
+@pytest.mark.guarantee("no-code")
 def test_code_in_a_checkpoint_is_not_run(tmp_path, monkeypatch):
     class Harmful:
         def __reduce__(self):

@@ -25,7 +25,15 @@ def data_with_wrong_labels_on_val() -> RunData:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("method", "networks"), [("uni:rgb", 1), ("naive", 1), ("equal", 1), ("online", 5)])
+@pytest.mark.parametrize(
+    ("method", "networks"),
+    [
+        ("uni:rgb", 1),
+        pytest.param("naive", 1, marks=pytest.mark.guarantee("honest-scores")),
+        ("equal", 1),
+        ("online", 5),
+    ],
+)
 def test_training_ends_when_val_stops_improving_and_the_best_epoch_is_kept(tmp_path, method, networks):
     data = data_with_wrong_labels_on_val()
     result = train_run(tmp_path / "run", method, config=CONFIG, data=data)

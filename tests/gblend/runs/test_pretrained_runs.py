@@ -101,7 +101,9 @@ def test_a_stopped_run_continues_with_the_same_bits(folder, tmp_path, method):
     assert_same_run(tmp_path / "stopped", tmp_path / "whole")
 
 
-@pytest.mark.parametrize("method", ["equal", "uni:rgb", "uni:logmel"])
+@pytest.mark.parametrize(
+    "method", [pytest.param("equal", marks=pytest.mark.guarantee("stored-models")), "uni:rgb", "uni:logmel"]
+)
 def test_a_finished_run_opens_without_the_files_of_its_encoder(folder, tmp_path, method):
     moved = shutil.copytree(folder, tmp_path / "model")
     noisy = write_noisy(tmp_path / "noisy")

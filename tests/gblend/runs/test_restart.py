@@ -112,7 +112,14 @@ def uninterrupted(tmp_path_factory) -> UninterruptedRuns:
     return UninterruptedRuns(root=tmp_path_factory.mktemp("uninterrupted"))
 
 
-@pytest.mark.parametrize("case", list(CASES))
+QUICK_CASES = ("ogm-ge", "online")
+"""One draws from the random generators at every step, and the other has probes."""
+
+
+@pytest.mark.parametrize(
+    "case",
+    [pytest.param(case, marks=pytest.mark.guarantee("resume")) if case in QUICK_CASES else case for case in CASES],
+)
 def test_run_gives_the_same_bits_after_stops_at_every_kind_of_moment(tmp_path, uninterrupted, case):
     whole, needed = uninterrupted.run(case), uninterrupted.needed(case)
     stops = stop_repeatedly(lambda: train_run(case, tmp_path / "stopped", needed=needed))

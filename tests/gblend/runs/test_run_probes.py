@@ -21,6 +21,7 @@ from tests.support.trained_runs import (
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.guarantee("probes")
 def test_fixed_run_with_the_weights_of_an_offline_run_gives_the_same_bits(tmp_path):
     estimate = train_offline(tmp_path)
     config = tiny_config(blend=BlendConfig(fixed_weights=estimate.weights))
@@ -28,6 +29,7 @@ def test_fixed_run_with_the_weights_of_an_offline_run_gives_the_same_bits(tmp_pa
     assert_same_parameters(tmp_path / "offline", tmp_path / "fixed")
 
 
+@pytest.mark.guarantee("probes")
 def test_probes_do_not_change_the_run(tmp_path, monkeypatch):
     train_run(tmp_path / "online", "online")
     weights = {

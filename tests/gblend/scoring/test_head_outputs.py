@@ -45,6 +45,7 @@ def test_files_and_joined_heads_name_what_was_never_trained(tmp_path):
     assert join_outputs({"a": noun, "b": verb}).untrained == ("b/rgb",)
 
 
+@pytest.mark.guarantee("no-code")
 def test_nothing_is_unpickled_from_an_outputs_file(tmp_path):
     np.savez(tmp_path / "predictions.npz", **{"heads": np.array(["a"], dtype=object), "val.labels": np.zeros(1)})
     with pytest.raises(ValueError, match="allow_pickle=False"):

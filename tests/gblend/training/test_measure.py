@@ -102,6 +102,7 @@ def test_chosen_positions_come_back_in_the_order_asked_for():
     np.testing.assert_allclose(chosen, everywhere[[7, 0, 10]], rtol=1e-5)
 
 
+@pytest.mark.guarantee("exact-losses")
 def test_every_clip_is_drawn_once_and_in_its_central_window(monkeypatch):
     monkeypatch.setattr(measure_module, "MEASURE_BATCH", 4)
     clips = MemoryClips(11, seed=0)

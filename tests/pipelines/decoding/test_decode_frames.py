@@ -135,6 +135,7 @@ def test_frame_without_audio_says_so(tmp_path):
         "v=0\no=- 0 0 IN IP4 127.0.0.1\ns=x\nc=IN IP4 127.0.0.1\nt=0 0\n",
     ],
 )
+@pytest.mark.guarantee("hostile-input")
 def test_a_playlist_opens_nothing(tmp_path, name, text):
     write_media(tmp_path / "neighbour.mkv", pts_s=steady(0.2))
     with socket.create_server(("127.0.0.1", 0)) as server:

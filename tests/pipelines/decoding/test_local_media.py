@@ -20,6 +20,7 @@ from tests.support.s3_objects import put
 
 
 @pytest.mark.parametrize("uri", ["../secret.mp4", "a/../../secret.mp4", "{out}/secret.mp4", "a\\..\\b.mp4", "x\0.mp4"])
+@pytest.mark.guarantee("hostile-input")
 def test_a_path_that_leaves_the_root_is_refused(tmp_path, uri):
     (tmp_path / "root").mkdir()
     (tmp_path / "secret.mp4").write_bytes(b"x")

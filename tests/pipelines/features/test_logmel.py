@@ -53,6 +53,7 @@ def vggish_reference(samples: np.ndarray) -> np.ndarray:
     return np.array(rows)
 
 
+@pytest.mark.slow
 def test_gblend_equals_the_reference():
     samples = tone_in_noise(1.0)
     ours = logmel(samples, duration_s=1.0, spec=SPEC)
@@ -109,6 +110,7 @@ def test_custom_numbers_that_equal_a_recipe_give_the_same_values():
     np.testing.assert_array_equal(custom, named)
 
 
+@pytest.mark.slow
 def test_custom_numbers_take_effect():
     """44.1 kHz, 1024 and 512 samples, 64 bands of 50 to 14,000 Hz, against librosa."""
     rate = 44_100

@@ -54,6 +54,7 @@ def files_of(folder):
     return {p.name: p.read_bytes() for p in folder.iterdir()}
 
 
+@pytest.mark.guarantee("accounted")
 def test_bad_clips_cost_their_own_rows_only(videos, rows, tmp_path):
     ledger = write_shard("train/00000", rows, config(videos, tmp_path)).ledger.to_pylist()
     assert [(r["status"], r["reason"], r["row"]) for r in ledger] == [
@@ -98,6 +99,7 @@ def test_done_says_what_is_there(videos, rows, tmp_path):
         assert hashlib.sha256(files[name]).hexdigest() == checksum
 
 
+@pytest.mark.guarantee("pure-shards")
 def test_a_half_written_shard_is_made_again_to_the_same_bytes(videos, rows, tmp_path):
     write_shard("train/00000", rows, config(videos, tmp_path / "whole"))
     shard = tmp_path / "torn" / "train" / "00000"
@@ -189,6 +191,7 @@ def test_a_stored_clip_that_is_gone_is_an_error_or_a_new_shard(videos, rows, tmp
     assert [r["reason"] for r in ledger if r["uri"] == "good1.mp4"] == ["missing-file"]
 
 
+@pytest.mark.guarantee("no-substitution")
 def test_a_clip_without_what_is_asked_for_is_a_null(videos, rows, tmp_path):
     only = replace(FEATURES, modalities=("logmel",))
     ledger = write_shard("train/00000", rows, config(videos, tmp_path, only)).ledger.to_pylist()
