@@ -94,7 +94,7 @@ def audioset(directory):
         write_table(directory / f"annotations/{part}_segments.csv", header, rows)
         for name in ids:
             ordinary_clip(directory / "videos" / f"{name}.mp4")
-    return {"train": 9, "val": 1, "test": 3}, "mAP"
+    return {"train": 8, "val": 2, "test": 3}, "mAP"
 
 
 def epic_kitchens(directory):
@@ -163,7 +163,7 @@ def audioset_labels(rng, clips):
 
 def verbs_and_nouns(rng, clips):
     verbs, nouns = rng.integers(97, size=clips), rng.integers(300, size=clips)
-    labels = {"label_verb": [f"v{each}" for each in verbs], "label_noun": [f"n{each}" for each in nouns]}
+    labels = {"label.verb": [f"v{each}" for each in verbs], "label.noun": [f"n{each}" for each in nouns]}
     return labels, np.hstack([np.eye(97)[verbs], np.eye(300)[nouns]])
 
 
@@ -206,7 +206,7 @@ def test_the_examples_of_custom_code_train(project, capsys):
     (project / "my_lab.py").write_text("\n\n".join(blocks(page, "python")))
     gb.preprocess(gb.Manifest.from_folder("videos"), out="data", modalities=["rgb", "logmel"], rgb=RGB)
     small = f"{shlex.join(to_flags(SETTINGS))} --modalities rgb logmel"
-    flags = {"compare": f"{small} --seeds 0", "train": f"{small} --method equal"}
+    flags = {"compare": f"{small} --seeds 0", "train": small}
     *commands, tune = commands_in("\n".join(blocks(page, "sh")))
     for command in commands:
         changed = "--epochs 1" if command[1] == "features" else flags.get(command[0], "")

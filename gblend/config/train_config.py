@@ -146,7 +146,8 @@ class OptimConfig:
     warmup_epochs: float = 0.0
     """Epochs in which the learning rate first rises linearly from 0."""
     clip_norm: float | None = None
-    """Largest norm of the gradient of a model. Longer gradients are scaled down. None turns this off."""
+    """Largest norm of the gradient of a model. Longer gradients are scaled down.
+    None: no limit, except 5 for SGD with the summed loss of a multi-label task."""
 
     def __post_init__(self) -> None:
         require(0.0 < self.learning_rate < math.inf, "optim.learning_rate", "positive", self.learning_rate)

@@ -10,7 +10,7 @@ from jaxtyping import Bool, Float, Int
 
 from gblend.scoring.head_metrics import ACCURACY
 
-Labels = Int[np.ndarray, " clips"] | Bool[np.ndarray, "clips classes"]
+Labels = Int[np.ndarray, " _clips"] | Bool[np.ndarray, "_clips classes"]
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -95,6 +95,9 @@ def _torch_generators() -> list[torch.Generator]:
     return [torch.default_generator, *(torch.cuda.default_generators if torch.cuda.is_initialized() else ())]
 
 
+MULTI_LABEL_CLIP_NORM = 5.0
+"""See `max_gradient_norm`. On a task of 527 classes, limits of 1, 2 and 5 gave the same mAP within 0.03."""
+
 ALL_RANKS = 2**32 - 1
 """Replaces the rank in the seed of random numbers that must be the same on all workers."""
 
@@ -184,10 +187,22 @@ def train_step(
         if isinstance(hook, torch.nn.Module):  # Its parameters are not part of the wrapped model.
             distributed.average_gradients(hook)
         hook.after_backward(model, batch, active.noise)
-    if config.optim.clip_norm is not None:
+    if (limit := max_gradient_norm(config, batch.labels)) is not None:
         trained = [parameter for group in optimizer.param_groups for parameter in group["params"]]
-        torch.nn.utils.clip_grad_norm_(trained, config.optim.clip_norm)
+        torch.nn.utils.clip_grad_norm_(trained, limit)
     optimizer.step()
+
+
+def max_gradient_norm(config: TrainConfig, labels: Mapping[str, Tensor]) -> float | None:
+    """Return the norm to which gradients are clipped; None if they are not.
+
+    The gradient of softmax cross-entropy by the logits is shorter than 2. That of summed binary cross-entropy has no
+    such bound: after one step too far, hundreds of classes may be wrong at once, and the next step ends the learning
+    of most ReLUs. SGD needs a limit against this, while adaptive optimizers limit their steps themselves.
+    """
+    is_summed = config.loss.multi_label == "sum" and config.loss.callable is None
+    is_unbounded = is_summed and config.optim.name == "sgd" and any(label.dim() == 2 for label in labels.values())
+    return config.optim.clip_norm or (MULTI_LABEL_CLIP_NORM if is_unbounded else None)
 
 
 def head_masks(learner: Learner, batch: Batch, device: torch.device) -> Tensor:

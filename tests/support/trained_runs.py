@@ -15,8 +15,8 @@ from gblend.storage.documents import read_json, read_lines, write_json
 from tests.support.tiny import MODALITIES, tiny_config, tiny_data
 
 
-def train_run(directory: Path, method: str, *, config=None, needed=None, seed: int = 0, data=None):
-    runner = Runner(data=data or tiny_data(), config=config or tiny_config(), data_path="memory")
+def train_run(directory: Path, method: str, *, config=None, needed=None, seed: int = 0, data=None, data_path="memory"):
+    runner = Runner(data=data or tiny_data(), config=config or tiny_config(), data_path=data_path)
     return runner.run(RunSpec(method=method, seed=seed), str(directory), needed)
 
 

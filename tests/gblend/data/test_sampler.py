@@ -63,7 +63,9 @@ def test_balanced_sampling_finds_the_rare_class_and_leaves_measurements_unweight
     scores = {}
     for sampling in ("uniform", "balanced"):
         config = gb.recipes.features().with_settings({"epochs": 2, "modalities": ["a", "b"], "sampling": sampling})
-        result = train_run(tmp_path / sampling, "naive", config=config, data=load_run_data(data.path, config))
+        result = train_run(
+            tmp_path / sampling, "naive", config=config, data=load_run_data(data.path, config), data_path=data.path
+        )
         scores[sampling] = result.primary_score("val")
     assert scores["balanced"].metric == "balanced_accuracy"
     assert scores["balanced"].value > scores["uniform"].metrics["balanced_accuracy"] + 0.08

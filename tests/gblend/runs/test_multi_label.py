@@ -34,7 +34,7 @@ def data(tmp_path_factory):
 
 
 def train(data, directory, config, method="naive"):
-    return train_run(directory, method, config=config, data=load_run_data(data.path, config))
+    return train_run(directory, method, config=config, data=load_run_data(data.path, config), data_path=data.path)
 
 
 def test_the_gradient_of_a_logit_is_probability_minus_label_for_both_kinds_of_task():
@@ -88,7 +88,7 @@ def test_work_that_an_earlier_release_has_started_keeps_its_loss(data, tmp_path)
     assert gb.load_run(runs / "naive-s0").config.loss.multi_label == "mean"
     for _ in range(2):
         comparison = gb.compare(data, config, out=tmp_path / "old", methods=["naive"], seeds=[0, 1])
-        assert [run.config.loss.multi_label for run in comparison.runs] == ["mean", "mean"]
+        assert {run.config.loss.multi_label for run in comparison.runs} == {"mean"}
     # A stopped run of one's own Runner, which knows no recipe.
     (runs / "naive-s0" / "result.json").unlink()
     train(data, runs / "naive-s0", config)
