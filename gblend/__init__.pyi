@@ -17,6 +17,7 @@ from .config import (
     OptimConfig,
     TrainConfig,
 )
+from .data.batches import Batch
 from .data.decoded_clip import Clip
 from .data.run_data import RunData, load_run_data
 from .data.torch_dataset import ClipDataset
@@ -34,28 +35,34 @@ from .scoring.head_outputs import HeadOutputs, join_outputs, load_outputs
 from .scoring.predictors import score_predictions
 from .search.sampling import Draw
 from .search.trial_config import TrialConfig
+from .training.hook_arguments import Epoch, ForwardPass, Step
 from .training.loop import EpochRange, train
 from .training.loss import blended_loss
+from .training.measure import ClipOutputs
 from .training.step_hooks import StepHook
 
 __version__: str
 
 __all__ = [
     "AutoResult",
+    "Batch",
     "BlendConfig",
     "BlendModel",
     "BlendWeights",
     "Clip",
     "ClipClassifier",
     "ClipDataset",
+    "ClipOutputs",
     "ClusterError",
     "Comparison",
     "ComputeConfig",
     "Dataset",
     "Draw",
     "EncodersConfig",
+    "Epoch",
     "EpochRange",
     "Extractor",
+    "ForwardPass",
     "GblendError",
     "HeadOutputs",
     "InputConfig",
@@ -76,6 +83,7 @@ __all__ = [
     "Runner",
     "SampleLosses",
     "SearchResult",
+    "Step",
     "StepHook",
     "StoreError",
     "SuperEpoch",

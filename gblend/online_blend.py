@@ -36,7 +36,7 @@ from gblend.schemas.heads import FUSED
 from gblend.schemas.run import EstimateRecord, estimate_record
 from gblend.storage.documents import to_json
 from gblend.training.loss import clip_losses
-from gblend.training.step import preserve_random_state, seed_generators, seed_of
+from gblend.training.randomness import preserve_random_state, seed_generators, seed_of
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -341,7 +341,7 @@ def _failure(error: Exception) -> Exception | None:
             break
         error = cause
     of_ray = ray is not None and isinstance(error, ray.RayError) and not isinstance(error, ray.RayTaskError)
-    return error if of_ray or isinstance(error, (GblendError, OSError, ValueError)) else None
+    return error if of_ray or isinstance(error, (GblendError, OSError)) else None
 
 
 def _one_line(error: BaseException) -> str:

@@ -33,6 +33,9 @@ from gblend.storage.scratch import process_scratch
 NUMBER = r"^[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?$"
 """Matches a number in a text file."""
 
+DECIMAL_COMMA = r"^([+-]?\d*),(\d+([eE][+-]?\d+)?)$"
+"""Matches a number as spreadsheets write it in many countries. Features have no separators of thousands."""
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Rows:
@@ -99,9 +102,19 @@ def _is_missing(column: Any) -> Bool[np.ndarray, " rows"]:
 def _to_float32(column: Any) -> Float32[np.ndarray, " numbers"]:
     """Return numbers in single precision. What is missing, or text that is no number, becomes NaN."""
     if pa.types.is_string(column.type):
-        column = pc.if_else(pc.match_substring_regex(column, NUMBER), column, None).cast(pa.float64())
+        column = _parse_numbers(column)
     with np.errstate(over="ignore"):  # Values too large for single precision become infinite and are refused later.
         return column.to_numpy(zero_copy_only=False).astype(np.float32)
+
+
+def _parse_numbers(cells: Any) -> Any:
+    """Return text as float64; null where it is no number.
+
+    >>> _parse_numbers(pa.array(["-0,25", "1.5e1", "1,2,3"])).to_pylist()
+    [-0.25, 15.0, None]
+    """
+    cells = pc.replace_substring_regex(cells, DECIMAL_COMMA, r"\1.\2")
+    return pc.if_else(pc.match_substring_regex(cells, NUMBER), cells, None).cast(pa.float64())
 
 
 def open_features(path: str, limits: DecodeLimits) -> "FeatureTable":
@@ -302,5 +315,5 @@ def _to_numbers(column: pa.ChunkedArray) -> Float64[np.ndarray, " rows"]:
     if pa.types.is_temporal(cells.type):
         cells = cells.cast(pa.int64())
     if pa.types.is_string(cells.type):
-        cells = pc.if_else(pc.match_substring_regex(cells, NUMBER), cells, None)
+        cells = _parse_numbers(cells)
     return cells.cast(pa.float64()).to_numpy(zero_copy_only=False)

@@ -15,7 +15,7 @@ import pyarrow.parquet as pq
 from gblend.aliases import old_names
 from gblend.errors import InputError
 from gblend.pipelines.settings import is_table
-from gblend.schemas.checks import require_schema
+from gblend.schemas.checks import require_columns
 from gblend.schemas.tables import AUDIO_FILE_COLUMNS, AUDIO_URI, SPLITS, arrow_fields, manifest_schema, own_columns, pc
 from gblend.schemas.task import Task, decode_tasks
 from gblend.storage.files import Store, exists, is_directory
@@ -84,7 +84,7 @@ def check_manifest(table: pa.Table, *, what: str, are_paths: bool = True) -> Che
     schema = manifest_schema(tasks)
     if AUDIO_URI in table.column_names:
         schema = pa.schema([*schema, *arrow_fields(AUDIO_FILE_COLUMNS)], metadata=schema.metadata)
-    require_schema(table.schema, schema, what=what, remedy="write it with `gblend manifest`")
+    require_columns(table.schema, schema, what=what, remedy="write it with `gblend manifest`")
     if table.num_rows == 0:
         raise InputError(f"{what} has no rows")
     for field in schema:  # The cast below refuses null cells too, but with an unclear message.

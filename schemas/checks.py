@@ -62,15 +62,24 @@ def require_choices(config: Any, section: str) -> None:
 
 
 def require_schema(found: pa.Schema, expected: pa.Schema, *, what: str, remedy: str) -> None:
-    """Require every expected column with its type. Other columns are allowed.
-
-    Readers call this once, when they open a file, and trust the schema from then on. ``what`` names the file in the
-    error, and ``remedy`` ends it with what the user can do.
+    """As `require_columns`, with a plain ``ValueError``, which the example of earlier releases shows.
 
     >>> require_schema(pa.schema([("a", pa.int64())]), pa.schema([("a", pa.string())]), what="f", remedy="rewrite it")
     Traceback (most recent call last):
         ...
     ValueError: f does not fit its schema: column 'a' is int64, must be string; rewrite it
+    """
+    try:
+        require_columns(found, expected, what=what, remedy=remedy)
+    except InputError as error:
+        raise ValueError(str(error)) from None
+
+
+def require_columns(found: pa.Schema, expected: pa.Schema, *, what: str, remedy: str) -> None:
+    """Require every expected column with its type. Other columns are allowed.
+
+    Readers call this once, when they open a file, and trust the schema from then on. ``what`` names the file in the
+    error, and ``remedy`` ends it with what the user can do.
     """
     problems = []
     for field in expected:
@@ -80,8 +89,7 @@ def require_schema(found: pa.Schema, expected: pa.Schema, *, what: str, remedy: 
         elif not _is_compatible(found.field(index).type, field.type):
             problems.append(f"column {field.name!r} is {found.field(index).type}, must be {field.type}")
     if problems:
-        # The released documentation shows this type in its example.
-        raise ValueError(f"{what} does not fit its schema: {'; '.join(problems)}; {remedy}")
+        raise InputError(f"{what} does not fit its schema: {'; '.join(problems)}; {remedy}")
 
 
 def _is_compatible(found: pa.DataType, expected: pa.DataType) -> bool:

@@ -83,11 +83,13 @@ class EpochRecord:
     heldout: dict[str, HeadScore]
     """Score of every head on V, the part of the training split that no run trains on."""
     weights: dict[str, float]
-    """Loss weight of every head during the epoch; empty for epoch 0."""
+    """Mean loss weight of every head over the steps of the epoch; empty for epoch 0."""
     learning_rate: float
     """Learning rate at the end of the epoch."""
     val: HeadScore | None = None
     """Score by which runs are compared, on val. None, unless it decides when training ends (``patience``)."""
+    values: dict[str, float] = field(default_factory=dict)
+    """What the hooks of a custom method have recorded during the epoch (`gblend.Epoch.record`)."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -275,7 +277,8 @@ def epoch_record(values: dict[str, Any]) -> EpochRecord:
     """Create an `EpochRecord` from JSON values."""
     scores = {key: read_scores(values[key]) for key in ("train", "heldout")}
     val = read_scores({"val": values["val"]})["val"] if values.get("val") else None
-    return EpochRecord(**{**values, **scores, "val": val})
+    recorded = {name: _nan(value) for name, value in values.get("values", {}).items()}
+    return EpochRecord(**{**values, **scores, "val": val, "values": recorded})
 
 
 def estimate_record(values: dict[str, Any]) -> EstimateRecord:

@@ -217,6 +217,7 @@ def test_the_examples_of_custom_code_train(project, capsys):
         weights[run.method] = max(filter(None, run.history["weight"].to_pylist()))
     assert weights["equal"] < weights["my_lab:FavorBest"] < weights["my_lab:FavorBest(temperature=0.2)"]
     assert gb.load_run("run-loudness").config.modalities == ("loudness",)
+    assert "distance" in (project / "run-aligned/history.jsonl").read_text()
     assert gb.load_run("run-long").config.patience == 8
     # A search takes long, and tests/gblend/api has one with a custom space.
     assert tune[-1] == "my_lab:space"
@@ -232,6 +233,13 @@ def test_the_first_example_of_the_python_api_and_its_results(project, monkeypatc
     names = {}
     exec(chain.replace('out="comparison"', 'out="comparison", seeds=[0]'), names)
     assert re.search(r"\n(low|high) [01]\.\d+\n$", capsys.readouterr().out)
+    exec(
+        blocks(page["from-arrays"], "python")[0].replace(
+            'out="on-arrays"', 'out="on-arrays", seeds=[0], methods=["equal"]'
+        ),
+        names,
+    )
+    assert min(run.scores["test"] for run in gb.load_comparison("on-arrays").runs) > 0.45
     exec(blocks(page["results"], "python")[0], names)
     assert {"naive", "equal", "offline"} <= set(names["scores"]["method"])
     assert len(names["predictions"]) == 20

@@ -14,7 +14,9 @@ from gblend.api.dataset import Dataset, Device
 from gblend.api.manifest import Manifest
 from gblend.api.preprocessing import preprocess
 from gblend.api.run import Run, load_run
+from gblend.api.settings import resolve_config
 from gblend.api.training import compare
+from gblend.data.run_data import load_run_data
 from gblend.embedding.clip_encoder import load_clip_encoder
 from gblend.embedding.presets import FOR_CPU, FOR_GPU, FPS, Preset, PresetEncoder
 from gblend.errors import InputError
@@ -79,8 +81,8 @@ def auto(
     Every step is logged as the command that it stands for. The same call resumes.
 
     Args:
-        source: A folder with a folder of videos, audio files or images for each class (`Manifest.from_folder`), or a
-            table of clips (`Manifest.from_table`).
+        source: A folder with a folder of videos, audio files or images for each class (`Manifest.from_folder`), a
+            table of clips (`Manifest.from_table`), or a `Dataset` with features (`Dataset.from_arrays`).
         out: A new directory, for ``model``, ``report.html``, ``runs``, ``data`` and ``clips.parquet``.
         videos: Root directory of the files that a table names. Default: the folder of the table.
         device: Device of the encoders. A GPU gets larger ones; a directory keeps those that it began with.
@@ -96,15 +98,24 @@ def auto(
 def _run_steps(
     source: Any, preset: Preset, *, out: str, videos: PathLike | None, device: Device, max_error_rate: float
 ) -> AutoResult:
-    manifest = _manifest(source, videos, out=out)
-    write_json(f"{absolute(out)}/{SETTINGS_FILE}", {"encoders": {name: by.to_json() for name, by in preset.items()}})
-    dataset, is_complete = _embedded_dataset(manifest, preset, out=out, device=device, max_error_rate=max_error_rate)
+    if isinstance(source, Dataset):
+        if videos:
+            raise InputError("videos= is for a table, and the source is a Dataset; leave it out")
+        write_json(f"{absolute(out)}/{SETTINGS_FILE}", {"encoders": {}})
+        dataset, data, is_complete = source, source.path, _has_all_features(source)
+    else:
+        manifest, data = _manifest(source, videos, out=out), f"{out}/{DATA}"
+        encoders = {name: by.to_json() for name, by in preset.items()}
+        write_json(f"{absolute(out)}/{SETTINGS_FILE}", {"encoders": encoders})
+        dataset, is_complete = _embedded_dataset(
+            manifest, preset, out=out, device=device, max_error_rate=max_error_rate
+        )
 
     # Without this, a clip that lacks audio would be left out, and such a file would get no prediction.
     config, flags = (features(), []) if is_complete else (replace(features(), missing="zero"), ["--missing", "zero"])
-    _log_command("compare", "features", "--data", f"{out}/{DATA}", "--out", out, "--seeds", *map(str, SEEDS), *flags)
+    _log_command("compare", "features", "--data", data, "--out", out, "--seeds", *map(str, SEEDS), *flags)
     try:
-        comparison = compare(f"{out}/{DATA}", config, out=out, seeds=SEEDS)
+        comparison = compare(data, config, out=out, seeds=SEEDS)
     except OtherRunsError as error:
         raise InputError(
             f"{out}/runs was trained on other clips, labels or settings; delete that folder and repeat the command, "
@@ -114,6 +125,12 @@ def _run_steps(
     model = _copy_run(comparison.recommended or _linear_run(comparison), f"{comparison.path}/{MODEL}")
     command = use_command(read_run(model.path), directory=f"{out}/{MODEL}", data=dataset.path)
     return AutoResult(model=model, comparison=comparison, dataset=dataset, report=report, command=command)
+
+
+def _has_all_features(dataset: Dataset) -> bool:
+    """Return whether every clip of a dataset has all its added modalities."""
+    config = resolve_config(features(), data=dataset.path, out=dataset.path)
+    return not any((load_run_data(dataset.path, config).excluded or {}).values())
 
 
 def _log_command(*words: str) -> None:
@@ -145,7 +162,10 @@ def _manifest(source: Any, videos: PathLike | None, *, out: str) -> Manifest:
         _log_command("manifest", "folder", "--videos", path, "--out", file)
         return Manifest.from_folder(path, out=file)
     if not videos and path is None:
-        raise InputError("videos= must name the root directory of the media files, because the table is no file")
+        raise InputError(
+            "videos= must name the root directory of the media files, because the table is no file; for features in "
+            "memory, pass gblend.Dataset.from_arrays(...)"
+        )
     root = os.fspath(videos or os.path.dirname(path or "") or ".")
     _log_command(
         "manifest", "csv", "--annotations", path or "TABLE", "--videos", root, "--out", file, "--val", f"{VAL}"

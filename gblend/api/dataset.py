@@ -45,6 +45,34 @@ class Dataset:
         """What the call that returned this object has done: numbers of clips and shards, as ``--json`` prints them."""
         read_dataset_info(self.path)  # A wrong path fails here.
 
+    @classmethod
+    def from_arrays(
+        cls,
+        features: Mapping[str, Any],
+        labels: Any,
+        *,
+        out: PathLike,
+        groups: Any = None,
+        splits: Any = None,
+        seed: int = 0,
+    ) -> "Dataset":
+        """Write a dataset of features that are in memory. A clip's id is the number of its row.
+
+        Args:
+            features: By modality, a NumPy array or a tensor of shape (clips, channels) or (clips, time, channels). Or
+                a list with an array for each clip, whose time may differ, and None if the clip lacks the modality.
+                Names that gblend uses itself get a suffix: ``audio`` becomes ``audio_features``.
+            labels: The class of each clip, as a number or text. Multi-label: a list of classes for each clip, or a
+                matrix (clips, classes) of 0 and 1. For several tasks, a dictionary of these by task.
+            out: Dataset directory. If it has other features under the same ids, that is an error.
+            groups: The speaker, subject or video of each clip. The clips of a group stay in one split.
+            splits: ``train``, ``val`` or ``test`` for each clip. Default: 60, 20 and 20 % of every class.
+            seed: Seed of the default splits.
+        """
+        from gblend.api.arrays import write_arrays
+
+        return write_arrays(features, labels, out=absolute(out), groups=groups, splits=splits, seed=int(seed))
+
     @property
     def modalities(self) -> tuple[str, ...]:
         """Names of the stored modalities, then of the added ones."""

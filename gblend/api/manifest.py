@@ -2,9 +2,11 @@
 
 import inspect
 import logging
+import math
 import os
 import tempfile
 from collections import Counter
+from collections.abc import Mapping
 from dataclasses import fields
 from pathlib import Path
 from typing import Any, Literal, get_args, get_origin
@@ -79,7 +81,7 @@ class Manifest(Tabular):
         """Read a table with the columns path, split and label, and optionally start and end (seconds), id and group.
 
         Args:
-            table: A pandas DataFrame, an Arrow table, or a file: CSV, JSON lines, Parquet or Arrow.
+            table: A pandas DataFrame, a list of records, an Arrow table, or a file: CSV, JSON lines, Parquet or Arrow.
             videos: Root directory of the media files, or a table of features.
             out: Parquet file to write.
             options: Other flags of ``gblend manifest csv``, such as ``task`` and ``bad_rows``.
@@ -105,6 +107,7 @@ class Manifest(Tabular):
             out: Parquet file to write.
             options: The flags of that subcommand, such as ``annotations=["train.csv", "val.csv"]``.
         """
+        absolute(videos)  # Rejects what is no path.
         if name not in SOURCES:
             raise InputError(f"there is no source of annotations {name!r}; choose from {', '.join(SOURCES)}")
         out = os.fspath(out or "")
@@ -166,15 +169,45 @@ class Manifest(Tabular):
 
 
 def _as_arrow(table: Any) -> pa.Table:
-    """Convert a DataFrame or another table. Paths become text."""
-    if hasattr(table, "iloc"):  # Of pandas, whose index is no column.
-        table = table.reset_index(drop=not any(table.index.names))
-        for name in table.columns[table.dtypes == "object"]:
-            table[name] = table[name].map(_as_text)
+    """Convert a DataFrame, a list of records or another table. Paths become text."""
     try:
+        if hasattr(table, "iloc"):
+            return _from_data_frame(table)
+        if isinstance(table, list | tuple) and all(isinstance(row, Mapping) for row in table):
+            names = dict.fromkeys(name for row in table for name in row)
+            return pa.table({str(name): _as_column([row.get(name) for row in table]) for name in names})
         return pa.table(table)
-    except (TypeError, pa.ArrowException) as error:
-        raise InputError(f"table must be a path, a DataFrame or an Arrow table with typed columns ({error})") from error
+    except (TypeError, ValueError, pa.ArrowException) as error:
+        raise InputError(
+            f"table must be a path, a DataFrame, a list of records or an Arrow table with typed columns ({error})"
+        ) from error
+
+
+def _from_data_frame(frame: Any) -> pa.Table:
+    """Convert a DataFrame of pandas. Named levels of its index become columns, unless it has these already."""
+    levels = [name for name in frame.index.names if name is not None and name not in frame.columns]
+    columns = [(name, frame.index.get_level_values(name).to_series()) for name in levels] + list(frame.items())
+    names = [str(name) for name, _ in columns]
+    if repeated := [name for name, count in Counter(names).items() if count > 1]:
+        raise InputError(f"it has two columns {repeated[0]!r}; keep one")
+    is_untyped = [
+        values.dtype.name in ("object", "category") or "interval" in values.dtype.name for _, values in columns
+    ]
+    arrays = [
+        _as_column(values.tolist()) if untyped else pa.array(values)
+        for (_, values), untyped in zip(columns, is_untyped, strict=True)
+    ]
+    return pa.table(arrays, names=names)
+
+
+def _as_column(cells: list[Any]) -> pa.Array:
+    """Convert Python objects. If Arrow has no type for them all, such as numbers among texts, they become text."""
+    cells = [_as_text(cell) for cell in cells]
+    try:
+        return pa.array(cells, from_pandas=True)
+    except (TypeError, OverflowError, pa.ArrowException):
+        is_empty = [cell is None or (isinstance(cell, float) and math.isnan(cell)) for cell in cells]
+        return pa.array([None if empty else str(cell) for cell, empty in zip(cells, is_empty, strict=True)])
 
 
 def _as_text(value: Any) -> Any:
@@ -191,6 +224,9 @@ def _arguments(name: str, options: dict[str, Any]) -> dict[str, Any]:
         kind = parameter.annotation
         if key in options:
             value = options.pop(key)
+            if kind is str and isinstance(value, tuple):
+                require(len(value) == 1, key, f"one file or folder for {name}", list(value))
+                (value,) = value
             arguments[key] = (value,) if kind == tuple[str, ...] and isinstance(value, str) else value
         elif hasattr(kind, "__dataclass_fields__"):
             known += [item.name for item in fields(kind)]

@@ -138,7 +138,7 @@ def _log_summary(summary: PreprocessSummary, embedded: dict[str, EmbeddingSource
     logger.info(f"Available: {', '.join(available)}")
     warnings = [*noted_clips(summarize_dataset(summary.out)), *leaked_labels(summary.out)]
     if warnings:
-        logger.info(f"Note: {'; '.join(warnings)}")
+        logger.warning(f"Note: {'; '.join(warnings)}")
     for name in summary.lost_columns:
         clips = "the new clips" if name in summary.incomplete_columns else "all clips"
         command = f"gblend column --data {shlex.quote(summary.out)} --name {name} --values FILE"

@@ -1,10 +1,11 @@
 """`fit` trains one model, and `compare` several methods with several seeds."""
 
 import logging
-import os
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from functools import partial
+from numbers import Integral
+from typing import Any, SupportsIndex
 
 from gblend.api.comparison import Comparison
 from gblend.api.run import Run
@@ -40,13 +41,14 @@ from gblend.results.text_format import join_words
 from gblend.runs.finished_runs import keep_choices, read_run, run_names
 from gblend.runs.plan import Plan, make_plan
 from gblend.runs.run_files import join_refusals
+from gblend.schemas.checks import require
 from gblend.schemas.run import CONFIG_FILE, REPORT_FILE
 from gblend.search.trial_config import TrialConfig
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import read_json
 from gblend.storage.files import exists
 from gblend.storage.outputs import claim_output, require_no_live_comparison
-from gblend.storage.paths import PathLike, absolute
+from gblend.storage.paths import PathLike, absolute, path_text
 
 logger = logging.getLogger(__name__)
 
@@ -59,7 +61,7 @@ def fit(
     *,
     out: PathLike,
     method: MethodLike | None = None,
-    seed: int = 0,
+    seed: SupportsIndex = 0,
     schedule: Schedule | None = None,
     compute: ComputeConfig | None = None,
 ) -> Run:
@@ -77,6 +79,7 @@ def fit(
         compute: Workers and their resources. Default: one process on the CPU.
     """
     data, out, schedule = absolute(data), absolute(out), load_schedule(schedule)
+    seed = _as_seed(seed, "seed")
     compute = resolve_compute(compute, data)
     given = load_tuned_recipe(config, schedule)
     config = resolve_config(given, data=data, out=out, schedule=schedule)
@@ -105,8 +108,18 @@ def fit(
     require_useful(finished)
     for note in comparison.notes:
         if not plan.pending or note not in plan.notes:
-            logger.info(note)
+            logger.warning(note)
     return Run(finished)
+
+
+def _as_seed(seed: Any, name: str) -> int:
+    require(isinstance(seed, Integral), name, "a whole number", repr(seed))
+    return int(seed)
+
+
+def _as_seeds(seeds: Any) -> tuple[int, ...]:
+    require(isinstance(seeds, Iterable), "seeds", "a list of seeds, such as [0, 1, 2] or range(3)", repr(seeds))
+    return tuple(map(int, seeds))
 
 
 def _default_method(data: str, out: str, config: TrainConfig, schedule: TrialConfig | None) -> str:
@@ -129,7 +142,7 @@ def compare(
     *,
     out: PathLike,
     methods: Sequence[MethodLike] = (),
-    seeds: Sequence[int] = SEEDS,
+    seeds: Iterable[SupportsIndex] = SEEDS,
     folds: str = "",
     schedule: Schedule | None = None,
     compute: ComputeConfig | None = None,
@@ -151,9 +164,9 @@ def compare(
         compute: Workers and their resources. Default: one process on the CPU for each run, on all cores.
     """
     # The commands to continue with have the paths as the user gave them.
-    as_given = {"data": os.fspath(data), "out": f"{os.fspath(out).rstrip('/')}/best"}
+    as_given = {"data": path_text(data), "out": f"{path_text(out).rstrip('/')}/best"}
     commands = partial(next_commands, **as_given, compute=compute or ComputeConfig())
-    data, out, schedule, seeds = absolute(data), absolute(out), load_schedule(schedule), tuple(map(int, seeds))
+    data, out, schedule, seeds = absolute(data), absolute(out), load_schedule(schedule), _as_seeds(seeds)
     compute = resolve_compute(compute, data)
     config = resolve_config(load_tuned_recipe(config, schedule), data=data, out=out, schedule=schedule)
     names = _choose_methods(
@@ -214,11 +227,6 @@ def _fold_configs(
     logger.info(f"clips by {column}: {', '.join(f'{name} {count}' for name, count in folds.clips.items())}")
     if folds.left_out:
         logger.info(f"clips without {column}, which are left out: {folds.left_out}")
-    if folds.divided:
-        logger.info(
-            f"warning: groups with clips in several folds: {len(folds.divided)}, such as {folds.divided[0]}; their "
-            "test clips are not unseen data"
-        )
     return [(replace(config, fold=f"{column}={name}"), (seed,)) for seed, name in enumerate(folds.clips)]
 
 

@@ -74,7 +74,7 @@ def evaluate_on_cluster(task: EvaluationTask, compute: ComputeConfig, *, storage
 
 def evaluate_split(task: EvaluationTask, compute: ComputeConfig, *, storage: str) -> SplitScores:
     """Score a finished run in this process or, with a cluster or several workers, as `evaluate_on_cluster` does."""
-    is_alone = compute.world_size == 1 and not is_on_cluster()
+    is_alone = compute.in_process or (compute.world_size == 1 and not is_on_cluster())
     if compute.world_size > 1 and not storage:
         raise InputError("several --workers need a directory that they can write to; name a file in one with --out")
     process = WorkerProcess.alone(compute, sharers=1) if is_alone else None
@@ -84,7 +84,7 @@ def evaluate_split(task: EvaluationTask, compute: ComputeConfig, *, storage: str
     if not set(task.without) <= set(known) or set(task.without) == set(known):
         raise InputError(f"--without takes some of {', '.join(known)}, but not all; got {' '.join(task.without)}")
     for note in opened.notes:
-        logger.info(note)
+        logger.warning(note)
     with progress("evaluate", "clips", total=len(opened.clips.index)) as bar:
         try:
             if process is None:

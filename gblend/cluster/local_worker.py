@@ -25,7 +25,7 @@ from types import ModuleType
 from typing import Any
 
 from gblend.cluster.placement import workers_per_gpu
-from gblend.cluster.worker import WorkerTask, error_text, process_here
+from gblend.cluster.worker import WorkerTask, error_text, process_here, run_task
 from gblend.cluster.worker_output import Output, forward_output, log_levels
 from gblend.config import ComputeConfig
 from gblend.data.shared_loader import Failure, end_with_parent
@@ -207,7 +207,7 @@ def _serve(
             task: WorkerTask = connection.recv()
             try:
                 with forward_output(send, levels):
-                    result = task.work(process)
+                    result = run_task(task, process)
                 send(Result(value=result))
             except Exception as error:
                 if not is_stop_requested():

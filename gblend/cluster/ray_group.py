@@ -12,6 +12,7 @@ If only the driver is killed, Ray's controller of the group stays on the head no
 import pickle
 import threading
 import time
+import traceback
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, cast
@@ -26,7 +27,7 @@ from gblend.cluster.group_relay import GroupRelay
 from gblend.cluster.placement import resources_of
 from gblend.cluster.ray_storage import ray_storage
 from gblend.cluster.ray_worker import RayWorker, count_sharers
-from gblend.cluster.worker import Worker, WorkerProcess, WorkerTask, set_up_process
+from gblend.cluster.worker import Worker, WorkerProcess, WorkerTask, run_task, set_up_process
 from gblend.cluster.worker_log import Listener, Presence, Progress, WorkerLog, error_reason, start_on_this_node
 from gblend.config import ComputeConfig
 from gblend.durations import Report
@@ -52,6 +53,7 @@ class RayGroup:
         self._name, self._compute, self._listener, self._storage = name, compute, listener, storage
         self._relay: Any = None
         self._fitting: threading.Thread | None = None
+        self._trace = ""  # As text, because the error itself would keep Ray's controller alive.
         self._stopped = False
 
     def start(self) -> None:
@@ -79,7 +81,7 @@ class RayGroup:
         if result is None:
             assert self._fitting is not None
             self._fitting.join(STOP_TIMEOUT_S)
-            raise RuntimeError(end)
+            raise RuntimeError(end) from (RuntimeError(self._trace) if self._trace else None)
         return pickle.loads(result)
 
     def request_stop(self) -> None:
@@ -100,7 +102,7 @@ class RayGroup:
 
     def _fit(self, relay: Any) -> None:
         """Run Ray Train until the group ends, and tell those who wait for it why."""
-        end = "its group has ended"
+        end, self._trace = "its group has ended", ""
         try:
             fit_with_restarts(
                 lambda restarts: self._fit_once(relay, restarts),
@@ -109,7 +111,7 @@ class RayGroup:
                 log=self._listener.log,
             )
         except Exception as error:  # Whatever it is, the other threads must not wait for ever.
-            end = error_reason(error)
+            end, self._trace = error_reason(error), "".join(traceback.format_exception(error))
         with suppress(RayError):
             ray.get(relay.close.remote(end))
 
@@ -184,7 +186,7 @@ def _work_on_tasks(settings: dict[str, Any]) -> None:
         task, number = ray.get(sent[0])
         try:
             with log.forward():
-                result = task.work(process)
+                result = run_task(task, process)
         except RunStoppedError as error:
             distributed.barrier()  # The first worker writes last.
             ray.get(relay.close.remote(str(error)))

@@ -12,7 +12,7 @@ from ray.exceptions import RayError, RayTaskError
 
 from gblend.cluster.placement import count_fitting_workers, resources_of
 from gblend.cluster.resources import OPEN_SETS, this_node
-from gblend.cluster.worker import WorkerTask, process_here
+from gblend.cluster.worker import WorkerTask, process_here, run_task
 from gblend.cluster.worker_log import Listener, Presence, Progress, WorkerLog, error_reason
 from gblend.config import ComputeConfig
 from gblend.durations import Report
@@ -105,7 +105,7 @@ class WorkerActor:
         """Return the result of a task."""
         self._task = number
         with self._log.forward():
-            return task.work(self._process)
+            return run_task(task, self._process)
 
 
 def count_sharers(compute: ComputeConfig, *, here: int) -> int:

@@ -6,6 +6,7 @@ A task starts when those that it builds on are finished. Of several such tasks, 
 comes first: its own, and that of the tasks that wait for it. So all workers finish at about the same time.
 """
 
+import logging
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -16,6 +17,8 @@ from typing import Any, Protocol, runtime_checkable
 from gblend.cluster.worker import Worker, WorkerTask
 from gblend.storage.shared_memory import remove_unused_memory
 from gblend.termination import grace_left_s, is_stop_requested
+
+logger = logging.getLogger(__name__)
 
 
 @runtime_checkable
@@ -45,6 +48,8 @@ class RunQueue:
         self.tasks: list[QueuedTask] = []
         self.failures: dict[int, str] = {}
         """Reasons of all tasks that failed or cannot start, by index."""
+        self.first_error: Exception | None = None
+        """Error of the task that failed first. Its cause has the traceback of the worker."""
         self._needs: list[set[int]] = []
         self._work: list[float] = []
         self._waiting: set[int] = set()
@@ -177,6 +182,8 @@ def at_work(
                 except RuntimeError as error:
                     if stopping.is_set() or is_stop_requested():
                         return
+                    logger.debug(f"traceback of {queue.tasks[index].title}", exc_info=error)
+                    queue.first_error = queue.first_error or error
                     for lost in queue.fail(index, str(error)):
                         fail(lost, str(error) if lost == index else f"{queue.failures[lost]}, which failed: {error}")
                 else:

@@ -25,11 +25,12 @@ from gblend.cluster.placement import (
 )
 from gblend.cluster.run_queue import QueuedTask, RunQueue, at_work
 from gblend.cluster.session import connect
-from gblend.cluster.worker import TrainRun, Worker
+from gblend.cluster.worker import TrainRun, Worker, WorkerProcess
 from gblend.config import ComputeConfig
 from gblend.durations import Report
 from gblend.errors import InputError, JobError
 from gblend.estimation.probes import SubmitProbes
+from gblend.global_state import compute_threads
 from gblend.methods import find_method
 from gblend.progress import progress
 from gblend.runs.plan import Plan
@@ -57,12 +58,15 @@ def train_plans(plans: Sequence[Plan], compute: ComputeConfig, *, storage: str) 
         return
     require_unix("training with gblend's workers")
     for note in dict.fromkeys(note for plan in plans for note in plan.notes):
-        logger.info(note)
+        logger.warning(note)
     pending = sum(each.pending for each in plans)
     runs = "1 run" if pending == 1 else f"{pending} runs"
     cost = sum(each.branch_epochs for each in plans)
     limit = "up to " if any(plan.config.patience for plan in plans) else ""
     logger.info(f"to train: {runs}, {limit}{cost:.4g} branch epochs ({BRANCH_EPOCH})")
+    if compute.in_process:
+        train_in_process(plans, compute)
+        return
     with progress("train", "branch epochs", total=cost) as bar:
         try:
             if can_train_here(plans, compute):
@@ -72,6 +76,21 @@ def train_plans(plans: Sequence[Plan], compute: ComputeConfig, *, storage: str) 
                     train_on_cluster(plans, compute, storage=storage, report=bar.report)
         except RuntimeError as error:
             raise JobError(f"training failed: {error}") from error
+
+
+def train_in_process(plans: Sequence[Plan], compute: ComputeConfig) -> None:
+    """Train all unfinished runs in this thread, one after another. An exception ends that, and keeps its type.
+
+    The progress goes to the log, because a progress bar would draw over a debugger's prompt.
+    """
+    if any(plan.workers > 1 or plan.config.blend.probes == "spread" for plan in plans):
+        raise InputError("in_process cannot train spread probes, or a run that several workers began; leave it out")
+    process, threads = WorkerProcess.alone(compute, sharers=1), max(1, int(compute.cpus_per_worker))
+    runs = [(plan, run) for plan in plans for run in plan.unfinished]
+    with compute_threads(torch_threads=threads, opencv_threads=threads):
+        for number, (plan, run) in enumerate(runs, 1):
+            result = replace(process.runner(plan), step=None).run(run.spec, run.directory, run.needed)
+            logger.info(f"[{number}/{len(runs)}] {result_text(result)}")
 
 
 def can_train_here(plans: Sequence[Plan], compute: ComputeConfig) -> bool:
@@ -165,7 +184,7 @@ def train_on_workers(
     queue, reporter = RunQueue(runs), RunsReport(runs=runs, report=report)
     with at_work(workers, queue, finish=reporter.finish, fail=reporter.fail, report=reporter.update):
         queue.wait()
-    raise_failures(queue.tasks, queue.failures)
+    raise_failures(queue.tasks, queue.failures, queue.first_error)
 
 
 @dataclass(kw_only=True)
@@ -195,7 +214,7 @@ class RunsReport:
     def fail(self, index: int, reason: str) -> None:
         """Explain why a run has failed."""
         with self._lock:
-            logger.info(f"{self.runs[index].title} failed: {reason}")
+            logger.warning(f"{self.runs[index].title} failed: {reason}")
             self._end(index)
 
     def _end(self, index: int) -> None:
@@ -216,14 +235,16 @@ class RunsReport:
         self.report(done / total if total else 1.0, note)  # An ensemble takes no time.
 
 
-def raise_failures(tasks: Sequence[QueuedTask], failures: Mapping[int, str]) -> None:
+def raise_failures(tasks: Sequence[QueuedTask], failures: Mapping[int, str], cause: Exception | None = None) -> None:
     """Raise ``RuntimeError`` with a line that names all tasks that failed or could not start, if there are any."""
     if not failures:
         return
     if len(tasks) == 1:
-        raise RuntimeError(failures[0])
+        raise RuntimeError(failures[0]) from cause
     reasons = "; ".join(f"{tasks[index].title}: {reason}" for index, reason in sorted(failures.items()))
-    raise RuntimeError(f"{len(failures)} of {len(tasks)} runs ({reasons}); the same command trains only these")
+    raise RuntimeError(
+        f"{len(failures)} of {len(tasks)} runs ({reasons}); the same command trains only these"
+    ) from cause
 
 
 def result_text(result: RunResult) -> str:

@@ -20,6 +20,7 @@ until the process ends, so the worker would take one task after another from the
 
 import ctypes
 import logging
+import traceback
 from dataclasses import dataclass, field
 from typing import Any, Protocol, runtime_checkable
 
@@ -27,9 +28,11 @@ import cv2
 import torch
 
 from gblend.config import ComputeConfig
+from gblend.config.custom_code import is_user_file
 from gblend.data.run_data import RunData, load_run_data, without_test
 from gblend.data.shared_loader import LoaderSettings, describe_reading
 from gblend.durations import Report
+from gblend.errors import GblendError
 from gblend.estimation.probes import SubmitProbes
 from gblend.networks import distributed
 from gblend.runs.plan import Plan, PlannedRun
@@ -117,14 +120,30 @@ def set_up_process(compute: ComputeConfig) -> None:
         set_option(M_TRIM_THRESHOLD, 2**30)
 
 
-def error_text(error: BaseException) -> str:
-    """Return an error of a task as one line. Without its type, only messages for users are clear.
+USER_FRAME = "raised in "
+"""Start of the note of an exception that names the user's file and line."""
 
-    >>> error_text(ValueError("no such clip")), error_text(KeyError("rgb"))
-    ('no such clip', "KeyError: 'rgb'")
+
+def run_task(task: "WorkerTask", process: WorkerProcess) -> Any:
+    """Return the result of a task. An exception gets a note on the user's code, which reaches the driver."""
+    try:
+        return task.work(process)
+    except Exception as error:
+        frames = [frame for frame in traceback.extract_tb(error.__traceback__) if is_user_file(frame.filename)]
+        if frames:
+            error.add_note(f"{USER_FRAME}{frames[-1].filename}, line {frames[-1].lineno}")
+        raise
+
+
+def error_text(error: BaseException) -> str:
+    """Return an error of a task as one line. Only messages for users are clear without their type.
+
+    >>> error_text(GblendError("no such clip")), error_text(ValueError("shapes differ"))
+    ('no such clip', 'ValueError: shapes differ')
     """
-    text, is_clear = " ".join(str(error).split()), isinstance(error, OSError | RuntimeError | ValueError)
-    return text if text and is_clear else f"{type(error).__name__}: {text}"
+    text, is_clear = " ".join(str(error).split()), isinstance(error, GblendError | OSError | RuntimeError)
+    where = "".join(f" ({note})" for note in getattr(error, "__notes__", ()) if note.startswith(USER_FRAME))
+    return f"{text}{where}" if text and is_clear else f"{type(error).__name__}: {text}{where}"
 
 
 @runtime_checkable

@@ -1,9 +1,16 @@
-"""A checksum of custom code, which shows whether it has changed since a dataset or a run was made with it."""
+"""Checksums of custom code, which show whether it has changed since a dataset or a run was made with it."""
 
 import ast
+import copy
+import importlib.util
 import inspect
 import sys
+from collections.abc import Iterator
 from hashlib import sha256
+from pathlib import Path
+from types import CodeType
+
+from gblend.config.custom_code import is_user_file
 
 
 def checksum_of_code(path: str) -> str:
@@ -11,25 +18,128 @@ def checksum_of_code(path: str) -> str:
 
     It covers what the callable uses of its own module, without comments. Other changes of the module do not count.
     """
+    module_name, name = _definition(path)
+    source = _source_of(module_name)
+    return _checksum([_as_text(statement, source) for statement in _used_statements(source, {name})])
+
+
+def checksum_of_imports(path: str) -> str:
+    """Return the SHA-256 of the rest of your own code that a callable uses; empty if there is none.
+
+    That is what it imports, also indirectly, from its own package and from modules that are not installed. For a
+    callable in a notebook, which has no source file, it is the bytecode of all that it uses there.
+    """
+    first, name = _definition(path)
+    if not _source_of(first):
+        return _checksum(list(_bytecode(getattr(sys.modules[first], name), first, set())))
+    waiting: list[tuple[str, str | None]] = [(first, name)]
+    seen, texts = set(waiting), set[str]()
+    while waiting:
+        module_name, wanted = waiting.pop()
+        source = _source_of(module_name)
+        for statement in _used_statements(source, None if wanted is None else {wanted}):
+            if (module_name, wanted) != (first, name):
+                texts.add(f"{module_name}: {_as_text(statement, source)}")
+            new = {each for each in _imports(statement, module_name) if _is_own(each[0], first)} - seen
+            seen |= new
+            waiting += new
+    return _checksum(sorted(texts))
+
+
+def _checksum(texts: list[str]) -> str:
+    return sha256("\n".join(texts).encode()).hexdigest() if texts else ""
+
+
+def _definition(path: str) -> tuple[str, str]:
+    """Return the module that defines an imported callable, and its name there."""
     module_name, _, name = path.partition(":")
     name = name.partition("(")[0]
     function = getattr(sys.modules[module_name], name)
     if (inspect.isfunction(function) or inspect.isclass(function)) and function.__qualname__.isidentifier():
-        module_name, name = function.__module__, function.__name__  # It may come from another module.
+        return function.__module__, function.__name__
+    return module_name, name
+
+
+def _source_of(module_name: str) -> str:
+    """Return a module's source as it is on disk now, which is what a new worker imports; empty if it has none."""
     try:
-        source = inspect.getsource(sys.modules[module_name])
-        statements = ast.parse(source).body
-    except (KeyError, OSError, TypeError, SyntaxError):
+        module = sys.modules.get(module_name)
+        source = Path(_file_of(module_name)).read_text("utf-8") if module is None else inspect.getsource(module)
+        ast.parse(source)
+    except (OSError, TypeError, SyntaxError, UnicodeDecodeError):
         return ""
+    return source
+
+
+def _file_of(module_name: str) -> str:
+    """Return the source file of a module; empty if there is no such module."""
+    try:
+        spec = importlib.util.find_spec(module_name)
+    except (ImportError, ValueError):
+        return ""
+    return spec.origin if spec is not None and spec.origin and spec.origin.endswith(".py") else ""
+
+
+def _is_own(module_name: str, first: str) -> bool:
+    # The package comes first, because finding a module in it would import it.
+    package = module_name.partition(".")[0]
+    if package != first.partition(".")[0] and (file := _file_of(package)) and not is_user_file(file):
+        return False
+    return bool(_file_of(module_name))
+
+
+def _imports(statement: ast.stmt, module_name: str) -> Iterator[tuple[str, str | None]]:
+    """Yield the modules and names that a statement may import. None stands for a whole module."""
+    package = module_name if _file_of(module_name).endswith("__init__.py") else module_name.rpartition(".")[0]
+    for node in ast.walk(statement):
+        if isinstance(node, ast.Import):
+            yield from ((alias.name, None) for alias in node.names)
+        elif isinstance(node, ast.ImportFrom) and (package or not node.level):
+            source = importlib.util.resolve_name("." * node.level + (node.module or ""), package)
+            for alias in node.names:
+                yield source, None if alias.name == "*" else alias.name
+                yield f"{source}.{alias.name}", None
+
+
+def _used_statements(source: str, names: set[str] | None) -> list[ast.stmt]:
+    """Return the statements of a module that define some names, and all that they use. None stands for all names."""
+    statements = ast.parse(source).body
+    if names is None:
+        return statements
     defined = [_defined_names(statement) for statement in statements]
-    used, found = set[int](), {name}
+    used, found = set[int](), names
     while found:
-        new = {at for at, names in enumerate(defined) if names & found} - used
+        new = {at for at, of_statement in enumerate(defined) if of_statement & found} - used
         used |= new
         found = {node.id for at in new for node in ast.walk(statements[at]) if isinstance(node, ast.Name)}
-    texts = _TextOfFormats(source)
-    code = "\n".join(ast.unparse(texts.visit(statements[at])) for at in sorted(used))
-    return sha256(code.encode()).hexdigest() if code else ""
+    return [statements[at] for at in sorted(used)]
+
+
+def _bytecode(value: object, module_name: str, seen: set[int]) -> Iterator[str]:
+    """Yield texts that identify a constant, or a class or function of a module with the globals that it uses."""
+    if isinstance(value, str | int | float | None):
+        yield repr(value)
+    elif isinstance(value, frozenset):
+        yield from sorted(map(repr, value))
+    elif isinstance(value, tuple):
+        yield from (text for item in value for text in _bytecode(item, module_name, seen))
+    elif isinstance(value, CodeType):
+        yield f"{value.co_code.hex()} {value.co_names}"
+        used = tuple(vars(sys.modules[module_name]).get(name) for name in value.co_names)
+        yield from _bytecode((value.co_consts, used), module_name, seen)
+    elif isinstance(value, staticmethod | classmethod | property):
+        yield from _bytecode(value.fget if isinstance(value, property) else value.__func__, module_name, seen)
+    elif getattr(value, "__module__", None) == module_name and id(value) not in seen:
+        seen.add(id(value))
+        if inspect.isfunction(value):
+            yield from _bytecode((value.__code__, value.__defaults__), module_name, seen)
+        elif inspect.isclass(value):
+            members = tuple(each for name, each in vars(value).items() if name not in ("__doc__", "__firstlineno__"))
+            yield from _bytecode((value.__bases__, members), module_name, seen)
+
+
+def _as_text(statement: ast.stmt, source: str) -> str:
+    return ast.unparse(_TextOfFormats(source).visit(copy.deepcopy(statement)))
 
 
 class _TextOfFormats(ast.NodeTransformer):

@@ -62,6 +62,9 @@ class ComputeConfig:
     log: tuple[Literal["tensorboard", "mlflow", "wandb"], ...] = ()
     """Services that get the curves while a run trains, in addition to ``history.jsonl``.
     Each needs its Python package on the first worker; mlflow and wandb are configured by environment variables."""
+    in_process: bool = False
+    """Train in the calling process, one run after another, for ``breakpoint()``, a profiler or a class in a notebook.
+    The results are the same."""
 
     def __post_init__(self) -> None:
         for name in ("workers", "min_workers", "parallel_runs"):
@@ -86,7 +89,8 @@ class ComputeConfig:
                 f"loader_processes ({self.loader_processes}) need ingest torch; with ingest ray, free CPUs of the "
                 "cluster decode clips: leave loader_processes out"
             )
-
+        if self.in_process and (self.world_size > 1 or self.parallel_runs not in (None, 1) or self.ingest == "ray"):
+            raise InputError("in_process trains one run on one worker; leave out workers, parallel_runs and ingest")
         if self.cudnn == "benchmark" and self.gpus_per_worker == 0.0:
             raise InputError("cudnn benchmark is for GPUs, and gpus_per_worker is 0; set it to 1, or leave cudnn out")
 

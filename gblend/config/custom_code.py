@@ -8,13 +8,18 @@ import ast
 import importlib
 import inspect
 import sys
+import sysconfig
 from collections.abc import Callable
 from dataclasses import MISSING, fields, is_dataclass
+from pathlib import Path
 from typing import Any, TypeVar
 
 from gblend.errors import InputError
 
 Base = TypeVar("Base")
+
+OWN_PACKAGES = ("jobs", "pipelines", "schemas")
+"""Directories of gblend that lie beside its package in a clone."""
 
 MOVE_TO_MODULE = "define it at the top level of a module, such as my_lab.py (in a notebook: %%writefile my_lab.py)"
 
@@ -67,14 +72,20 @@ def _literal(value: Any, setting: str) -> str:
     return repr(value)
 
 
-def require_importable(name: str, *, setting: str) -> None:
+def is_user_file(path: str) -> bool:
+    """Return whether a source file is the user's: not part of gblend, of Python or of an installed package."""
+    file, ours = Path(path).absolute(), Path(__file__).absolute().parents[1]
+    libraries = [ours, *(ours.parent / name for name in OWN_PACKAGES), Path(sysconfig.get_path("stdlib"))]
+    is_installed = not {"site-packages", "dist-packages"}.isdisjoint(file.parts)
+    return not path.startswith("<") and not is_installed and not any(map(file.is_relative_to, libraries))
+
+
+def require_importable(name: str, *, setting: str, remedy: str = MOVE_TO_MODULE) -> None:
     """Raise `InputError` if other processes cannot import the code, because a script or a notebook defines it."""
     module_name, _, attribute = name.partition(":")
     module = sys.modules.get(module_name)
     if module_name == "__main__" or (module is not None and getattr(module, "__spec__", None) is None):
-        raise InputError(
-            f"{setting}: workers cannot import {attribute} from the running script or notebook; {MOVE_TO_MODULE}"
-        )
+        raise InputError(f"{setting}: workers cannot import {attribute} from the running script or notebook; {remedy}")
 
 
 def import_object(setting: str, name: str) -> Any:

@@ -20,6 +20,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, fields, is_dataclass, replace
 from typing import Any, TypeVar
 
+import numpy as np
+
 from gblend.config.custom_code import name_of
 from gblend.config.train_config import Auto, TrainConfig
 from gblend.errors import InputError
@@ -55,12 +57,16 @@ def with_settings(config: Config, settings: Settings, prefix: str = "") -> Confi
 
 
 def _plain(value: Any, setting: str) -> Any:
-    """Return a value as a configuration holds it: lists as tuples, paths as text, and custom code by its name."""
+    """Return a value as a configuration holds it: tuples, Python's numbers, paths as text, and code by its name."""
     if isinstance(value, os.PathLike):
         return os.fspath(value)
     if inspect.isclass(value) or inspect.isfunction(value):
         return name_of(value, setting=setting)
-    return tuple(value) if isinstance(value, list) else value
+    if isinstance(value, np.floating):
+        return float(str(value))  # 0.01 in single precision is not 0.009999999776482582 to the user.
+    if isinstance(value, np.generic | np.ndarray):
+        value = value.tolist()
+    return tuple(_plain(item, setting) for item in value) if isinstance(value, list | tuple) else value
 
 
 def setting_of(config: TrainConfig, name: str) -> Any:

@@ -9,7 +9,8 @@ import numpy as np
 import pyarrow as pa
 
 from gblend.errors import InputError
-from gblend.schemas import DatasetInfo, Task, require_schema
+from gblend.schemas import DatasetInfo, Task
+from gblend.schemas.checks import require_columns
 from gblend.schemas.layout import require_annotations_name
 from gblend.schemas.tables import annotations_schema, own_columns, pc
 from gblend.schemas.task import decode_tasks
@@ -29,7 +30,7 @@ def read_annotations(data: str, info: DatasetInfo, fold: str = "") -> pa.Table:
         )
     table = _read_table(data, info.annotations)
     path = f"{data.rstrip('/')}/{info.annotations}"
-    require_schema(table.schema, annotations_schema(info.tasks), what=path, remedy=HINT)
+    require_columns(table.schema, annotations_schema(info.tasks), what=path, remedy=HINT)
     if fold:
         column, _, value = fold.partition("=")
         texts = fold_texts(table, column, info.tasks, data=data).to_pylist()

@@ -4,7 +4,7 @@ The seed, the random stream and the epoch alone decide the order of the clips. I
 workers and loader processes nor on earlier measurements.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import accumulate, pairwise
 
@@ -67,6 +67,13 @@ class Batch:
         return Batch(position=function(self.position), enlarged=function(self.enlarged), **mapped)
 
 
+def only_label(labels: Mapping[str, Tensor]) -> Tensor:
+    """Return the labels of the only task."""
+    if len(labels) > 1:
+        raise InputError(f"a hook reads `label`, which needs one task; the dataset has {', '.join(labels)}")
+    return next(iter(labels.values()))
+
+
 MIN_CLIPS = 2
 """Smallest number of clips in a forward pass of training. BatchNorm has no variance for one clip with a feature map of
 one position."""
@@ -91,6 +98,16 @@ def passes_per_epoch(count: int, config: TrainConfig) -> int:
     return max(1, -(-config.min_epoch_steps // steps_per_epoch(count, config.batch_size)))
 
 
+def batch_sizes(count: int, batch_size: int) -> list[int]:
+    """Return the sizes of the batches of `training_batches`, on all workers together.
+
+    >>> batch_sizes(11, 4)
+    [4, 4, 3]
+    """
+    steps = steps_per_epoch(count, batch_size)
+    return [count // steps + (step < count % steps) for step in range(steps)]
+
+
 def training_batches(
     count: int,
     *,
@@ -105,7 +122,8 @@ def training_batches(
 
     The clips of `sample_epoch` are divided into nearly equal batches, and each batch is divided among the workers.
     Batch sizes differ by at most one clip, so no clip is dropped. The number of workers does not change the batches.
-    Too many workers are an error, because larger batches with the same learning rate would be a different training.
+    With ``weights``, there is one for every clip, and ``count`` clips are drawn. Too many workers are an error, because
+    larger batches with the same learning rate would be a different training.
 
     >>> a = training_batches(10, batch_size=4, entropy=(1,), rank=0, world=2)
     >>> b = training_batches(10, batch_size=4, entropy=(1,), rank=1, world=2)

@@ -72,7 +72,7 @@ class Views:
     """Crops of each window: the centre, or three along the longer side of the frame."""
 
     def __post_init__(self) -> None:
-        require(self.windows_in_time >= 1, "clips", "at least 1", self.windows_in_time)
+        require(self.windows_in_time >= 1, "views (--clips)", "at least 1", self.windows_in_time)
         require_choices(self, "")
 
     @property

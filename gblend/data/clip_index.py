@@ -23,9 +23,9 @@ from gblend.schemas import (
     clips_schema,
     feature_file,
     feature_schema,
-    require_schema,
     tensor_schema,
 )
+from gblend.schemas.checks import require_columns
 from gblend.schemas.features import SPEC_KEY, STORED_MODALITIES
 from gblend.schemas.heads import tasks_by_key
 from gblend.schemas.layout import CLIPS_FILE, DATASET_FILE
@@ -185,7 +185,7 @@ def _from_shards(files: ShardFiles, info: DatasetInfo, split: str, columns: list
 
 def _read_clips(files: ShardFiles, shard: ShardEntry, schema: pa.Schema) -> pa.Table:
     path, table = files.path(shard.name, CLIPS_FILE), files.read_table(shard.name, CLIPS_FILE)
-    require_schema(table.schema, schema, what=path, remedy=HINT)
+    require_columns(table.schema, schema, what=path, remedy=HINT)
     require_clips(table.num_rows, shard.clips, path)
     return table
 
@@ -262,10 +262,10 @@ def require_file(schema: pa.Schema, modality: str, info: DatasetInfo, path: str)
     """Raise `InputError` unless the file of a modality has the schema that ``dataset.json`` describes."""
     if modality not in info.columns:
         expected = feature_schema(modality, info.features)  # pyright: ignore[reportArgumentType]
-        require_schema(schema, expected, what=path, remedy=HINT)
+        require_columns(schema, expected, what=path, remedy=HINT)
         return
     expected = tensor_schema(modality, info.columns[modality])
-    require_schema(schema, expected, what=path, remedy="add it again with `gblend column`")
+    require_columns(schema, expected, what=path, remedy="add it again with `gblend column`")
     stored, spec = json.loads((schema.metadata or {}).get(SPEC_KEY, b"null")), info.columns[modality]
     described = json.loads(expected.metadata[SPEC_KEY])
     if not spec.sha256:  # The dataset was made of files of tensors, which share only their form.

@@ -14,6 +14,7 @@ from jaxtyping import Bool, Int
 
 from gblend.channel_statistics import channel_statistics
 from gblend.config import BlendConfig, TrainConfig
+from gblend.data.annotations import read_folds
 from gblend.data.clip_index import ClipIndex
 from gblend.data.clip_memory import ClipMemory
 from gblend.data.fingerprints import annotations_fingerprint, fingerprint
@@ -140,7 +141,7 @@ def _choose_clips(
         ),
         excluded={name: split.count("missing") for name, split in opened.items()},
         unlabelled={name: split.count("unlabelled") for name, split in opened.items()},
-        notes=list(run_notes(opened, tasks, class_counts, empty=empty)),
+        notes=[*run_notes(opened, tasks, class_counts, empty=empty), *_fold_notes(reader, info, config.fold)],
         class_counts=class_counts,
     )
 
@@ -192,6 +193,17 @@ def require_labels(parts: Mapping[str, ClipIndex], tasks: Mapping[str, Task]) ->
                     f"task {task.name!r} has no label on any of the {len(index)} {part} clips; label some, or leave "
                     "the task out of the manifest"
                 )
+
+
+def _fold_notes(reader: ClipReader, info: DatasetInfo, fold: str) -> list[str]:
+    """Warn of groups that lie in several folds. The text is the same for all folds, so a report has it once."""
+    divided = read_folds(reader.files.data, info, fold.partition("=")[0]).divided if fold else ()
+    if not divided:
+        return []
+    return [
+        f"Groups with clips in several folds: {len(divided)}, such as {divided[0]}. Their test clips are not unseen "
+        "data, so the scores are too good."
+    ]
 
 
 def require_disjoint(train: ClipIndex, other: ClipIndex, split: str, *, fold: str = "") -> None:

@@ -16,7 +16,7 @@ ClipWeights = Float[np.ndarray, " clips"]
 
 
 def sample_epoch(count: int, *, entropy: tuple[int, ...], weights: ClipWeights | None = None) -> Int[np.ndarray, " _"]:
-    """Return the positions of ``count`` clips in random order. With ``weights``, clips are drawn with replacement.
+    """Return the positions of ``count`` clips in random order. With ``weights``, they are drawn with replacement.
 
     The draw is systematic: a clip that is expected 2.3 times comes two or three times. Independent draws would leave
     out a third of the clips of every epoch, even with equal weights.
@@ -25,9 +25,9 @@ def sample_epoch(count: int, *, entropy: tuple[int, ...], weights: ClipWeights |
     [2, 1, 0, 1]
     """
     rng = np.random.default_rng(entropy)
-    order = rng.permutation(count)
     if weights is None:
-        return order
+        return rng.permutation(count)
+    order = rng.permutation(len(weights))
     order = order[weights[order] > 0]
     ends = np.cumsum(weights[order], dtype=np.float64)
     points = (rng.random() + np.arange(count)) * (ends[-1] / count)

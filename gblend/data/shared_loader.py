@@ -113,9 +113,9 @@ class Failure:
     def of(cls, error: Exception) -> "Failure":
         """Describe an exception. Call this where the exception is caught, because it reads the current traceback."""
         line = str(error)
-        if not isinstance(error, ValueError):
+        if not isinstance(error, InputError):
             line = f"reading a clip failed: {type(error).__name__}: {line}"
-        return cls(line=line, trace=traceback.format_exc(), of_the_user=isinstance(error, ValueError))
+        return cls(line=line, trace=traceback.format_exc(), of_the_user=isinstance(error, InputError))
 
     def as_error(self) -> Exception:
         """Return an exception to raise in this process. The original traceback is its cause."""

@@ -4,6 +4,7 @@ import os
 from collections.abc import Mapping
 from typing import Any
 
+import numpy as np
 import torch
 from torch import Tensor, nn
 
@@ -112,16 +113,19 @@ class ClipClassifier(nn.Module):
         )
         return for_network(clips, run.inputs.by_key, run.inputs.columns).select_modalities(self.modalities)
 
-    def forward(self, inputs: Mapping[str, Tensor], present: Mapping[str, Tensor] | None = None) -> dict[str, Tensor]:
+    def forward(
+        self, inputs: Mapping[str, Tensor | np.ndarray], present: Mapping[str, Tensor] | None = None
+    ) -> dict[str, Tensor]:
         """Return the probabilities by head and by predictor.
 
         Args:
-            inputs: ``batch["inputs"]`` of a `ClipDataset`.
+            inputs: ``batch["inputs"]`` of a `ClipDataset`, or feature vectors by modality, (batch, channels).
             present: ``batch["present"]``. None: all clips have all modalities.
         """
         missing = [name for name in self.modalities if name not in inputs]
         if missing:
             raise InputError(f"the model reads {', '.join(self.modalities)}, and inputs have no {missing[0]}")
+        inputs = {name: _as_tensor(inputs[name]) for name in self.modalities}
         some = inputs[self.modalities[0]]
         if present is None:
             present = {name: torch.ones(len(some), dtype=torch.bool) for name in self.modalities}
@@ -189,6 +193,10 @@ def _keep_refitted_head(classifier: nn.Module, state: dict[str, Any], prefix: st
     for name, values in classifier.state_dict().items():
         if name.startswith("refitted_head."):
             state.setdefault(prefix + name, values)
+
+
+def _as_tensor(values: Tensor | np.ndarray) -> Tensor:
+    return values if isinstance(values, Tensor) else torch.tensor(values, dtype=torch.float32)
 
 
 def load_network(run: str | os.PathLike[str]) -> ClipClassifier:

@@ -90,7 +90,7 @@ def evaluate_events(
             f"{annotations} names no video of {split} below {videos}" + (f"; it has {known}" if known else "")
         )
     if not has_splits:
-        logger.info(f"{annotations} has no splits, so all videos are scored, also those that the run was trained on")
+        logger.warning(f"{annotations} has no splits, so all videos are scored, also those that the run was trained on")
     rules, rules_text = rules_for(run, every_s=stride_s, **flags)  # Now, because flags may be wrong.
     chooses = threshold is smooth is min_duration_s is None
     on_val = {path for path, of_video in splits.items() if chooses and of_video == "val"}
@@ -104,17 +104,17 @@ def evaluate_events(
         *counted(len(found.bad), f"events cannot be used, and are left out: {shorten([*map(str, found.bad)])}"),
     ]
     for note in notes:
-        logger.info(f"note: {note}")
+        logger.warning(f"note: {note}")
     trained = load_trained(run)
     window_s(trained)  # Refuses runs that read whole texts, before anything is loaded.
     tasks = trained.inputs.by_key
     labels = sorted({event.label for of_video in truth.values() for event in of_video})
     known = find_classes(labels, tasks)
     if unknown := [label for label in labels if label not in known]:
-        logger.info(f"note: the run has no class {shorten(unknown)}; it cannot find these events")
+        logger.warning(f"note: the run has no class {shorten(unknown)}; it cannot find these events")
     asked = {key: task for key, task in tasks.items() if not known or key in {key for key, _ in known.values()}}
     if len(asked) < len(tasks):
-        logger.info(
+        logger.warning(
             f"note: no event is annotated for {shorten([key for key in tasks if key not in asked])}, so it has no score"
         )
     if not any(event.label in known for path in on_val for event in truth[path]):
@@ -136,7 +136,7 @@ def evaluate_events(
                 probabilities = {key: prediction.curves.probabilities[key] for key in asked}
                 curves[source.name] = replace(prediction.curves, tasks=asked, probabilities=probabilities)
     for path, why in failed.items():
-        logger.info(f"not scored: {path}: {why}")
+        logger.warning(f"not scored: {path}: {why}")
     if not curves.keys() & scored:
         raise JobError(f"none of the {len(scored)} videos could be predicted; the lines above say why")
     of_val = [curves[path] for path in sorted(on_val & curves.keys())]

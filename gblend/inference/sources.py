@@ -2,12 +2,13 @@
 
 import logging
 import os
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import lru_cache
 
 import pyarrow as pa
 
+from gblend.errors import InputError
 from gblend.pipelines.annotations.audio_files import audio_beside, lie_beside_video
 from gblend.pipelines.annotations.files import clip_paths, explain_left_out, is_utf8, list_files
 from gblend.pipelines.decoding.clip_types import AudioFile, ClipFailure, DecodeJob
@@ -109,6 +110,11 @@ def find_sources(
     files: PathLike | Iterable[PathLike | Source], *, follow_links: bool = False
 ) -> tuple[Iterable[Source], int | None]:
     """Return the files and their number. An iterator may have no end, so it is not read ahead, and has no number."""
+    if isinstance(files, Mapping) or (getattr(files, "ndim", 1) > 1):
+        raise InputError(
+            f"files must be paths, got a {type(files).__name__}; for arrays in memory, call the module that "
+            "`load_model()` returns"
+        )
     if isinstance(files, Iterator):
         return sources_of(files, follow_links=follow_links), None
     sources = list(sources_of([files] if isinstance(files, str | os.PathLike) else files, follow_links=follow_links))

@@ -128,7 +128,10 @@ class Method:
         return super_epoch.equal_weights
 
     def solve(self, model: BlendModel, data: RunData, config: TrainConfig) -> None:
-        """Override this to set the parameters without gradient steps. It then replaces the steps of every epoch."""
+        """Override this to set the parameters without gradient steps. It then replaces the steps of every epoch.
+
+        The global random generators are seeded by the run and the epoch.
+        """
         raise NotImplementedError
 
     def memory_bytes(self, data: RunData) -> int:

@@ -11,6 +11,7 @@ from gblend.methods.base import FORWARD_PASS, JOINT, Method
 from gblend.networks import distributed
 from gblend.networks.model import BlendModel
 from gblend.schemas.heads import FUSED, branch_of
+from gblend.training.hook_arguments import ForwardPass
 from gblend.training.step_hooks import StepHook
 
 
@@ -51,9 +52,10 @@ class MMPareto(StepHook):
         }
         self._fused = {name: [torch.zeros_like(p) for p in group] for name, group in self._parameters.items()}
 
-    def before_backward(self, losses: Mapping[str, Tensor], *, is_last: bool) -> Tensor | float:
+    def after_forward(self, forward: ForwardPass) -> Tensor | float:
         """Add the gradients of the fused heads' losses to g. The loss stays as it is."""
-        fused_loss = torch.stack([loss for head, loss in losses.items() if branch_of(head) == FUSED]).sum()
+        fused_losses = [loss for head, loss in forward.losses.items() if branch_of(head) == FUSED]
+        fused_loss = torch.stack(fused_losses).sum() * forward.share
         parameters = [parameter for group in self._parameters.values() for parameter in group]
         gradients = iter(torch.autograd.grad(fused_loss, parameters, retain_graph=True, allow_unused=True))
         for group in self._fused.values():

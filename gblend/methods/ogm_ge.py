@@ -10,7 +10,7 @@ from gblend.data.batches import Batch
 from gblend.errors import InputError
 from gblend.methods.base import JOINT, Method
 from gblend.networks import distributed
-from gblend.networks.model import BlendModel, eager
+from gblend.networks.model import BlendModel, eager, eval_mode
 from gblend.schemas import Task
 from gblend.schemas.heads import FUSED, head_name
 from gblend.training.step_hooks import StepHook
@@ -76,20 +76,16 @@ def label_scores(model: BlendModel, batch: Batch) -> dict[str, float]:
     Only clips with the modality and a label count; without any, the score is 0. The passes are in eval mode, so dropout
     is off and BatchNorm's statistics stay unchanged.
     """
-    modes = [(module, module.training) for module in model.modules()]  # Frozen parts are in eval mode already.
-    model.eval()
     present = {name: batch.present[name] for name in model.modalities}
     sums = []
     for name in model.modalities:
         alone = {other: mask if other == name else torch.zeros_like(mask) for other, mask in present.items()}
-        with eager(model):
+        with eager(model), eval_mode(model):
             logits = model(batch.arrays, alone)
         for key, label in batch.labels.items():
             mask = present[name].to(label.device) & (label >= 0)
             probability = logits[head_name(key, FUSED)].float().softmax(dim=1).gather(1, label.clamp(min=0)[:, None])
             sums.append(torch.stack([(probability[:, 0] * mask).sum(), mask.sum().float()]))
-    for module, was_training in modes:
-        module.training = was_training
     totals = distributed.all_reduce_sum(torch.stack(sums)).reshape(len(model.modalities), len(batch.labels), 2)
     return {
         name: sum(total / max(count, 1.0) for total, count in tasks)

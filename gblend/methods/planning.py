@@ -5,6 +5,7 @@ from dataclasses import fields
 
 from gblend.config import BlendConfig, TrainConfig
 from gblend.config.blend_config import ROBUST
+from gblend.config.overrides import check_overrides
 from gblend.config.settings import change_epochs, changes_of, check_later, config_at, settings_to_repeat
 from gblend.errors import InputError
 from gblend.methods.base import Method, Unimodal, unimodal_methods
@@ -120,7 +121,13 @@ def check_methods(
         config_at(config, epoch).blend.check_heads(len(modalities) + 1)
     for name in methods:
         method = find_method(name)
-        method.check(config, modalities, tasks)
+        check_overrides(method, Method)
+        try:
+            method.check(config, modalities, tasks)
+        except ValueError as error:  # What `Method.check` is documented to raise.
+            if type(error) is not ValueError:
+                raise
+            raise InputError(f"method {name}: {error}") from error
         _check_interface(name, method, config)
 
 

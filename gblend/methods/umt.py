@@ -2,16 +2,15 @@
 
 import copy
 from collections.abc import Mapping, Sequence
-from functools import partial
 
 import torch
 from torch import Tensor, nn
 
 from gblend.config import TrainConfig
-from gblend.data.batches import Batch
 from gblend.methods.base import FORWARD_PASS, JOINT, Method, load_unimodal, unimodal_methods
 from gblend.networks import distributed
 from gblend.networks.model import BlendModel
+from gblend.training.hook_arguments import ForwardPass, Step
 from gblend.training.step_hooks import StepHook
 
 
@@ -51,37 +50,24 @@ class Teachers(StepHook):
         self._encoders = {name: encoder.eval().requires_grad_(False) for name, encoder in encoders.items()}
         self._strength = strength
         self._counts: dict[str, Tensor] = {}
-        self._calls: list[tuple[str, Tensor, Tensor]] = []  # modality, input and features
-        self._hooks: list[torch.utils.hooks.RemovableHandle] = []
 
-    def before_forward(self, model: BlendModel, batch: Batch) -> None:
-        """Count the clips that have each modality, and note inputs and features of the encoders from now on."""
-        device = next(model.parameters()).device
-        counts = torch.stack([batch.present[name].sum() for name in model.modalities]).float().to(device)
-        shares = distributed.all_reduce_sum(counts).clamp(min=1.0) / distributed.world_size()
-        self._counts = dict(zip(model.modalities, shares.unbind(), strict=True))
-        self._calls = []
-        self._hooks = [
-            encoder.register_forward_hook(partial(self._note, name)) for name, encoder in model.encoders.items()
-        ]
+    def before_step(self, step: Step) -> None:
+        """Count the clips that have each modality."""
+        counts = torch.stack([step.batch.present[name].sum() for name in self._encoders]).float()
+        totals = distributed.all_reduce_sum(counts.to(step.batch.position.device)).clamp(min=1.0)
+        self._counts = dict(zip(self._encoders, (totals / distributed.world_size()).unbind(), strict=True))
 
-    def before_backward(self, losses: Mapping[str, Tensor], *, is_last: bool) -> Tensor | float:
+    def after_forward(self, forward: ForwardPass) -> Tensor | float:
         """Return the weighted distance between the features of this pass and those of the teachers."""
         distance: Tensor | float = 0.0
-        for name, inputs, features in self._calls:
-            with torch.no_grad():
-                wanted = self._encoders[name](inputs)
-            distance = distance + self._strength * feature_distance(features, wanted) / self._counts[name]
-        self._calls = []
-        return distance
-
-    def after_backward(self, model: BlendModel, batch: Batch, noise: torch.Generator) -> None:
-        """Stop noting."""
-        for hook in self._hooks:
-            hook.remove()
-
-    def _note(self, name: str, _encoder: nn.Module, arguments: tuple[Tensor, ...], features: Tensor) -> None:
-        self._calls.append((name, arguments[0], features))
+        for name, teacher in self._encoders.items():
+            if (present := forward.batch.present[name]).any():
+                rows = slice(None) if present.all() else present
+                with torch.no_grad():
+                    wanted = teacher(forward.batch.arrays[name][rows])
+                total = feature_distance(forward.features[name][rows], wanted)
+                distance = distance + self._strength * total / self._counts[name]
+        return distance / forward.share
 
 
 def feature_distance(features: Tensor, wanted: Tensor) -> Tensor:

@@ -5,6 +5,7 @@ With one process, every function is the identity.
 
 import io
 import warnings
+from collections.abc import Iterable
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 
@@ -91,11 +92,11 @@ def keep_gradients(network: nn.Module) -> AbstractContextManager[object]:
     return network.no_sync() if isinstance(network, DistributedDataParallel) else nullcontext()
 
 
-def average_gradients(module: nn.Module) -> None:
-    """Average the gradients of a module that is not wrapped by `wrap_ddp` over all workers."""
+def average_gradients(parameters: Iterable[nn.Parameter]) -> None:
+    """Average the gradients of parameters outside of `wrap_ddp` over all workers."""
     if world_size() == 1:
         return
-    for parameter in module.parameters():
+    for parameter in parameters:
         if parameter.grad is not None:
             all_reduce_sum(parameter.grad).div_(world_size())
 

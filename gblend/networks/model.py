@@ -11,8 +11,8 @@ any other fusion, and its gradient reaches no other modality. Other fusions have
 """
 
 import copy
-from collections.abc import Iterator, Mapping
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Any, cast
 
 import torch
@@ -37,10 +37,14 @@ RECOMPILE_LIMIT = 64
 each is compiled for training and frozen, for one clip and for several."""
 
 
+BeforeFusion = Callable[[Mapping[str, Tensor]], Mapping[str, Tensor]]
+
+
 class BlendModel(nn.Module):
     """Any set of heads on any set of encoders.
 
-    Inputs are dictionaries by modality, and may include modalities that the model does not read.
+    Inputs are dictionaries by modality, and may include modalities that the model does not read. ``encoders``,
+    ``heads`` and ``fusion`` are attributes, whose modules `gblend.Method.build_model` may replace.
 
     Args:
         encoders: Per modality, a module from (batch, channels, ...) to (batch, ``output_dim``) with the attribute
@@ -118,6 +122,7 @@ class BlendModel(nn.Module):
         inputs: Mapping[str, Tensor],
         present: Mapping[str, Tensor] | None = None,
         fused: Mapping[str, Tensor] | None = None,
+        before_fusion: BeforeFusion | None = None,
     ) -> dict[str, Tensor]:
         """Compute the logits of every head.
 
@@ -128,11 +133,12 @@ class BlendModel(nn.Module):
                 modality. These masks should be on the CPU, because they decide what is computed, and reading them from
                 a GPU waits for all its pending work. None: all clips have all modalities.
             fused: Per modality, the clips whose features reach the fused head. None: those that have the modality.
+            before_fusion: Gets the features of all encoders, and returns those that the fusion reads.
 
         Returns:
             Per head, float (batch, classes of its task).
         """
-        read = self.read(inputs, present, fused)
+        read = self.read(inputs, present, fused, before_fusion)
         return self.split_by_task({name: self.heads[name](values) for name, values in read})
 
     def read(
@@ -140,22 +146,40 @@ class BlendModel(nn.Module):
         inputs: Mapping[str, Tensor],
         present: Mapping[str, Tensor] | None = None,
         fused: Mapping[str, Tensor] | None = None,
+        before_fusion: BeforeFusion | None = None,
     ) -> Iterator[tuple[str, Tensor]]:
         """Yield the name of every branch and the input of its head, (batch, dim). Arguments are those of `forward`."""
         masks: Mapping[str, Tensor | None] = dict.fromkeys(self.encoders) if present is None else present
         features = {
             name: _apply_where_present(masks[name], encoder, inputs[name]) for name, encoder in self.encoders.items()
         }
+        for_fusion = features if before_fusion is None else before_fusion(features)
         for name in self.heads:
-            read, known = features, masks
+            read, known = for_fusion if name == FUSED else features, masks
             if name == FUSED and self.detached:
-                read = {modality: values.detach() for modality, values in features.items()}
+                read = {modality: values.detach() for modality, values in read.items()}
             if name == FUSED and fused is not None:
                 read, known = {modality: _keep(fused[modality], values) for modality, values in read.items()}, fused
             values = self._read_by(name, read, known)
             if name == FUSED and self.experts:
                 values = torch.cat([values, self._expert_logits(inputs, masks, known)], dim=1)
             yield name, values
+
+    def fused_logits(self, features: Mapping[str, Tensor], modalities: Collection[str]) -> Tensor:
+        """Return the logits of the fused head if clips had only some modalities, in eval mode and without gradients.
+
+        ``features`` are those of all encoders. The result is (batch, classes), with the classes of all tasks in turn.
+        """
+        if self.fusion is None or self.experts:
+            raise InputError("fused_logits needs a model with a fused head and without experts")
+        kept = [features[name] if name in modalities else torch.zeros_like(features[name]) for name in self.encoders]
+        with torch.no_grad(), eager(self), eval_mode(self):
+            return self.heads[FUSED](self.fusion(kept))
+
+    def parameters_of(self, branch: str) -> set[nn.Parameter]:
+        """Return the parameters of a branch above its encoders."""
+        below = self.fusion if branch == FUSED else dict(self.ends.items()).get(branch)
+        return {*self.heads[branch].parameters(), *(() if below is None else below.parameters())}
 
     def split_by_task(self, outputs: Mapping[str, Tensor]) -> dict[str, Tensor]:
         """Divide the outputs of branches among their heads, task by task."""
@@ -252,6 +276,18 @@ class AddedLogits(nn.Module):
 def eager(model: BlendModel) -> AbstractContextManager[object]:
     """Return a context without compiled code, so that measurements do not depend on whether training is compiled."""
     return torch.compiler.set_stance("force_eager") if model.compiled else nullcontext()
+
+
+@contextmanager
+def eval_mode(model: nn.Module) -> Iterator[None]:
+    """Set a model to eval mode during a ``with`` block. Afterwards, frozen parts are still in eval mode."""
+    modes = [(module, module.training) for module in model.modules()]
+    model.eval()
+    try:
+        yield
+    finally:
+        for module, was_training in modes:
+            module.training = was_training
 
 
 def _apply_where_present(present: Tensor | None, module: nn.Module, values: Any) -> Tensor:

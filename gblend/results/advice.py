@@ -284,8 +284,9 @@ def _score_text(table: ComparisonTable, row: MethodRow) -> str:
 
 
 def _shown_scores(table: ComparisonTable, chosen: MethodRow, method: str | None) -> tuple[ShownScore, ...]:
-    """Return the controls and Gradient-Blending by their fused or only head, and the chosen method as it predicts.
+    """Return the controls and Gradient-Blending by their fused or only head, and other methods as they predict.
 
+    These are the chosen one, and those that only a user's request trains.
     Methods that were scored on other clips are left out, because these may have been easier.
     """
 
@@ -300,9 +301,17 @@ def _shown_scores(table: ComparisonTable, chosen: MethodRow, method: str | None)
     controls = [table.row(name) for name in (table.best_single or "", NAIVE, EQUAL, *blending, Linear().name)]
     rows = [row for row in controls if row is not None and clips_of(row) == clips_of(chosen)]
     scores = [shown(row, label_of_row(row.method), _plain_score(table, row)) for row in rows]
-    if _with_predictor(chosen) not in [score.name for score in scores]:
-        scores.append(shown(chosen, _with_predictor(chosen), table.score(chosen)))
+    named = [row for row in table.rows if row not in rows and _is_named(row) and clips_of(row) == clips_of(chosen)]
+    for row in (*named, chosen):
+        if _with_predictor(row) not in [score.name for score in scores]:
+            scores.append(shown(row, _with_predictor(row), table.score(row)))
     return tuple(score for score in scores if math.isfinite(score.value))
+
+
+def _is_named(row: MethodRow) -> bool:
+    """Return whether a method is neither a default one nor one that others build on."""
+    method = method_of_row(row.method)
+    return not (method.is_unimodal or method.is_ensemble or row.method in (NAIVE, EQUAL, Tracked().name))
 
 
 def _on_fewer_clips(table: ComparisonTable) -> MethodRow | None:

@@ -168,6 +168,7 @@ def curve_points(record: Record) -> dict[str, float]:
             of_val = {"loss_nats": record.val.loss_nats, **record.val.metrics}
             values |= {f"val/{name}": value for name, value in of_val.items()}
         values |= {f"loss_weight/{head}": weight for head, weight in record.weights.items()}
+        values |= {f"values/{name}": value for name, value in record.values.items()}
         values["learning_rate"] = record.learning_rate
     else:
         values = {

@@ -7,16 +7,19 @@ import torch
 from torch import Tensor, nn
 
 from gblend.config import ComputeConfig, TrainConfig
+from gblend.config.overrides import check_overrides
 from gblend.data.run_data import RunData
 from gblend.data.sampler import class_frequencies
 from gblend.data.stored_clip_dataset import StoredClipDataset
+from gblend.errors import InputError
 from gblend.methods import Method
 from gblend.networks.model import BlendModel, make_model
 from gblend.networks.prepare import prepare_for_training, require_audio_rate
 from gblend.schemas.heads import FUSED
 from gblend.training.feature_pass import fit_pooling
 from gblend.training.loop import make_optimizer
-from gblend.training.step import ALL_RANKS, preserve_random_state, seed_generators, seed_of
+from gblend.training.randomness import ALL_RANKS, preserve_random_state, seed_generators, seed_of
+from gblend.training.step_hooks import StepHook
 from gblend.training.train_state import Learner
 
 
@@ -47,6 +50,10 @@ def make_learner(
         method.initialize(model, config, needed)
         model = model.to(device)
         hooks = list(method.step_hooks(model, config, needed))
+    for hook in hooks:
+        if not isinstance(hook, StepHook):
+            raise InputError(f"method {method.name}: step_hooks must return instances of gblend.StepHook, got {hook!r}")
+        check_overrides(hook, StepHook)
     modules = nn.ModuleList(hook for hook in hooks if isinstance(hook, nn.Module)).to(device)
     prepare_for_training(model, config, compute)
     return Learner(model=model, weights={}, optimizer=make_optimizer(model, config, modules), hooks=hooks), fresh_head

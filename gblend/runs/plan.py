@@ -11,7 +11,7 @@ from torch import Tensor, nn
 from torch.autograd.graph import saved_tensors_hooks
 
 from gblend.config import ComputeConfig, TrainConfig
-from gblend.config.custom_code import require_importable
+from gblend.config.custom_code import MOVE_TO_MODULE, require_importable
 from gblend.data.batches import training_batches
 from gblend.data.choose_window import Window
 from gblend.data.inputs import cut_window, to_inputs
@@ -113,7 +113,8 @@ def make_plan(
         raise InputError(f"seeds must not be negative, got {min(seeds)}")
     require_packages(compute.log)
     for setting, name in (*(("method", name) for name in methods), *config.custom_code().items()):
-        require_importable(name, setting=setting)
+        if not compute.in_process:
+            require_importable(name, setting=setting, remedy=f"{MOVE_TO_MODULE}, or set ComputeConfig(in_process=True)")
     loaded = load_run_data(data, config, LoaderSettings(memory_bytes=compute.memory_bytes))
     if config.patience > 0 and "val" not in loaded.splits:
         raise InputError(

@@ -112,7 +112,8 @@ class RunStatus:
         """Work until the end of the training, in steps of the whole model."""
         left = 0.0
         if self.refit is None:
-            left += (self.config.epochs - self.train_state.epoch) * self.steps_per_epoch - self.train_state.step
+            step = min(self.train_state.step, self.steps_per_epoch)  # A hook may lengthen an epoch.
+            left += (self.config.epochs - self.train_state.epoch) * self.steps_per_epoch - step
         if left > 0 and self.config.blend.probes != "spread":
             epochs = float(self.method.probe_epochs(self.config, self.undecided_epoch))
             if self.probes is not None:

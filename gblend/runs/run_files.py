@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Any, TypeVar
 
 from gblend.config import TrainConfig
-from gblend.config.code_checksum import checksum_of_code
+from gblend.config.code_checksum import checksum_of_code, checksum_of_imports
 from gblend.config.settings import flatten_settings, setting_differences, with_defaults
 from gblend.config.versions import MULTI_LABEL_LOSS, VERSION, VERSION_KEY, upgrade_settings, version_of
 from gblend.data.run_data import RunData
@@ -36,7 +36,8 @@ PROBES = ("probes", "probe_pass")
 the result."""
 
 METHOD_CODE = "method_code"
-"""Checksum of the code of a custom method. After an edit, a comparison must not show the runs of the former code."""
+"""Checksum of the code of a custom method. After an edit, a comparison must not show the runs of the former code.
+After a ``+`` comes that of its imports, which release 0.2.0 and earlier ones did not store."""
 
 HOLDOUT_LIMIT = "holdout_max_clips"
 """Setting of ``blend`` that does not identify a run: where it changes V, it also changes ``data_fingerprint``."""
@@ -59,7 +60,8 @@ def run_settings(spec: RunSpec, config: TrainConfig, data: RunData, data_path: s
 
 def _checksum_of_method(name: str) -> str:
     find_method(name)  # Imports it.
-    return checksum_of_code(name)[:12]
+    own, imported = checksum_of_code(name)[:12], checksum_of_imports(name)[:12]
+    return f"{own}+{imported}" if imported else own
 
 
 def identifying_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
@@ -173,6 +175,8 @@ def finished_run(
     for flat in (before, now):
         for name in ("data", "data_fingerprint", *ignored, *unchosen_settings(written)):
             flat.pop(name, None)
+    if METHOD_CODE in now and before.get(METHOD_CODE) == now[METHOD_CODE].partition("+")[0]:
+        before[METHOD_CODE] = now[METHOD_CODE]
     data_change, hint = describe_data_change(directory, written, settings, checksums or {})
     changes = [*setting_differences(before, now), *data_change]
     if changes:

@@ -271,6 +271,8 @@ def _history_line(record: EpochRecord) -> dict[str, Any]:
     line = to_json(record)
     if line["val"] is None:  # Without patience, a line is as in 0.1.0.
         del line["val"]
+    if not line["values"]:
+        del line["values"]
     return line
 
 

@@ -14,7 +14,6 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
-import torch
 from torch import Tensor
 
 from gblend.config import TrainConfig
@@ -31,7 +30,7 @@ from gblend.runs.learning_check import LearningCheck, first_judged_epoch
 from gblend.runs.progress import ProgressReporter, RunStatus
 from gblend.runs.run_scores import best_epoch, score_heldout, score_split
 from gblend.schedule import super_epoch_at
-from gblend.schemas.heads import FUSED, branch_of
+from gblend.schemas.heads import FUSED, branch_of, task_key_of
 from gblend.schemas.run import (
     EpochRecord,
     EstimateRecord,
@@ -43,7 +42,8 @@ from gblend.scoring.compared_by import chosen_metric, measured_by
 from gblend.scoring.head_metrics import ACCURACY
 from gblend.storage.documents import field_values
 from gblend.termination import RunStoppedError, is_stop_requested
-from gblend.training.loop import EpochRange, begin_refit, continue_refit, train_networks
+from gblend.training.loop import RUN_STREAM, EpochRange, begin_refit, continue_refit, train_networks
+from gblend.training.randomness import ALL_RANKS, preserve_random_state, seed_generators, seed_of
 from gblend.training.snapshots import LossSnapshot, snapshots_from_state, snapshots_to_state, take_snapshot
 from gblend.training.train_state import APPENDED, State, TrainState, with_prefix, without_prefix
 
@@ -132,7 +132,7 @@ class Trainer:
             self.after_epoch(self)  # The run may have stopped between the save and this call.
         while (stage := self.stage) != "scores":
             if stage == "start":
-                self._record(0, {}, 0.0)
+                self._record(0, {}, 0.0, {})
             elif stage == "weights":
                 self.weights = self.decide_weights(self.super_epoch)
                 self.save()
@@ -153,14 +153,22 @@ class Trainer:
     def untrained_heads(self) -> tuple[str, ...]:
         """Heads whose loss weight was 0 in all epochs so far, so that they predict at random.
 
-        Heads that come from unimodal runs are not among them.
+        Heads that come from unimodal runs are not among them, nor those whose parameters all belong to trained heads of
+        the same task.
         """
         last_epoch = self.kept_epoch if self.has_kept_parameters else None
         records = [record for record in self.history if last_epoch is None or record.epoch <= last_epoch]
         trained = {head for record in records for head, weight in record.weights.items() if weight > 0.0}
         if self.method.starts_from_unimodal(self.config):
             trained |= {head for head in self.model.head_names if branch_of(head) != FUSED}
-        return tuple(head for head in self.model.head_names if trained and head not in trained)
+
+        def is_trained(head: str) -> bool:
+            others = [
+                self.model.parameters_of(branch_of(each)) for each in trained if task_key_of(each) == task_key_of(head)
+            ]
+            return head in trained or self.model.parameters_of(branch_of(head)) <= set().union(*others)
+
+        return tuple(head for head in self.model.head_names if trained and not is_trained(head))
 
     @property
     def stage(self) -> Stage:
@@ -311,9 +319,7 @@ class Trainer:
         self.train_state.learners = [learner]
 
         def after_epoch(epoch: int, learning_rate: float) -> None:
-            with torch.no_grad():
-                weights = {head: float(weight) for head, weight in learner.weights_after_hooks().items()}
-            self._record(epoch, weights, learning_rate)
+            self._record(epoch, learner.mean_weights(), learning_rate, learner.values.values())
             if self.config.patience > 0 or self.method.keeps_best_epoch:
                 self._keep_best_epoch()
             if epoch == super_epoch.end_epoch or self.is_trained:
@@ -326,7 +332,9 @@ class Trainer:
         # this method again for the rest.
         epoch = self.train_state.epoch
         if self.method.has_solver:
-            self.method.solve(self.model, self.data, self.config)
+            with preserve_random_state():
+                seed_generators(seed_of((self.spec.seed, RUN_STREAM, epoch, ALL_RANKS)))
+                self.method.solve(self.model, self.data, self.config)
             self.train_state.epoch += 1
             after_epoch(self.train_state.epoch, 0.0)
             return
@@ -369,7 +377,7 @@ class Trainer:
         self._return_to_kept_epoch()
         return begin_refit(self.model, self.config, fresh_head=self.fresh_head)
 
-    def _record(self, epoch: int, weights: Mapping[str, float], learning_rate: float) -> None:
+    def _record(self, epoch: int, weights: Mapping[str, float], learning_rate: float, values: dict[str, float]) -> None:
         snapshot = take_snapshot(self.model, self.data, self.config.loss)
         self._add_snapshot(snapshot)
         heldout = {head: losses.score() for head, losses in snapshot.heldout.items()}
@@ -387,6 +395,7 @@ class Trainer:
             heldout=heldout,
             weights=dict(weights),
             learning_rate=learning_rate,
+            values=values,
         )
         self.history.append(record)
         if self.config.patience > 0 and epoch > 0:

@@ -12,7 +12,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from gblend.errors import InputError
-from gblend.schemas.checks import require_schema
+from gblend.schemas.checks import require_columns
 from gblend.schemas.indexes import DATASET_INDEX_FILE
 from gblend.schemas.layout import (
     CLIPS_FILE,
@@ -94,7 +94,7 @@ def read_ledger(data: str) -> pa.Table | None:
     """Read the ledger of a dataset, with a row for every clip of its manifest; None if there is none."""
     ledger = _find_table(data, LEDGER_FILE, hint=f"delete it and {HINT}")
     if ledger is not None:
-        require_schema(ledger.schema, LEDGER_SCHEMA, what=f"{data.rstrip('/')}/{LEDGER_FILE}", remedy=HINT)
+        require_columns(ledger.schema, LEDGER_SCHEMA, what=f"{data.rstrip('/')}/{LEDGER_FILE}", remedy=HINT)
     return ledger
 
 

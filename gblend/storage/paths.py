@@ -5,6 +5,7 @@ The rest of the code joins and compares paths as text. In a bucket, ``run//confi
 """
 
 import os
+from typing import Any
 
 from gblend.errors import InputError
 from gblend.storage.store_errors import refuse_credentials
@@ -21,19 +22,29 @@ PathLike = str | os.PathLike[str]
 """A path or a URL."""
 
 
-def absolute(path: PathLike) -> str:
+def path_text(path: Any) -> str:
+    """Return a path as text. Anything else is mostly data in memory, so the error names the way to use them."""
+    if not isinstance(path, str | os.PathLike):
+        raise InputError(
+            f"a path or URL is needed, got a {type(path).__name__}; for features in memory, "
+            'gblend.Dataset.from_arrays({"audio": X_audio, "video": X_video}, y, out="data") writes a dataset'
+        )
+    return os.fspath(path)
+
+
+def absolute(path: Any) -> str:
     """Make a local path absolute, because Ray's workers run in other directories, or remove the slash at a URL's end.
 
     On a cluster, give absolute paths that all machines share, or URLs. A relative path of a submitted job would lie in
     Ray's temporary copy of the working directory.
 
     Raises:
-        InputError: The URL contains credentials.
+        InputError: It is no path, or a URL that contains credentials.
 
     >>> absolute("s3://bucket/data/"), absolute("file:///"), absolute("/data//runs/")
     ('s3://bucket/data', 'file:///', '/data/runs')
     """
-    path = os.fspath(path)
+    path = path_text(path)
     refuse_credentials(path)
     scheme, separator, rest = path.partition("://")
     if not separator:

@@ -19,7 +19,7 @@ import torch
 from torch import Tensor
 
 from gblend.config import TrainConfig
-from gblend.data.batches import Batch, passes_per_epoch, training_batches, training_loader
+from gblend.data.batches import MIN_CLIPS, Batch, batch_sizes, passes_per_epoch, training_batches, training_loader
 from gblend.data.inputs import to_inputs
 from gblend.data.run_data import RunData
 from gblend.data.sampler import ClipWeights
@@ -30,8 +30,11 @@ from gblend.networks.encoders import CustomEncoder
 from gblend.networks.model import BlendModel
 from gblend.schedule import learning_rate_at
 from gblend.schemas.heads import FUSED
+from gblend.training.hook_arguments import Epoch, StepPosition
 from gblend.training.loss import class_weights_by_task
-from gblend.training.step import ActiveLearner, head_masks, repeat_first_pass, train_step
+from gblend.training.randomness import ALL_RANKS, preserve_random_state, seed_generators, seed_of
+from gblend.training.step import ActiveLearner, head_masks, parameters_outside, repeat_first_pass, train_step
+from gblend.training.step_hooks import overriding
 from gblend.training.train_state import RATE_FACTOR, Learner, TrainState
 
 RUN_STREAM = 0
@@ -120,16 +123,23 @@ def train_networks(
     modalities = tuple(m for m in data.modalities if any(m in learner.model.modalities for learner in learners))
     clips = data.train.select_modalities(modalities)
     positions = range(len(data.train)) if part is None else part
-    weights = None if data.sampling_weights is None else data.sampling_weights[np.asarray(positions)]
-    if config.sampling == "balanced" and weights is None:
+    balanced = None if data.sampling_weights is None else data.sampling_weights[np.asarray(positions)]
+    if config.sampling == "balanced" and balanced is None:
         raise InputError("sampling is balanced, and the data have no sampling_weights; load them with this setting")
     is_resumed = (train_state.epoch, train_state.step) != (epoch_range.start_epoch, 0)
 
     while train_state.epoch < epoch_range.end_epoch:
         # The seed, the stream and the epoch decide the batches. Steps that are done already are left out.
         entropy = (seed, stream, train_state.epoch)
-        repeats = [(*entropy, repeat) for repeat in range(1, passes_per_epoch(len(data.train), config))]
-        batches = [batch for each in (entropy, *repeats) for batch in _choose_batches(positions, config, each, weights)]
+        if train_state.step == 0:
+            _begin_epoch(train_state, data, config, entropy)
+        count, weights = len(positions), balanced
+        if train_state.sample_weights is not None:
+            weights = train_state.sample_weights.cpu().numpy()[np.asarray(positions)]
+            count = round(float(weights.sum()))
+        passes = [entropy, *((*entropy, repeat) for repeat in range(1, passes_per_epoch(len(data.train), config)))]
+        batches = [batch for each in passes for batch in _choose_batches(positions, count, config, each, weights)]
+        sizes = batch_sizes(count, config.batch_size) * len(passes)
         epochs = [train_state.epoch + step / len(batches) for step in range(len(batches))]
         rates = [learning_rate_at(config.optim, epoch * epoch_range.stretch, config.epochs) for epoch in epochs]
         # Within an epoch, generators are seeded anew only if another number of workers or kind of device resumes.
@@ -150,9 +160,11 @@ def train_networks(
         for batch in training_loader(clips, batches[train_state.step :], entropy, first_step):
             masks = [head_masks(learner, batch, device) for learner in learners]
             batch = _to_network_inputs(batch, data, device)
+            rate = rates[train_state.step]
+            at = StepPosition(entropy=entropy, number=train_state.step, clips=sizes[train_state.step])
             for active, mask in zip(active_learners, masks, strict=True):
                 with active.randomness.in_use():
-                    train_step(active, batch, mask, rates[train_state.step], config=config, class_weights=class_weights)
+                    train_step(active, batch, mask, rate, position=at, config=config, class_weights=class_weights)
             train_state.step += 1
             train_state.generators = [active.generators() for active in active_learners]
             if after_step is not None:
@@ -161,16 +173,51 @@ def train_networks(
         for learner in learners:
             distributed.average_buffers(learner.model)
         train_state.epoch, train_state.step, train_state.generators = train_state.epoch + 1, 0, []
+        train_state.sample_weights = None
         if after_epoch is not None:
             after_epoch(train_state.epoch, rates[-1])
 
 
+def _begin_epoch(train_state: TrainState, data: RunData, config: TrainConfig, entropy: tuple[int, ...]) -> None:
+    """Call `gblend.StepHook.before_epoch`, and keep the weights of the sampler in the state if a hook changes them."""
+    for learner in train_state.learners:
+        learner.loss_weights.clear()
+        learner.values.clear()
+        if not (hooks := overriding(learner.hooks, "before_epoch")):
+            continue
+        usual = np.ones(len(data.train)) if data.sampling_weights is None else data.sampling_weights
+        usual = torch.from_numpy(usual / usual.mean())
+        epoch = Epoch(
+            number=train_state.epoch,
+            seed=entropy[0],
+            config=config,
+            model=learner.model,
+            optimizer=learner.optimizer,
+            generator=torch.Generator().manual_seed(seed_of((*entropy, ALL_RANKS, 1))),
+            data=data,
+            sample_weights=usual.clone(),
+            _values=learner.values,
+        )
+        with preserve_random_state():
+            seed_generators(seed_of((*entropy, ALL_RANKS, 2)))
+            for hook in hooks:
+                hook.before_epoch(epoch)
+        weights = epoch.sample_weights
+        if not (bool((weights.isfinite() & (weights >= 0)).all()) and weights.sum() >= MIN_CLIPS):
+            raise InputError(
+                f"Epoch.sample_weights must be finite and at least 0, and sum to at least {MIN_CLIPS} clips, "
+                f"where 1 draws a clip once; got {weights.min():g} to {weights.max():g} with sum {weights.sum():g}"
+            )
+        if not torch.equal(weights, usual):
+            train_state.sample_weights = weights
+
+
 def _choose_batches(
-    positions: Sequence[int], config: TrainConfig, entropy: tuple[int, ...], weights: ClipWeights | None
+    positions: Sequence[int], count: int, config: TrainConfig, entropy: tuple[int, ...], weights: ClipWeights | None
 ) -> list[list[int]]:
-    """Return this worker's part of every batch of one pass, as positions in the training clips."""
+    """Return this worker's part of every batch of one pass of ``count`` clips, as positions in the training clips."""
     batches = training_batches(
-        len(positions),
+        count,
         batch_size=config.batch_size,
         entropy=entropy,
         rank=distributed.rank(),
@@ -190,9 +237,10 @@ def _to_network_inputs(batch: Batch, data: RunData, device: torch.device) -> Bat
 def _share_gradients(learner: Learner, config: TrainConfig) -> torch.nn.Module:
     """Wrap a model so that workers average its gradients."""
     # Some parameters may get no gradient: those of a head with weight 0, those of an encoder if all clips of this
-    # worker lack its modality, and perhaps some of a custom or pre-trained encoder.
+    # worker lack its modality, and perhaps some of a custom or pre-trained encoder, or by a hook.
     foreign = any(isinstance(part, (CustomEncoder, PretrainedEncoder)) for part in learner.model.encoders.values())
-    unused = foreign or config.missing == "zero" or any(weight == 0.0 for weight in learner.weights.values())
+    hooked = any(overriding(learner.hooks, name) for name in ("loss_weights", "before_fusion"))
+    unused = foreign or hooked or config.missing == "zero" or any(weight == 0.0 for weight in learner.weights.values())
     return distributed.wrap_ddp(learner.model, unused=unused)
 
 
@@ -212,7 +260,7 @@ def make_optimizer(
     if any(parameter in pretrained for parameter in trained):
         factor = config.model.encoders.learning_rate_factor
         groups.append({"params": [p for p in trained if p in pretrained], RATE_FACTOR: factor})
-    if learned is not None and (of_hooks := [p for p in learned.parameters() if p.requires_grad]):
+    if learned is not None and (of_hooks := [p for p in parameters_outside(learned, model) if p.requires_grad]):
         groups.append({"params": of_hooks, "weight_decay": 0.0})
     rate, decay = optim.learning_rate, optim.weight_decay
     if optim.name == "sgd":

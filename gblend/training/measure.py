@@ -12,7 +12,8 @@ The outputs for a split of any size are kept by worker 0 alone (`keep_on_first_w
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
+from functools import partial
 from typing import Literal
 
 import numpy as np
@@ -20,7 +21,7 @@ import torch
 from jaxtyping import Bool, Float
 from torch import Tensor, nn
 
-from gblend.data.batches import Batch, measuring_loader
+from gblend.data.batches import Batch, measuring_loader, only_label
 from gblend.data.inputs import to_inputs
 from gblend.data.stored_clip_dataset import WindowDataset
 from gblend.networks import distributed
@@ -177,6 +178,50 @@ def measure_outputs(
     }
 
 
+@dataclass(frozen=True, kw_only=True, slots=True)
+class ClipOutputs:
+    """What a model computes for a set of clips, on its device and without gradients. Every clip has one row."""
+
+    features: dict[str, Tensor]
+    """Output of every encoder by modality, float32. It is zero for a clip that lacks the modality."""
+    logits: dict[str, Tensor]
+    """Logits by head, float32 (clips, classes)."""
+    labels: dict[str, Tensor]
+    """Labels by task, as in `gblend.Batch`."""
+    present: dict[str, Tensor]
+    """Whether the clip has the modality, bool (clips) by modality."""
+
+    @property
+    def label(self) -> Tensor:
+        """The labels of the only task."""
+        return only_label(self.labels)
+
+
+def measure_features(model: BlendModel, data: WindowDataset, *, spec: FeatureSpec) -> ClipOutputs:
+    """Return the features, logits and labels of all clips, on every worker."""
+    device = next(model.parameters()).device
+    filled: dict[str, dict[str, Tensor]] = {part.name: {} for part in fields(ClipOutputs)}
+    for batch in _forward_clips(model, data, list(range(len(data))), spec):
+        for part, tensors in filled.items():
+            for name, values in getattr(batch, part).items():
+                if name not in tensors:
+                    tensors[name] = torch.zeros(len(data), *values.shape[1:], device=device)
+                tensors[name][batch.indices] = values.to(device, torch.float32)
+    # Worker 0 has clips, and another one may have none.
+    shapes = {part: {name: list(values.shape) for name, values in tensors.items()} for part, tensors in filled.items()}
+    for part, of_part in distributed.broadcast_object(shapes, device=device).items():
+        for name, shape in of_part.items():
+            if name not in filled[part]:
+                filled[part][name] = torch.zeros(shape, device=device)
+            distributed.all_reduce_sum(filled[part][name])
+    return ClipOutputs(
+        features=filled["features"],
+        logits=filled["logits"],
+        labels={key: values.long() if values.dim() == 1 else values for key, values in filled["labels"].items()},
+        present={name: values > 0 for name, values in filled["present"].items()},
+    )
+
+
 def pieces_of(clips: int, model: BlendModel, *, views: int = 1) -> Iterator[range]:
     """Divide clips into pieces whose outputs take about `PIECE_BYTES`.
 
@@ -199,6 +244,8 @@ class _MeasuredBatch:
 
     indices: Tensor  # int64 (batch): indices among the chosen clips
     labels: dict[str, Tensor]  # by task key, int64 (batch) or multi-label float32 (batch, classes); -1: unlabelled
+    present: dict[str, Tensor]  # by modality, bool (batch), on the CPU
+    features: dict[str, Tensor]  # by modality
     logits: dict[str, Tensor]  # by head, float (batch, classes)
     log_probs: dict[str, Tensor]  # by head, float32 (batch, classes); multi-label: log-probability of having the label
     counted: dict[str, Tensor]  # by head, bool (batch)
@@ -223,12 +270,15 @@ def _forward_clips(
             moved = batch.to(device)
             inputs = to_inputs({name: moved.arrays[name] for name in model.modalities}, spec)
             present = {name: moved.present[name] & (name not in without) for name in model.modalities}
+            features: dict[str, Tensor] = {}
             with torch.no_grad(), eager(model):
-                logits = model(inputs, present)
+                logits = model(inputs, present, None, partial(_keep_features, features))
             labels = {name: moved.labels[task_key_of(name)] for name in logits}
             yield _MeasuredBatch(
                 indices=torch.tensor([index_of[p] for p in batch.position.tolist()], device=device),
                 labels=moved.labels,
+                present=present,
+                features=features,
                 logits=logits,
                 log_probs={
                     name: log_probs_of(values, multilabel=labels[name].dim() == 2) for name, values in logits.items()
@@ -241,6 +291,11 @@ def _forward_clips(
             )
     finally:
         model.train(was_training)
+
+
+def _keep_features(kept: dict[str, Tensor], features: Mapping[str, Tensor]) -> Mapping[str, Tensor]:
+    kept.update(features)
+    return features
 
 
 def _load_clips(model: BlendModel, data: WindowDataset, chosen: list[int]) -> Iterator[Batch]:

@@ -2,104 +2,31 @@
 
 Workers train the same model on different parts of a batch. The losses are divided so that the mean of the workers'
 gradients is the gradient for the whole batch.
-
-PyTorch has one global random generator per device, and dropout draws from it. Every learner has its own state of this
-generator (`Randomness`). So models that train side by side draw the same numbers as each would alone, and the program
-around them is not affected.
 """
 
-import random
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, nullcontext
-from dataclasses import dataclass, field
+from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
+from dataclasses import dataclass, replace
 
-import numpy as np
 import torch
 from torch import Tensor
 
 from gblend.config import TrainConfig
 from gblend.data.batches import Batch
 from gblend.networks import distributed
+from gblend.networks.model import BeforeFusion
 from gblend.schemas.heads import FUSED, task_key_of
 from gblend.scoring.combine_heads import head_mask
+from gblend.training.hook_arguments import ForwardPass, Step, StepPosition
+from gblend.training.hook_calls import FusionHooks, HookLosses
 from gblend.training.loss import as_vector, labelled, trained_heads, weighted_losses
 from gblend.training.mixed_precision import bf16_autocast
+from gblend.training.randomness import ALL_RANKS, Randomness, seed_of
+from gblend.training.step_hooks import overriding
 from gblend.training.train_state import RATE_FACTOR, Learner
-
-
-def seed_of(entropy: tuple[int, ...]) -> int:
-    """Return the seed for a purpose that is identified by some numbers.
-
-    >>> seed_of((0, 1)) == seed_of((0, 1)), seed_of((0, 1)) == seed_of((1, 0))
-    (True, False)
-    """
-    return int(np.random.SeedSequence(entropy).generate_state(1)[0])
-
-
-@dataclass(kw_only=True)
-class Randomness:
-    """A learner's own state of PyTorch's global generators, of the CPU and of one device."""
-
-    device: torch.device
-    entropy: tuple[int, ...]
-    """Numbers that decide the initial state."""
-    states: list[Tensor] = field(default_factory=list)
-    """States after the last use; empty before the first."""
-
-    @contextmanager
-    def in_use(self) -> Iterator[None]:
-        """Give the generators the learner's state inside the context, and restore their previous state after it."""
-        generators = [torch.default_generator]  # torch.manual_seed would also seed the other devices
-        if self.device.type == "cuda":
-            generators.append(torch.cuda.default_generators[self.device.index])
-        previous = [generator.get_state() for generator in generators]
-        if self.states:
-            for generator, state in zip(generators, self.states, strict=True):
-                generator.set_state(state)
-        else:
-            for generator in generators:
-                generator.manual_seed(seed_of(self.entropy))
-        try:
-            yield
-        finally:
-            self.states = [generator.get_state() for generator in generators]
-            for generator, state in zip(generators, previous, strict=True):
-                generator.set_state(state)
-
-
-@contextmanager
-def preserve_random_state(own: Sequence[torch.Generator] = ()) -> Iterator[None]:
-    """Restore all global generators (PyTorch's, NumPy's and Python's), and those given, after the context."""
-    generators = [*_torch_generators(), *own]
-    states = [generator.get_state() for generator in generators]
-    python_state, numpy_state = random.getstate(), np.random.get_state()  # noqa: NPY002 - a user's code may draw from it
-    try:
-        yield
-    finally:
-        for generator, state in zip(generators, states, strict=True):
-            generator.set_state(state)
-        random.setstate(python_state)
-        np.random.set_state(numpy_state)  # noqa: NPY002
-
-
-def seed_generators(seed: int) -> None:
-    """Seed all global generators with a 32-bit number. Call this only inside `preserve_random_state`."""
-    for generator in _torch_generators():
-        generator.manual_seed(seed)
-    random.seed(seed)
-    np.random.seed(seed)  # noqa: NPY002
-
-
-def _torch_generators() -> list[torch.Generator]:
-    """Return PyTorch's global generators; those of CUDA devices only if something can have been drawn from them."""
-    return [torch.default_generator, *(torch.cuda.default_generators if torch.cuda.is_initialized() else ())]
-
 
 MULTI_LABEL_CLIP_NORM = 5.0
 """See `max_gradient_norm`. On a task of 527 classes, limits of 1, 2 and 5 gave the same mAP within 0.03."""
-
-ALL_RANKS = 2**32 - 1
-"""Replaces the rank in the seed of random numbers that must be the same on all workers."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -149,48 +76,96 @@ def train_step(
     masks: Tensor,
     rate: float,
     *,
+    position: StepPosition,
     config: TrainConfig,
     class_weights: Mapping[str, Tensor | None],
 ) -> None:
     """Train a model on this worker's part of a batch, which is on its device. ``masks`` come from `head_masks`."""
-    learner, model, optimizer = active.learner, active.learner.model, active.learner.optimizer
-    for group in optimizer.param_groups:
-        group["lr"] = rate * group.get(RATE_FACTOR, 1.0)
-        for parameter in group["params"]:  # `Optimizer.zero_grad` takes ten times as long.
-            parameter.grad = None
-    heads = trained_heads(learner.weights)
-    counts = _loss_counts(heads, masks, batch.labels, class_weights)
-    for hook in learner.hooks:
-        hook.before_forward(model, batch)
+    learner = active.learner
+    counts = _loss_counts(learner.possible_heads, masks, batch.labels, class_weights)
+    for update in range(max((hook.updates_per_batch for hook in learner.hooks), default=1)):
+        for group in learner.optimizer.param_groups:
+            group["lr"] = rate * group.get(RATE_FACTOR, 1.0)
+            for parameter in group["params"]:  # `Optimizer.zero_grad` takes ten times as long.
+                parameter.grad = None
+        step = Step(
+            epoch=position.entropy[-1],
+            number=position.number,
+            update=update,
+            model=learner.model,
+            optimizer=learner.optimizer,
+            batch=batch,
+            generator=active.noise,
+            _position=position,
+            _values=learner.values,
+        )
+        for hook in learner.hooks:
+            hook.before_step(step)
+            hook.before_forward(learner.model, batch)
+        _accumulate_gradients(active, step, masks, counts, config=config, class_weights=class_weights)
+        _update(active, batch, config)
 
-    # Micro-batches add up their gradients, which workers average in the last backward pass.
-    pieces = list(zip(batch.split(config.micro_batches), masks.tensor_split(config.micro_batches, dim=1), strict=True))
-    for index, (piece, piece_masks) in enumerate(pieces):
-        is_last = index == len(pieces) - 1
+
+def _accumulate_gradients(
+    active: ActiveLearner,
+    step: Step,
+    masks: Tensor,
+    counts: Tensor,
+    *,
+    config: TrainConfig,
+    class_weights: Mapping[str, Tensor | None],
+) -> None:
+    """Do the forward and backward pass of every micro-batch. Workers average the gradients in the last one."""
+    learner, first = active.learner, 0
+    possible, hook_losses = learner.possible_heads, HookLosses(learner.hooks)
+    pieces = step.batch.split(config.micro_batches)
+    for piece, piece_masks in zip(pieces, masks.tensor_split(config.micro_batches, dim=1), strict=True):
+        is_last = piece is pieces[-1]
+        fusion_hooks = FusionHooks(learner.hooks, ForwardPass(step=step, batch=piece, _first=first))
         with nullcontext() if is_last else distributed.keep_gradients(active.network):
-            logits, weights = _forward(active, piece, config), learner.weights_after_hooks()
+            logits = _forward(active, piece, config, fusion_hooks if learner.hooks else None)
+            weights = learner.weights_after_hooks()
+            # If hooks set all weights to 0, the backward pass still needs a graph.
+            heads = trained_heads({name: weights[name] for name in possible}) or possible
+            rows = slice(None) if heads == possible else [possible.index(name) for name in heads]
             losses = weighted_losses(
                 {name: logits[name] for name in heads},
                 piece.labels,
-                piece_masks,
+                piece_masks[rows],
                 as_vector([weights[name] for name in heads], piece_masks.device),
-                counts,
+                counts[rows],
                 loss=config.loss,
                 class_weights=class_weights,
             )
             loss = losses.sum()  # The sum of w_i L_i (Eq. 7).
-            for hook in learner.hooks:
-                loss = loss + hook.before_backward(dict(zip(heads, losses, strict=True)), is_last=is_last)
+            if learner.hooks:
+                forward = fusion_hooks.forward
+                by_head = dict.fromkeys(trained_heads(learner.weights), losses.new_zeros(()))
+                by_head |= zip(heads, losses / forward.share, strict=True)
+                loss = hook_losses.add_to(loss, replace(forward, logits=logits, losses=by_head), is_last=is_last)
+            if overriding(learner.hooks, "loss_weights"):
+                learner.loss_weights.add({name: weights[name] for name in learner.weights})
             loss.backward()
+        first += len(piece.position)
 
+
+def _update(active: ActiveLearner, batch: Batch, config: TrainConfig) -> None:
+    """Let hooks change the gradients, clip them, and update the parameters."""
+    learner = active.learner
     for hook in learner.hooks:
-        if isinstance(hook, torch.nn.Module):  # Its parameters are not part of the wrapped model.
-            distributed.average_gradients(hook)
-        hook.after_backward(model, batch, active.noise)
+        if isinstance(hook, torch.nn.Module) and distributed.world_size() > 1:
+            distributed.average_gradients(parameters_outside(hook, learner.model))
+        hook.after_backward(learner.model, batch, active.noise)
     if (limit := max_gradient_norm(config, batch.labels)) is not None:
-        trained = [parameter for group in optimizer.param_groups for parameter in group["params"]]
+        trained = [parameter for group in learner.optimizer.param_groups for parameter in group["params"]]
         torch.nn.utils.clip_grad_norm_(trained, limit)
-    optimizer.step()
+    learner.optimizer.step()
+
+
+def parameters_outside(hooks: torch.nn.Module, model: torch.nn.Module) -> list[torch.nn.Parameter]:
+    """Return the parameters of hooks, without those of the model, which a hook may keep as an attribute."""
+    of_model = set(model.parameters())
+    return [parameter for parameter in hooks.parameters() if parameter not in of_model]
 
 
 def max_gradient_norm(config: TrainConfig, labels: Mapping[str, Tensor]) -> float | None:
@@ -211,7 +186,7 @@ def head_masks(learner: Learner, batch: Batch, device: torch.device) -> Tensor:
     The batch must still be on the CPU. On a GPU, this would wait for all work that is queued there.
     """
     has_label = {key: labelled(label) for key, label in batch.labels.items()}
-    heads = trained_heads(learner.weights)
+    heads = learner.possible_heads
     masks = torch.stack([has_label[task_key_of(name)] for name in heads])
     if not batch.is_complete:
         present = {name: batch.present[name] for name in learner.model.modalities}
@@ -235,21 +210,23 @@ def repeat_first_pass(active: ActiveLearner, batch: Batch, config: TrainConfig) 
         buffer.copy_(before)
 
 
-def _forward(active: ActiveLearner, piece: Batch, config: TrainConfig) -> dict[str, Tensor]:
+def _forward(
+    active: ActiveLearner, piece: Batch, config: TrainConfig, before_fusion: BeforeFusion | None = None
+) -> dict[str, Tensor]:
     """Compute the logits of every head in the precision of training."""
     model = active.learner.model
     present = {name: piece.present[name] for name in model.modalities}
-    masks = [None if piece.is_complete else present]
-    if config.modality_dropout > 0 and FUSED in model.heads:
-        masks.append(drop_modalities(present, config.modality_dropout))
+    drops = config.modality_dropout > 0 and FUSED in model.heads
+    fused = drop_modalities(present, config.modality_dropout) if drops else None
+    arguments = (piece.arrays, None if piece.is_complete else present, fused, before_fusion)
     if model.compiled:
         for name in model.modalities:
             # Batch sizes differ by one clip. Without this mark, PyTorch would compile the model again for the second.
             torch._dynamo.maybe_mark_dynamic(piece.arrays[name], 0)
     if config.precision == "fp32":
-        return active.network(piece.arrays, *masks)
+        return active.network(*arguments)
     with bf16_autocast(active.randomness.device):
-        return active.network(piece.arrays, *masks)
+        return active.network(*arguments)
 
 
 def drop_modalities(present: Mapping[str, Tensor], share: float) -> dict[str, Tensor]:

@@ -19,7 +19,9 @@ from torch import Tensor, nn
 
 from gblend.errors import InputError
 from gblend.networks.model import BlendModel
-from gblend.training.step_hooks import StepHook
+from gblend.training.epoch_means import EpochMeans
+from gblend.training.loss import trained_heads
+from gblend.training.step_hooks import StepHook, overriding
 
 State = dict[str, Any]
 """Values by dotted name. Tensors are not copied, so write a state before the next step."""
@@ -46,12 +48,30 @@ class Learner:
     """Optimizer of the parameters of the model and of the hooks."""
     hooks: Sequence[StepHook] = ()
     """What the method changes in every step, in this order."""
+    loss_weights: EpochMeans = field(default_factory=EpochMeans)
+    """Loss weights in the current epoch, if hooks change them."""
+    values: EpochMeans = field(default_factory=EpochMeans)
+    """What hooks have recorded in the current epoch."""
+
+    @property
+    def possible_heads(self) -> list[str]:
+        """Heads that a step may train: those with a weight, or all if hooks change the weights."""
+        return list(self.weights) if overriding(self.hooks, "loss_weights") else trained_heads(self.weights)
+
+    def mean_weights(self) -> dict[str, float]:
+        """Return the mean loss weights of the current epoch."""
+        return self.loss_weights.values() or dict(self.weights)
 
     def weights_after_hooks(self) -> Mapping[str, float | Tensor]:
         """Return the loss weights of the next forward pass, after all hooks."""
         weights: Mapping[str, Any] = self.weights
         for hook in self.hooks:
             weights = hook.loss_weights(weights)
+            if not self.weights.keys() <= weights.keys():
+                raise InputError(
+                    f"{type(hook).__name__}.loss_weights must return a weight for each of {', '.join(self.weights)}; "
+                    f"got {', '.join(map(str, weights))}"
+                )
         return weights
 
 
@@ -67,11 +87,17 @@ class TrainState:
     generators: list[list[Tensor]] = field(default_factory=list)
     """States of the random generators of each learner on this worker. Empty at the start of an epoch, and if training
     continues with another number of workers; the generators are then seeded anew."""
+    sample_weights: Tensor | None = None
+    """How often the current epoch draws each clip, if a hook has changed that (`gblend.Epoch.sample_weights`)."""
 
     def state_dict(self) -> State:
         """Return all values that the rest of the training depends on, besides the settings."""
         state: State = {"position": [self.epoch, self.step], "generators": self.generators}
+        if self.sample_weights is not None:
+            state["sample_weights"] = self.sample_weights
         for index, learner in enumerate(self.learners):
+            if learner.hooks:
+                state[f"{index}.means"] = [learner.loss_weights.state_dict(), learner.values.state_dict()]
             state[f"{index}.parameters"] = _values(learner.model.named_parameters())
             state[f"{index}.buffers"] = _values(learner.model.named_buffers())
             state[f"{index}.optimizer"] = learner.optimizer.state_dict()
@@ -83,15 +109,21 @@ class TrainState:
     def load_state_dict(self, state: State) -> None:
         """Restore the training from `state_dict`, in place. The learners must have been created in the same way."""
         self.epoch, self.step = state["position"]
-        self.generators = state["generators"]
+        self.generators, self.sample_weights = state["generators"], state.get("sample_weights")
         for index, learner in enumerate(self.learners):
+            for means, saved in zip(
+                (learner.loss_weights, learner.values), state.get(f"{index}.means", ()), strict=False
+            ):
+                means.sums, means.counts = dict(saved["sums"]), dict(saved["counts"])
             _fill(learner.model.named_parameters(), state[f"{index}.parameters"])
             _fill(learner.model.named_buffers(), state[f"{index}.buffers"])
             learner.optimizer.load_state_dict(state[f"{index}.optimizer"])
             _match_memory_formats(learner.optimizer)
             for name, hook in _stateful_hooks(learner).items():
                 _fill(hook.named_parameters(), state[f"{index}.{name}"])
-                _fill(hook.named_buffers(), state.get(f"{index}.{name}.buffers", {}))  # Earlier releases saved none.
+                buffers = state.get(f"{index}.{name}.buffers", {})  # Earlier releases saved none.
+                _resize_buffers(hook, buffers, next(learner.model.parameters()).device)
+                _fill(hook.named_buffers(), buffers)
 
     def progress_text(self, start_epoch: int, epochs: int) -> str:
         """Describe how much of these epochs is done.
@@ -177,6 +209,17 @@ def _match_memory_formats(optimizer: torch.optim.Optimizer) -> None:
         for name, values in moments.items():
             if isinstance(values, Tensor) and values.shape == parameter.shape:
                 moments[name] = torch.empty_like(parameter).copy_(values)
+
+
+def _resize_buffers(hook: nn.Module, saved: Mapping[str, Tensor], device: torch.device) -> None:
+    """Give the buffers of a new hook the shapes and types that they had when they were saved."""
+    buffers = dict(hook.named_buffers())
+    for path, module in hook.named_modules():
+        for name in list(module._buffers):  # `named_buffers` leaves out those that are None.
+            key = f"{path}.{name}" if path else name
+            now, before = buffers.get(key), saved.get(key)
+            if before is not None and (now is None or (now.shape, now.dtype) != (before.shape, before.dtype)):
+                setattr(module, name, torch.empty_like(before, device=device))
 
 
 def _fill(named: Any, values: Mapping[str, Tensor]) -> None:

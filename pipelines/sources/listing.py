@@ -97,5 +97,5 @@ def list_videos(videos: str, *, follow_links: bool = False) -> Listing:
         if is_packed:
             raise InputError(f"the video root holds no media file but {explain_files(files)}")
     for note in notes:
-        logger.info(f"note: {note}")
+        logger.warning(f"note: {note}")
     return listing

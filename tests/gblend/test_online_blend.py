@@ -13,7 +13,7 @@ from torch.utils.data import DataLoader, TensorDataset
 
 from gblend import BlendConfig, BlendModel, OnlineBlend
 from gblend.estimation.custom_network import forward_batch, measure_samples
-from gblend.training.step import preserve_random_state
+from gblend.training.randomness import preserve_random_state
 from tests.support.custom_loop import HELDOUT, TRAINING, fit, net
 
 HEADS = ("audio", "image", "fused")

@@ -69,3 +69,13 @@ def three_epochs():
 class KeepsAllClips(gb.Method):
     def configure(self, config):
         return config.with_settings({"missing": "zero"})
+
+
+class ReadsWrongKey(gb.StepHook):
+    def before_forward(self, model, batch):
+        return batch.labels["label"]
+
+
+class WrongKey(gb.Method):
+    def step_hooks(self, model, config, runs):
+        return [ReadsWrongKey()]

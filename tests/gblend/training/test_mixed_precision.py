@@ -17,6 +17,7 @@ from gblend.networks.model import make_model
 from gblend.networks.prepare import prepare_for_training
 from gblend.recipes import small_cpu
 from gblend.training import mixed_precision
+from gblend.training.hook_arguments import StepPosition
 from gblend.training.loop import make_optimizer
 from gblend.training.mixed_precision import bf16_autocast, is_right_in_bf16, slow_bf16_warning
 from gblend.training.step import ActiveLearner, head_masks, train_step
@@ -89,7 +90,10 @@ def wrong_layers(kernels) -> tuple[list[str], set[torch.dtype]]:
     )
     active = ActiveLearner.begin(learner, model, (0,), [])
     with kernels:
-        train_step(active, batch, head_masks(learner, batch, CPU), 0.0, config=config, class_weights={"": None})
+        at = StepPosition(entropy=(0,), number=0, clips=len(batch.position))
+        train_step(
+            active, batch, head_masks(learner, batch, CPU), 0.0, position=at, config=config, class_weights={"": None}
+        )
     for hook in hooks:
         hook.remove()
 

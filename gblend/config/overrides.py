@@ -1,0 +1,38 @@
+"""Find methods of a custom class that were meant to override one of its base class, and are never called."""
+
+import difflib
+import inspect
+import logging
+
+from gblend.errors import InputError
+
+logger = logging.getLogger(__name__)
+
+MISSPELT_FROM = 0.88
+"""Similarity of two names from which one counts as a misspelling of the other: one letter in nine may differ."""
+
+CALLBACK_PREFIXES = ("before_", "after_", "on_")
+
+
+def check_overrides(code: object, base: type) -> None:
+    """Raise `InputError` for a misspelt method of ``base``, and warn of others that are named like callbacks.
+
+    >>> class Base:
+    ...     def after_backward(self): ...
+    >>> class Mine(Base):
+    ...     def after_backwards(self): ...
+    >>> check_overrides(Mine(), Base)
+    Traceback (most recent call last):
+        ...
+    gblend.errors.InputError: gblend never calls Mine.after_backwards; rename it to after_backward
+    """
+    known = [name for name, value in vars(base).items() if inspect.isfunction(value) and not name.startswith("_")]
+    classes = [each for each in type(code).__mro__ if each is not base and issubclass(each, base)]
+    defined = {name for each in classes for name, value in vars(each).items() if inspect.isfunction(value)}
+    for name in sorted(name for name in defined if not name.startswith("_") and not hasattr(base, name)):
+        problem = f"gblend never calls {type(code).__name__}.{name}"
+        meant = difflib.get_close_matches(name, [each for each in known if each not in defined], 1, MISSPELT_FROM)
+        if meant:
+            raise InputError(f"{problem}; rename it to {meant[0]}")
+        if name.startswith(CALLBACK_PREFIXES):
+            logger.warning(f"warning: {problem}; the methods of {base.__name__} are {', '.join(known)}")
