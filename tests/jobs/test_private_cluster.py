@@ -11,7 +11,7 @@ import pytest
 from tests.support.paths import ROOT
 
 JOB = """
-import json, os, sys
+import contextlib, json, os, sys
 import ray  # Before gblend, as a user's program may do.
 import psutil  # That of Ray.
 from gblend.cluster.session import connect
@@ -20,14 +20,11 @@ before = dict(os.environ)
 for _ in range(int(sys.argv[1])):
     with connect(num_cpus=1):
         token = ray.get(ray.remote(lambda: os.environ["RAY_AUTH_TOKEN"]).remote())
-        processes = [psutil.Process(), *psutil.Process().children(recursive=True)]
-        sockets = [each for process in processes for each in process.net_connections() if each.status == "LISTEN"]
-        cluster = {
-            "address": ray.get_runtime_context().gcs_address,
-            "token": token,
-            "hosts": [each.laddr.ip for each in sockets],
-            "commands": [" ".join(process.cmdline()) for process in processes],
-        }
+        cluster = {"address": ray.get_runtime_context().gcs_address, "token": token, "hosts": [], "commands": []}
+        for process in (psutil.Process(), *psutil.Process().children(recursive=True)):
+            with contextlib.suppress(psutil.NoSuchProcess):  # Ray ends idle workers.
+                cluster["hosts"] += [each.laddr.ip for each in process.net_connections() if each.status == "LISTEN"]
+                cluster["commands"].append(" ".join(process.cmdline()))
         print(json.dumps(cluster), flush=True)
         sys.stdin.readline()
 token_now = ray._raylet.AuthenticationTokenLoader.instance().has_token(ignore_auth_mode=True)

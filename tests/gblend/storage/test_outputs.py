@@ -134,7 +134,7 @@ from gblend.storage import outputs
 signal.signal(signal.SIGINT, signal.SIG_IGN)  # As in the background of a script.
 socket.gethostname, now = lambda: "node7", time.time
 time.time = lambda: now() - float(sys.argv[2])
-outputs.HEARTBEAT_S = 0.05
+outputs.HEARTBEAT_S, outputs.SILENT_S = 0.05, float(sys.argv[3])
 try:
     with outputs.claim_output(sys.argv[1]):
         print("works", flush=True)
@@ -145,7 +145,7 @@ except JobError as error:
 
 
 def start_on_another_machine(out: str, *, clock_behind_s: float = 0.0) -> subprocess.Popen:
-    command = [sys.executable, "-c", ON_ANOTHER_MACHINE, out, str(clock_behind_s)]
+    command = [sys.executable, "-c", ON_ANOTHER_MACHINE, out, str(clock_behind_s), str(outputs.SILENT_S)]
     job = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, cwd=ROOT)
     assert job.stdout.readline() == "works\n"
     return job
