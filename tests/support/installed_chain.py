@@ -34,10 +34,11 @@ CHAIN = (
     "evaluate --run run --data data --split test",
     "report run --out report.html",
     "predict --run run video.mp4 --out run.jsonl",
-    f"train small-cpu --data data --out two-workers {SHORT} --workers 2",
+    f"train small-cpu --data data --out two-workers {SHORT} --method equal --workers 2",
     f"tune small-cpu --data data --out search {SHORT} --num-samples 2 --final-seeds 1",
     "preprocess --manifest clips.parquet --videos videos --out s3://bucket/data --modalities rgb logmel",
-    f"train small-cpu --data s3://bucket/data --out s3://bucket/run {SHORT} --cache-gib 0",
+    # The dataset does not fit into this cache, and so is read by byte ranges.
+    f"train small-cpu --data s3://bucket/data --out s3://bucket/run {SHORT} --method equal --cache-gib 0.0001",
 )
 
 TONES_HZ = {"low": 300.0, "high": 3000.0}
