@@ -29,6 +29,7 @@ from .methods import Method, RunSpec, SuperEpoch
 from .networks.model import BlendModel, make_model
 from .ogr import BlendWeights, LossPair, blend_weights
 from .online_blend import OnlineBlend, Probe
+from .results.model_score import ModelScore
 from .runs.runner import Runner
 from .sample_losses import SampleLosses, gb_estimate
 from .scoring.head_outputs import HeadOutputs, join_outputs, load_outputs
@@ -73,6 +74,7 @@ __all__ = [
     "Manifest",
     "Method",
     "ModelConfig",
+    "ModelScore",
     "OnlineBlend",
     "OptimConfig",
     "Prediction",

@@ -1,10 +1,12 @@
-"""From a folder of labelled videos to a model: manifest, preprocess, embed and compare in one command.
+"""From a folder of labelled videos to a model: manifest, preprocess, embed, compare and train in one command.
 
 gblend auto videos --out my-model
 gblend auto clips.csv --videos videos --out my-model
 """
 
 import sys
+import textwrap
+from dataclasses import asdict
 from typing import Literal
 
 import gblend
@@ -20,28 +22,54 @@ def auto(
     *,
     out: str,
     videos: str = "",
+    groups: str = "",
+    preset: Literal["fast", "accurate"] | None = None,
+    visual_encoder: str = "",
+    audio_encoders: tuple[str, ...] = (),
+    measure_by: Literal["auto", "accuracy", "balanced-accuracy", "f1"] = "auto",
     device: Literal["auto", "cpu", "cuda"] = "auto",
     max_error_rate: float = 0.05,
 ) -> Result:
-    """Embed labelled clips with pre-trained encoders, compare methods, and keep the best model: OUT/model.
+    """Embed labelled clips with pre-trained encoders, train OUT/model, and measure what to expect of it.
 
-    It prints the commands that it stands for. If it was stopped, run it again to finish. It needs
+    It prints the commands that it stands for. Run it again after a stop, or after a change of the files. It needs
     `pip install 'gblend[backbones]'`, and the first time a connection to the Hugging Face hub.
 
     Args:
         source: A folder with a folder of videos, audio files or images for each class, or a table with the columns
-            path, split and label.
+            path and label, and optionally group and split.
         out: A new directory, for the model, report.html, the runs and the dataset.
         videos: Root directory of the files that a table names. Default: the folder of the table.
-        device: Device of the encoders. A GPU gets larger ones; a directory keeps those that it began with.
+        groups: Which files of a folder have the same source, such as a speaker: those in one folder below the class
+            ("folders"), those in whose paths a regular expression finds the same text, or none ("files"). Default:
+            parts of one video, as their names tell.
+        preset: The encoders. Default: those that the directory began with, or fast.
+        visual_encoder: An encoder of frames in place of the preset's, as for `gblend embed`.
+        audio_encoders: Encoders of audio in place of the preset's.
+        measure_by: Metric, if clips have one label.
+        device: Device of the encoders.
         max_error_rate: The job stops if a larger fraction of the clips cannot be decoded.
     """
-    made = gblend.auto(source, out=out, videos=videos or None, device=device, max_error_rate=max_error_rate)
-    # Loaded again, it has no commands for the next steps, which are done.
-    echo(f"\n{gblend.load_comparison(made.comparison.path).to_text(columns=terminal_columns())}")
-    echo(f"\nReport: {made.report}\nTo use the model:\n  {as_typed_here(made.command)}")
+    made = gblend.auto(
+        source,
+        out=out,
+        videos=videos or None,
+        groups=groups,
+        preset=preset,
+        visual_encoder=visual_encoder,
+        audio_encoders=audio_encoders,
+        measure_by=measure_by,
+        device=device,
+        max_error_rate=max_error_rate,
+    )
+    for score in made.scores:
+        echo(f"\n{textwrap.fill(str(score), terminal_columns() or 120)}")
+    echo(f"\nReport, with its mistakes and a comparison of methods: {made.report}")
+    echo(f"To use the model:\n  {as_typed_here(made.command)}")
     summary = {"report": made.report, "command": made.command, "advice": made.comparison.advice}
-    return Result(path=made.model.path, data={**summary, **made.model.to_json()})
+    return Result(
+        path=made.model.path, data={**summary, **made.model.to_json(), "expected": [*map(asdict, made.scores)]}
+    )
 
 
 if __name__ == "__main__":

@@ -11,6 +11,7 @@ import functools
 import importlib
 import inspect
 import io
+import json
 import os
 import re
 import shlex
@@ -341,7 +342,9 @@ def _failure(error: Exception) -> Exception | None:
             break
         error = cause
     of_ray = ray is not None and isinstance(error, ray.RayError) and not isinstance(error, ray.RayTaskError)
-    return error if of_ray or isinstance(error, (GblendError, OSError)) else None
+    # Other subclasses of ValueError, and that class itself, come from bugs, such as arrays whose shapes differ.
+    of_file = isinstance(error, OSError | UnicodeError | json.JSONDecodeError)
+    return error if of_ray or of_file or isinstance(error, GblendError) else None
 
 
 def _one_line(error: BaseException) -> str:

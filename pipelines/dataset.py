@@ -29,6 +29,7 @@ from gblend.pipelines.shards.dataset_plan import (
 )
 from gblend.pipelines.shards.finalize import Tally, TooManyFailuresError, finalize_dataset
 from gblend.pipelines.shards.finished_shards import is_made_of, stored_modalities
+from gblend.pipelines.shards.media_digests import write_digests
 from gblend.pipelines.shards.plan import group_by_source, largest_first
 from gblend.pipelines.shards.tensors import choose_shard_size
 from gblend.schemas.features import FORMAT_VERSION, STORED_MODALITIES, FeatureSpec, FlowSpec, StoredModality
@@ -84,6 +85,7 @@ def _preprocess(
     began_s = time.monotonic()
     dataset_plan = _plan(config)
     tally = Tally.of_kept(dataset_plan)
+    write_digests(dataset_plan.store, dataset_plan.digests, kept=set(dataset_plan.newer_media))
     if dataset_plan.todo and not tally.has_too_many_failures(dataset_plan):
         if dataset_plan.config.features.modalities:
             require_unix("decoding media files")
@@ -104,6 +106,7 @@ def _preprocess(
                 logger.info(f"preprocess: {estimate.text(cores=engine.count_cores(work_s))}{without}")
             _write_missing(dataset_plan, tally, job_config, engine, work_s=work_s, step=step)
     summary = finalize_dataset(dataset_plan, tally, wall_s=time.monotonic() - began_s)
+    write_digests(dataset_plan.store, dataset_plan.digests)
     for modality, count in summary.present.items():
         if count == 0:
             logger.warning(f"preprocess: warning: not one clip has {modality}")

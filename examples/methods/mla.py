@@ -25,7 +25,7 @@ class Mla(gb.Method):
         return joint
 
     def step_hooks(self, model, config, runs):
-        return [Turns(model.modalities, model.fusion.head)]
+        return [Turns(model.modalities, model.heads[model.modalities[0]])]
 
 
 class ByEntropy(torch.nn.Module):

@@ -17,6 +17,9 @@ from gblend.pipelines.annotations.splits import draw_splits
 from gblend.schemas.tables import pc
 from gblend.schemas.task import LABEL_PREFIX
 
+DRAWN_COLUMN = "drawn_with_seed"
+"""Column by which `gblend.auto` knows that the splits are not the user's."""
+
 VAL, TEST = 0.2, 0.2
 """Fractions of every class for val and test. Of the few clips that fit in memory, a tenth is too noisy."""
 
@@ -61,6 +64,7 @@ def table_of_arrays(features: Mapping[str, Any], labels: Any, *, groups: Any, sp
     ids = [f"{number:0{len(str(clips - 1))}}" for number in range(clips)]  # Sorted as text, they keep their order.
     if splits is None:
         given["split"] = _drawn_splits(next(iter(columns.values())), given.get("group", pa.array(ids)), seed)
+        given[DRAWN_COLUMN] = pa.repeat(seed, clips)
     return pa.table({"id": ids, **given, **columns, **tensors})
 
 

@@ -1,55 +1,66 @@
-"""`auto`: from labelled media files to a model, in one call."""
+"""`auto`: from labelled media files to a model and its score, in one call."""
 
+import json
 import logging
 import os
-import shlex
-from collections.abc import Sequence
-from dataclasses import asdict, dataclass, replace
-from typing import Any, get_args
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from hashlib import sha256
+from typing import Any, Literal, TypeVar, get_args
 
 import torch
 
+from gblend.api.auto_dataset import (
+    DATA,
+    MAX_ERROR_RATE,
+    GivenSplit,
+    embedded_dataset,
+    given_split,
+    list_clips,
+    log_command,
+)
+from gblend.api.auto_score import UnseenClips, cross_validate, model_scores, of_test_split
 from gblend.api.comparison import Comparison
 from gblend.api.dataset import Dataset, Device
 from gblend.api.manifest import Manifest
-from gblend.api.preprocessing import preprocess
 from gblend.api.run import Run, load_run
 from gblend.api.settings import resolve_config
-from gblend.api.training import compare
-from gblend.data.run_data import load_run_data
-from gblend.embedding.clip_encoder import load_clip_encoder
-from gblend.embedding.presets import FOR_CPU, FOR_GPU, FPS, Preset, PresetEncoder
+from gblend.api.training import compare, fit
+from gblend.cluster.cross_validation import all_clips
+from gblend.config import TrainConfig
+from gblend.data.run_data import RunData, load_run_data
+from gblend.embedding.presets import PRESETS, Preset, PresetEncoder, choose_encoders
 from gblend.errors import InputError
-from gblend.methods.linear import Linear
-from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS, are_media
-from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS
-from gblend.pipelines.settings import TENSOR_EXTENSIONS, is_table
+from gblend.inspection.ultrasound import ultrasound_note
+from gblend.methods import RunSpec
+from gblend.methods.average import Average
+from gblend.methods.planning import default_methods
 from gblend.recipes import features
 from gblend.report.commands import use_command
-from gblend.runs.finished_runs import read_run
+from gblend.report.comparison_report import report_on
+from gblend.report.model_report import ModelReport, task_details
+from gblend.results.comparison import compare_runs
+from gblend.results.model_score import ModelScore
+from gblend.results.text_format import capitalize
+from gblend.runs.finished_runs import read_run, run_names
 from gblend.runs.run_files import OtherRunsError
 from gblend.schemas.checks import require_one_of
-from gblend.schemas.features import FeatureSpec, RgbSpec
-from gblend.schemas.run import REPORT_FILE, RESULT_FILE
-from gblend.storage.documents import read_object, write_json
-from gblend.storage.files import Store, exists, is_directory, list_directory
+from gblend.schemas.run import CHECKPOINT_FILE, CONFIG_FILE, REPORT_FILE, RESULT_FILE
+from gblend.scoring.predictors import score_heads
+from gblend.storage.documents import read_object, to_json, write_json
+from gblend.storage.files import Store, delete, exists, is_directory, list_directory
 from gblend.storage.machine_limits import is_on_cluster
 from gblend.storage.outputs import claim_output
 from gblend.storage.paths import PathLike, absolute
 
 logger = logging.getLogger(__name__)
 
-SETTINGS_FILE, MANIFEST_FILE, DATA, MODEL = "auto.json", "clips.parquet", "data", "model"
-"""What `auto` adds to a comparison directory."""
+SETTINGS_FILE, MODEL, FINAL, FOLDS, RUNS = "auto.json", "model", "final", "folds", "runs"
+"""What `auto` has in its directory, besides the dataset. ``final`` is the run that ``model`` is a copy of."""
 
-MAX_ERROR_RATE = 0.05
-"""As in `preprocess`."""
+Trained = TypeVar("Trained")
 
-SEEDS = (0, 1)
-"""The fewest seeds that show how much scores vary. A third one would add an eighth to the time."""
-
-VAL = 0.1
-"""Share of the training clips that become val if a table has none. Methods are chosen on val."""
+MeasureBy = Literal["auto", "accuracy", "balanced-accuracy", "f1"]
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -57,15 +68,17 @@ class AutoResult:
     """What `auto` has made."""
 
     model: Run
-    """The recommended run, or else logistic regression, copied to ``model`` in the directory."""
+    """The run in ``model``. Its score ``test`` is that of `scores`."""
     comparison: Comparison
-    """All runs, with their scores."""
+    """Other methods on one split, with their scores."""
     dataset: Dataset
     """The clips with their embeddings."""
     report: str
     """Path of the HTML report."""
     command: str
     """The command that classifies a file with the model."""
+    scores: tuple[ModelScore, ...] = ()
+    """What to expect of the model on new data, for each task."""
 
 
 def auto(
@@ -73,171 +86,222 @@ def auto(
     *,
     out: PathLike,
     videos: PathLike | None = None,
+    groups: str = "",
+    preset: Literal["fast", "accurate"] | None = None,
+    visual_encoder: str = "",
+    audio_encoders: Sequence[str] = (),
+    measure_by: MeasureBy = "auto",
     device: Device = "auto",
     max_error_rate: float = MAX_ERROR_RATE,
 ) -> AutoResult:
-    """List and decode labelled clips, embed them with pre-trained encoders, compare methods, and keep the best model.
+    """Embed labelled clips with pre-trained encoders, train a model on them, and measure what to expect of it.
 
-    Every step is logged as the command that it stands for. The same call resumes.
+    Every step is logged as the command that it stands for. The same call resumes, and follows changes of the files.
 
     Args:
         source: A folder with a folder of videos, audio files or images for each class (`Manifest.from_folder`), a
-            table of clips (`Manifest.from_table`), or a `Dataset` with features (`Dataset.from_arrays`).
-        out: A new directory, for ``model``, ``report.html``, ``runs``, ``data`` and ``clips.parquet``.
+            table of clips (`Manifest.from_table`), or a `Dataset` with features (`Dataset.from_arrays`). A test split
+            that it has is never trained on. Without one, the score comes from cross-validation.
+        out: A new directory, for ``model``, ``report.html`` and the work on the way.
         videos: Root directory of the files that a table names. Default: the folder of the table.
-        device: Device of the encoders. A GPU gets larger ones; a directory keeps those that it began with.
+        groups: Which files of a folder have the same source, such as a speaker, as in `Manifest.from_folder`.
+        preset: The encoders. Default: those that the directory began with, or ``fast``.
+        visual_encoder: An encoder of frames in place of the preset's, as for `Dataset.embed`.
+        audio_encoders: Encoders of audio in place of the preset's.
+        measure_by: Metric, if clips have one label.
+        device: Device of the encoders.
         max_error_rate: It is a `JobError` if a larger fraction of the clips cannot be decoded.
     """
     require_one_of("device", device, get_args(Device))
-    out = os.fspath(out).rstrip("/") or "."
-    preset = _preset(absolute(out), device)
-    with claim_output(absolute(out)):
-        return _run_steps(source, preset, out=out, videos=videos, device=device, max_error_rate=max_error_rate)
-
-
-def _run_steps(
-    source: Any, preset: Preset, *, out: str, videos: PathLike | None, device: Device, max_error_rate: float
-) -> AutoResult:
-    if isinstance(source, Dataset):
-        if videos:
-            raise InputError("videos= is for a table, and the source is a Dataset; leave it out")
-        write_json(f"{absolute(out)}/{SETTINGS_FILE}", {"encoders": {}})
-        dataset, data, is_complete = source, source.path, _has_all_features(source)
-    else:
-        manifest, data = _manifest(source, videos, out=out), f"{out}/{DATA}"
-        encoders = {name: by.to_json() for name, by in preset.items()}
-        write_json(f"{absolute(out)}/{SETTINGS_FILE}", {"encoders": encoders})
-        dataset, is_complete = _embedded_dataset(
-            manifest, preset, out=out, device=device, max_error_rate=max_error_rate
-        )
-
-    # Without this, a clip that lacks audio would be left out, and such a file would get no prediction.
-    config, flags = (features(), []) if is_complete else (replace(features(), missing="zero"), ["--missing", "zero"])
-    _log_command("compare", "features", "--data", data, "--out", out, "--seeds", *map(str, SEEDS), *flags)
-    try:
-        comparison = compare(data, config, out=out, seeds=SEEDS)
-    except OtherRunsError as error:
-        raise InputError(
-            f"{out}/runs was trained on other clips, labels or settings; delete that folder and repeat the command, "
-            "which keeps the embeddings"
-        ) from error
-    report = f"{comparison.path}/{REPORT_FILE}"
-    model = _copy_run(comparison.recommended or _linear_run(comparison), f"{comparison.path}/{MODEL}")
-    command = use_command(read_run(model.path), directory=f"{out}/{MODEL}", data=dataset.path)
-    return AutoResult(model=model, comparison=comparison, dataset=dataset, report=report, command=command)
-
-
-def _has_all_features(dataset: Dataset) -> bool:
-    """Return whether every clip of a dataset has all its added modalities."""
-    config = resolve_config(features(), data=dataset.path, out=dataset.path)
-    return not any((load_run_data(dataset.path, config).excluded or {}).values())
-
-
-def _log_command(*words: str) -> None:
-    logger.info(f"$ {shlex.join(['gblend', *words])}")
-
-
-def _preset(out: str, device: Device) -> Preset:
-    """Return the encoders that the directory began with, or else those for the device."""
-    if exists(f"{out}/{SETTINGS_FILE}"):
-        stored = read_object(f"{out}/{SETTINGS_FILE}")["encoders"]
-        return {name: PresetEncoder.from_json(values) for name, values in stored.items()}
-    # A call that was stopped in its first step has left only the manifest.
-    others = [name for name in list_directory(out) if not name.startswith((".", "clips."))]
-    if others or (exists(out) and not is_directory(out)):
-        raise InputError(f"{out} exists, and `gblend auto` did not make it; choose a new directory for --out")
-    has_gpu = torch.cuda.is_available()
-    if device == "cuda" and not (has_gpu or is_on_cluster()):
+    require_one_of("preset", preset or "fast", tuple(PRESETS))
+    require_one_of("measure_by", measure_by, get_args(MeasureBy))
+    out, audio = (
+        os.fspath(out).rstrip("/") or ".",
+        [audio_encoders] if isinstance(audio_encoders, str) else audio_encoders,
+    )
+    is_chosen = bool(preset or visual_encoder or audio)
+    if isinstance(source, Dataset) and (videos or groups or is_chosen):
+        raise InputError("a Dataset has its features and groups already; leave out videos, groups and the encoders")
+    encoders = _encoders(
+        absolute(out), choose_encoders(preset or "fast", visual=visual_encoder, audio=audio), is_chosen
+    )
+    if device == "cuda" and not (torch.cuda.is_available() or is_on_cluster()):
         raise InputError("device cuda: there is no such GPU here; leave --device out")
-    return FOR_GPU if device == "cuda" or (device == "auto" and has_gpu) else FOR_CPU
+    with claim_output(absolute(out)):
+        if isinstance(source, Dataset):
+            dataset, data, given, notes = source, source.path, given_split(source), []
+        else:
+            manifest, given = list_clips(source, videos, groups=groups, out=out)
+            _update_settings(out, encoders={name: by.to_json() for name, by in encoders.items()})
+            dataset = embedded_dataset(manifest, encoders, out=out, device=device, max_error_rate=max_error_rate)
+            data, notes = f"{out}/{DATA}", _notes_on_files(manifest, dataset)
+        used = {
+            name: by.encoder for name, by in encoders.items() if name in dataset.modalities and dataset is not source
+        }
+        return _train(dataset, data=data, out=out, measure_by=measure_by, given=given, encoders=used, notes=notes)
 
 
-def _manifest(source: Any, videos: PathLike | None, *, out: str) -> Manifest:
-    path, file = os.fspath(source) if isinstance(source, str | os.PathLike) else None, f"{out}/{MANIFEST_FILE}"
-    if path is not None and not exists(absolute(path)):
-        raise InputError(f"{path} does not exist; give a folder with a folder for each class, or a table of clips")
-    if path is not None and is_directory(absolute(path)):
-        if videos:
-            raise InputError(f"--videos is for a table, and {path} is a folder; leave it out")
-        _log_command("manifest", "folder", "--videos", path, "--out", file)
-        return Manifest.from_folder(path, out=file)
-    if not videos and path is None:
-        raise InputError(
-            "videos= must name the root directory of the media files, because the table is no file; for features in "
-            "memory, pass gblend.Dataset.from_arrays(...)"
+def _train(
+    dataset: Dataset,
+    *,
+    data: str,
+    out: str,
+    measure_by: MeasureBy,
+    given: GivenSplit,
+    encoders: Mapping[str, str],
+    notes: list[str],
+) -> AutoResult:
+    """Compare the methods, train the model, score it, and write the report."""
+    root, config = absolute(out), replace(features(), measure_by=measure_by)
+    flags = [] if measure_by == "auto" else ["--measure-by", measure_by]
+    resolved = resolve_config(replace(config, missing="zero"), data=dataset.path, out=f"{root}/{FINAL}")
+    clips = load_run_data(dataset.path, resolved)
+    if not _is_complete(clips):  # Otherwise, a clip that lacks audio would be left out, and get no prediction.
+        config, flags = replace(config, missing="zero"), [*flags, "--missing", "zero"]
+    _discard_outdated(
+        out, clips, resolved, is_rewritten=dataset.counts.get("kept_shards") != dataset.counts.get("shards")
+    )
+    comparison = _compare(data, config, flags, out=out)
+
+    refit_on, method = "val" if given == "test" else "val+test", Average().name
+    final = config.with_settings({"blend.refit_on": refit_on})
+    log_command(
+        "train",
+        "features",
+        "--data",
+        data,
+        "--out",
+        f"{out}/{FINAL}",
+        "--method",
+        method,
+        "--blend.refit-on",
+        refit_on,
+        *flags,
+    )
+    run = _again_if_changed(lambda: fit(data, final, out=f"{root}/{FINAL}", method=method))
+    if given == "test" and "test" in clips.splits:
+        unseen = of_test_split(clips, run.path)
+    else:
+        unseen = cross_validate(
+            clips, run.config, path=dataset.path, run=run.path, out=f"{root}/{FOLDS}", on_val=given == "val"
         )
-    root = os.fspath(videos or os.path.dirname(path or "") or ".")
-    _log_command(
-        "manifest", "csv", "--annotations", path or "TABLE", "--videos", root, "--out", file, "--val", f"{VAL}"
+    scores = model_scores(unseen, final)
+    model = _copy_run(run, f"{root}/{MODEL}", unseen, scores)
+    for warning in [*notes, *(score.caution for score in scores if score.is_unlike_worse)]:
+        logger.warning(warning)
+
+    command = use_command(read_run(model.path), directory=f"{out}/{MODEL}", data=dataset.path)
+    page = ModelReport(
+        scores=scores,
+        tasks=[
+            task_details(key, task, unseen.outputs[key], unseen.index, method=method)
+            for key, task in clips.tasks.items()
+            if unseen.outputs[key].counted.any()
+        ],
+        encoders=encoders,
+        command=command,
+        notes=notes,
+        has_single_label=any(task.kind == "single" for task in clips.tasks.values()),
     )
-    return Manifest.from_table(source, videos=root, out=file, val=VAL)
-
-
-def _embedded_dataset(
-    manifest: Manifest, preset: Preset, *, out: str, device: Device, max_error_rate: float
-) -> tuple[Dataset, bool]:
-    """Return the dataset with the embeddings of what its clips have, and whether every clip has all of them."""
-    data = f"{out}/{DATA}"
-    places = ["--manifest", f"{out}/{MANIFEST_FILE}", "--videos", manifest.videos, "--out", data]
-    places += [] if max_error_rate == MAX_ERROR_RATE else ["--max-error-rate", f"{max_error_rate:g}"]
-    if is_table(manifest.videos) or are_media(manifest.table["uri"], TENSOR_EXTENSIONS).any():
-        _log_command("preprocess", *places)  # Features need no encoder.
-        dataset = preprocess(manifest, out=data, max_error_rate=max_error_rate)
-        return dataset, set(dataset.counts["present"].values()) == {len(dataset)}
-    stored = _stored_features(manifest, preset)
-    encoders = {name: by for name, by in preset.items() if by.reads in stored.modalities}
-    for by in encoders.values():
-        _download(by, stored)
-    size = ["--rgb.fps", f"{stored.rgb.fps:g}", "--rgb.short-side-px", str(stored.rgb.short_side_px)]
-    _log_command("preprocess", *places, "--modalities", *stored.modalities, *size)
-    dataset = preprocess(
-        manifest, out=data, max_error_rate=max_error_rate, modalities=stored.modalities, rgb=stored.rgb
+    compared = compare_runs([read_run(each.path, None, measure_by) for each in comparison.runs])
+    report = report_on(compared, out=f"{root}/{REPORT_FILE}", data=dataset.path, next_steps=[], model=page)
+    return AutoResult(
+        model=model, comparison=comparison, dataset=dataset, report=report, command=command, scores=scores
     )
-    present, is_complete = dataset.counts["present"], True
-    for name, by in encoders.items():
-        if not present.get(by.reads):
-            logger.info(f"no clip has {by.reads}, so there is no modality {name}")
-            continue
-        flags = [*by.options.flags(), *([] if device == "auto" else ["--device", device])]
-        _log_command("embed", "--data", data, "--name", name, "--encoder", by.encoder, *flags)
-        counts = dataset.embed(by.encoder, name=name, fps=FPS, device=device, **asdict(by.options)).counts
-        is_complete &= counts["present"] == counts["clips"]
-    return dataset, is_complete
 
 
-def _stored_features(manifest: Manifest, preset: Preset) -> FeatureSpec:
-    """Return what to decode for the encoders. Images have no audio, and audio files no frames."""
-    uris = manifest.table["uri"]
-    only = {"rgb": IMAGE_EXTENSIONS, "waveform": AUDIO_EXTENSIONS}
-    modalities: Sequence[Any] = [name for name, endings in only.items() if are_media(uris, endings).all()] or [*only]
-    side_px = max(by.options.size_px or 0 for by in preset.values())
-    return FeatureSpec(modalities=tuple(modalities), rgb=RgbSpec(fps=FPS, short_side_px=side_px))
+def _encoders(out: str, chosen: Preset, is_chosen: bool) -> Preset:
+    """Return the encoders that the directory began with, or else the chosen ones."""
+    if not exists(f"{out}/{SETTINGS_FILE}"):
+        # A call that was stopped in its first step has left only the manifest.
+        others = [name for name in list_directory(out) if not name.startswith((".", "clips."))]
+        if others or (exists(out) and not is_directory(out)):
+            raise InputError(f"{out} exists, and `gblend auto` did not make it; choose a new directory for --out")
+        return chosen
+    stored = read_object(f"{out}/{SETTINGS_FILE}").get("encoders", {})
+    started = {name: PresetEncoder.from_json(values) for name, values in stored.items()}
+    if not started or (is_chosen and not exists(f"{out}/{DATA}")):  # The first choice may have been unavailable.
+        return chosen
+    if is_chosen and started != chosen:
+        names = ", ".join(by.encoder for by in started.values())
+        raise InputError(f"{out} began with other encoders ({names}); leave the choice out, or choose another --out")
+    return started
 
 
-def _download(by: PresetEncoder, stored: FeatureSpec) -> None:
-    """Load an encoder, so that a missing package or connection shows before the clips are decoded."""
-    logger.info(f"loading {by.encoder}, which is downloaded the first time")
+def _update_settings(out: str, **values: Any) -> None:
+    """Change values of ``auto.json``."""
+    path = f"{absolute(out)}/{SETTINGS_FILE}"
+    former = read_object(path) if exists(path) else {}
+    write_json(path, {**former, **values})
+
+
+def _notes_on_files(manifest: Manifest, dataset: Dataset) -> list[str]:
+    """Return what the model does not learn from: folders that are left out, and audio above its sample rate."""
+    notes = [note for note in (manifest.report.notes if manifest.report else ()) if "left out" in note]
+    if "waveform" in dataset.modalities:
+        notes.append(ultrasound_note(dataset.path, manifest.videos))
+    return [f"{capitalize(note)}." for note in notes if note]
+
+
+def _is_complete(clips: RunData) -> bool:
+    return all(has.all() for has in all_clips(clips).index.present.values())
+
+
+def _discard_outdated(out: str, clips: RunData, config: TrainConfig, *, is_rewritten: bool) -> None:
+    """Delete what `auto` has trained on other clips, labels or features. Runs of other methods are the user's.
+
+    Runs do not notice other bytes under the same ids. Release 0.2.0 stored no checksum; ``is_rewritten`` tells then.
+    """
+    path, root = f"{absolute(out)}/{SETTINGS_FILE}", absolute(out)
+    identity = json.dumps([clips.fingerprint, clips.annotations, clips.checksums], sort_keys=True)
+    now, former = sha256(identity.encode()).hexdigest(), read_object(path).get("clips") if exists(path) else None
+    is_outdated = former != now if former else is_rewritten and bool(run_names(root))
+    if is_outdated:
+        logger.info("the clips have changed, so the models are trained again")
+        specs = [
+            RunSpec(method=name, seed=seed)
+            for name in default_methods(clips.modalities, config)
+            for seed in _seeds(root)
+        ]
+        for name in (*(f"{RUNS}/{spec.name}" for spec in specs), FINAL, FOLDS):
+            delete(f"{root}/{name}")
+    _update_settings(out, clips=now)
+
+
+def _seeds(root: str) -> list[int]:
+    """Return the seeds of the comparison: two if release 0.2.0 has started it. The model does not depend on it."""
+    return [0, 1] if any(name.endswith("-s1") for name in run_names(root)) else [0]
+
+
+def _compare(data: str, config: TrainConfig, flags: Sequence[str], *, out: str) -> Comparison:
+    seeds = _seeds(absolute(out))
+    log_command("compare", "features", "--data", data, "--out", out, "--seeds", *map(str, seeds), *flags)
+    return _again_if_changed(lambda: compare(data, config, out=out, seeds=seeds))
+
+
+def _again_if_changed(train: Callable[[], Trained]) -> Trained:
+    """Train, and first delete those of the needed runs that have other settings."""
     try:
-        load_clip_encoder(by.encoder, stored, device="cpu", fps=FPS, options=by.options)
-    except InputError as error:
-        raise InputError(
-            f"{error}; then repeat the command. `gblend compare small-cpu` needs no pre-trained encoder"
-        ) from error
+        return train()
+    except OtherRunsError as error:
+        logger.info(f"runs are trained again: {'; '.join(error.runs[0].changes)}")
+        for run in error.runs:
+            delete(run.directory)
+        return train()
 
 
-def _linear_run(comparison: Comparison) -> Run:
-    """Return the model to keep without a recommendation. A few test clips give none, even if all are right."""
-    logger.warning("warning: the scores recommend no method, so the model is logistic regression; see the report")
-    return next(run for run in comparison.runs if run.method == Linear().name)
-
-
-def _copy_run(run: Run, directory: str) -> Run:
-    """Copy the files of a run, unless the directory has them. It may have more by now, such as chosen thresholds."""
+def _copy_run(run: Run, directory: str, unseen: UnseenClips, scores: Sequence[ModelScore]) -> Run:
+    """Copy a run with its score, unless the directory has it. That may have more by now, such as chosen thresholds."""
     source, target = Store(run.path), Store(directory)
-    if target.read(RESULT_FILE) != source.read(RESULT_FILE):
+    result = read_object(f"{run.path}/{RESULT_FILE}")
+    result["scores"] = {"test": {head: to_json(score) for head, score in score_heads(unseen.outputs).items()}}
+    result["notes"] = [*result["notes"], *map(str, scores)]
+    is_same = all(target.read(name) == source.read(name) for name in (CHECKPOINT_FILE, CONFIG_FILE))
+    if not is_same or not exists(f"{directory}/{RESULT_FILE}"):
         target.remove()
-        names = [name for name, kind in source.entries().items() if kind == "file"]
-        for name in sorted(names, key=lambda name: name == RESULT_FILE):  # This file marks a finished run.
-            target.write(name, source.read(name) or b"")
-    logger.info(f"{directory} is a copy of {run.path}")
+        for name, kind in source.entries().items():
+            if kind == "file" and name not in (RESULT_FILE, REPORT_FILE):
+                target.write(name, source.read(name) or b"")
+    if not exists(f"{directory}/{RESULT_FILE}") or read_object(f"{directory}/{RESULT_FILE}") != result:
+        write_json(f"{directory}/{RESULT_FILE}", result)  # This file marks a finished run.
     return load_run(directory)

@@ -80,7 +80,8 @@ def _with_former_defaults(config: TrainConfig, started: dict[str, Any], *, has_m
     # Releases that wrote no version may have continued the work of an earlier one, without a limit on V.
     names = {*former, *([HOLDOUT_LIMIT] if started.get(HOLDOUT_LIMIT) == 0 else [])}
     defaults = recipe_of(config) if config.name in RECIPES else TrainConfig(name=config.name)
-    return config.with_settings({name: started[name] for name in names - settings_to_repeat(defaults, config).keys()})
+    unchosen = names - settings_to_repeat(defaults, config).keys()
+    return config.with_settings({name: started[name] for name in unchosen & started.keys()})
 
 
 def _started_settings(out: str, *, has_multi_label: bool) -> dict[str, Any]:

@@ -169,6 +169,8 @@ def compare(
     data, out, schedule, seeds = absolute(data), absolute(out), load_schedule(schedule), _as_seeds(seeds)
     compute = resolve_compute(compute, data)
     config = resolve_config(load_tuned_recipe(config, schedule), data=data, out=out, schedule=schedule)
+    if config.blend.refit_splits:
+        raise InputError("a comparison chooses on val, so no run may train on it; use --blend.refit-on with `train`")
     names = _choose_methods(
         [methods] if isinstance(methods, str | type | Method) else methods, data, out, config, schedule
     )

@@ -153,6 +153,8 @@ def tune(
     compute, given = resolve_compute(compute, data), load_recipe(config)
     plain = resolve_config(recipe_of(given) if recipe is None else load_recipe(recipe), data=data, out=out)
     config = resolve_config(given, data=data, out=out)
+    if given.blend.refit_splits:
+        raise InputError("a search chooses on val, so no trial may train on it; use --blend.refit-on with `train`")
     if compute.in_process:
         raise InputError("in_process: the trials of a search need Ray's workers; debug with `fit` or `compare`")
     if compute.workers is None:

@@ -66,7 +66,7 @@ def error_reason(error: BaseException) -> str:
     >>> lost = ray.exceptions.ActorDiedError()
     >>> error_reason(ray.train.WorkerGroupError("", {0: KeyError(), 1: lost}))
     'its process was lost: killed, out of memory, or with its node'
-    >>> error_reason(ray.exceptions.RayTaskError("work", "", ValueError("no such clip")))
+    >>> error_reason(ray.exceptions.RayTaskError("work", "", OSError("no such clip")))
     'no such clip'
     """
     cause = root_cause(error)

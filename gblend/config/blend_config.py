@@ -85,6 +85,8 @@ class BlendConfig:
     """Epochs to train a new fused head on the frozen encoders after a run of all heads. 0 turns this off."""
     ogm_alpha: float = 0.5
     """Strength alpha of ``ogm-ge``, which multiplies the gradient of the leading modality by 1 - tanh(alpha ratio)."""
+    refit_on: Literal["none", "val", "val+test"] = "none"
+    """Splits that ``linear+equal`` adds to train for its second fit. The run has no score on them."""
     pareto_gain: float = 1.5
     """Factor gamma of ``mmpareto`` for the gradients of encoders. Adam cancels it."""
     teacher_strength: float = 10.0
@@ -129,6 +131,11 @@ class BlendConfig:
                 f"blend.weight_cap ({self.weight_cap}) must be at least 1 / {count} for {count} heads, or the weights "
                 "cannot add up to 1"
             )
+
+    @property
+    def refit_splits(self) -> tuple[str, ...]:
+        """The splits of ``refit_on``."""
+        return () if self.refit_on == "none" else tuple(self.refit_on.split("+"))
 
     def total(self, heads: int) -> float:
         """Return the sum of the loss weights of a task with this number of heads.

@@ -119,10 +119,14 @@ def _bytecode(value: object, module_name: str, seen: set[int]) -> Iterator[str]:
     """Yield texts that identify a constant, or a class or function of a module with the globals that it uses."""
     if isinstance(value, str | int | float | None):
         yield repr(value)
-    elif isinstance(value, frozenset):
-        yield from sorted(map(repr, value))
+    elif isinstance(value, frozenset | set):
+        yield from sorted(text for item in value for text in _bytecode(item, module_name, seen))
     elif isinstance(value, tuple):
         yield from (text for item in value for text in _bytecode(item, module_name, seen))
+    elif isinstance(value, list | dict):
+        if id(value) not in seen:
+            seen.add(id(value))
+            yield from _bytecode(tuple(value.items() if isinstance(value, dict) else value), module_name, seen)
     elif isinstance(value, CodeType):
         yield f"{value.co_code.hex()} {value.co_names}"
         used = tuple(vars(sys.modules[module_name]).get(name) for name in value.co_names)
@@ -132,9 +136,9 @@ def _bytecode(value: object, module_name: str, seen: set[int]) -> Iterator[str]:
     elif getattr(value, "__module__", None) == module_name and id(value) not in seen:
         seen.add(id(value))
         if inspect.isfunction(value):
-            yield from _bytecode((value.__code__, value.__defaults__), module_name, seen)
+            yield from _bytecode((value.__code__, value.__defaults__, value.__kwdefaults__), module_name, seen)
         elif inspect.isclass(value):
-            members = tuple(each for name, each in vars(value).items() if name not in ("__doc__", "__firstlineno__"))
+            members = tuple(each for name, each in vars(value).items() if not name.startswith("__") or callable(each))
             yield from _bytecode((value.__bases__, members), module_name, seen)
 
 

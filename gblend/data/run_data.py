@@ -2,10 +2,14 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from typing import cast
+
+import numpy as np
+import pyarrow as pa
 
 from gblend.config import TrainConfig
 from gblend.data.annotations import with_annotations
-from gblend.data.clip_index import resolve_modalities
+from gblend.data.clip_index import ClipIndex, resolve_modalities
 from gblend.data.clip_memory import ClipMemory
 from gblend.data.inputs import require_size, window_spec
 from gblend.data.run_clips import open_run_clips
@@ -13,6 +17,7 @@ from gblend.data.run_dataset_info import RunDatasetInfo
 from gblend.data.sampler import ClipWeights, balanced_weights
 from gblend.data.shard_reader import ClipReader
 from gblend.data.shared_loader import LoaderSettings, feed_from_loader
+from gblend.data.split import count_classes
 from gblend.data.stored_clip_dataset import StoredClipDataset, WindowDataset
 from gblend.errors import InputError
 from gblend.schemas import FeatureSpec, Task
@@ -143,6 +148,30 @@ def load_run_data(data: str, config: TrainConfig, feeding: LoaderSettings | None
         class_counts=clips.class_counts,
         sampling_weights=balanced_weights(train.labels, inputs.by_key) if config.sampling == "balanced" else None,
         inputs=inputs,
+    )
+
+
+def join_clips(parts: Sequence[WindowDataset]) -> StoredClipDataset:
+    """Return the clips of several sets of one dataset, each once."""
+    stored = [part for part in parts if isinstance(part, StoredClipDataset)]
+    if len(stored) < len(parts):
+        raise InputError("only clips of a dataset directory can be joined; load them with load_run_data")
+    table = pa.Table.from_batches([part.index.to_arrow() for part in stored]).combine_chunks()
+    index = ClipIndex.from_arrow(table.to_batches()[0])
+    _, first = np.unique(index.clip_ids.codes(), return_index=True)
+    return stored[0].with_index(index.take(np.sort(first)))
+
+
+def with_training_clips(data: RunData, clips: WindowDataset) -> RunData:
+    """Return the data with other training clips of the same dataset, and the class counts and weights of these."""
+    labels = cast(StoredClipDataset, clips).index.labels
+    return replace(
+        data,
+        train=clips,
+        train_slice=(),
+        probe_part=None,
+        class_counts={key: count_classes(labels[key], len(task.classes)) for key, task in data.tasks.items()},
+        sampling_weights=None if data.sampling_weights is None else balanced_weights(labels, data.tasks),
     )
 
 

@@ -140,6 +140,12 @@ class StoredClipDataset(Dataset):
         changed._set_clips(index, tasks)
         return changed
 
+    def with_index(self, index: ClipIndex) -> "StoredClipDataset":
+        """Return other clips of the same dataset, from any splits. This process reads them."""
+        other = self.for_network(index, self.tasks, self.columns)
+        other.feed, other._last, other._requested = None, None, {}
+        return other
+
     def without_metadata(self) -> "StoredClipDataset":
         """Return a copy without ids, groups and sources of the clips, which is small enough to send to a process."""
         small = copy.copy(self)

@@ -1,6 +1,6 @@
 """The encoders that `gblend auto` uses, and the frames that they need. ``docs/encoders.md`` has the reasons."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -33,7 +33,7 @@ class PresetEncoder:
 Preset = Mapping[str, PresetEncoder]
 """Encoders by the name of their modality."""
 
-FOR_CPU: Preset = {
+FAST: Preset = {
     "visual": PresetEncoder(
         encoder="transformers:facebook/dinov2-small",
         reads="rgb",
@@ -46,11 +46,11 @@ FOR_CPU: Preset = {
     ),
 }
 
-FOR_GPU: Preset = {
+ACCURATE: Preset = {
     "visual": PresetEncoder(
-        encoder="transformers:facebook/dinov2-base",
+        encoder="transformers:google/siglip2-base-patch16-224",
         reads="rgb",
-        options=EmbeddingOptions(layers=(9, 12), frames=16, size_px=224, precision="auto"),
+        options=EmbeddingOptions(frames=4, size_px=224, precision="auto"),
     ),
     "acoustic": PresetEncoder(
         encoder="transformers:openai/whisper-small",
@@ -63,3 +63,25 @@ FOR_GPU: Preset = {
         options=EmbeddingOptions(precision="auto"),
     ),
 }
+
+PRESETS: dict[str, Preset] = {"fast": FAST, "accurate": ACCURATE}
+
+CUSTOM_FRAMES, STORED_SIDE_PX = 4, 224
+"""Frames per clip for an encoder that the user names, and their stored size, which is that of most encoders."""
+
+
+def choose_encoders(preset: str, *, visual: str, audio: Sequence[str]) -> Preset:
+    """Return the encoders of a preset, with those that the user has named in place of the ones for the same input.
+
+    >>> list(choose_encoders("accurate", visual="", audio=["transformers:openai/whisper-base"]))
+    ['visual', 'acoustic']
+    """
+    chosen = {name: by for name, by in PRESETS[preset].items() if not (audio and by.reads == "waveform")}
+    if visual:
+        options = EmbeddingOptions(frames=CUSTOM_FRAMES, precision="auto")
+        chosen["visual"] = PresetEncoder(encoder=visual, reads="rgb", options=options)
+    for number, encoder in enumerate(audio, 1):
+        options = EmbeddingOptions(deviation=True, precision="auto")
+        name = "acoustic" if number == 1 else f"acoustic{number}"
+        chosen[name] = PresetEncoder(encoder=encoder, reads="waveform", options=options)
+    return chosen

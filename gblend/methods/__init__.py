@@ -11,6 +11,7 @@
     ogm-ge           naive; slows the encoder that is ahead                    N        (Peng et al., CVPR 2022)
     i2m2             the members of ensemble+naive, as one model               2 (k + 1) N   (Madaan et al., 2024)
     equal            all heads, equal weights                                  N
+    linear+equal     the calibrated average of both, on feature vectors        N + 1, or 2 N + 1 with refit_on
     pretrain+equal   equal, from encoders and heads of the unimodal runs       N + k N
     mmpareto         equal; encoders follow a direction that serves both losses   N     (Wei and Hu, ICML 2024)
     detached         equal; encoders learn from their own heads alone          N        (Wei et al., ICCV 2025)

@@ -142,6 +142,10 @@ class Method:
         """Return the cost of one epoch in branch epochs: the number of models that are trained."""
         return 1
 
+    def solver_epochs(self, config: TrainConfig) -> int:
+        """Return the epochs that one call of `solve` trains models for, which add to its cost."""
+        return 0
+
     def step_time(self, modalities: int) -> float:
         """Return the time of a training step relative to that of naive training, for progress reports."""
         return 1.0

@@ -1,7 +1,7 @@
 """Logistic regression on frozen features: the control that every model on embeddings has to beat."""
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import accumulate
@@ -93,23 +93,9 @@ class Linear(Method, name="linear"):
             later=(),
         )
 
-    @torch.no_grad()
     def solve(self, model: BlendModel, data: RunData, config: TrainConfig) -> None:
         """Fit every task, and write the best fit into its rows of the fused head."""
-        layer = next(part for part in model.heads[FUSED].modules() if isinstance(part, nn.Linear))
-        train, val = (_examples(model, clips, layer) for clips in (data.train, data.splits.get("val", data.heldout)))
-        class_weights = class_weights_by_task(config.loss, data.class_counts or {}, data.tasks, layer.weight.device)
-        metric, counts = chosen_metric(config.to_json()), list(model.classes.values())
-        sample = train.sample(CHOICE_CLIPS)
-        for key, weight, bias in zip(model.classes, layer.weight.split(counts), layer.bias.split(counts), strict=True):
-            fit_task = partial(_fits, key=key, classes=model.classes[key], class_weights=class_weights.get(key))
-            fits = (fit for columns in _pooling_levels(model) for fit in fit_task(sample, columns, STRENGTHS))
-            best = max(fits, key=partial(_score, val=val, key=key, metric=metric))
-            if sample is not train:
-                (best,) = fit_task(train, best.columns, [best.strength])
-            for target, values in ((weight, best.weight), (bias, best.bias)):
-                # Workers on different processors round differently, so all take the result of the first.
-                target.copy_(distributed.all_reduce_sum(values * (distributed.rank() == 0)))
+        choose_fits(model, data, config, val=data.splits.get("val", data.heldout))
 
     def memory_bytes(self, data: RunData) -> int:
         """Return the size of the pooled features of train and val, and of one copy."""
@@ -120,6 +106,55 @@ class Linear(Method, name="linear"):
 def reads_features(modalities: Sequence[str], config: TrainConfig) -> bool:
     """Return whether all modalities are added ones, with the built-in encoder."""
     return not any(name in STORED_MODALITIES or name in config.model.encoders.other for name in modalities)
+
+
+def regression_layer(model: BlendModel) -> nn.Linear:
+    """Return the only layer of a model of `Linear`."""
+    return next(part for part in model.heads[FUSED].modules() if isinstance(part, nn.Linear))
+
+
+@torch.no_grad()
+def choose_fits(
+    model: BlendModel, data: RunData, config: TrainConfig, *, val: WindowDataset, by_loss: bool = False
+) -> dict[str, Fit]:
+    """Write the fit of every task that is best on ``val`` into the model, and return these by task key.
+
+    Fits are compared by the run's metric, or ``by_loss``, which is less noisy and also rates the probabilities.
+    """
+    layer = regression_layer(model)
+    train, held_out = (_examples(model, clips, layer) for clips in (data.train, val))
+    metric, sample, chosen = chosen_metric(config.to_json()), train.sample(CHOICE_CLIPS), {}
+    for key, fit_task in _fitters(model, data, config).items():
+        fits = (fit for columns in _pooling_levels(model) for fit in fit_task(sample, columns, STRENGTHS))
+        best = max(fits, key=lambda fit, key=key: _score(fit, val=held_out, key=key, metric=metric)[by_loss:])
+        chosen[key] = best if sample is train else next(fit_task(train, best.columns, [best.strength]))
+    _write_fits(model, chosen.values())
+    return chosen
+
+
+@torch.no_grad()
+def fit_again(model: BlendModel, data: RunData, config: TrainConfig, chosen: Mapping[str, Fit]) -> None:
+    """Fit a model on other training clips, with the hyperparameters of `choose_fits`."""
+    train, fitters = _examples(model, data.train, regression_layer(model)), _fitters(model, data, config)
+    _write_fits(model, [next(fitters[key](train, fit.columns, [fit.strength])) for key, fit in chosen.items()])
+
+
+def _fitters(model: BlendModel, data: RunData, config: TrainConfig) -> dict[str, Callable[..., Iterator[Fit]]]:
+    """Return `_fits` for every task."""
+    device = regression_layer(model).weight.device
+    weights = class_weights_by_task(config.loss, data.class_counts or {}, data.tasks, device)
+    return {
+        key: partial(_fits, key=key, classes=count, class_weights=weights.get(key))
+        for key, count in model.classes.items()
+    }
+
+
+def _write_fits(model: BlendModel, fits: Iterable[Fit]) -> None:
+    layer, counts = regression_layer(model), list(model.classes.values())
+    for fit, weight, bias in zip(fits, layer.weight.split(counts), layer.bias.split(counts), strict=True):
+        for target, values in ((weight, fit.weight), (bias, fit.bias)):
+            # Workers on different processors round differently, so all take the result of the first.
+            target.copy_(distributed.all_reduce_sum(values * (distributed.rank() == 0)))
 
 
 def _examples(model: BlendModel, clips: WindowDataset, layer: nn.Linear) -> Examples:

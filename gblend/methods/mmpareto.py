@@ -55,7 +55,7 @@ class MMPareto(StepHook):
     def after_forward(self, forward: ForwardPass) -> Tensor | float:
         """Add the gradients of the fused heads' losses to g. The loss stays as it is."""
         fused_losses = [loss for head, loss in forward.losses.items() if branch_of(head) == FUSED]
-        fused_loss = torch.stack(fused_losses).sum() * forward.share
+        fused_loss = torch.stack(fused_losses).sum() * forward.scale
         parameters = [parameter for group in self._parameters.values() for parameter in group]
         gradients = iter(torch.autograd.grad(fused_loss, parameters, retain_graph=True, allow_unused=True))
         for group in self._fused.values():

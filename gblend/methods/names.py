@@ -9,6 +9,7 @@ from hashlib import sha256
 from gblend.config.custom_code import import_instance, name_of
 from gblend.errors import InputError
 from gblend.methods import baselines, gradient_blending
+from gblend.methods.average import Average
 from gblend.methods.base import UNIMODAL_PREFIX, Method, Unimodal
 from gblend.methods.i2m2 import I2m2
 from gblend.methods.linear import Linear
@@ -30,6 +31,7 @@ BUILT_IN: dict[str, Method] = {
         OgmGeMethod(),
         I2m2(),
         baselines.Equal(),
+        Average(),
         baselines.PretrainEqual(),
         MMParetoMethod(),
         baselines.Detached(),

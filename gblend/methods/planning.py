@@ -153,7 +153,8 @@ def ignored_by_solver(method: str, config: TrainConfig, recipe: TrainConfig) -> 
 
     They are no error, so that the flags of a comparison can be given to each of its methods.
     """
-    if is_custom(method) or not find_method(method).has_solver:
+    found = find_method(method)
+    if is_custom(method) or not found.has_solver or found.solver_epochs(found.configure(config)):
         return []
     return [name for name in settings_to_repeat(recipe, config) if not name.startswith(SOLVER_SETTINGS)]
 

@@ -67,7 +67,7 @@ class Teachers(StepHook):
                     wanted = teacher(forward.batch.arrays[name][rows])
                 total = feature_distance(forward.features[name][rows], wanted)
                 distance = distance + self._strength * total / self._counts[name]
-        return distance / forward.share
+        return distance / forward.scale
 
 
 def feature_distance(features: Tensor, wanted: Tensor) -> Tensor:

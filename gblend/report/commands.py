@@ -14,12 +14,15 @@ from gblend.data.split import open_split, strata
 from gblend.estimation.estimate_weights import MIN_CLIPS
 from gblend.holdout import hold_out
 from gblend.invocation import current_invocation
-from gblend.methods import method_of_row, modality_of_row, name_in_row
+from gblend.methods import is_custom, method_of_row, modality_of_row, name_in_row
+from gblend.methods.average import Average
 from gblend.methods.planning import METHOD_SETTINGS, has_fused_head, unread_settings
 from gblend.recipes import RECIPES, UNTIL_LEARNED, small_cpu
 from gblend.runs.finished_runs import FinishedRun, stored_inputs
 from gblend.runs.run_files import ANNOTATIONS, ANNOTATIONS_FILE, METHOD_CODE, PREDICT_BY
 from gblend.schedule import late_changes
+from gblend.schemas.features import STORED_MODALITIES
+from gblend.schemas.heads import FUSED
 from gblend.schemas.layout import CLIPS_FILE
 from gblend.schemas.task import NO_EVENT
 from gblend.storage.dataset_files import find_dataset_info, read_dataset_info, read_shard_table
@@ -99,10 +102,13 @@ EVERY = ("--stride-s", "0.5")
 def next_commands(run: FinishedRun, *, data: str, out: str, compute: ComputeConfig) -> list[str]:
     """Return the command that trains the model of a run on more clips, and the one that uses the new model.
 
-    The run itself is used if it has trained on all training clips, or if its recipe is custom. ``out`` is the
-    directory of the new model.
+    On features, that is `Average`. Otherwise, the run itself is used if it has trained on all training clips, or if its
+    recipe is custom. ``out`` is the directory of the new model.
     """
     method = name_in_row(run.result.method)
+    if averaged := _average_flags(run, data):
+        train = ["gblend", "train", run.config["name"], "--data", data, "--out", out, *averaged]
+        return [shlex.join([*train, *compute_flags(compute)]), use_command(run, directory=out, data=data)]
     is_final = run.config.get("blend", {}).get("holdout_share") == 0.0 and not run.result.fold
     flags = None if is_final else changed_flags(final_settings(run, data), [method])
     if flags is None:
@@ -113,6 +119,21 @@ def next_commands(run: FinishedRun, *, data: str, out: str, compute: ComputeConf
         shlex.join([*train, *flags, *compute_flags(compute)]),
         use_command(run, directory=out, data=data),
     ]
+
+
+def _average_flags(run: FinishedRun, data: str) -> list[str]:
+    """Return the flags for `Average` on train and val, which on features is better than the best run of a comparison.
+
+    There are none if that run has a custom method or a single modality, which the average would not keep.
+    """
+    method, settings = name_in_row(run.result.method), with_defaults(run.config)
+    modalities = settings["modalities"]
+    if settings["name"] != "features" or settings["model"]["tensor_encoder"] != "mlp" or is_custom(method):
+        return []
+    if any(name in STORED_MODALITIES for name in modalities) or (modality_of_row(method) and len(modalities) > 1):
+        return []
+    flags = changed_flags({**final_settings(run, data), PREDICT_BY: FUSED}, [Average().name])
+    return [] if flags is None else ["--method", Average().name, "--blend.refit-on", "val", *flags]
 
 
 def final_settings(run: FinishedRun, data: str) -> dict[str, Any]:

@@ -9,6 +9,7 @@ from gblend.data.dataset_summary import summarize_dataset
 from gblend.errors import InputError
 from gblend.invocation import current_invocation
 from gblend.report.commands import next_commands, train_commands
+from gblend.report.model_report import ModelReport
 from gblend.report.run_report import write_report
 from gblend.report.sample_clips import load_predictions, load_samples, predicting_run
 from gblend.results.comparison import ComparisonResult
@@ -34,6 +35,7 @@ def report_on(
     clips_per_split: int = CLIPS_PER_SPLIT,
     notes: Sequence[str] = (),
     next_steps: Sequence[str] | None = None,
+    model: ModelReport | None = None,
 ) -> str:
     """Find the data, sample clips and commands of a comparison, write its page, and return the path.
 
@@ -76,6 +78,7 @@ def report_on(
         command="\n".join(filter(None, [*train_commands(runs), current_invocation().command])),
         notes=notes,
         next_steps=next_steps,
+        model=model,
     )
 
 

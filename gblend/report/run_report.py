@@ -6,12 +6,13 @@ from typing import Any
 from markupsafe import Markup
 
 from gblend.data.dataset_summary import DatasetSummary
-from gblend.methods import label_of_row
+from gblend.methods import label_of_row, method_of_row
 from gblend.report.class_figure import class_figure, load_gains
 from gblend.report.confusion_figure import confusion_figure, load_confusion
 from gblend.report.epoch_ogr_figure import epoch_figure
 from gblend.report.figures import all_heads, loss_figure, weights_figure
 from gblend.report.flow_colour import flow_image, flow_scale_px, flow_wheel
+from gblend.report.model_report import ModelReport
 from gblend.report.ogr_figure import ogr_figure
 from gblend.report.page import Section, figure_section, setting_texts, settings, versions, write_page
 from gblend.report.sample_clips import SampleClip, SamplePredictions, animation, logmel_svg, right_counts
@@ -38,11 +39,13 @@ def write_report(
     command: str = "",
     notes: Sequence[str] = (),
     next_steps: Sequence[str] = (),
+    model: ModelReport | None = None,
 ) -> str:
     """Write the report to a path or fsspec URL, and return this path.
 
     Without samples, predictions or a summary of the dataset, the page lacks what they would show. ``command`` are those
     that train the runs and write the page, shown at its end. ``next_steps`` train and use the recommended method.
+    The page of `gblend auto` begins with its ``model``, and leaves out sections that would only say why they are empty.
     """
     runs, table, advice = comparison.runs, comparison.table, comparison.advice
     read = {name for run in runs for name in run.config.get("modalities") or ("rgb", "flow", "logmel")}
@@ -74,7 +77,8 @@ def write_report(
             for table in comparison.tables
             if comparison.views
         ],
-        figures=_figures(comparison, dataset_summary),
+        model=model,
+        figures={key: each for key, each in _figures(comparison, dataset_summary).items() if each.panels or not model},
         estimates=estimated_groups(runs),
         samples=[_sample_view(sample, index, predictions) for index, sample in enumerate(samples)],
         shown=shown,
@@ -112,6 +116,7 @@ def _column_groups(table: ComparisonTable) -> list[tuple[str, list[Column]]]:
 def _figures(comparison: ComparisonResult, summary: DatasetSummary | None) -> dict[str, Section]:
     runs, tables, main = comparison.runs, comparison.tables, comparison.table
     heads, wide = all_heads(runs), "panels wide"
+    by_steps = [run for run in runs if not method_of_row(run.result.method).has_solver]  # Others have no epochs.
     # The classes of the dataset may have changed since the runs, or between them.
     method = best_method(main)
     shown = [run.directory for run in runs if run.directory and run.result.method == method]
@@ -126,7 +131,7 @@ def _figures(comparison: ComparisonResult, summary: DatasetSummary | None) -> di
     return {
         "accuracy": figure_section(scores, *map(accuracy_figure, tables), legend=main.heads, layout=wide),
         "losses": figure_section("How each head overfits", loss_figure(runs), legend=heads),
-        "epochs": figure_section("Overfitting epoch by epoch", epoch_figure(runs), legend=heads, layout=wide),
+        "epochs": figure_section("Overfitting epoch by epoch", epoch_figure(by_steps), legend=heads, layout=wide),
         "ogr": figure_section("Overfitting against generalization", ogr_figure(runs), legend=heads, layout=wide),
         "weights": figure_section("Loss weights over training", weights_figure(runs), legend=heads),
         "classes": figure_section(

@@ -10,6 +10,7 @@ from typing import Any
 import numpy as np
 
 from gblend.data.choose_window import CENTRAL
+from gblend.methods.average import Average
 from gblend.results.advice import LONGER, Advice, advise
 from gblend.results.comparison_table import comparison_tables
 from gblend.results.predictor_scores import PredictorRow, left_without, predictor_rows
@@ -91,6 +92,10 @@ class ComparisonResult:
 
 def next_steps_title(commands: Sequence[str]) -> str:
     """Introduce the commands to continue with: one that uses a model, and before it perhaps one that trains it."""
+    if commands and f"--method {Average().name} " in commands[0]:
+        return (
+            "For use, the average of logistic regression and equal weights, fitted on train and val, is usually better:"
+        )
     return "To train this model for use, and to try it:" if len(commands) > 1 else "To try this model:"
 
 
@@ -165,7 +170,8 @@ def guess_of(runs: Sequence[FinishedRun], table: ComparisonTable) -> Guess | Non
     if table.metric not in (ACCURACY, BALANCED_ACCURACY, F1, "mAP"):
         return None
     by_fold: dict[str, np.ndarray] = {}
-    for run in runs:
+    # A unimodal run has fewer clips if some lack its modality.
+    for run in sorted(runs, key=lambda run: -getattr(run.result.primary_score(table.split), "count", 0)):
         path = f"{run.directory}/{OUTPUTS_FILE}"
         if run.result.fold in by_fold or not run.directory or not exists(path):
             continue

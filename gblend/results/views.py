@@ -56,13 +56,13 @@ def with_evaluations(runs: Sequence[FinishedRun]) -> EvaluatedRuns:
     results = [without_diverged_scores(run) for run in runs]
     if not any(map(_reads_windows, runs)):
         return EvaluatedRuns(results=results, views={}, side_by_side=(), notes=())
-    found, notes = zip(*map(_usable_evaluations, runs), strict=True)
+    evaluations, notes = zip(*map(_usable_evaluations, runs), strict=True)
     notes = [note for of_run in notes for note in of_run]
     splits = dict.fromkeys(split for result in results for split in result.scores)
-    protocols = {*((split, CENTRAL) for split in splits), *(protocol for of_run in found for protocol in of_run)}
+    protocols = {*((split, CENTRAL) for split in splits), *(protocol for of_run in evaluations for protocol in of_run)}
     views, side_by_side, best = dict.fromkeys(splits, CENTRAL), [], results
     for split, windows in sorted(protocols, key=lambda each: (each[0] == "test", each[1].count, each[1].name)):
-        scores = [of_run.get((split, windows)) for of_run in found]
+        scores = [of_run.get((split, windows)) for of_run in evaluations]
         if windows == CENTRAL:
             side_by_side.append(_view_scores(results, split, windows))
             continue

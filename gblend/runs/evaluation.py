@@ -95,6 +95,8 @@ def open_evaluation(
         notes += (f"{unlabelled} of {len(opened.clips)} {split} clips have no label: they are predicted, not scored.",)
     if split != "train" and (leak := trained.leak_note(data, info, opened.clips.clip_ids)):
         notes += (leak,)
+    if split in trained.config.blend.refit_splits and trained.knows_clips_of(data, info):
+        notes += (f"The run was also trained on {split} (--blend.refit-on), so these scores are too high.",)
     notes += unknown_class_notes(tasks_by_key(info.tasks), inputs.by_key)
     notes += tuple(note for note in trained.result.notes if note.startswith(UNTRAINED))
     cache = None if loader is None else loader.cache

@@ -210,13 +210,17 @@ class TrainedNetwork:
         """Return the fold that decides the splits of a dataset for this run; empty if none does."""
         return fold_of_run(data, info, self.result.fold, self.heldout_ids) if self.result.fold else ""
 
+    def knows_clips_of(self, data: str, info: DatasetInfo) -> bool:
+        """Return whether a dataset has clips of the one that the run was trained on."""
+        return not {*(self.heldout_ids or ())}.isdisjoint(read_annotations(data, info)["clip_id"].to_pylist())
+
     def leak_note(self, data: str, info: DatasetInfo, clip_ids: Sequence[str]) -> str:
         """Describe how many clips of a split were in train when the run was trained; empty if none was."""
         file, folder = self.annotations_file, data.rstrip("/")
         if not (file and info.annotations) or file == info.annotations:
             return ""
         if not exists(f"{folder}/{file}"):
-            if {*(self.heldout_ids or ())}.isdisjoint(read_annotations(data, info)["clip_id"].to_pylist()):
+            if not self.knows_clips_of(data, info):
                 return ""  # The run was trained on other clips.
             return (
                 "The annotations that the run was trained on are gone, so some of these clips may have been in train "
@@ -303,6 +307,7 @@ def network_config(settings: Mapping[str, Any]) -> TrainConfig:
     """
     kept = {name: settings[name] for name in ("name", "modalities", "missing", "input", "model")}
     kept["modality_dropout"] = settings.get("modality_dropout", 0.0)  # Earlier versions had none.
+    kept["blend.refit_on"] = settings.get("blend", {}).get("refit_on", "none")  # It tells which clips the model knows.
     no_weights = {"model.visual_weights": None, "model.audio_weights": None}
     return with_settings(TrainConfig(name=""), {**kept, **no_weights})
 

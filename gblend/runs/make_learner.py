@@ -9,14 +9,12 @@ from torch import Tensor, nn
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.overrides import check_overrides
 from gblend.data.run_data import RunData
-from gblend.data.sampler import class_frequencies
-from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.errors import InputError
 from gblend.methods import Method
-from gblend.networks.model import BlendModel, make_model
+from gblend.networks.model import make_model
 from gblend.networks.prepare import prepare_for_training, require_audio_rate
 from gblend.schemas.heads import FUSED
-from gblend.training.feature_pass import fit_pooling
+from gblend.training.feature_pass import fit_pooling, start_at_class_frequencies
 from gblend.training.loop import make_optimizer
 from gblend.training.randomness import ALL_RANKS, preserve_random_state, seed_generators, seed_of
 from gblend.training.step_hooks import StepHook
@@ -39,8 +37,7 @@ def make_learner(
     """
     joint = make_model(data.modalities, data.classes, config.model, seed=seed, shapes=data.shapes)
     require_audio_rate(joint, data.spec)
-    if config.loss.multi_label == "sum" and config.loss.callable is None:
-        _start_at_class_frequencies(joint, data)
+    start_at_class_frequencies(joint, data, config.loss)
     fresh_head = copy.deepcopy(joint.heads[FUSED].state_dict())
     # Custom code may draw random numbers, which must be the same in every process that trains the run.
     with preserve_random_state():
@@ -57,20 +54,3 @@ def make_learner(
     modules = nn.ModuleList(hook for hook in hooks if isinstance(hook, nn.Module)).to(device)
     prepare_for_training(model, config, compute)
     return Learner(model=model, weights={}, optimizer=make_optimizer(model, config, modules), hooks=hooks), fresh_head
-
-
-@torch.no_grad()
-def _start_at_class_frequencies(model: BlendModel, data: RunData) -> None:
-    """Set the biases of multi-label heads to the log-odds of the classes (Lin et al., Focal Loss, ICCV 2017).
-
-    From a probability of 0.5 for hundreds of absent classes, the first gradients would be large enough to end the
-    learning of many ReLUs. And G would mostly measure that each head has learned how rare the classes are.
-    """
-    if not isinstance(data.train, StoredClipDataset):
-        return
-    for at, (key, task) in enumerate(data.tasks.items()):
-        if task.kind == "multi":
-            frequencies = class_frequencies(data.train.index.labels[key], task, data.sampling_weights)
-            for head in model.heads.values():
-                *_, bias = head.parameters()
-                bias.split(list(model.classes.values()))[at].copy_(torch.from_numpy(frequencies).logit())

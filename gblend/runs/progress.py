@@ -45,7 +45,8 @@ def branch_epochs(method: str, config: TrainConfig, *, modalities: int, probe_sh
     """
     found = find_method(method)
     config = found.configure(config)
-    return found.count_models(modalities) * config.epochs + (modalities + 1) * probe_share * found.probe_epochs(config)
+    own = (found.count_models(modalities) + found.solver_epochs(config)) * config.epochs
+    return own + (modalities + 1) * probe_share * found.probe_epochs(config)
 
 
 def network_epochs(method: str, config: TrainConfig, *, modalities: int, probe_share: float = 1.0) -> float:
@@ -62,7 +63,7 @@ def network_epochs(method: str, config: TrainConfig, *, modalities: int, probe_s
     config = found.configure(config)
     probes_step = 1.0 if config.blend.probes == "spread" else PROBES_STEP
     return (
-        config.epochs * found.step_time(modalities)
+        config.epochs * (found.step_time(modalities) + found.solver_epochs(config))
         + probes_step * probe_share * found.probe_epochs(config)
         + REFIT_STEP * (config.blend.refit_epochs if found.heads == "all" else 0)
     )

@@ -147,7 +147,7 @@ class Runner:
             self._train(trainer, checkpoints, directory, settings)
             scores = score_run(
                 trainer.model,
-                self.data,
+                replace(self.data, splits={k: v for k, v in self.data.splits.items() if k not in self._refitted(spec)}),
                 refitted=trainer.refitted,
                 untrained=trainer.untrained_heads,
                 missing=self.config.missing_in_training,
@@ -162,6 +162,11 @@ class Runner:
         checkpoints.delete()
         text = distributed.broadcast_object(text, device=self.device)  # The others wait here until the run is written.
         return result or run_result(json.loads(text))
+
+    def _refitted(self, spec: RunSpec) -> list[str]:
+        """Return the splits that a run also trains on, and so cannot be scored on."""
+        splits = self.config.blend.refit_splits if find_method(spec.method).reads("refit_on") else ()
+        return [name for name in splits if name in self.data.splits]
 
     def _trainer(
         self,
@@ -245,7 +250,7 @@ class Runner:
             scores=scores.scores,
             predictions=scores.predictions,
             without=scores.without,
-            train_clips=len(self.data.train),
+            train_clips=len(self.data.train) + sum(len(self.data.splits[name]) for name in self._refitted(spec)),
             heldout_clips=len(self.data.heldout),
             excluded_clips=dict(self.data.excluded or {}),
             unlabelled_clips={split: count for split, count in (self.data.unlabelled or {}).items() if count},

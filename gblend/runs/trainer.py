@@ -203,9 +203,8 @@ class Trainer:
     @property
     def branch_epochs(self) -> float:
         """Branch epochs trained so far, including those of finished probes."""
-        return (
-            self.method.count_models(len(self.data.modalities)) * self.train_state.epoch + self.estimator.probe_epochs
-        )
+        per_epoch = self.method.count_models(len(self.data.modalities)) + self.method.solver_epochs(self.config)
+        return per_epoch * self.train_state.epoch + self.estimator.probe_epochs
 
     @property
     def refitted(self) -> BlendModel | None:

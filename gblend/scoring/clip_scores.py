@@ -23,6 +23,7 @@ from gblend.schemas.task import decode_tasks, encode_tasks
 from gblend.scoring.combine_heads import MaskedLogProbs
 from gblend.scoring.head_outputs import HeadOutputs
 from gblend.scoring.metrics import chunks
+from gblend.storage.documents import reading
 from gblend.storage.files import Store
 from gblend.storage.open_file import open_file
 
@@ -74,7 +75,7 @@ def write_clip_scores(
 
 def read_clip_scores(path: str) -> ClipScores:
     """Read the outputs of the heads from the file."""
-    with open_file(path) as file:
+    with open_file(path) as file, reading(path):
         table = pq.ParquetFile(file).read(use_threads=False)
     tasks = tasks_by_key(decode_tasks(table.schema.metadata, what=path))
     labels = {key: table[head_name(key, LABEL)].combine_chunks() for key in tasks}

@@ -28,6 +28,7 @@ from gblend.errors import InputError
 from gblend.schemas.heads import head_name
 from gblend.scoring.combine_heads import log_sigmoid, logits_of, usable_outputs
 from gblend.scoring.metrics import chunks
+from gblend.storage.documents import reading
 from gblend.storage.files import Store
 from gblend.storage.open_file import open_file
 
@@ -205,7 +206,7 @@ def load_outputs(path: str | os.PathLike[str], task: str = "", *, split: str | N
         file = open_file(os.fspath(path))
     except FileNotFoundError:
         raise InputError(f"{path} does not exist; is the directory above it a finished run of this version?") from None
-    with file, np.load(file, allow_pickle=False) as arrays:
+    with file, reading(os.fspath(path)), np.load(file, allow_pickle=False) as arrays:
         tasks = arrays["tasks"].tolist() if "tasks" in arrays.files else [""]
         if task not in tasks:
             raise InputError(f"{path} has no task {task!r}; it has {', '.join(tasks) or 'one, without a name'}")

@@ -87,7 +87,10 @@ def read_shard_table(store: Store, name: str, file: str) -> pa.Table:
     data = store.read(f"{name}/{file}")
     if data is None:
         raise InputError(f"shard {name} has a {DONE_FILE} but no {file}; delete its directory and rerun")
-    return pa.ipc.open_file(data).read_all()
+    try:
+        return pa.ipc.open_file(data).read_all()
+    except pa.ArrowInvalid as error:
+        raise InputError(f"{file} of shard {name} is damaged ({error}); delete its directory and rerun") from None
 
 
 def read_ledger(data: str) -> pa.Table | None:

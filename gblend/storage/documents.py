@@ -7,7 +7,9 @@ that are not finite are written as null, because JSON has no form for them.
 import dataclasses
 import json
 import math
-from collections.abc import Iterable
+import zipfile
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from gblend.errors import InputError
@@ -57,6 +59,17 @@ def read_json(path: str) -> Any:
         return json.loads(data)
     except ValueError as error:
         raise InputError(f"{path} is damaged: it is no JSON document ({error}); {DAMAGED}") from None
+
+
+@contextmanager
+def reading(path: str) -> Iterator[None]:
+    """Name the file in the errors that the readers of NumPy and Arrow raise for a damaged one."""
+    try:
+        yield
+    except InputError:
+        raise
+    except (ValueError, EOFError, zipfile.BadZipFile) as error:
+        raise InputError(f"{path} is damaged ({error}); {DAMAGED}") from error
 
 
 def read_object(path: str) -> dict[str, Any]:

@@ -72,6 +72,8 @@ def open_fs(url: str) -> tuple[Any, str]:
         return fsspec.core.url_to_fs(url, use_listings_cache=False, **_fs_options(url.partition("://")[0]))
     except ImportError as error:
         raise StoreError(missing_client_text(url, error)) from error
+    except ValueError as error:
+        raise InputError(f"{url} cannot be used ({error}); give a path, or a URL such as s3://bucket/folder") from error
     except (tarfile.TarError, zipfile.BadZipFile) as error:
         raise StoreError(f"{url} cannot be read as an archive ({error}); unpack it") from error
 

@@ -1,12 +1,14 @@
-"""Passes over the added modalities of clips outside of training steps. Every worker reads all clips itself."""
+"""What a model takes from the training clips before its first step. Every worker reads all clips itself."""
 
 from collections.abc import Iterator, Sequence
 
 import torch
 
+from gblend.config import LossConfig
 from gblend.data.batches import Batch, read_batch
 from gblend.data.run_data import RunData
-from gblend.data.stored_clip_dataset import WindowDataset
+from gblend.data.sampler import class_frequencies
+from gblend.data.stored_clip_dataset import StoredClipDataset, WindowDataset
 from gblend.networks.model import BlendModel
 from gblend.networks.tensor_encoders import TemporalPooling
 
@@ -32,3 +34,20 @@ def fit_pooling(model: BlendModel, data: RunData) -> None:
             pooled = torch.cat([pooling.pool(batch.arrays[name][batch.present[name]]) for batch in batches])
             if len(pooled):
                 pooling.fit(pooled)
+
+
+@torch.no_grad()
+def start_at_class_frequencies(model: BlendModel, data: RunData, loss: LossConfig) -> None:
+    """Set the biases of multi-label heads to the log-odds of the classes (Lin et al., Focal Loss, ICCV 2017).
+
+    From a probability of 0.5 for hundreds of absent classes, the first gradients would be large enough to end the
+    learning of many ReLUs. And G would mostly measure that each head has learned how rare the classes are.
+    """
+    if loss.multi_label != "sum" or loss.callable is not None or not isinstance(data.train, StoredClipDataset):
+        return
+    for at, (key, task) in enumerate(data.tasks.items()):
+        if task.kind == "multi":
+            frequencies = class_frequencies(data.train.index.labels[key], task, data.sampling_weights)
+            for head in model.heads.values():
+                *_, bias = head.parameters()
+                bias.split(list(model.classes.values()))[at].copy_(torch.from_numpy(frequencies).logit())

@@ -132,7 +132,7 @@ class ForwardPass:
         return only_label(self.batch.labels)
 
     @property
-    def share(self) -> float:
+    def scale(self) -> float:
         """Factor of its losses: its fraction of the whole batch, times the workers, whose gradients are averaged."""
         return len(self.batch.position) * distributed.world_size() / self.step._position.clips
 

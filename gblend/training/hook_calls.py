@@ -36,19 +36,19 @@ class HookLosses:
 
     def __init__(self, hooks: Sequence[StepHook]) -> None:
         self._hooks = hooks
-        self._share = 0.0
+        self._scale = 0.0
         self._with_earlier_loss: set[int] = set()
 
     def add_to(self, loss: Tensor, forward: ForwardPass, *, is_last: bool) -> Tensor:
         """Return the loss of a forward pass with those of all hooks."""
-        self._share += forward.share
+        self._scale += forward.scale
         for index, hook in enumerate(self._hooks):
             if (added := _checked(hook.after_forward(forward), hook, "after_forward")) is not None:
-                loss = loss + added * forward.share
+                loss = loss + added * forward.scale
             added = _checked(hook.before_backward(forward.losses, is_last=is_last), hook, "before_backward")
             if added is not None:
                 is_for_step = is_last and index not in self._with_earlier_loss
-                loss = loss + added * (self._share if is_for_step else forward.share)
+                loss = loss + added * (self._scale if is_for_step else forward.scale)
                 self._with_earlier_loss.add(index)
         return loss
 

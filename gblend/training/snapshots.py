@@ -19,6 +19,7 @@ import torch
 from gblend.config import LossConfig
 from gblend.data.run_data import RunData
 from gblend.networks.model import BlendModel
+from gblend.storage.documents import reading
 from gblend.storage.files import read_bytes, write_bytes
 from gblend.training.measure import HeadLosses, measure
 from gblend.training.train_state import State
@@ -82,7 +83,7 @@ def save_snapshots(path: str, snapshots: Sequence[LossSnapshot]) -> None:
 
 def load_snapshots(path: str) -> list[LossSnapshot]:
     """Read the file of `save_snapshots`. Nothing is unpickled."""
-    with np.load(io.BytesIO(read_bytes(path)), allow_pickle=False) as stored:
+    with reading(path), np.load(io.BytesIO(read_bytes(path)), allow_pickle=False) as stored:
         return from_arrays({name: stored[name] for name in stored.files})
 
 

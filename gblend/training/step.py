@@ -141,7 +141,7 @@ def _accumulate_gradients(
             if learner.hooks:
                 forward = fusion_hooks.forward
                 by_head = dict.fromkeys(trained_heads(learner.weights), losses.new_zeros(()))
-                by_head |= zip(heads, losses / forward.share, strict=True)
+                by_head |= zip(heads, losses / forward.scale, strict=True)
                 loss = hook_losses.add_to(loss, replace(forward, logits=logits, losses=by_head), is_last=is_last)
             if overriding(learner.hooks, "loss_weights"):
                 learner.loss_weights.add({name: weights[name] for name in learner.weights})

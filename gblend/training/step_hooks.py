@@ -44,7 +44,7 @@ class StepHook:
         return weights
 
     def after_forward(self, forward: ForwardPass) -> Tensor | float:
-        """Return a loss to add, as a mean over the clips of this forward pass. It counts with `ForwardPass.share`."""
+        """Return a loss to add, as a mean over the clips of this forward pass. It counts with `ForwardPass.scale`."""
         return 0.0
 
     def before_backward(self, losses: Mapping[str, Tensor], *, is_last: bool) -> Tensor | float:

@@ -61,7 +61,7 @@ AUDIO_NAMES = "audio audiopath audiofile audiofilename audiouri soundfile wav wa
 
 MISSING_COLUMN = {
     "path": "add one with the path of each file below the video root",
-    "split": "add one with train, val or test",
+    "split": "add one with train, val or test, or draw them: gblend manifest csv --val 0.1 --test 0.1",
     "label": "add one with the class of each clip",
 }
 """What to do if a needed column is missing."""
@@ -113,6 +113,8 @@ class Columns:
     """Key of `EVENT_DETAILS`, or ``audio`` -> the name that the table has for this column."""
     is_one_recording: bool = False
     """Whether the rows name the file in which each event begins, as Raven does for files that it plays as one."""
+    lacks_split: str = ""
+    """The error for a table without a column of splits, unless they are drawn."""
 
 
 def is_column_name(name: str) -> bool:
@@ -157,6 +159,7 @@ def find_columns(
             "aggregated events"
         )
     has_path = "path" in names or (events and "start" in units_s)  # Events may be those of one video.
+    lacks_split = ""
     for column, needed in (("path", has_path), ("split", events or "split" in names), ("label", tasks)):
         if not needed:
             or_task = " or 'label.TASK'" if column == "label" else ""
@@ -174,7 +177,10 @@ def find_columns(
             if column == "path" and lists:
                 hint = f"if the clips are features ({shorten(lists)}), use --videos {what}; otherwise, {hint}"
             header_text = ", ".join(filter(None, header)) or "empty"
-            raise InputError(f"{what} has no column {column!r}{or_task}; its header is: {header_text}; {hint}")
+            problem = f"{what} has no column {column!r}{or_task}; its header is: {header_text}; {hint}"
+            if column != "split" or not tasks:
+                raise InputError(problem)
+            lacks_split = problem
     taken = {"", *annotations_schema(()).names}
     own = ["" if given in taken or given.startswith(LABEL_PREFIX) else OWN_PREFIX + given for given in header]
     unread = {
@@ -196,6 +202,7 @@ def find_columns(
         events=events,
         details=details,
         is_one_recording="path" in names and plain[names.index("path")].startswith("begin"),
+        lacks_split=lacks_split,
     )
 
 

@@ -103,6 +103,7 @@ def from_folder(
     notes = list(levels.notes) if groups == "names" else []
     notes += counted(beside_video, "audio files beside a video of the same name are no clips")
     notes += explain_left_out(every_file)
+    notes += _folders_of_images(every_file, pc.unique(label).to_pylist(), has_splits=levels.split is not None)
     names = class_names(pc.unique(label).to_pylist())
     labels = [names[folder] for folder in label.to_pylist()]
     classes = sorted(set(labels))
@@ -130,6 +131,22 @@ def from_folder(
     columns[single_task.column] = pc.index_in(pa.array(labels), pa.array(classes))
     annotations = Annotations(table=clip_table(columns), tasks=(single_task,), notes=tuple(notes))
     return annotations if levels.split is None else draw_validation(annotations, shares[0], seed=seed, known=known)
+
+
+def _folders_of_images(paths: Any, classes: Sequence[str], *, has_splits: bool) -> list[str]:
+    """Return a note about folders that would be classes if their images were clips."""
+    images = paths.filter(pa.array(are_media(paths, IMAGE_EXTENSIONS)))
+    folders = pc.unique(pc.replace_substring_regex(images, r"[^/]*$", "")).to_pylist()
+    names = [
+        [name for name in each.split("/") if name and not (has_splits and splits_of_folders([name]))]
+        for each in folders
+    ]
+    if not (others := sorted({each[0] for each in names if each} - {*classes})):
+        return []
+    return [
+        f"folders with only images are left out, because the other classes have video or audio: {shorten(others)}; to "
+        "mix both kinds, list the files in a table"
+    ]
 
 
 def _refuse_frames(files: Any, labels: Any) -> None:
@@ -262,6 +279,8 @@ def _find_split_level(paths: Sequence[Sequence[str]]) -> int | None:
     below = splits_of_folders(sorted(second))
     if below and len(below) == len(second) and all(len(path) != 1 for path in paths):
         return 1
+    if {*splits.values()} == {"train"} and all(len(path) == 1 for path in paths if path and path[0] in splits):
+        splits = {}  # It is a class, as beside bus and car. A folder test must not be trained on by mistake.
     if splits:
         raise InputError(
             f"some top folders name splits ({shorten(list(splits))}) and others do not ({shorten(others)}); "

@@ -85,6 +85,10 @@ class Annotations:
     """Rows that the reader has left out because they repeat an earlier one."""
 
 
+DRAWN_VAL = "because they come without val"
+"""Words in the note of `draw_validation`."""
+
+
 def draw_validation(
     annotations: Annotations, share: float, *, seed: int, known: Mapping[str, str] | None = None
 ) -> Annotations:
@@ -97,21 +101,31 @@ def draw_validation(
     in_train = to_mask(pc.equal(split, "train"))
     if not share or not in_train.any() or pc.any(pc.equal(split, "val")).as_py():
         return annotations
-    train = table.filter(pa.array(in_train))
-    codes = to_array(train[task.column])
-    if task.kind == "multi":  # The first label of each clip stands for all.
-        has_label = pc.greater(pc.list_value_length(codes), 0)
-        codes = codes.values.take(pc.if_else(has_label, codes.offsets[:-1], None))
-    labels = ["" if code is None else task.classes[code] for code in codes.to_pylist()]
-    groups = fill_missing(to_array(train["group"]), to_array(train["name"])).to_pylist()
+    labels, groups = _classes_and_groups(table.filter(pa.array(in_train)), task)
     earlier = {group: split for group, split in (known or {}).items() if split != "test"}
     drawn = draw_splits(
         labels, groups, val=share, test=0.0, seed=seed, known=earlier if "val" in earlier.values() else {}
     )
     split = pc.replace_with_mask(split, pa.array(in_train), pa.array(drawn, pa.string()))
-    note = f"{drawn.count('val')} of {len(drawn)} training clips are val, because they come without val; see --val"
+    note = f"{drawn.count('val')} of {len(drawn)} training clips are val, {DRAWN_VAL}; see --val"
     table = table.set_column(table.schema.get_field_index("split"), "split", split)
     return replace(annotations, table=table, notes=(*annotations.notes, note))
+
+
+def draw_all_splits(annotations: Annotations, *, val: float, test: float, known: Mapping[str, str]) -> Annotations:
+    """Give clips without splits random ones, in whole groups. Groups in ``known`` keep theirs."""
+    table = annotations.table
+    drawn = draw_splits(*_classes_and_groups(table, annotations.tasks[0]), val=val, test=test, known=known)
+    return replace(annotations, table=table.set_column(table.schema.get_field_index("split"), "split", pa.array(drawn)))
+
+
+def _classes_and_groups(table: pa.Table, task: Task) -> tuple[list[str], list[str]]:
+    codes = to_array(table[task.column])
+    if task.kind == "multi":  # The first label of each clip stands for all.
+        has_label = pc.greater(pc.list_value_length(codes), 0)
+        codes = codes.values.take(pc.if_else(has_label, codes.offsets[:-1], None))
+    labels = ["" if code is None else task.classes[code] for code in codes.to_pylist()]
+    return labels, fill_missing(to_array(table["group"]), to_array(table["name"])).to_pylist()
 
 
 VIDEO_ID = r"^[A-Za-z0-9_-]{11}$"

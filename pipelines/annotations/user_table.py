@@ -81,10 +81,16 @@ Cells = tuple[pa.Table, Columns, list[BadRow]]
 """The text cells of a table, what its columns mean, and the rows that cannot be divided into these cells."""
 
 
-def from_csv(path: str, *, default_task: str = "label", bad_rows: BadRows = "refuse", videos: str = "") -> Annotations:
-    """Read annotations from a path or fsspec URL. The content tells the format."""
-    cells = read_cells(path, default_task=default_task, videos=videos)
-    return _to_annotations(*cells, what=path, bad_rows=bad_rows, videos=videos)
+def from_csv(
+    path: str, *, default_task: str = "label", bad_rows: BadRows = "refuse", videos: str = "", needs_split: bool = True
+) -> Annotations:
+    """Read annotations from a path or fsspec URL. The content tells the format.
+
+    Without ``needs_split``, a table may lack that column, and its splits are null.
+    """
+    cells, columns, bad = read_cells(path, default_task=default_task, videos=videos)
+    columns = columns if needs_split else replace(columns, lacks_split="")
+    return _to_annotations(cells, columns, bad, what=path, bad_rows=bad_rows, videos=videos)
 
 
 def read_cells(path: str, *, default_task: str = "label", videos: str = "", events: bool = False) -> Cells:
@@ -174,6 +180,8 @@ def _json_cells(
 def _to_annotations(
     cells: pa.Table, columns: Columns, bad: list[BadRow], *, what: str, bad_rows: BadRows, videos: str
 ) -> Annotations:
+    if columns.lacks_split:
+        raise InputError(columns.lacks_split)
     if is_table(videos) and cells.num_rows:
         cells = without_steps(cells)
     rows = AnnotationRows([cells], sources=[what], bad=bad, bad_rows=bad_rows)
@@ -201,7 +209,7 @@ def check_cells(rows: AnnotationRows, columns: Columns, *, videos: str = "") -> 
                 f"path {row['path']!r} is not a plain path below the video root{f' {videos}' if videos else ''}"
             ),
         )
-    split = rows.splits() if "split" in columns.names else None
+    split = rows.splits() if "split" in columns.names else pa.nulls(len(path), pa.string())
     seconds = seconds_columns(rows, columns.units_s)
     start_s, end_s = (seconds.get(name, pa.nulls(len(path), pa.float64())) for name in ("start", "end"))
     if "duration" in seconds:

@@ -1,7 +1,7 @@
 """Keeps the downloads of all processes of a machine within the free space of its disk.
 
 A download first gets its final size as a sparse file. So every process sees how much the others will still write,
-without a lock or a server. One that finds too little room gives its size back and waits for the others to end.
+without a lock or a server. One that finds too little free space gives its size back and waits for the others to end.
 """
 
 import glob
@@ -21,12 +21,12 @@ DOWNLOAD_PREFIX = "download-"
 """Start of the name of a download's directory in `process_scratch`."""
 
 SPARE_FRACTION = 0.1
-"""Part of the room for downloads that several of them leave free together, for the shards that are being written."""
+"""Fraction of the space that several downloads leave free together, for the shards that are being written."""
 
 WAIT_S = 1.0
 """Longest pause between two looks at the disk. Its length is random, so that two waiting downloads take turns."""
 
-HINT = "make room or set TMPDIR to where there is some, and run again"
+HINT = "free some space or set TMPDIR to a larger disk, and run again"
 
 
 class NoSpaceError(StoreError):
@@ -34,7 +34,7 @@ class NoSpaceError(StoreError):
 
 
 def reserve(file: BinaryIO, size: int, *, on_wait: Callable[[], object] | None) -> None:
-    """Give an empty file the size of its download, as soon as the disk has room for it and for those in flight.
+    """Give an empty file the size of its download, as soon as the disk has space for it and for those in flight.
 
     ``on_wait`` is called before every pause. None does not wait. It is a `NoSpaceError` if no wait would help.
     """
@@ -43,14 +43,16 @@ def reserve(file: BinaryIO, size: int, *, on_wait: Callable[[], object] | None) 
         clean_up(PROCESS_PREFIX, root)  # Downloads of killed workers.
         file.truncate(size)
         promised, written = _other_downloads(root, file.name)
-        room = shutil.disk_usage(root).free + written
-        if size <= room and (not promised or on_wait is None or size + promised <= room * (1 - SPARE_FRACTION)):
+        space_bytes = shutil.disk_usage(root).free + written
+        if size <= space_bytes and (
+            not promised or on_wait is None or size + promised <= space_bytes * (1 - SPARE_FRACTION)
+        ):
             return
         file.truncate(0)
         if not promised or on_wait is None:
             raise NoSpaceError(
                 f"there is no space left in TMPDIR ({root}) for a download of {bytes_text(size)}, only "
-                f"{bytes_text(room)}; {HINT}: what is finished is kept"
+                f"{bytes_text(space_bytes)}; {HINT}: what is finished is kept"
             )
         on_wait()
         time.sleep(random.SystemRandom().uniform(0, WAIT_S))

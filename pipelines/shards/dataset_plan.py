@@ -12,7 +12,7 @@ of a stopped job may have finished it in the meantime.
 
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import numpy as np
@@ -35,6 +35,7 @@ from gblend.pipelines.shards.finished_shards import (
     read_ledgers,
     stored_modalities,
 )
+from gblend.pipelines.shards.media_digests import digest_media, read_digests
 from gblend.pipelines.shards.plan import ShardPlan, is_shard_name, plan_shards, shard_index
 from gblend.pipelines.shards.tensors import find_changed_features
 from gblend.schemas.features import FeatureSpec
@@ -70,6 +71,8 @@ class DatasetPlan:
     """Every shard of the dataset after the job, in order."""
     unused: list[str]
     """Shards that the dataset will not need. They are removed after the job."""
+    digests: Mapping[str, str] = field(default_factory=dict)
+    """Of the local media files (`gblend.pipelines.shards.media_digests`)."""
     newer_media: tuple[str, ...] = ()
     """Media files that have changed since their clips were made. The job makes these clips again if
     ``config.on_change`` is "redo"."""
@@ -110,9 +113,7 @@ def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig) -> Dataset
         raise ChangedDatasetError(f"{config.out} was made {how}: shard {name}{more}: {'; '.join(differences)}; {hint}")
     finished = read_ledgers(store, {name: done for name, done in documents.items() if name not in conflicts})
     paired = AUDIO_URI in manifest.table.column_names
-    newer = (
-        find_newer_media(store, finished, config.videos, with_audio_files=paired) if config.features.modalities else {}
-    )
+    digests, newer = _changed_media(store, manifest, config, finished) if config.features.modalities else ({}, {})
     if config.on_change == "redo":
         changed |= newer
         finished = {name: shard for name, shard in finished.items() if name not in newer}
@@ -156,8 +157,26 @@ def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig) -> Dataset
         info=info,
         shards=sorted(shards, key=lambda plan: (SPLITS.index(plan.split), shard_index(plan.name))),
         unused=[name for name in present if name not in planned],
+        digests=digests,
         newer_media=tuple(sorted({file for files in newer.values() for file in files})),
     )
+
+
+def _changed_media(
+    store: Store, manifest: CheckedManifest, config: PreprocessConfig, finished: dict[str, FinishedShard]
+) -> tuple[dict[str, str], dict[str, list[str]]]:
+    """Return the digests of the media files, and by shard the files that have changed or may have."""
+    columns = [name for name in ("uri", AUDIO_URI) if name in manifest.table.column_names]
+    uris = (uri for name in columns for uri in manifest.table[name].drop_null().to_pylist())
+    digests, stored = digest_media(config.videos, uris, follow_links=config.follow_links), read_digests(store)
+    replaced = {uri for uri, digest in digests.items() if stored.get(uri, digest) != digest}
+    newer = find_newer_media(store, finished, config.videos, with_audio_files=len(columns) > 1, replaced=replaced)
+    if config.on_change == "refuse" and (stale := replaced & {file for files in newer.values() for file in files}):
+        raise ChangedDatasetError(
+            f"{config.out} was made from other files with the same names: {len(stale)}, such as {min(stale)}; write to "
+            "another directory, or make their shards again with --on-change redo"
+        )
+    return digests, newer
 
 
 def _plan_around(

@@ -6,7 +6,7 @@ that could not be decoded counts as held too, so that it is not tried in vain ag
 
 import os
 import stat
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
@@ -225,12 +225,17 @@ def clips_to_retry(store: Store, shard: FinishedShard, config: PreprocessConfig)
 
 
 def find_newer_media(
-    store: Store, finished: dict[str, FinishedShard], videos: str, *, with_audio_files: bool = False
+    store: Store,
+    finished: dict[str, FinishedShard],
+    videos: str,
+    *,
+    with_audio_files: bool = False,
+    replaced: Collection[str] = (),
 ) -> dict[str, list[str]]:
     """Return for each shard the media files of its whole clips that have changed since, if there are any.
 
-    Only their times are compared, because decoding a file to compare it would take as long as making its clips again. A
-    shard stays if one of its videos is gone, because its clips could not be made again.
+    These are newer than the shard, or ``replaced`` (`gblend.pipelines.shards.media_digests`). A shard stays if one of
+    its videos is gone, whose clips could not be made again, unless another was replaced.
     """
     media = Store(videos)
 
@@ -238,8 +243,10 @@ def find_newer_media(
         files = pc.unique(shard.ledger["uri"].filter(pa.array(is_whole(shard.ledger)))).to_pylist()
         if with_audio_files and AUDIO_URI in (clips := read_shard_table(store, shard.name, CLIPS_FILE)).column_names:
             files += pc.unique(clips[AUDIO_URI].drop_null()).to_pylist()
-        found = [files[at] for at in np.flatnonzero(changed_files(store, shard.name, videos, files, contents=True))]
-        return found if found and all(os.path.exists(media.path(file)) for file in files) else []
+        is_newer = changed_files(store, shard.name, videos, files, contents=True)
+        found = [file for file, newer in zip(files, is_newer, strict=True) if newer or file in replaced]
+        is_certain = any(file in replaced for file in found)
+        return found if is_certain or (found and all(os.path.exists(media.path(file)) for file in files)) else []
 
     with ThreadPoolExecutor(THREADS) as pool:
         return {name: files for name, files in zip(finished, pool.map(newer, finished.values()), strict=True) if files}

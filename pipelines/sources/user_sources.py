@@ -12,6 +12,7 @@ from gblend.pipelines.annotations import (
     read_events,
 )
 from gblend.pipelines.annotations.csv_cells import format_csv
+from gblend.pipelines.annotations.table import draw_all_splits
 from gblend.pipelines.annotations.text_beside import add_texts_beside
 from gblend.pipelines.sources.build import (
     BuiltManifest,
@@ -27,7 +28,9 @@ from gblend.schemas.task import UNCLEAR_EVENT
 CUT = CutConfig()
 
 
-def _csv(*, annotations: str, flags: SpanFlags, task: str = "label", val: float = 0.0) -> BuiltManifest:
+def _csv(
+    *, annotations: str, flags: SpanFlags, task: str = "label", val: float = 0.0, test: float = 0.0
+) -> BuiltManifest:
     """Make a manifest from your own table: CSV with a header, JSON lines, Parquet or Arrow (Feather).
 
     Columns: path, split, label, and optionally start and end (in seconds), id and group. For several tasks, use a
@@ -38,12 +41,17 @@ def _csv(*, annotations: str, flags: SpanFlags, task: str = "label", val: float 
         flags: Paths and checks. The videos may be a table of features instead.
         task: Name of the task of the column "label".
         val: Share of the training clips that become validation, in whole groups, if the table has no val.
+        test: Fraction of each class for testing, in whole groups, if the table has no column of splits.
     """
-    clips = from_csv(annotations, default_task=task, bad_rows=flags.bad_rows, videos=flags.videos)
-    clips = draw_validation(clips, val, seed=0)
+    clips = from_csv(annotations, default_task=task, bad_rows=flags.bad_rows, videos=flags.videos, needs_split=not test)
+    drawn = {"val": val, "test": test} if clips.table["split"].null_count else None
+    if drawn:
+        clips = draw_all_splits(clips, val=val, test=test, known=flags.earlier_splits(drawn))
+    else:
+        clips = draw_validation(clips, val, seed=0)
     listing = flags.list_videos()
     files = listing.files
-    return build(clips, flags, listing=listing, copies=look_for_copies(flags.videos, files))
+    return build(clips, flags, listing=listing, copies=look_for_copies(flags.videos, files), drawn=drawn)
 
 
 def _folder(

@@ -1,4 +1,4 @@
-"""`gblend auto` with tiny encoders, on files whose brightness and tone tell their class. It trains one method."""
+"""`gblend auto` with tiny encoders, on files whose brightness and tone tell their class. It compares one method."""
 
 import json
 import logging
@@ -10,18 +10,23 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 from PIL import Image
+from scipy.io import wavfile
 
 import gblend
-from gblend.embedding.presets import FOR_CPU
+from gblend.embedding.presets import FAST, PRESETS
 from gblend.jobs.cli import main
+from gblend.schemas.features import RgbSpec
 from tests.support.audio_models import write_whisper
 from tests.support.image_models import write_dinov2
 from tests.support.media import gray_level, steady, tone, write_media
 from tests.support.paths import ROOT
+
+STORED = RgbSpec(fps=2.0, short_side_px=16)
 
 pytestmark = pytest.mark.slow
 
@@ -42,13 +47,13 @@ def tiny(tmp_path_factory):
     smaller = {"visual": {"layers": (1, 3), "size_px": 16}, "acoustic": {}}
     return {
         name: replace(by, encoder=f"transformers:{folders[name]}", options=replace(by.options, **smaller[name]))
-        for name, by in FOR_CPU.items()
+        for name, by in FAST.items()
     }
 
 
 @pytest.fixture(autouse=True)
 def in_empty_folder(tiny, tmp_path, monkeypatch):
-    monkeypatch.setattr("gblend.api.auto.FOR_CPU", tiny)
+    monkeypatch.setitem(PRESETS, "fast", tiny)
     monkeypatch.setattr("gblend.api.auto.compare", partial(gblend.compare, methods=["linear"]))
     monkeypatch.chdir(tmp_path)
 
@@ -83,39 +88,104 @@ def test_videos_become_a_model_that_needs_nothing_else_and_the_logged_commands_d
     assert Path("made/report.html").exists()
 
     commands = [shlex.split(line)[2:] for line in lines if line.startswith("$ gblend")]
-    assert [words[0] for words in commands] == ["manifest", "preprocess", "embed", "embed", "compare"]
+    assert [words[0] for words in commands] == ["manifest", "preprocess", "embed", "embed", "compare", "train"]
     written = times_of("made", "*.arrow") | times_of("made", "*.pt")
-    commands[-1] += ["--methods", "linear"]
-    assert [main(words) for words in commands] == [0] * 5
+    commands[-2] += ["--methods", "linear"]
+    assert [main(words) for words in commands] == [0] * 6
     assert times_of("made", "*.arrow") | times_of("made", "*.pt") == written
 
     Path(f"my clips/test/class1/{len(CLIPS) - 1}.mkv").rename("video.mp4")
-    for name in ("made/data", "made/runs", "my clips"):
+    for name in ("made/data", "made/runs", "made/final", "my clips"):
         shutil.rmtree(name)
     capsys.readouterr()
     assert main(shlex.split(lines[-2])[1:]) == 0
     assert json.loads(capsys.readouterr().out)["class"] == "class1"
 
 
-def test_images_resume_with_the_encoders_that_they_began_with_and_new_ones_need_new_runs(monkeypatch):
+def test_the_same_call_keeps_all_work_and_follows_added_and_relabelled_files(monkeypatch):
     write_tree(".png")
     first = gblend.auto("my clips", out="made", device="cpu")
     assert first.dataset.modalities == ("rgb", "visual")
-    assert first.model.scores == first.comparison.recommended.scores
-    written = times_of("made", "*.arrow") | times_of("made/model", "*")
-    monkeypatch.setattr("gblend.api.auto.FOR_CPU", {})
+    (score,) = first.scores
+    assert (score.source, score.clips, first.model.scores) == ("test", 12, {"test": score.value})
+    assert json.loads(Path("made/model/result.json").read_text())["train_clips"] == 20
+    written = times_of("made", "*.arrow") | times_of("made", "*.pt") | times_of("made/model", "*")
+    monkeypatch.setitem(PRESETS, "fast", {})
     gblend.auto("my clips", out="made")
-    assert times_of("made", "*.arrow") | times_of("made/model", "*") == written
+    assert times_of("made", "*.arrow") | times_of("made", "*.pt") | times_of("made/model", "*") == written
 
+    embedded = times_of("made/data", "visual*")
     write_clip(Path("my clips/train/class1/new.png"), 1, 50)
-    with pytest.raises(gblend.InputError, match="made/runs was trained on other clips"):
-        gblend.auto("my clips", out="made")
-    shutil.rmtree("made/runs")
+    Path("my clips/test/class0/20.png").rename("my clips/test/class1/20.png")
     again = gblend.auto("my clips", out="made")
-    assert len(again.dataset) == len(CLIPS) + 1
-    assert (
-        Path("made/model/config.json").read_text() == Path(again.comparison.recommended.path, "config.json").read_text()
-    )
+    assert embedded.items() < times_of("made/data", "visual*").items()
+    assert json.loads(Path("made/model/result.json").read_text())["train_clips"] == 21
+    assert again.scores[0].value == pytest.approx(11 / 12)
+    assert "test/class1/20.png" in Path(again.report).read_text().partition("most confident mistakes")[2][:1000]
+    with pytest.raises(gblend.InputError, match="began with other encoders"):
+        gblend.auto("my clips", out="made", visual_encoder="timm:resnet18")
+
+
+def test_other_files_with_the_same_names_and_old_times_give_their_own_model():
+    for folder, flipped in (("first", 0), ("second", 1)):
+        for split, label, at in CLIPS:
+            write_clip(Path(folder, split, f"class{label}", f"{split}{at}.png"), label ^ flipped, at)
+    gblend.auto("first", out="made", device="cpu")
+    with pytest.raises(gblend.InputError, match="made from other files with the same names: 32"):
+        gblend.preprocess("made/clips.parquet", videos="second", out="made/data", modalities=["rgb"], rgb=STORED)
+    model = gblend.auto("second", out="made").model
+    assert [each.label for each in model.predict("second/test/class1")] == ["class1"] * 6
+
+
+def test_a_table_without_splits_is_cross_validated_and_all_of_it_trained_on(capsys):
+    paths = [write_clip(Path(f"media/{at}.png"), label, at) for at, (_, label, _) in enumerate(CLIPS)]
+    rows = [
+        f"{path},class{label},person{at % 8}" for at, (path, (_, label, _)) in enumerate(zip(paths, CLIPS, strict=True))
+    ]
+    Path("clips.csv").write_text("\n".join(["path,label,group", *rows]))
+    assert main(["auto", "clips.csv", "--out", "made", "--measure-by", "balanced-accuracy"]) == 0
+    text = " ".join(capsys.readouterr().out.split())
+    assert re.search(r"Balanced accuracy [01]\.\d+ \(95 % interval .* new groups.* 32 clips of 8 groups", text)
+    assert json.loads(Path("made/model/result.json").read_text())["train_clips"] == 32
+    page = Path("made/report.html").read_text()
+    assert page.index("95 % interval") < page.index("by class") < page.index("How other methods compare")
+    assert all(text in page for text in ("transformers:", "A file of no known class"))
+    assert not any(text in page for text in ("Overfitting epoch by epoch", "Loss weights over training"))
+    assert main(["evaluate", "--run", "made/model"]) == 0
+    assert "also trained on test" in capsys.readouterr().err
+
+
+def test_clips_that_share_a_source_get_a_warning_and_a_score_for_new_sources(caplog):
+    """Each of 30 sources has one class and an offset of its own. Only half of them show their class."""
+    rng, sources = np.random.default_rng(0), np.arange(300) // 10
+    labels = sources % 2
+    features = 3 * rng.normal(size=(30, 40))[sources] + rng.normal(size=(300, 40))
+    features[:, 0] += 10 * (labels - 0.5) * (sources < 15)
+    pq.write_table(pa.table({"id": np.arange(300), "label": labels, "x": features.tolist()}), "x.parquet")
+    (score,) = gblend.auto("x.parquet", videos="x.parquet", out="made").scores
+    assert score.value > 0.95 > 0.9 > score.unlike
+    assert "--groups" in caplog.text
+
+
+def test_two_files_in_each_class_are_refused_before_anything_is_decoded():
+    for at in range(4):
+        write_clip(Path(f"media/class{at % 2}/{at}.wav"), at % 2, at)
+    with pytest.raises(gblend.InputError, match="a class needs three files"):
+        gblend.auto("media", out="made")
+    assert not Path("made/data").exists()
+
+
+def test_audio_that_resampling_removes_and_a_class_of_images_are_named(caplog):
+    for number, (split, label, _) in enumerate(CLIPS):
+        path = Path("media", split, f"class{label}", f"{number}.wav")
+        path.parent.mkdir(parents=True, exist_ok=True)
+        samples = np.sin(2 * np.pi * (25_000 + 20_000 * label + number) * np.arange(115_200) / 192_000)
+        wavfile.write(path, 192_000, (9000 * samples).astype(np.int16))
+    write_clip(Path("media/train/photos/0.png"), 0, 0)
+    page = Path(gblend.auto("media", out="made").report).read_text()
+    for text in ("energy lies above 8 kHz", "only images are left out"):
+        assert text in caplog.text
+        assert text in page
 
 
 def test_a_table_of_audio_files_needs_no_encoder_of_images(caplog):
@@ -129,19 +199,20 @@ def test_a_table_of_audio_files_needs_no_encoder_of_images(caplog):
     assert made.command == "gblend predict --run made/model audio.wav"
 
 
-def test_a_table_of_features_needs_no_encoder_and_too_few_test_clips_still_give_a_model(caplog):
+def test_a_table_of_features_needs_no_encoder_and_too_few_test_clips_still_give_a_model():
     rows = [{"id": str(i), "split": split, "label": f"c{y}", "x": [y, i / 99]} for i, (split, y, _) in enumerate(CLIPS)]
     pq.write_table(pa.Table.from_pylist([row for row in rows if row["split"] != "test"] + rows[-7:-5]), "x.parquet")
     made = gblend.auto("x.parquet", videos="x.parquet", out="made")
-    assert (made.comparison.recommended, made.model.method) == (None, "linear")
-    assert "recommend no method" in caplog.text
+    assert (made.comparison.recommended, made.model.method) == (None, "linear+equal")
+    assert made.scores[0].low < 0.5
     assert made.command.startswith("gblend evaluate --run made/model")
 
 
 @pytest.mark.parametrize("lacking", ["weights", "package"])
 def test_what_the_encoders_lack_is_named_before_any_clip_is_decoded(tiny, lacking, monkeypatch, capsys):
     write_clip(Path("a.png"), 0, 0)
-    Path("clips.csv").write_text("path,split,label\na.png,train,x\n")
+    write_clip(Path("b.png"), 0, 1)
+    Path("clips.csv").write_text("path,split,label\na.png,train,x\nb.png,test,x\n")
     if lacking == "package":
         monkeypatch.setitem(sys.modules, "transformers", None)
     else:
@@ -183,3 +254,19 @@ def test_a_table_without_val_gets_one_from_train():
     pq.write_table(pa.Table.from_pylist(rows), "table.parquet")
     made = gblend.auto("table.parquet", videos="table.parquet", out="made")
     assert made.dataset.splits == {"train": 36, "val": 4, "test": 20}
+
+
+def test_a_given_val_is_scored_and_a_changed_table_keeps_the_runs_of_the_user():
+    def write(clips, prefix="c"):
+        splits = ["val"] * 20 + ["train"] * (clips - 20)
+        rows = [{"id": f"{prefix}{at}", "split": s, "label": at % 2, "x": [at % 2, 0.5]} for at, s in enumerate(splits)]
+        pq.write_table(pa.Table.from_pylist(rows), "table.parquet")
+        return gblend.auto("table.parquet", videos="table.parquet", out="made")
+
+    assert [(score.source, score.clips, score.value) for score in write(60).scores] == [("val", 20, 1.0)]
+    shutil.copytree("made/runs/linear-s0", "made/runs/my-lab-Mine-s0")
+    assert len(write(62).dataset) == 62
+    assert Path("made/runs/my-lab-Mine-s0/result.json").exists()
+    with pytest.raises(gblend.InputError, match="made of other files"):
+        write(60, "other")
+    assert len(gblend.Dataset("made/data")) == 62

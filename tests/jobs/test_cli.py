@@ -9,7 +9,7 @@ import ray
 from ray.exceptions import RayTaskError, WorkerCrashedError
 
 import gblend
-from gblend.errors import JobError
+from gblend.errors import InputError, JobError
 from gblend.jobs.cli import JOBS, Flat, Unchanged, main, run
 from gblend.jobs.help import COMMON_FLAGS
 
@@ -24,7 +24,7 @@ def work(*, clips: int, rate: float = 0.5) -> str:
     if clips == 0:
         raise JobError("nothing\nto do")
     if clips < 0:
-        raise ValueError(f"clips must not be negative, got {clips}")
+        raise InputError(f"clips must not be negative, got {clips}")
     print("working")
     return f"result-{clips}-{rate}"
 
@@ -152,10 +152,10 @@ def in_a_task(cause: Exception) -> Exception:
 @pytest.mark.parametrize(
     ("error", "message"),
     [
-        (in_a_task(ValueError("ale-py has no game 'chess'")), "ale-py has no game 'chess'"),
+        (in_a_task(InputError("ale-py has no game 'chess'")), "ale-py has no game 'chess'"),
         (in_a_task(OSError("no space")), "no space"),
         (in_a_task(JobError("not today")), "not today"),
-        (in_a_task(in_a_task(ValueError("deep"))), "deep"),
+        (in_a_task(in_a_task(InputError("deep"))), "deep"),
         (ConnectionError("\x1b[31mno cluster\x1b[0m\nthere"), "no cluster there"),
         (WorkerCrashedError(), str(WorkerCrashedError())),
     ],

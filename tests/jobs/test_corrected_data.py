@@ -134,7 +134,7 @@ def test_the_report_names_the_classes_that_the_run_was_trained_on(corrected, tmp
 
 def test_clips_that_were_training_clips_are_counted(corrected, capsys):
     assert main(["evaluate", "--run", corrected[1], "--split", "test"]) == 0
-    assert "14 of these 20 clips were in train when the run was trained" in capsys.readouterr().out
+    assert "14 of these 20 clips were in train when the run was trained" in capsys.readouterr().err
 
 
 def test_without_the_former_annotations_nobody_knows_what_was_in_train(corrected, tmp_path, capsys):
@@ -142,7 +142,7 @@ def test_without_the_former_annotations_nobody_knows_what_was_in_train(corrected
     former = read_json(f"{corrected[1]}/config.json")["annotations_file"]
     (data / former).unlink()
     assert main(["evaluate", "--run", corrected[1], "--data", str(data), "--split", "test"]) == 0
-    assert "The annotations that the run was trained on are gone" in capsys.readouterr().out
+    assert "The annotations that the run was trained on are gone" in capsys.readouterr().err
 
 
 def test_a_finished_run_predictions_by_the_predictor_that_was_asked_for_last(corrected):

@@ -41,7 +41,7 @@ def test_two_workers_write_and_print_what_one_process_finds(ray_session, equal, 
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        (["--clips", "0"], "clips must be at least 1, got 0"),
+        (["--clips", "0"], "views (--clips) must be at least 1, got 0"),
         (["--data", "nowhere"], "nowhere is not a finished dataset"),
         (["--workers", "0"], "workers must be at least 1, got 0"),
         (["--without", "speech"], "--without takes some of rgb, flow, logmel, but not all; got speech"),

@@ -79,7 +79,7 @@ def test_an_error_names_the_line_and_has_the_traceback_of_the_worker(data, lab):
 
 
 @pytest.mark.parametrize("workers", [1, 2])
-def test_so_it_does_on_ray(workers, data, ray_cluster, tmp_path):
+def test_so_it_does_on_ray(workers, data, ray_session, tmp_path):
     compute = gb.ComputeConfig(workers=workers, restarts=0)
     with pytest.raises(gb.JobError, match=r"KeyError: 'label' \(raised in .*custom_code.py, line \d+\)") as raised:
         gb.fit(data, CONFIG, out=tmp_path, method="tests.support.custom_code:WrongKey", compute=compute)

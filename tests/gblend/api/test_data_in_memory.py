@@ -36,7 +36,9 @@ def test_arrays_are_compared_in_two_statements(data, tmp_path):
 
 @pytest.mark.slow
 def test_auto_takes_the_dataset(data, tmp_path):
-    model = gb.auto(data, out=tmp_path).model
+    result = gb.auto(data, out=tmp_path)
+    assert [(score.source, score.clips) for score in result.scores] == [("cross-validation", 240)]
+    model = result.model
     probabilities = model.load_model()({"audio_features": X["audio"], "video": X["video"]})
     assert (probabilities[model.to_json()["predict_by"]].argmax(dim=1).numpy() == CLASSES).mean() > 0.7
 

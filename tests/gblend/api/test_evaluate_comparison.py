@@ -58,7 +58,7 @@ def test_table_and_report_compare_by_the_stored_scores(comparison):
 
     path = comparison / "runs/equal-s0/evaluation/test-3xcentre.json"
     scores = json.loads(path.read_text())
-    scores["ways"]["stack"]["metrics"]["accuracy"] = 0.123
+    scores["ways"]["mean"]["metrics"]["accuracy"] = 0.123
     path.write_text(json.dumps(scores))
     rows = gb.load_comparison(comparison).table.to_pylist()
     assert next(row["test"] for row in rows if row["method"] == "equal") == 0.123

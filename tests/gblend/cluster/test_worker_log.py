@@ -92,7 +92,7 @@ def test_the_wait_ends_when_one_of_several_workers_is_left(listener, clock, line
             RayTaskError("work", "Traceback:\nBroken: full", ValueError(threading.Lock())),
             "Broken: full",
         ),
-        (WorkerGroupError("worker 0:\nTraceback", {0: ValueError("no such\nclip")}), "no such clip"),
+        (WorkerGroupError("worker 0:\nTraceback", {0: ValueError("no such\nclip")}), "ValueError: no such clip"),
     ],
 )
 def test_a_lost_process_is_told_from_an_error_of_the_program(error, reason):

@@ -41,7 +41,7 @@ def test_thirty_views_are_ten_windows_of_three_crops():
 
 
 def test_no_window_at_all_is_refused():
-    with pytest.raises(ValueError, match="clips must be at least 1, got 0"):
+    with pytest.raises(ValueError, match=r"views \(--clips\) must be at least 1, got 0"):
         Views(windows_in_time=0)
 
 

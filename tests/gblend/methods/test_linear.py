@@ -144,7 +144,7 @@ def test_a_run_that_an_earlier_release_has_started_keeps_its_architecture(data, 
     former |= {"blend.holdout_share": 0.2, "blend.refit_epochs": 2, "predict_by": "stack", "epochs": 1}
     run = gb.fit(data, features().with_settings(former), method="equal", out=tmp_path)
     stored = json.loads((tmp_path / "config.json").read_text())
-    del stored["min_epoch_steps"]
+    del stored["min_epoch_steps"], stored["settings_version"]
     stored["model"] = {
         name: v for name, v in stored["model"].items() if "tensor" not in name and name != "fused_layers"
     }

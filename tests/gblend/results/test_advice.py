@@ -240,11 +240,11 @@ def test_networks_on_fewer_and_easier_clips_are_not_set_against_the_others():
     advice = advise(compared, guess(0.2))
     assert "the best unimodal model that all clips have (rgb, +0.150)" in advice.sentence
     assert "logmel alone reaches 0.900 accuracy on 90 test clips." in advice.explanation
-    assert [shown.name for shown in advice.scores] == ["rgb alone", *JOINT]
+    assert [shown.name for shown in advice.scores] == ["rgb alone", *JOINT, "MMPareto"]
     # Without another modality, it is still the best one, but no score to compare with.
     alone = comparison_table([*runs(0)[1:], replace(easier, scores=fewer)])
     assert alone.best_single == "uni:logmel"
-    assert [shown.name for shown in advise(alone, guess(0.2)).scores] == JOINT
+    assert [shown.name for shown in advise(alone, guess(0.2)).scores] == [*JOINT, "MMPareto"]
 
 
 def test_a_single_method_has_its_score_and_is_the_one_to_use():

@@ -1,0 +1,156 @@
+"""Predictions for clips that the model of `auto` has not seen, and the scores that follow from them."""
+
+import math
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from typing import cast
+
+import numpy as np
+import torch
+
+from gblend.cluster.cross_validation import Fold, all_clips, predict_folds
+from gblend.config import TrainConfig
+from gblend.data.clip_index import ClipIndex
+from gblend.data.run_data import RunData
+from gblend.data.split import label_values, strata
+from gblend.data.stored_clip_dataset import StoredClipDataset
+from gblend.folds import CLIPS_PER_CLUSTER, group_folds, similar_clusters, strata_codes
+from gblend.networks.checkpoint import read_checkpoint
+from gblend.results.model_score import CLEAR_DIFFERENCE, Metric, ModelScore, Source, bootstrap_variance, interval
+from gblend.schemas.heads import FUSED
+from gblend.schemas.run import CHECKPOINT_FILE, OUTPUTS_FILE
+from gblend.scoring.combine_heads import log_probs_of
+from gblend.scoring.compared_by import chosen_metric, measured_by
+from gblend.scoring.head_outputs import HeadOutputs, load_outputs
+from gblend.scoring.predictors import score
+from gblend.training.feature_pass import read_features
+
+FOLDS = 5
+
+ONE_SPLIT_CLIPS = 20_000
+"""From this size on, only one fold is predicted. Its interval is then about as narrow as 0.01."""
+
+MIN_CLUSTERS = 2 * FOLDS
+"""Fewer clusters give a score that says more about their draw than about the model."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class UnseenClips:
+    """Clips with the predictions of models that were not trained on them."""
+
+    index: ClipIndex
+    outputs: dict[str, HeadOutputs]
+    """By task key, with the one head ``fused``."""
+    source: Source
+    unlike: "UnseenClips | None" = None
+    """The predictions if clusters of similar clips are held out together."""
+    clusters: np.ndarray | None = None
+    """In ``unlike``, the cluster of every clip."""
+
+
+def of_test_split(data: RunData, run: str) -> UnseenClips:
+    """Return what a finished run has predicted for the test split."""
+    outputs = {key: load_outputs(f"{run}/{OUTPUTS_FILE}", key, split="test")["test"] for key in data.tasks}
+    return UnseenClips(index=cast(StoredClipDataset, data.splits["test"]).index, outputs=outputs, source="test")
+
+
+def cross_validate(data: RunData, config: TrainConfig, *, path: str, run: str, out: str, on_val: bool) -> UnseenClips:
+    """Predict every clip by a model of the other folds, with the temperature of the finished ``run``.
+
+    With ``on_val``, the only fold is the split val, which the user has set apart.
+    """
+    clips = all_clips(data)
+    labels, is_large = strata(clips.index), len(clips) >= ONE_SPLIT_CLIPS
+    groupings = [clips.index.groups.codes()]
+    on_val = on_val and "val" in data.splits
+    if not on_val and not has_groups(clips.index) and len(clips) >= MIN_CLUSTERS * CLIPS_PER_CLUSTER:
+        groupings.append(similar_clusters(_mean_features(clips), strata_codes(labels)))
+    tasks = []
+    for groups in groupings:
+        fold_of = group_folds(labels, groups, FOLDS, seed=0)
+        masks = [fold_of == fold for fold in np.unique(fold_of)[: 1 if is_large else None]]
+        if on_val:
+            masks = [clips.index.clip_ids.is_in(cast(StoredClipDataset, data.splits["val"]).index.clip_ids)]
+        tasks.append([Fold(data=path, config=config, is_held_out=mask, groups=groups, out=out) for mask in masks])
+    predicted = iter(predict_folds([fold for folds in tasks for fold in folds]))
+    temperatures = read_checkpoint(f"{run}/{CHECKPOINT_FILE}")[f"heads.{FUSED}.temperature"]
+    results = []
+    for groups, folds in zip(groupings, tasks, strict=True):
+        rows = np.concatenate([np.flatnonzero(fold.is_held_out) for fold in folds])
+        logits = torch.from_numpy(np.concatenate([next(predicted) for _ in folds]))[np.argsort(rows)]
+        index = clips.index.take(np.sort(rows))
+        by_task = zip(data.tasks, logits.split(list(data.classes.values()), dim=1), temperatures, strict=True)
+        outputs = {key: _outputs(of_task / temperature, index, key, data) for key, of_task, temperature in by_task}
+        source = "val" if on_val else "one split" if is_large else "cross-validation"
+        results.append(UnseenClips(index=index, outputs=outputs, source=source, clusters=groups[np.sort(rows)]))
+    return replace(results[0], unlike=results[1] if len(results) > 1 else None)
+
+
+def has_groups(index: ClipIndex) -> bool:
+    """Return whether most clips share their group. A few copies of files do not say where the others come from."""
+    codes = index.groups.codes()
+    return bool((np.bincount(codes)[codes] > 1).mean() > 0.5)
+
+
+def model_scores(unseen: UnseenClips, config: TrainConfig) -> tuple[ModelScore, ...]:
+    """Return the score of every task that has labelled clips."""
+    scores, by = [], chosen_metric(config.to_json())
+    for key, outputs in unseen.outputs.items():
+        if not (counted := outputs.counted[0]).any():
+            continue
+        metric, groups = _metric(outputs, by), unseen.index.groups.codes()[counted]
+        value, count = metric(np.arange(len(groups))), len(np.unique(groups))
+        variance = bootstrap_variance(metric, groups)
+        low, high = interval(value, variance, clips=len(groups), groups=count)
+        result = ModelScore(
+            task=key,
+            metric=measured_by(score(outputs.log_probs[0], outputs.labels, counted), by).metric,
+            value=value,
+            low=low,
+            high=high,
+            clips=len(groups),
+            groups=count if has_groups(unseen.index) else None,
+            source=unseen.source,
+        )
+        scores.append(result if unseen.unlike is None else _with_unlike(result, unseen.unlike, metric, variance, by))
+    return tuple(scores)
+
+
+def _with_unlike(first: ModelScore, unlike: UnseenClips, metric: Metric, variance: float, by: str) -> ModelScore:
+    """Add the score on unlike clips. Both scores have the same clips, and so are paired, unless there is one split."""
+    assert unlike.clusters is not None
+    outputs = unlike.outputs[first.task]
+    second, clusters = _metric(outputs, by), unlike.clusters[outputs.counted[0]]
+    if first.source == "cross-validation":
+        variance = bootstrap_variance(lambda rows: metric(rows) - second(rows), clusters)
+    else:
+        variance += bootstrap_variance(second, clusters)
+    value = second(np.arange(len(clusters)))
+    is_worse = first.value - value > max(CLEAR_DIFFERENCE, 2 * math.sqrt(variance))
+    return replace(first, unlike=value, is_unlike_worse=is_worse)
+
+
+def _metric(outputs: HeadOutputs, by: str) -> Metric:
+    log_probs, labels = outputs.log_probs[0][outputs.counted[0]], outputs.labels[outputs.counted[0]]
+    return lambda rows: measured_by(score(log_probs[rows], labels[rows], np.ones(len(rows), dtype=bool)), by).value
+
+
+def _outputs(logits: torch.Tensor, index: ClipIndex, key: str, data: RunData) -> HeadOutputs:
+    is_multi_label, labels = data.tasks[key].kind == "multi", label_values(index.labels[key], data.tasks[key])
+    return HeadOutputs(
+        heads=(FUSED,),
+        log_probs=log_probs_of(logits, multilabel=is_multi_label).numpy()[None],
+        counted=index.labels[key].is_valid().to_numpy(zero_copy_only=False)[None],
+        labels=labels > 0 if is_multi_label else labels,
+        positions=np.arange(len(index)),
+    )
+
+
+def _mean_features(clips: StoredClipDataset) -> np.ndarray:
+    """Return the standardized means over time of all modalities, side by side."""
+
+    def means(arrays: Mapping[str, torch.Tensor]) -> torch.Tensor:
+        return torch.cat([values if values.dim() == 2 else values.mean(dim=2) for values in arrays.values()], dim=1)
+
+    features = torch.cat([means(batch.arrays) for batch in read_features(clips, range(len(clips)), clips.modalities)])
+    return features.sub_(features.mean(dim=0)).div_(features.std(dim=0).clamp(min=1e-6)).numpy()

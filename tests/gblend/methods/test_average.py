@@ -1,0 +1,103 @@
+"""The method linear+equal, and the folds and intervals with which `auto` scores it."""
+
+import numpy as np
+import pytest
+import torch
+from scipy import stats
+from sklearn.metrics import adjusted_rand_score
+
+import gblend as gb
+from gblend.folds import group_folds, similar_clusters
+from gblend.networks.average import MeanProbability
+from gblend.results.model_score import bootstrap_variance, interval
+from tests.support.feature_tables import CLASSES, SPLITS, noisy_vectors, write_features
+from tests.support.trained_runs import assert_same_parameters
+
+CONFIG = gb.recipes.features().with_settings({"epochs": 3, "model.tensor_width": 32})
+HERE = gb.ComputeConfig(in_process=True)
+FEATURES = {"a": noisy_vectors(8, seed=0), "b": np.repeat(noisy_vectors(4, seed=1)[:, None], 3, axis=1)}
+
+
+def fit(data, out, refit_on="none"):
+    config = CONFIG.with_settings({"blend.refit_on": refit_on})
+    return gb.fit(data, config, method="linear+equal", out=out, compute=HERE)
+
+
+def test_the_head_is_the_mean_probability_with_a_temperature_for_each_task():
+    head, logits = MeanProbability({"one": 3, "several": 2}), torch.randn(4, 2, 5) * 3
+    head.temperature[:], head.is_multi_label[1] = torch.tensor([2.0, 0.5]), True
+    one, several = head(logits.flatten(1)).split([3, 2], dim=1)
+    torch.testing.assert_close((one * 2).softmax(dim=1), logits[..., :3].softmax(dim=2).mean(dim=1))
+    torch.testing.assert_close((several * 0.5).sigmoid(), logits[..., 3:].sigmoid().mean(dim=1))
+
+
+def test_a_refit_learns_from_val_and_never_from_test(tmp_path):
+    """Train lacks the third class, so a model of train alone has at most two thirds right."""
+    features = {"a": FEATURES["a"] + 30 * (CLASSES == 2)[:, None], "b": FEATURES["b"] + 30 * CLASSES[:, None, None]}
+    labels = [
+        None if (split, label) == ("train", 2) else label for split, label in zip(SPLITS, CLASSES.tolist(), strict=True)
+    ]
+    run = fit(write_features(tmp_path / "true", features, {"label": labels}), tmp_path / "run", "val")
+    assert list(run.scores) == ["test"]
+    assert run.scores["test"] > 0.8
+    assert run.to_json()["branch_epochs"] == 1 + 2 * CONFIG.epochs
+    wrong = [(label + 1) % 3 if split == "test" else label for split, label in zip(SPLITS, labels, strict=True)]
+    fit(write_features(tmp_path / "wrong", features, {"label": wrong}), tmp_path / "same", "val")
+    assert_same_parameters(tmp_path / "run", tmp_path / "same")
+
+
+def test_it_learns_several_tasks_and_labels_and_is_exported(tmp_path):
+    labels = {
+        "label.kind": CLASSES,
+        "label.tags": [["odd"] * (at % 2) + ["large"] * (at > 0) for at in CLASSES.tolist()],
+    }
+    run = fit(write_features(tmp_path, FEATURES, labels), tmp_path / "run")
+    assert min(run.scores.values()) > 0.75
+    pytest.importorskip("onnxruntime")
+    run.export_onnx(tmp_path / "model.onnx")  # It compares the outputs with those of PyTorch.
+
+
+def test_a_comparison_refuses_a_refit_and_prints_the_command_for_it(tmp_path):
+    data = write_features(tmp_path, FEATURES)
+    with pytest.raises(gb.InputError, match="no run may train on it"):
+        gb.compare(data, CONFIG.with_settings({"blend.refit_on": "val"}), methods=["linear+equal"], out=tmp_path / "c")
+    comparison = gb.compare(data, CONFIG, methods=["linear"], seeds=[0], out=tmp_path / "c", compute=HERE)
+    assert "--method linear+equal --blend.refit-on val" in comparison.to_text()
+
+
+def test_folds_keep_groups_and_balance_classes():
+    rng = np.random.default_rng(0)
+    groups = rng.integers(60, size=1200)
+    labels = (groups % 4 == 0).astype(int)
+    folds = group_folds(labels.tolist(), groups, 5, seed=0)
+    assert all(len(set(folds[groups == group])) == 1 for group in range(60))
+    assert np.bincount(folds[labels == 1]) == pytest.approx(labels.sum() / 5, rel=0.15)
+
+
+def test_clusters_find_sources_also_in_blocks(monkeypatch):
+    monkeypatch.setattr("gblend.folds.BLOCK_CLIPS", 300)
+    rng = np.random.default_rng(0)
+    sources, classes = np.arange(1000) // 10, np.arange(1000) % 2
+    features = rng.normal(size=(100, 32))[sources] + 5 * classes[:, None] + 0.1 * rng.normal(size=(1000, 32))
+    assert adjusted_rand_score(sources, similar_clusters(features.astype(np.float32), classes)) > 0.85
+
+
+def test_the_interval_is_wilsons_for_independent_clips_and_covers_with_groups():
+    correct = np.arange(400) < 340
+    variance = bootstrap_variance(lambda rows: correct[rows].mean(), np.arange(400))
+    expected = stats.binomtest(340, 400).proportion_ci(method="wilson")
+    assert interval(0.85, variance, clips=400, groups=400) == pytest.approx(expected, abs=0.005)
+    rng, groups, covered = np.random.default_rng(0), np.arange(400) // 20, 0
+    for _ in range(100):
+        hits = rng.random(400) < rng.beta(4, 1, size=20)[groups]  # 0.8 on average.
+        variance = bootstrap_variance(lambda rows, hits=hits: hits[rows].mean(), groups)
+        low, high = interval(hits.mean(), variance, clips=400, groups=20)
+        covered += low < 0.8 < high
+    assert covered >= 88  # Three standard deviations below 95. Without groups, it is about 70.
+
+
+def test_a_class_may_have_the_name_of_a_split(tmp_path):
+    for name in ("bus", "car", "train"):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / f"{name}.jpg").write_text(name)
+    assert gb.Manifest.from_folder(tmp_path).tasks[0].classes == ("bus", "car", "train")
