@@ -1,5 +1,6 @@
 """Fixtures shared by all tests: a private Ray cluster, an S3 server, and the media files beside the checkout."""
 
+import functools
 import gc
 import multiprocessing
 import os
@@ -49,26 +50,46 @@ EXPENSIVE = ("ray_session", "undisturbed", "job_server")
 """Fixtures of the session that cost so much that only one of two test processes makes each."""
 
 
-def group_of(item: pytest.Item) -> str:
-    """The name of the tests that one process runs: those that share such a fixture, or else the fixtures of a file."""
-    used = getattr(item, "fixturenames", ())
-    return next((fixture for fixture in EXPENSIVE if fixture in used), item.nodeid.partition("::")[0])
+@functools.cache
+def kind_of(file: Path) -> str:
+    """Which of those fixtures a test file asks for; else whether it takes long ("slow"), or nothing."""
+    text = file.read_text()
+    for fixture in EXPENSIVE:
+        if re.search(rf"def \w+\([^)]*\b{fixture}\b", text):
+            return fixture
+    return "slow" if "pytest.mark.slow" in text else ""
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_xdist_make_scheduler(config: pytest.Config, log: Any) -> Any:
+    """With two test processes (`pytest -n 2`), each has all files that share such a fixture; others go one by one.
+
+    ``--dist loadgroup`` would not do: with the pinned versions of pytest and xdist, the groups have no effect.
+    """
+    from xdist.scheduler import LoadScopeScheduling
+
+    class BySharedFixture(LoadScopeScheduling):
+        def _split_scope(self, nodeid: str) -> str:
+            file = nodeid.partition("::")[0]
+            kind = kind_of(config.rootpath / file)
+            return kind if kind in EXPENSIVE else file
+
+    config.option.loadscopereorder = False
+    return BySharedFixture(config, log)
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Mark tests that need Ray or a server as slow, and put what takes longest first.
 
-    So several test processes (`pytest -n 2`) end at about the same time.
+    So several test processes end at about the same time.
     """
     for item in items:
-        item.add_marker(pytest.mark.xdist_group(group_of(item)))
         if not {*EXPENSIVE, "s3_server"}.isdisjoint(getattr(item, "fixturenames", ())):
             item.add_marker(pytest.mark.slow)
     if hasattr(config, "workerinput"):
-        order = dict.fromkeys([*EXPENSIVE, *(group_of(item) for item in items if item.get_closest_marker("slow"))])
-        places = {group: place for place, group in enumerate(order)}
-        items.sort(key=lambda item: places.get(group_of(item), len(places)))
+        order = [*EXPENSIVE, "slow", ""]
+        items.sort(key=lambda item: order.index(kind_of(item.path)))
 
 
 @pytest.hookimpl(wrapper=True)
