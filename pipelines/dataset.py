@@ -85,7 +85,6 @@ def _preprocess(
     began_s = time.monotonic()
     dataset_plan = _plan(config)
     tally = Tally.of_kept(dataset_plan)
-    write_digests(dataset_plan.store, dataset_plan.digests, kept=set(dataset_plan.newer_media))
     if dataset_plan.todo and not tally.has_too_many_failures(dataset_plan):
         if dataset_plan.config.features.modalities:
             require_unix("decoding media files")
@@ -161,7 +160,7 @@ def _plan(config: PreprocessConfig) -> DatasetPlan:
         then = f"if their contents have changed, make {which} again with --on-change redo"
         if config.on_change == "redo":
             then = "their shards are made again"
-        logger.info(f"preprocess: media files newer than their clips: {len(files)}, such as {files[0]}; {then}")
+        logger.warning(f"preprocess: media files newer than their clips: {len(files)}, such as {files[0]}; {then}")
     if dataset_plan.features.format_version < FORMAT_VERSION:
         logger.info(
             f"preprocess: {config.out} keeps the media format {dataset_plan.features.format_version}; for format "
@@ -217,7 +216,9 @@ def _write_missing(
         )
         for plan in plans.values()
     )
-    for shard in engine.write(tasks, config, work_s=work_s):
+    for number, shard in enumerate(engine.write(tasks, config, work_s=work_s)):
+        if number == 0:  # A stopped job needs them as soon as it has a shard.
+            write_digests(dataset_plan.store, dataset_plan.digests, kept=set(dataset_plan.newer_media))
         tally.add(plans[shard.name], shard)
         step(sum(tally.status.values()), manifest.table.num_rows, f"{tally.status['failed']} failed")
         if tally.has_too_many_failures(dataset_plan):

@@ -80,7 +80,7 @@ def list_clips(source: Any, videos: PathLike | None, *, groups: str, out: str) -
             f"{len(manifest)} clips are too few to hold some out for a score; a class needs three files or groups"
         )
     if manifest.report is not None and any(DRAWN_VAL in note for note in manifest.report.notes):
-        splits.remove("val")
+        splits.discard("val")
     return manifest, "" if is_drawn else _scored_split(splits)
 
 

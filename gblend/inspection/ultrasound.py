@@ -1,6 +1,8 @@
 """Notices recordings whose audio lies above what the stored sample rate keeps, such as the calls of bats."""
 
+import av
 import numpy as np
+from av.error import FFmpegError
 
 from gblend.storage.dataset_files import read_dataset_info, read_ledger
 from gblend.storage.files import Store
@@ -31,7 +33,6 @@ def ultrasound_note(data: str, videos: str) -> str:
 
 
 def _fraction_above(path: str, limit_hz: float) -> float:
-    import av  # Only here, because other parts of `inspect` decode nothing.
 
     parts, count, rate_hz = [], 0, 0
     try:
@@ -42,7 +43,7 @@ def _fraction_above(path: str, limit_hz: float) -> float:
                 count, rate_hz = count + frame.samples, frame.sample_rate
                 if count >= SAMPLES:
                     break
-    except (av.FFmpegError, OSError, ValueError):  # The file may be gone, or have no audio that PyAV reads this way.
+    except (FFmpegError, OSError, ValueError):  # The file may be gone, or have no audio that PyAV reads this way.
         return 0.0
     if not parts:
         return 0.0

@@ -31,6 +31,7 @@ from gblend.pipelines.shards.finished_shards import (
     find_differences,
     find_newer_media,
     is_made_of,
+    is_whole,
     match_clips,
     read_ledgers,
     stored_modalities,
@@ -171,7 +172,11 @@ def _changed_media(
     digests, stored = digest_media(config.videos, uris, follow_links=config.follow_links), read_digests(store)
     replaced = {uri for uri, digest in digests.items() if stored.get(uri, digest) != digest}
     newer = find_newer_media(store, finished, config.videos, with_audio_files=len(columns) > 1, replaced=replaced)
-    if config.on_change == "refuse" and (stale := replaced & {file for files in newer.values() for file in files}):
+    stale = replaced & {file for files in newer.values() for file in files}
+    for ledger in (finished[name].ledger for name in finished if stale):
+        # A file with failed clips has probably been completed, which `clips_to_retry` follows.
+        stale -= {*ledger["uri"].filter(pa.array(~is_whole(ledger))).to_pylist()}
+    if config.on_change == "refuse" and stale:
         raise ChangedDatasetError(
             f"{config.out} was made from other files with the same names: {len(stale)}, such as {min(stale)}; write to "
             "another directory, or make their shards again with --on-change redo"

@@ -33,10 +33,12 @@ def digest_media(videos: str, uris: Iterable[str], *, follow_links: bool) -> dic
             path = os.path.realpath(os.path.join(root, uri))
             if not os.path.isfile(path) or not (follow_links or os.path.commonpath([root, path]) == root):
                 return ""
-            with open(path, "rb", buffering=0) as file:
+            with open(path, "rb") as file:
                 size = os.fstat(file.fileno()).st_size
-                starts = sorted({0, size // 2, max(0, size - SAMPLE_BYTES)})
-                samples = b"".join(os.pread(file.fileno(), SAMPLE_BYTES, start) for start in starts)
+                samples = b""
+                for start in sorted({0, size // 2, max(0, size - SAMPLE_BYTES)}):
+                    file.seek(start)
+                    samples += file.read(SAMPLE_BYTES)
         except (OSError, ValueError):  # Decoding reports why. A path with a null byte is a ValueError.
             return ""
         return blake2b(size.to_bytes(8) + samples, digest_size=8).hexdigest()

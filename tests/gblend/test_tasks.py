@@ -80,7 +80,7 @@ def test_the_gradient_of_the_blend_is_the_weighted_sum_of_those_of_all_heads():
         logits, labels = model(inputs, batch.present)[head], batch.labels[head.split("/")[0]]
         if head.startswith("verb"):
             return F.cross_entropy(logits, labels)
-        return F.binary_cross_entropy_with_logits(logits, labels)
+        return F.binary_cross_entropy_with_logits(logits, labels, reduction="sum") / len(labels)
 
     everywhere = {head: torch.ones(8, dtype=torch.bool) for head in weights}
     counts = dict.fromkeys(weights, 8.0)

@@ -182,7 +182,7 @@ def test_a_mistake_in_the_program_keeps_its_traceback(error, wrap):
 def test_an_error_in_a_real_task_is_one_line(ray_session, capsys):
     @ray.remote
     def task() -> None:
-        raise ValueError("bad clip")
+        raise InputError("bad clip")
 
     def work_in_ray() -> str:
         return ray.get(task.remote())

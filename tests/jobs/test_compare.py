@@ -59,7 +59,7 @@ def concluded(tmp_path):
 def test_terminal_report_document_and_commands_name_the_same_method(concluded, tmp_path):
     done, printed = concluded(0.5)
     sentence = done.advice[0]
-    assert sentence.startswith("Use equal weights: 0.805 accuracy on 200 test clips, clearly above")
+    assert sentence.startswith("Use equal weights: 0.805 accuracy on 200 test clips (central window), clearly above")
     assert printed.lstrip().startswith(sentence)
     page = (tmp_path / "cmp" / "report.html").read_text()
     assert page.count(sentence) == 1

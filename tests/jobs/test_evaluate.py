@@ -35,7 +35,8 @@ def test_two_workers_write_and_print_what_one_process_finds(ray_session, equal, 
     assert found == alone
     table = {line.split()[0] for line in lines if line}
     assert table >= {"rgb", "flow", "logmel", "fused", "best-head", "mean", "stack", "refit"}
-    assert [path.name for path in (Path(equal) / "evaluation").iterdir()] == ["test-3xcentre.json"]
+    written = sorted(path.name for path in (Path(equal) / "evaluation").iterdir())
+    assert written == ["test-3xcentre.clips.parquet", "test-3xcentre.json"]
 
 
 @pytest.mark.parametrize(

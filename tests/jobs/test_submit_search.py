@@ -157,7 +157,7 @@ def test_a_schedule_that_was_found_is_trained_with_by_name_and_flags_come_last(s
 
     def plan(data, config, methods, seeds, **_):
         seen.update(config=config, methods=methods)
-        raise ValueError("seen")
+        raise gblend.InputError("seen")
 
     monkeypatch.setattr(gblend.api.training, "make_plan", plan)
     line = f"train small-cpu --data {data} --out {search.out}-run --schedule {search.out}/best.json"

@@ -7,6 +7,7 @@ from dataclasses import replace
 import pyarrow.parquet as pq
 import pytest
 
+from gblend.errors import InputError
 from gblend.pipelines.annotations import parse_table
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.dataset import TooManyFailuresError
@@ -79,13 +80,17 @@ def test_clips_of_a_replaced_video_are_made_again_on_request(one_process, videos
     _, lines = run(settings)
     assert not any("newer" in line for line in lines)
     (root / GOOD[2]).chmod(0o600)  # Changes its ctime alone.
-    shutil.copy(root / GOOD[0], root / GOOD[1])
+    (root / GOOD[1]).touch()
     before = contents(tmp_path / "data")
     summary, lines = run(settings)
     assert summary.kept_shards == summary.shards
     assert f"preprocess: media files newer than their clips: 1, such as {GOOD[1]}; if their contents" in "\n".join(
         lines
     )
+    shutil.copy(root / GOOD[0], root / GOOD[1])
+    os.utime(root / GOOD[1], (0, 0))
+    with pytest.raises(InputError, match=f"made from other files with the same names: 1, such as {GOOD[1]}"):
+        run(settings)
     summary, lines = run(replace(settings, on_change="redo"))
     assert summary.shards - summary.kept_shards == 1
     assert "their shards are made again" in "\n".join(lines)

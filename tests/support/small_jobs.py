@@ -42,4 +42,5 @@ def files_below(folder):
 
 
 def contents(folder):
-    return {name: path.read_bytes() for name, path in files_below(folder).items()}
+    """The bytes of a dataset, without the digests that only local media have."""
+    return {name: path.read_bytes() for name, path in files_below(folder).items() if name != "media.parquet"}

@@ -154,7 +154,9 @@ def test_a_worker_whose_task_failed_or_that_was_lost_too_often_works_on_the_next
     with listen_to_workers(compute) as listener:
         worker = RayWorker("", compute=compute, listener=listener)
         worker.start()
-        with pytest.raises(RuntimeError, match=r"^no such clip$"):
+        with pytest.raises(
+            RuntimeError, match=r"^ValueError: no such clip \(raised in .*test_ray_group.py, line \d+\)$"
+        ):
             worker.run(Fail(), print)
         with pytest.raises(RuntimeError, match="its process was lost"):
             worker.run(Exit(), print)

@@ -31,6 +31,7 @@ def test_the_head_is_the_mean_probability_with_a_temperature_for_each_task():
     torch.testing.assert_close((several * 0.5).sigmoid(), logits[..., 3:].sigmoid().mean(dim=1))
 
 
+@pytest.mark.guarantee("honest-scores")
 def test_a_refit_learns_from_val_and_never_from_test(tmp_path):
     """Train lacks the third class, so a model of train alone has at most two thirds right."""
     features = {"a": FEATURES["a"] + 30 * (CLASSES == 2)[:, None], "b": FEATURES["b"] + 30 * CLASSES[:, None, None]}
@@ -46,6 +47,7 @@ def test_a_refit_learns_from_val_and_never_from_test(tmp_path):
     assert_same_parameters(tmp_path / "run", tmp_path / "same")
 
 
+@pytest.mark.slow
 def test_it_learns_several_tasks_and_labels_and_is_exported(tmp_path):
     labels = {
         "label.kind": CLASSES,

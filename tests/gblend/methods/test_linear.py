@@ -125,8 +125,7 @@ def test_every_comparison_on_features_has_it_and_its_models_have_trained_on_all_
     comparison = gb.compare(data, SHORT, methods=["naive"], seeds=[0], out=tmp_path)
     assert comparison.table["method"].to_pylist() == ["linear", "naive"]
     assert comparison.recommended.method == "linear"
-    assert f"gblend evaluate --run {tmp_path}/runs/linear-s0" in repr(comparison)
-    assert "gblend train" not in repr(comparison)
+    assert f"--out {tmp_path}/best --method linear+equal --blend.refit-on val" in repr(comparison)
     result = json.loads((tmp_path / "runs/naive-s0/result.json").read_text())
     # 120 clips are 4 steps, so an epoch of at least 10 steps has 3 passes.
     assert (result["train_clips"], result["heldout_clips"], result["train_samples"]) == (120, 60, 2 * 3 * 120)

@@ -67,11 +67,13 @@ def test_tracked_is_refused_if_no_epoch_follows_its_first_super_epoch():
 
 def test_every_method_is_accepted_for_the_modalities_it_is_listed_for():
     config = tiny_config(blend=BlendConfig(first_epochs=2, fixed_weights=(0.2, 0.3, 0.5)))
-    check_methods(all_methods(("pose", "touch")), ("pose", "touch"), config)
+    check_methods(
+        all_methods(("pose", "touch")), ("pose", "touch"), config.with_settings({"model.tensor_encoder": "mlp"})
+    )
 
 
 @pytest.mark.parametrize("recipe", sorted(RECIPES))
-@pytest.mark.parametrize("method", sorted({*all_methods(MODALITIES)} - {"fixed", "tracked", "linear"}))
+@pytest.mark.parametrize("method", sorted({*all_methods(MODALITIES)} - {"fixed", "tracked", "linear", "linear+equal"}))
 def test_every_recipe_can_run_every_method_by_itself(recipe, method):
     check_methods([method], MODALITIES, RECIPES[recipe]())
 

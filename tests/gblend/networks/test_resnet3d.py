@@ -120,10 +120,11 @@ def test_channel_separated_convolutions_are_depthwise():
 def test_basic_channel_separated_blocks_mix_all_channels(block):
     torch.manual_seed(0)  # of four channels a few numbers leave nothing after ReLU
     stage = resnet3d(narrow(block, visual_layers=(2,)), in_channels=3).stages[0]
-    x = torch.randn(1, 4, 1, 3, 3, requires_grad=True)
+    stage.eval()  # In training, the sum of BatchNorm's output is constant, and its gradient only rounding.
+    x = torch.randn(8, 4, 1, 3, 3, requires_grad=True)
     residual = stage[1].convs[1](torch.relu(stage[1].convs[0](x)))  # without the shortcut
-    residual[0, 0].sum().backward()
-    assert (x.grad[0].abs().sum(dim=(1, 2, 3)) > 0).all()
+    residual[:, 0].sum().backward()
+    assert (x.grad.abs().sum(dim=(0, 2, 3, 4)) > 0).all()
 
 
 def test_mixed_convolutions_cover_time_in_the_first_stage_only():

@@ -65,6 +65,7 @@ def test_every_recipe_and_optimizer_learns(data, tmp_path, config):
     assert not any(NOT_LEARNING in note for note in result.notes)
 
 
+@pytest.mark.slow
 def test_a_run_that_does_not_learn_warns_after_the_warm_up_and_in_the_report(data, tmp_path, caplog):
     config = PAPER.with_settings({"loss.multi_label": "mean", "epochs": 4, "optim.warmup_epochs": 2.0})
     gb.fit(data, config, out=tmp_path, method="naive")
@@ -80,6 +81,7 @@ def as_release_0_2_0(run):
     (run / "config.json").write_text(json.dumps(settings))
 
 
+@pytest.mark.slow
 def test_work_that_an_earlier_release_has_started_keeps_its_loss(data, tmp_path):
     config = PAPER.with_settings({"epochs": 2})
     former, runs = config.with_settings({"loss.multi_label": "mean"}), tmp_path / "old" / "runs"
