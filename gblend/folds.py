@@ -40,7 +40,7 @@ def group_folds(
 
 
 def strata_codes(labels: Sequence[int] | Sequence[Collection[Label]]) -> Int[np.ndarray, " clips"]:
-    """Return a number for the class of each clip; of several labels, for the rarest one."""
+    """Return a number for the class of each clip; in a multi-label task, for its rarest class."""
     of_clips = [[str(each)] if isinstance(each, int) else sorted(map(str, each)) or [""] for each in labels]
     names, counts = np.unique([name for of_clip in of_clips for name in of_clip], return_counts=True)
     ranks = {str(names[at]): rank for rank, at in enumerate(np.argsort(counts, kind="stable"))}
