@@ -24,7 +24,7 @@ from .data.torch_dataset import ClipDataset
 from .embedding.extractor import Extractor
 from .errors import ClusterError, GblendError, InputError, JobError, StoreError
 from .inference.clip_classifier import ClipClassifier, load_network
-from .inference.file_prediction import Prediction
+from .inference.prediction import Prediction
 from .methods import Method, RunSpec, SuperEpoch
 from .networks.model import BlendModel, make_model
 from .ogr import BlendWeights, LossPair, blend_weights

@@ -41,15 +41,16 @@ def has_terminal() -> bool:
 
 
 @contextmanager
-def progress(title: str, unit: str, *, total: float | None = None) -> Iterator[Progress]:
+def progress(title: str, unit: str, *, total: float | None = None, is_shown: bool = True) -> Iterator[Progress]:
     """Show the progress of work for the time of a ``with`` block.
 
     Args:
         title: Name of the work, one word.
         unit: What is counted, in the plural.
         total: Total amount, if it is known at the start.
+        is_shown: Whether the work is long enough to show.
     """
-    if LOGGER.level > logging.INFO:
+    if LOGGER.level > logging.INFO or not is_shown:
         yield Progress(step=lambda *_: None, live=False, total=total)
     elif _is_in_notebook():
         with _notebook_bar(title, unit, total) as step:

@@ -14,9 +14,10 @@ from gblend.storage.paths import absolute
 
 @prints_log
 def _onnx(*, run: str, out: str) -> Result:
-    """Write the model of a finished run as an ONNX file, with preprocessing and class names.
+    """Write the model of a finished run as an ONNX file, with its standardization and class names.
 
-    The file takes batches of any size. Its metadata describe its inputs and outputs. Needs the extra `onnx`.
+    The file takes batches of any size. Its metadata describe its inputs and outputs. A run on embeddings, such as that
+    of `gblend auto`, is written without its encoders: the metadata have how to apply them. Needs the extra `onnx`.
 
     Args:
         run: Run directory, written by `gblend train`. Path or fsspec URL.

@@ -2,6 +2,7 @@ r"""Predict the classes of video files with a finished run.
 
 gblend predict --run runs/online video.mp4 folder/          # --top 3 --clips 1 --format table
 find . -name '*.mkv' | gblend predict --run runs/online -
+gblend predict --run runs/online s3://bucket/videos/ --out s3://bucket/predictions.parquet   # also on a cluster
 gblend predict --run runs/online match.mp4 --stride-s 1 --out match.csv      # when, not only what
 """
 
@@ -16,6 +17,7 @@ from gblend.jobs.cli import MinDurationFlag, Positional, StrideFlag, main, print
 from gblend.jobs.terminal import Result, print_log
 from gblend.pipelines.annotations.events.videos import LABEL_STUDIO_RATE
 from gblend.pipelines.decoding.clip_types import DecodeLimits
+from gblend.pipelines.settings import is_table
 from gblend.schemas.checks import require
 from gblend.storage.outputs import require_writable_file
 from gblend.storage.paths import absolute, require_suffix
@@ -29,6 +31,7 @@ def predict(
     /,
     *,
     run: str = "",
+    videos: str = "",
     data: str = "",
     top: int = 5,
     clips: int = 10,
@@ -54,10 +57,14 @@ def predict(
 
     Args:
         files: Video files or folders, as paths or fsspec URLs. - reads paths from standard input, one per line.
+            Or one table: a manifest, a list of clips (path, and perhaps start, end and id), or the features of a run on
+            features.
         run: Run directory, written by `gblend train`. Default: the first of FILES.
+        videos: Root directory of the paths in a table. Default: the folder of the table.
         data: Dataset of the run. Only runs whose `inputs.json` is missing, or names no encoder, need it.
         top: Number of classes to print.
-        clips: Windows per file, spread evenly in time. With 1, the central window is used, as in training.
+        clips: Windows per file, spread evenly in time. With 1, the central window is used, as in training. A run on
+            embeddings takes up to so many, of files that are longer than its training clips.
         crops: Crops per window: the centre, or three along the longer side of the frame.
         every: Detect events: a window slides over each file with this stride, in seconds. On a Ray
             cluster, files are predicted side by side.
@@ -72,7 +79,9 @@ def predict(
         frame_rate: Frames per second that Label Studio counts: the `frameRate` of the tag <Video> in your project, if
             it has one.
         out: File for the JSON lines, instead of standard output. For a name that ends with .csv, a table with a row for
-            each file: the most likely class, and the probability of every class. With --stride-s, a file of events.
+            each file: the most likely class, and the probability of every class. For a name that ends with .parquet, a
+            directory of such tables, which a cluster writes in parallel, and which the same command continues. With
+            --stride-s, a file of events.
         device: Device of the model.
         raft_weights: Path or URL of RAFT's weights, for a run on RAFT flow if this machine cannot download them.
         follow_links: Follow links that lead out of a folder in FILES.
@@ -80,7 +89,7 @@ def predict(
     """
     # Not at the top, so that `--help` responds at once.
     from gblend.inference.event_writer import EventWriter, event_format
-    from gblend.inference.sources import find_sources
+    from gblend.inference.sources import find_sources, is_folder
     from gblend.jobs.predict_output import print_events, print_predictions
 
     if not run and files:
@@ -88,20 +97,32 @@ def predict(
     if not run or not files:
         raise InputError("name a run and at least one file: gblend predict --run RUN FILE...")
     require(top >= 1, "top", "at least 1", top)
-    sources, total = find_sources(_with_standard_input(files) if "-" in files else files, follow_links=follow_links)
-    sources = iter(sources) if total is None else sources
+    given = _with_standard_input(files) if "-" in files else files
     options: dict[str, Any] = {"device": device, "data": data, "limits": limits, "raft_weights": raft_weights}
     if every is None:
         _require_flags_for_files(page=page, format=format, out=out)
         refuse_unused(predict, "without --stride-s", threshold=threshold, smooth=smooth, shortest=shortest)
         refuse_unused(predict, "without --format label-studio", frame_rate=frame_rate)
+        options |= {"videos": videos or None, "views": clips, "crops": crops, "follow_links": follow_links}
+        if _is_parquet(out):
+            refuse_unused(predict, "for Parquet, which has all classes", top=top, format=format)
+            with gblend.load_run(run) as model:
+                written = model.write_predictions(given, out=out, **options)
+            return Result(
+                path=written.path, data={"predicted": written.predicted, "failed": sum(written.failed.values())}
+            )
         if out:
             require_writable_file(absolute(out))
-        predictions = gblend.load_run(run).iter_predictions(sources, views=clips, crops=crops, **options)
-        return print_predictions(predictions, top=top, out=out and absolute(out), format=format, total=total)
+        with gblend.load_run(run) as model:
+            predictions = model.iter_predictions(given, **options)
+            is_single = len(files) == 1 and files[0] != "-" and not is_table(files[0]) and not is_folder(files[0])
+            return print_predictions(
+                predictions, top=top, out=out and absolute(out), format=format, is_single=is_single
+            )
+    sources, total = find_sources(given, follow_links=follow_links)
     require(0 < every < float("inf"), "stride_s", "a positive number of seconds", every)
     events_as = event_format(out, format, videos=total)
-    refuse_unused(predict, "with --stride-s", top=top, clips=clips, crops=crops)
+    refuse_unused(predict, "with --stride-s", top=top, clips=clips, crops=crops, videos=videos)
     require(0 < frame_rate < float("inf"), "frame_rate", "positive", frame_rate)
     if events_as != "label-studio":
         refuse_unused(predict, "without --format label-studio", frame_rate=frame_rate)
@@ -121,12 +142,17 @@ def _with_standard_input(files: tuple[str, ...]) -> Iterator[str]:
         yield from (line for line in map(str.rstrip, sys.stdin) if line not in ("", "-")) if name == "-" else [name]
 
 
+def _is_parquet(out: str) -> bool:
+    return out.rstrip("/").lower().endswith(".parquet")
+
+
 def _require_flags_for_files(*, page: str, format: str, out: str) -> None:
     if page:
         raise InputError("--page shows when the classes happen; add --stride-s 1")
     if format not in ("auto", "jsonl", "table"):
         raise InputError(f"format {format} is for events; add --stride-s 1 to detect them")
-    require_suffix(out, ".jsonl", ".csv", ".ndjson", ".json", ".txt", holds="JSON lines")
+    if not _is_parquet(out):
+        require_suffix(out, ".jsonl", ".csv", ".parquet", ".ndjson", ".json", ".txt", holds="JSON lines")
     if format == "jsonl" and out.lower().endswith(".csv"):
         raise InputError(f"format jsonl does not fit {out}, whose ending decides the format; leave --format out")
 

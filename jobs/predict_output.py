@@ -9,7 +9,7 @@ from gblend.errors import JobError
 from gblend.inference.event_detection import Detection
 from gblend.inference.event_files import format_events
 from gblend.inference.event_writer import EventWriter, events_text
-from gblend.inference.file_prediction import Prediction
+from gblend.inference.prediction import Prediction
 from gblend.inference.prediction_files import line_text, prediction_rows
 from gblend.jobs.terminal import Result, asks_for_document, echo, echo_stderr
 from gblend.pipelines.annotations.csv_cells import format_csv
@@ -17,9 +17,7 @@ from gblend.schemas.task import Event
 from gblend.storage.documents import write_text
 
 
-def print_predictions(
-    predictions: Iterable[Prediction], *, top: int, out: str, format: str, total: int | None
-) -> Result:
+def print_predictions(predictions: Iterable[Prediction], *, top: int, out: str, format: str, is_single: bool) -> Result:
     """Print every prediction, or write all of them to ``out``."""
     document, as_csv = asks_for_document(), out.lower().endswith(".csv")
     as_table = format == "table" or (format == "auto" and not out and sys.stdout.isatty())
@@ -34,7 +32,7 @@ def print_predictions(
         if prediction.error is not None and (document or out):
             print(line_text(line, heads=False), file=sys.stderr, flush=True)
         elif as_table and not document:
-            print(line_text(line, heads=total == 1), flush=True)
+            print(line_text(line, heads=is_single), flush=True)
         elif not (document or out):
             print(json.dumps(line, allow_nan=False), flush=True)
     if as_csv:

@@ -11,7 +11,7 @@ tenth of a second, which processes that decode videos need not spend.
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from itertools import pairwise
 from typing import Any
 
@@ -162,6 +162,11 @@ class FeatureTable:
                 f"its steps, {hint}"
             )
         self._forms = {name: values.form(has_steps=has_steps) for name, values in self._values.items()}
+
+    @cached_property
+    def clips(self) -> list[str]:
+        """Names of all clips, in the order of their first rows."""
+        return self._names.to_pylist()
 
     def clip_bytes(self, clips: pa.ChunkedArray) -> float:
         """Return about how much is stored of a clip, with the 500 bytes that a record batch takes."""

@@ -90,7 +90,7 @@ class Manifest(Tabular):
             return cls.from_dataset("csv", videos, out=out, annotations=table, **options)
         with tempfile.TemporaryDirectory(prefix="gblend-") as directory:
             file = Path(directory, "table.parquet")
-            pq.write_table(_as_arrow(table), file)
+            pq.write_table(as_arrow(table), file)
             try:
                 return cls.from_dataset("csv", videos, out=out, annotations=file, **options)
             except InputError as error:
@@ -168,7 +168,7 @@ class Manifest(Tabular):
         return f"Manifest({len(self)} clips in {self.videos!r}: {splits}; {tasks})"
 
 
-def _as_arrow(table: Any) -> pa.Table:
+def as_arrow(table: Any) -> pa.Table:
     """Convert a DataFrame, a list of records or another table. Paths become text."""
     try:
         if hasattr(table, "iloc"):

@@ -1,18 +1,19 @@
 """Lists of predictions and of detected events, which convert to tables."""
 
 import os
-from dataclasses import asdict
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass
 
 import pyarrow as pa
 
-from gblend.api.tabular import TabularList
+from gblend.api.tabular import Tabular, TabularList
 from gblend.inference.event_detection import Detection
 from gblend.inference.event_writer import EventWriter
-from gblend.inference.file_prediction import Prediction
+from gblend.inference.prediction import Prediction
+from gblend.inference.prediction_files import NUMBER, TEXT, clip_columns
+from gblend.inference.prediction_parts import read_parts
 from gblend.pipelines.annotations.events.videos import LABEL_STUDIO_RATE
 from gblend.storage.paths import PathLike
-
-TEXT, NUMBER = pa.string(), pa.float64()
 
 
 class Predictions(TabularList[Prediction]):
@@ -20,8 +21,24 @@ class Predictions(TabularList[Prediction]):
 
     def to_arrow(self) -> pa.Table:
         """Return a row for each file, with its label, the probability, and the error if there is one."""
-        schema = pa.schema({"file": TEXT, "label": TEXT, "probability": NUMBER, "error": TEXT})
+        schema = pa.schema({"file": TEXT, **clip_columns(self), "label": TEXT, "probability": NUMBER, "error": TEXT})
         return pa.Table.from_pylist([{name: getattr(each, name) for name in schema.names} for each in self], schema)
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class PredictionFiles(Tabular):
+    """The directory of Parquet files that `Run.write_predictions` has written."""
+
+    path: str
+    """The directory."""
+    predicted: int
+    """Number of clips with a prediction."""
+    failed: Mapping[str, int]
+    """Numbers of the other clips, by reason."""
+
+    def to_arrow(self) -> pa.Table:
+        """Read all rows, in the order of the clips."""
+        return read_parts(self.path)
 
 
 class Detections(TabularList[Detection]):

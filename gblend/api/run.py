@@ -4,25 +4,30 @@ import logging
 import os
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import fields, replace
-from typing import Any, Literal
+from typing import IO, Any, Literal, Self
 
 import pyarrow as pa
 import torch
 
 from gblend.api.evaluation import Evaluation, evaluate_and_save
-from gblend.api.predictions import Detections, Predictions
+from gblend.api.prediction_inputs import open_inputs
+from gblend.api.prediction_jobs import predict_inputs, write_predictions
+from gblend.api.predictions import Detections, PredictionFiles, Predictions
 from gblend.cluster.evaluate_run import EvaluationTask
 from gblend.cluster.train_runs import result_text
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.data.choose_window import Crops, Views
 from gblend.errors import InputError, JobError
 from gblend.inference.clip_classifier import ClipClassifier, load_network
+from gblend.inference.computing import computing
 from gblend.inference.curves import window_s
 from gblend.inference.event_detection import Detection, detect_events
 from gblend.inference.event_evaluation import EventEvaluation, evaluate_events
-from gblend.inference.file_prediction import Prediction, decode_job, predict_files
+from gblend.inference.file_prediction import decode_job
 from gblend.inference.find_events import rules_for
+from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.onnx_export import describe, export_onnx
+from gblend.inference.prediction import Prediction
 from gblend.inference.sources import find_sources
 from gblend.inference.video_workers import VideoPredictor
 from gblend.methods import method_of_row
@@ -44,12 +49,16 @@ logger = logging.getLogger(__name__)
 
 LIMITS = DecodeLimits()
 
-Files = PathLike | Iterable[Any]
-"""A media file or a folder, or several of them."""
+Files = PathLike | bytes | IO[bytes] | Iterable[Any]
+"""A media file or a folder, or several of them. A file is a path, a URL, its bytes, or an open binary file."""
 
 
 class Run:
-    """A finished run, from `fit`, `load_run` or a `Comparison`. It can be passed wherever a path can."""
+    """A finished run, from `fit`, `load_run` or a `Comparison`. It can be passed wherever a path can.
+
+    Its first prediction loads the model and its encoders, and starts a decoder process. They stay until the run is
+    closed or collected, and threads can share them.
+    """
 
     def __init__(self, finished: FinishedRun) -> None:
         self.path = finished.directory
@@ -59,6 +68,7 @@ class Run:
         self.seed = finished.result.seed
         """Its seed."""
         self._finished = finished
+        self._models: dict[tuple[str, str], LoadedModel] = {}
 
     @property
     def config(self) -> TrainConfig:
@@ -145,17 +155,18 @@ class Run:
         task = EvaluationTask(run=self.path, data=data, split=split, views=windows, missing=missing, without=without)
         return evaluate_and_save(task, compute, out=out)
 
-    def predict(self, files: Files, **options: Any) -> Predictions:
-        """Classify media files, and those in folders. A file that fails is logged, and has an ``error``.
+    def predict(self, files: Any, **options: Any) -> Predictions:
+        """Classify media files or features. A clip that fails is logged, and has an ``error``.
 
-        ``options`` are those of `iter_predictions`. It is a `JobError` if no file can be predicted.
+        The arguments are those of `iter_predictions`. It is a `JobError` if no clip can be predicted.
         """
         return Predictions(_with_logged_errors(self.iter_predictions(files, **options)))
 
     def iter_predictions(
         self,
-        files: Files,
+        files: Any,
         *,
+        videos: PathLike | None = None,
         views: int = 10,
         crops: Crops = "centre",
         device: Literal["cpu", "cuda"] = "cpu",
@@ -164,11 +175,15 @@ class Run:
         raft_weights: PathLike | None = None,
         follow_links: bool = False,
     ) -> Iterator[Prediction]:
-        """Yield the prediction for each file as soon as it is there.
+        """Yield the prediction for each clip as soon as it is there.
 
         Args:
-            files: Media files or folders, as paths or URLs. An iterator is read one file at a time.
-            views: Windows per file, spread evenly in time.
+            files: Media files or folders, as paths, URLs, bytes or open files; an iterator is read one file at a time.
+                Or a `Manifest`, or a table with ``path`` and perhaps ``start``, ``end`` and ``id``. A run on features
+                takes arrays by modality, a table of features, or ``.npz`` files. A table is a file or a DataFrame.
+            videos: Root of the paths in a table. Default: that of the `Manifest`, or the folder of the table's file.
+            views: Windows per file, spread evenly in time. For a run on embeddings, at most so many, and only of files
+                that are longer than its training clips.
             crops: Crops per window: ``centre``, or ``three`` along the longer side of the frame.
             device: Device of the model.
             data: The dataset of the run. Only runs of release 0.1.0 may need it.
@@ -176,13 +191,36 @@ class Run:
             raft_weights: RAFT's weights, for a run on RAFT flow if this machine cannot download them.
             follow_links: Follow links that lead out of a folder.
         """
-        windows, (sources, total) = (
-            Views(windows_in_time=views, crops=crops),
-            find_sources(files, follow_links=follow_links),
-        )
+        windows = Views(windows_in_time=views, crops=crops)
         _require_device(device, may_be_remote=False)
-        trained, job = self._load(data, limits, raft_weights)
-        return predict_files(sources, trained, job, total=total, views=windows, device=device)
+        model, job = self._load(device, data, limits, raft_weights)
+        inputs = open_inputs(files, model.trained, videos=videos, limits=limits, follow_links=follow_links)
+        return predict_inputs(inputs, model, job, windows)
+
+    def write_predictions(
+        self,
+        files: Any,
+        *,
+        out: PathLike,
+        videos: PathLike | None = None,
+        views: int = 10,
+        crops: Crops = "centre",
+        device: Literal["cpu", "cuda"] = "cpu",
+        data: PathLike | None = None,
+        limits: DecodeLimits = LIMITS,
+        raft_weights: PathLike | None = None,
+        follow_links: bool = False,
+    ) -> PredictionFiles:
+        """Write a row for every clip into a directory of Parquet files: with Ray Data if a cluster is connected.
+
+        A clip that fails has a row with the reason. The same call resumes, and retries clips that may succeed now. The
+        other arguments are those of `iter_predictions`.
+        """
+        windows = Views(windows_in_time=views, crops=crops)
+        _require_device(device, may_be_remote=True)
+        model, job = self._load(device, data, limits, raft_weights)
+        inputs = open_inputs(files, model.trained, videos=videos, limits=limits, follow_links=follow_links)
+        return write_predictions(inputs, model, job, windows, out=absolute(out))
 
     def detect_events(self, files: Files, **options: Any) -> Detections:
         """Find when the classes happen in videos. A video that fails is logged, and has an ``error``.
@@ -228,13 +266,13 @@ class Run:
             require_writable_file(absolute(page))
         _require_device(device, may_be_remote=True)
         sources, total = find_sources(files, follow_links=follow_links)
-        trained, job = self._load(data, limits, raft_weights)
-        window_s(trained)  # Rejects runs that read whole texts, before any encoder is loaded.
+        model, job = self._load(device, data, limits, raft_weights)
+        window_s(model.trained)  # Rejects runs that read whole texts, before any encoder is loaded.
         rules, text = rules_for(
             self.path, every_s=stride_s, threshold=threshold, smooth=smooth, shortest_s=min_duration_s
         )
         logger.info(text)
-        predictor = VideoPredictor(trained=trained, job=job, every_s=stride_s, device=device)
+        predictor = VideoPredictor(model=model, job=job, every_s=stride_s)
         return detect_events(sources, predictor, total=total, rules=rules, page=absolute(page) if page else "")
 
     def evaluate_events(
@@ -294,12 +332,12 @@ class Run:
     def export_onnx(self, out: PathLike) -> dict[str, Any]:
         """Write `load_model` as an ONNX file, and return the description of its inputs and outputs.
 
-        It needs the extra ``onnx``.
+        It needs the extra ``onnx``. The file of a run on embeddings lacks the encoders; its metadata describe them.
         """
         require_writable_file(absolute(out))
         model = self.load_model()
         description = describe(model)
-        write_bytes(absolute(out), export_onnx(model))
+        write_bytes(absolute(out), export_onnx(model, description))
         return description
 
     def use_command(self, *, directory: PathLike | None = None, data: PathLike | None = None) -> str:
@@ -309,17 +347,40 @@ class Run:
         data = os.fspath(data or self._finished.config.get("data", "data"))
         return use_command(self._finished, directory=os.fspath(directory or self.path), data=data)
 
+    def close(self) -> None:
+        """End the decoder processes, and free the model and its encoders. A later prediction loads them again."""
+        models, self._models = self._models, {}
+        for model in models.values():
+            model.decoders.close()
+
     def _load(
-        self, data: PathLike | None, limits: DecodeLimits, raft_weights: PathLike | None
-    ) -> tuple[TrainedNetwork, DecodeJob]:
-        """Return the model, and how to decode files for it."""
-        trained = load_trained(self.path, info=read_dataset_info(absolute(data)) if data else None)
-        if data and not trained.inputs.encoders:
-            trained = replace(trained, inputs=trained.inputs.with_encoders(absolute(data)))
+        self, device: Literal["cpu", "cuda"], data: PathLike | None, limits: DecodeLimits, raft_weights: PathLike | None
+    ) -> tuple[LoadedModel, DecodeJob]:
+        """Return the model, which the first call loads, and how to decode files for it."""
+        models, key = self._models, (device, absolute(data) if data else "")
+        if key not in models:
+            with computing():
+                if key not in models:
+                    models[key] = LoadedModel(self._read_model(key[1]), device=device)
+        weights = os.fspath(raft_weights) if raft_weights else None
+        return models[key], decode_job(models[key].trained, limits=limits, raft_weights=weights)
+
+    def _read_model(self, data: str) -> TrainedNetwork:
+        trained = load_trained(self.path, info=read_dataset_info(data) if data else None)
         require_useful(self._finished)
-        return trained, decode_job(
-            trained, limits=limits, raft_weights=os.fspath(raft_weights) if raft_weights else None
-        )
+        if data and not trained.inputs.encoders:
+            return replace(trained, inputs=trained.inputs.with_encoders(data))
+        return trained
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def __getstate__(self) -> dict[str, Any]:
+        """Leave out what another process loads by itself."""
+        return {**self.__dict__, "_models": {}}
 
     def __fspath__(self) -> str:
         return self.path

@@ -105,7 +105,7 @@ class EmbedShard:
             node = this_node()
             config = replace(config, threads=max(1, int(node.get("CPU", 1) // node.get("GPU", 1))))
         embedder = self.kind(config)
-        if embedder.source != self.source:
+        if not embedder.source.is_same(cast(Any, self.source)):
             raise InputError(
                 f"{self.source.model} has other weights or code on {ray.util.get_node_ip_address()} than where the job "
                 "was started; copy the same files to all machines"

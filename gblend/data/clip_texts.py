@@ -90,7 +90,7 @@ class ClipTexts:
 
 def speech_sources(done: ShardDone) -> dict[str, SpeechSource]:
     """Return the recognizers that wrote the texts of a shard, by the name of the text."""
-    return {name: SpeechSource(**spec[SPEECH_KEY]) for name, spec in done.specs.items() if SPEECH_KEY in spec}
+    return {name: SpeechSource.from_json(spec[SPEECH_KEY]) for name, spec in done.specs.items() if SPEECH_KEY in spec}
 
 
 def _heard_in(store: Store, shard: str) -> dict[str, SpeechSource]:

@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from hashlib import sha256
-from typing import Any, Literal
+from typing import Any, Literal, Self
 
 from gblend.data.embedding_options import DEFAULT_OPTIONS, EmbeddingOptions
 from gblend.schemas import DatasetInfo
@@ -19,8 +19,8 @@ UNKNOWN = ("", sha256().hexdigest())
 """Checksums that earlier versions wrote for functions and for models without weights, whatever their code."""
 
 
-def is_same_model(one: tuple[str, str], other: tuple[str, str]) -> bool:
-    """Whether two models, each given as name and checksum, are the same. Weights may lie in another folder.
+def is_same_model(one: tuple[str, ...], other: tuple[str, ...]) -> bool:
+    """Whether two models, each given as its name and its checksums, are the same. Weights may lie in another folder.
 
     >>> is_same_model(("timm:/a", "5f"), ("timm:/b", "5f")), is_same_model(("my:encode", "5f"), ("my:encode", "07"))
     (True, False)
@@ -29,7 +29,7 @@ def is_same_model(one: tuple[str, str], other: tuple[str, str]) -> bool:
     """
     if one[1] in UNKNOWN or other[1] in UNKNOWN:
         return one[0] == other[0]
-    return one[1] == other[1]
+    return not {*one[1:]}.isdisjoint(other[1:])
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -40,18 +40,37 @@ class SpeechSource:
     """Name of the speech recognizer (`gblend.embedding.speech`)."""
     recogniser_sha256: str = ""
     """Checksum of its weights, or of the code of a function. Earlier versions left that of a function empty."""
+    recogniser_former_sha256: tuple[str, ...] = ()
+    """Checksums of the same weights in earlier releases (`gblend.networks.backbones.identity`)."""
+    recogniser_revision: str = ""
+    """Commit of its repository on the Hugging Face hub, if it is known."""
     language: str = ""
     """Language that is spoken; empty if the recognizer finds it out."""
+
+    @classmethod
+    def from_json(cls, values: Mapping[str, Any]) -> Self:
+        """Read the fields from JSON values."""
+        known: dict[str, Any] = {name: tuple(each) if isinstance(each, list) else each for name, each in values.items()}
+        return cls(**known)
 
     @property
     def model(self) -> str:
         """Name of the model, for messages."""
         return self.recogniser
 
+    @property
+    def recogniser_checksums(self) -> tuple[str, ...]:
+        """All checksums by which the recognizer is known."""
+        return self.recogniser_sha256, *self.recogniser_former_sha256
+
+    def is_same(self, other: Self) -> bool:
+        """Whether both give the same result for a clip."""
+        return self.hears_same(other)
+
     def hears_same(self, other: "SpeechSource") -> bool:
         """Whether both write the same text. Weights may lie in another folder."""
         return self.language == other.language and is_same_model(
-            (self.recogniser, self.recogniser_sha256), (other.recogniser, other.recogniser_sha256)
+            (self.recogniser, *self.recogniser_checksums), (other.recogniser, *other.recogniser_checksums)
         )
 
 
@@ -63,6 +82,10 @@ class EmbeddingSource(SpeechSource):
     """Name of the encoder (`gblend.embedding.clip_encoder`)."""
     weights_sha256: str
     """Checksum of its weights, or of the code of a function. Earlier versions left that of a function empty."""
+    former_sha256: tuple[str, ...] = ()
+    """Checksums of the same weights in earlier releases (`gblend.networks.backbones.identity`)."""
+    revision: str = ""
+    """Commit of its repository on the Hugging Face hub, if it is known."""
     fps: float
     """Feature vectors per second; 0 for text, which has one vector."""
     column: str = ""
@@ -75,10 +98,15 @@ class EmbeddingSource(SpeechSource):
     """How it is applied."""
 
     @classmethod
-    def from_json(cls, values: Mapping[str, Any]) -> "EmbeddingSource":
+    def from_json(cls, values: Mapping[str, Any]) -> Self:
         """Read what `to_json` returned."""
-        known: dict[str, Any] = {**values, "options": EmbeddingOptions.from_json(values.get("options", {}))}
-        return cls(**known)
+        options = EmbeddingOptions.from_json(values.get("options", {}))
+        return super(EmbeddingSource, cls).from_json({**values, "options": options})  # Slots break a bare super().
+
+    @property
+    def checksums(self) -> tuple[str, ...]:
+        """All checksums by which the encoder is known."""
+        return self.weights_sha256, *self.former_sha256
 
     @property
     def model(self) -> str:
@@ -116,7 +144,7 @@ class EmbeddingSource(SpeechSource):
         heard = ["--data", data, "--name", self.column, "--model", self.recogniser, *language]
         return f"{shlex.join(['gblend', 'transcribe', *heard])} && {embed}"
 
-    def is_same(self, other: "EmbeddingSource") -> bool:
+    def is_same(self, other: Self) -> bool:
         """Whether both make the same features of a clip. Weights may lie in another folder, and text elsewhere.
 
         >>> from dataclasses import replace
@@ -125,13 +153,14 @@ class EmbeddingSource(SpeechSource):
         (True, False)
         """
         return (self.fps, self.options) == (other.fps, other.options) and is_same_model(
-            (self.encoder, self.weights_sha256), (other.encoder, other.weights_sha256)
+            (self.encoder, *self.checksums), (other.encoder, *other.checksums)
         )
 
     def to_json(self) -> dict[str, Any]:
         """Return plain JSON values. Those that are empty by default are left out, as earlier versions wrote them."""
         values = {**asdict(self), "options": self.options.to_json()}
-        return {name: value for name, value in values.items() if value or name in ("weights_sha256", "fps")}
+        kept = {name: value for name, value in values.items() if value or name in ("weights_sha256", "fps")}
+        return {name: list(value) if isinstance(value, tuple) else value for name, value in kept.items()}
 
 
 def modality_read_by(encoder: str) -> StoredModality:

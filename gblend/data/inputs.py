@@ -76,11 +76,19 @@ def require_size(spec: FeatureSpec, config: InputConfig, modalities: Sequence[st
 
 
 def stretch(values: Float32[np.ndarray, "*axes"], steps: int) -> Float32[np.ndarray, "*stretched"]:
-    """Interpolate a tensor linearly to another number of steps in time, the first axis.
+    """Change the number of steps in time, the first axis: to more by linear interpolation, to fewer by averaging.
+
+    Interpolating to fewer steps would leave most of a long clip unread.
 
     >>> stretch(np.array([[0.0], [2.0]], dtype=np.float32), 3).tolist()
     [[0.0], [1.0], [2.0]]
+    >>> stretch(np.array([[0.0], [6.0], [3.0], [0.0], [0.0], [0.0]], dtype=np.float32), 2).tolist()
+    [[3.0], [0.0]]
     """
+    if steps < len(values):
+        edges = np.arange(steps + 1) * len(values) // steps
+        sums = np.add.reduceat(values, edges[:-1], axis=0, dtype=np.float64)
+        return (sums / np.diff(edges).reshape(-1, *[1] * (values.ndim - 1))).astype(np.float32)
     positions = np.linspace(0.0, len(values) - 1, steps)
     before = np.floor(positions).astype(np.int64)
     share = (positions - before).astype(np.float32).reshape(-1, *[1] * (values.ndim - 1))

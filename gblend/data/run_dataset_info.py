@@ -4,8 +4,9 @@ A dataset can only be scored with the run if it has the same tasks and features.
 computed with the settings in this file. Runs of earlier versions do not have it.
 """
 
+import math
 import statistics
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
@@ -19,6 +20,12 @@ from gblend.schemas.layout import CLIPS_FILE
 from gblend.schemas.task import tasks_from_json
 from gblend.storage.dataset_files import read_dataset_info, read_shard_table
 from gblend.storage.files import Store
+
+MUCH_LONGER = 1.5
+"""A clip that is longer than the longest training clip by this factor is predicted in windows."""
+
+MAX_SHARDS = 64
+"""Shards that are read for the lengths of the clips."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -36,7 +43,9 @@ class RunDatasetInfo:
     encoders: Mapping[str, EmbeddingSource] = field(default_factory=dict)
     """Per custom modality that `gblend embed` made, how to make it from a video."""
     clip_s: float = 0.0
-    """Usual length of a clip, if the steps of a modality do not tell it: an extractor's, or a limited number."""
+    """Usual length of a clip, for a run on embeddings. Earlier releases have it only where the steps do not tell it."""
+    longest_clip_s: float = 0.0
+    """Length of the longest clip in a sample of the shards, for such a run. Earlier releases lack it."""
 
     @classmethod
     def of(cls, info: DatasetInfo, modalities: tuple[str, ...]) -> "RunDatasetInfo":
@@ -50,11 +59,30 @@ class RunDatasetInfo:
             return self
         info = read_dataset_info(data)
         encoders = {name: source for name, source in read_embedding_sources(data, info).items() if name in self.columns}
-        clip_s = 0.0
-        if any(source.extracts_from or source.options.frames for source in encoders.values()):
-            shard = max(info.shards, key=lambda shard: shard.clips).name
-            clip_s = statistics.median(read_shard_table(Store(data), shard, CLIPS_FILE)["duration_s"].to_pylist())
-        return replace(self, encoders=encoders, clip_s=clip_s)
+        if all(source.column for source in encoders.values()):
+            return replace(self, encoders=encoders)
+        shards = [shard.name for shard in info.shards if shard.clips]
+        tables = (
+            read_shard_table(Store(data), shard, CLIPS_FILE) for shard in shards[:: math.ceil(len(shards) / MAX_SHARDS)]
+        )
+        lengths_s = [length_s for table in tables for length_s in table["duration_s"].to_pylist()]
+        return replace(self, encoders=encoders, clip_s=statistics.median(lengths_s), longest_clip_s=max(lengths_s))
+
+    def clip_lengths_s(self, modalities: Collection[str]) -> tuple[float, float]:
+        """Return the usual and the largest length of the clips whose embeddings a model of these modalities reads.
+
+        Both are infinite if it reads none that were computed over time.
+        """
+        sources = {name: each for name, each in self.encoders.items() if name in modalities and not each.column}
+        by_steps_s = [
+            self.columns[name].shape[0] / (min(each.fps, self.features.rgb.fps) if each.reads == "rgb" else each.fps)
+            for name, each in sources.items()
+            if each.fps and not each.options.frames
+        ]
+        if not sources or not (by_steps_s or self.clip_s):
+            return math.inf, math.inf
+        known_s = self.longest_clip_s or (self.clip_s if by_steps_s else 2 * self.clip_s)
+        return self.clip_s or max(by_steps_s), max([known_s, *by_steps_s])
 
     @property
     def not_in_videos(self) -> tuple[str, ...]:
@@ -79,7 +107,7 @@ class RunDatasetInfo:
             "features": self.features.without_paths().to_json(),
             "columns": {name: spec.to_json() for name, spec in self.columns.items()},
             "encoders": {name: source.to_json() for name, source in self.encoders.items()},
-            **({"clip_s": self.clip_s} if self.clip_s else {}),
+            **{name: getattr(self, name) for name in ("clip_s", "longest_clip_s") if getattr(self, name)},
         }
 
     @classmethod
@@ -92,6 +120,7 @@ class RunDatasetInfo:
                 features=FeatureSpec.from_json(values["features"]),
                 columns={name: TensorSpec.from_json(spec) for name, spec in values["columns"].items()},
                 clip_s=values.get("clip_s", 0.0),
+                longest_clip_s=values.get("longest_clip_s", 0.0),
                 encoders={name: EmbeddingSource.from_json(each) for name, each in values.get("encoders", {}).items()},
             )
         except (KeyError, TypeError, AttributeError) as error:

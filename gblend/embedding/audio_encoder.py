@@ -25,7 +25,8 @@ from gblend.embedding.layer_outputs import LayerOutputs, mean_over_positions
 from gblend.embedding.precision import in_precision
 from gblend.errors import InputError
 from gblend.networks.backbones.audio_from_transformers import encode_audio, encode_unpadded, load_audio_model
-from gblend.networks.backbones.backbone import checksum_of, no_weights
+from gblend.networks.backbones.backbone import no_weights
+from gblend.networks.backbones.identity import Identity, identify
 
 CHUNK_S = {"WhisperFeatureExtractor": 30.0, "ASTFeatureExtractor": 10.24, "ClapFeatureExtractor": 10.0}
 """Length of the pieces by class of the feature extractor. It would cut longer ones."""
@@ -50,8 +51,7 @@ class AudioEncoder:
     sample_rate_hz: int
     chunk_s: float
     """Length of the pieces."""
-    checksum: str
-    """SHA-256 of the weights."""
+    identity: Identity
     deviation: bool = False
     """Whether the standard deviations follow the means of each layer."""
 
@@ -119,7 +119,7 @@ def load_audio_encoder(name: str, *, device: torch.device, options: EmbeddingOpt
         network=encode,
         sample_rate_hz=model.sample_rate_hz,
         chunk_s=model.chunk_s,
-        checksum=checksum_of(network),
+        identity=identify(network, name),
         deviation=options.deviation,
     )
 

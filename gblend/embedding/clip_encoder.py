@@ -1,10 +1,9 @@
 """Encoders of stored clips: of their frames, their audio or their text."""
 
-import logging
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 from typing import Any, Literal, TypeVar
 
@@ -14,20 +13,18 @@ from torch import Tensor
 
 from gblend.data.decoded_clip import Clip, decode_clip
 from gblend.data.embedding_options import DEFAULT_OPTIONS, EmbeddingOptions
-from gblend.data.embedding_source import EmbeddingSource, is_same_model, modality_read_by
+from gblend.data.embedding_source import modality_read_by
 from gblend.data.image_reader import ImageReader
 from gblend.data.stored_clip import StoredClip
 from gblend.embedding.audio_encoder import AudioEncoder, load_audio_encoder
 from gblend.embedding.extractor import checksum_of_extractor, extract, import_extractor, is_extractor
 from gblend.embedding.image_encoder import ImageEncoder, load_encoder
-from gblend.embedding.speech import load_recogniser, spoken_text
 from gblend.embedding.text_encoder import load_text_encoder
 from gblend.errors import InputError
 from gblend.networks.backbones.from_transformers import reads_images
+from gblend.networks.backbones.identity import Identity
 from gblend.schemas.features import STORED_MODALITIES, FeatureSpec, RgbSpec, StoredModality
 from gblend.storage.flac import from_flac
-
-logger = logging.getLogger(__name__)
 
 AHEAD = 3
 """Number of prepared clips that wait for the encoder, besides those that threads are preparing."""
@@ -53,8 +50,11 @@ class ClipEncoder:
     channels: Callable[[], int] | None
     """Returns the length of a feature vector, for a shard whose clips all lack the modality. None: only a clip
     tells."""
-    checksum: str
-    """SHA-256 of the weights."""
+    identity: Identity
+    recipe: Mapping[str, Any] = field(default_factory=dict)
+    """How the input of a pre-trained model is prepared, as JSON values."""
+    at_crop: "Callable[[float], ClipEncoder] | None" = None
+    """Of an encoder that crops frames: returns it with the crop at a position along the longer side, from 0 to 1."""
     extract: Callable[[Clip], np.ndarray | None] | None = None
     """Of a custom `Extractor`: returns the features of a decoded clip."""
     encode_spans: Callable[[StoredClip, Sequence[range]], list[np.ndarray | None]] | None = None
@@ -91,13 +91,20 @@ def load_clip_encoder(
             batch_size=batch_size,
             threads=threads,
         )
-        return ClipEncoder(
-            reads="rgb",
-            encode=partial(embed, prepare=partial(_prepare_frames, images, features.rgb, choose)),
-            channels=lambda: images.encode(images.prepare(BLACK).to(device)).shape[1],
-            checksum=images.checksum,
-            encode_spans=partial(_encode_spans, embed, images, features.rgb, choose),
-        )
+
+        def at_crop(position: float) -> ClipEncoder:
+            cropping = replace(images, position=position)
+            return ClipEncoder(
+                reads="rgb",
+                encode=partial(embed, prepare=partial(_prepare_frames, cropping, features.rgb, choose)),
+                channels=lambda: images.encode(images.prepare(BLACK).to(device)).shape[1],
+                identity=images.identity,
+                recipe={} if images.format is None else asdict(images.format),
+                at_crop=None if images.format is None or images.format.short_side_px is None else at_crop,
+                encode_spans=partial(_encode_spans, embed, cropping, features.rgb, choose),
+            )
+
+        return at_crop(0.5)
     audio = load_audio_encoder(name, device=torch.device(device), options=options)
     _require(features, "waveform", name, f" --waveform.sample-rate-hz {audio.sample_rate_hz}")
     features.waveform.require_rate(audio.sample_rate_hz, encoder=name)
@@ -105,7 +112,8 @@ def load_clip_encoder(
         reads="waveform",
         encode=partial(_encode_audio, audio, fps=fps),
         channels=lambda: audio.encode(np.zeros(audio.sample_rate_hz, np.float32), fps=1.0).shape[1],
-        checksum=audio.checksum,
+        identity=audio.identity,
+        recipe={"piece_s": audio.chunk_s},
     )
 
 
@@ -120,48 +128,22 @@ def _load_extractor(name: str, features: FeatureSpec, device: str) -> ClipEncode
         reads=extractor.reads,
         encode=lambda clips: (of_clip(decode_clip(replace(clip, **others, columns={}), features)) for clip in clips),
         channels=None,
-        checksum=checksum_of_extractor(name),
+        identity=Identity(sha256=checksum_of_extractor(name)),
         extract=of_clip,
     )
 
 
-def load_clip_text_encoder(name: str, *, device: str, batch_size: int = 32, stored_checksum: str = "") -> ClipEncoder:
-    """Load an encoder of text. For its name and ``stored_checksum``, see `gblend.embedding.text_encoder`."""
-    encoder = load_text_encoder(name, device=torch.device(device), stored_checksum=stored_checksum)
+def load_clip_text_encoder(
+    name: str, *, device: str, batch_size: int = 32, stored: Collection[str] = ()
+) -> ClipEncoder:
+    """Load an encoder of text. For its name and ``stored``, see `gblend.embedding.text_encoder`."""
+    encoder = load_text_encoder(name, device=torch.device(device), stored=stored)
     return ClipEncoder(
         reads="text",
         encode=partial(encoder.encode_clips, batch_size=batch_size),
         channels=lambda: encoder.encode([""]).shape[1],
-        checksum=encoder.checksum,
+        identity=encoder.identity,
     )
-
-
-def load_encoder_of(source: EmbeddingSource, features: FeatureSpec, *, device: str) -> ClipEncoder:
-    """Load the encoder that made a modality. If it read a transcript, the speech recognizer comes first."""
-    if source.reads == "text":
-        return load_clip_text_encoder(source.encoder, device=device, stored_checksum=source.weights_sha256)
-    if not source.recogniser:
-        return load_clip_encoder(source.encoder, features, device=device, fps=source.fps, options=source.options)
-    recogniser = load_recogniser(source.recogniser, features, device=device, language=source.language)
-    if source.recogniser_sha256 == recogniser.former_checksum:
-        logger.warning(
-            f"the run was trained on transcripts ({source.column!r}) of an earlier version of gblend, which lost "
-            "words, and now gets corrected ones, so predictions may differ; to train on those, run `gblend transcribe` "
-            "and `gblend embed` with --on-change redo"
-        )
-    elif not is_same_model((source.recogniser, recogniser.checksum), (source.recogniser, source.recogniser_sha256)):
-        raise InputError(
-            f"{source.recogniser} has other weights or code (SHA-256 {recogniser.checksum[:12]}) than when it wrote "
-            f"{source.column!r} ({source.recogniser_sha256[:12]}); put those back, or run `gblend transcribe` and "
-            "`gblend embed` with --on-change redo and train again"
-        )
-    words = load_clip_text_encoder(source.encoder, device=device, stored_checksum=source.weights_sha256)
-
-    def encode(clips: Iterable[StoredClip]) -> Iterator[np.ndarray | None]:
-        phrases = recogniser.transcribe_clips(clips, batch_size=1)
-        return words.encode(None if transcript is None else spoken_text(transcript) for transcript in phrases)
-
-    return replace(words, reads="waveform", encode=encode, of_no_speech=next(words.encode([spoken_text([])])))
 
 
 def _require(features: FeatureSpec, modality: StoredModality, name: str, flags: str) -> None:

@@ -3,6 +3,7 @@
 A clip gets a sequence of feature vectors at equal distances in time, or one vector of its text.
 """
 
+import logging
 from collections.abc import Collection, Iterable
 from dataclasses import asdict, dataclass, replace
 from functools import cached_property
@@ -27,6 +28,8 @@ from gblend.schemas.tensor import TensorForm, require_custom_name, tensor_schema
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.shard_files import ShardFiles
 from gblend.storage.store_errors import refuse_credentials
+
+logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -90,20 +93,22 @@ class ShardEmbedder:
                 f"{config.encoder} is an extractor, which gets whole clips; leave --fps and --batch-size out"
             )
 
-    @property
+    @cached_property
     def source(self) -> EmbeddingSource:
         """How the features are made."""
-        config, weights = self.config, self._encoder.checksum
+        config, identity = self.config, self._encoder.identity
         if self._encoder.extract is not None and self._encoder.reads != "text":
             return EmbeddingSource(
-                encoder=config.encoder, weights_sha256=weights, fps=0.0, extracts_from=self._encoder.reads
+                encoder=config.encoder, weights_sha256=identity.sha256, fps=0.0, extracts_from=self._encoder.reads
             )
         fps = 0.0 if config.text else config.fps
         speech = {} if self._texts is None or self._texts.speech is None else asdict(self._texts.speech)
         reads = self._encoder.reads
         return EmbeddingSource(
             encoder=config.encoder,
-            weights_sha256=weights,
+            weights_sha256=identity.sha256,
+            former_sha256=identity.former(),
+            revision=identity.revision,
             fps=fps,
             column=config.text,
             modality=None if reads == "text" or reads == modality_read_by(config.encoder) else reads,
@@ -125,6 +130,11 @@ class ShardEmbedder:
     def reads(self) -> str:
         """The stored modality that the encoder reads."""
         return self._encoder.reads
+
+    @property
+    def crops_frames(self) -> bool:
+        """Whether the encoder reads only a part of a wide or tall frame."""
+        return self._encoder.at_crop is not None
 
     def make(self, shard: str, clips: Iterable[StoredClip], clip_ids: Any) -> ShardColumn:
         """Return the features of one shard."""
@@ -185,6 +195,8 @@ def embed_dataset(config: EmbedConfig, *, step: Step, embed_shards: EmbedShards 
     counts = [of_split.get(embedder.reads) for of_split in dataset.info.present.values()]
     if not config.text and counts and not any(count is None or count for count in counts):
         raise InputError(f"no clip of {config.data} has {embedder.reads}, which {config.encoder} reads")
+    if embedder.crops_frames:
+        logger.info(f"{config.encoder} reads the centre of each frame; `gblend predict --crops three` adds both ends")
     kept = {shard for shard, document in done.items() if embedder.is_done(shard, document)}
     _remove_other(dataset, embedder.source, config, kept=kept)
     dataset.complete(embedder, embed_shards, kept=kept, step=step)

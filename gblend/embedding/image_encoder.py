@@ -22,8 +22,9 @@ from gblend.data.embedding_options import DEFAULT_OPTIONS, EmbeddingOptions, Pre
 from gblend.embedding.layer_outputs import LayerOutputs, mean_over_positions
 from gblend.embedding.precision import in_precision
 from gblend.errors import InputError
-from gblend.networks.backbones.backbone import ImageFormat, Images, checksum_of
+from gblend.networks.backbones.backbone import ImageFormat, Images
 from gblend.networks.backbones.encoder import LOADERS, load_backbone
+from gblend.networks.backbones.identity import Identity, identify
 
 Features = Float32[Tensor, "image channel"]
 
@@ -38,13 +39,14 @@ class ImageEncoder:
     """Maps the images to features."""
     format: ImageFormat | None
     """None if the model takes images as they are stored."""
-    checksum: str
-    """SHA-256 of the weights, or of the code of a function without weights."""
+    identity: Identity
     precision: Precision = "fp32"
+    position: float = 0.5
+    """Where the crop lies along the longer side of an image, from 0 to 1."""
 
     def prepare(self, images: Images) -> Tensor:
         """Return the input of the model. This is the part for CPU cores."""
-        return images if self.format is None else self.format.apply(images)
+        return images if self.format is None else self.format.apply(images, position=self.position)
 
     def encode(self, prepared: Tensor) -> Features:
         """Return the features of prepared images."""
@@ -71,11 +73,11 @@ def load_encoder(
         network, image_format = _own(name), None
     if isinstance(network, nn.Module):
         network = network.eval().requires_grad_(False).to(device or torch.device("cpu"))
-    checksum = checksum_of(network, name)
+    identity = identify(network, name)
     if options.layers:
         layers = LayerOutputs(network, options.layers, pool=mean_over_positions, name=name)
         network = partial(_join_layers, network, layers)
-    return ImageEncoder(name=name, network=network, format=image_format, checksum=checksum, precision=options.precision)
+    return ImageEncoder(name=name, network=network, format=image_format, identity=identity, precision=options.precision)
 
 
 def _pretrained(name: str, size_px: int | None) -> tuple[nn.Module, ImageFormat | None]:

@@ -15,7 +15,8 @@ import torch.nn.functional as F
 from torch import Tensor, nn
 
 from gblend.errors import InputError
-from gblend.networks.backbones.backbone import checksum_of
+from gblend.networks.backbones.hub import split_revision
+from gblend.networks.backbones.identity import checksum_of
 
 EARLIER_POOLINGS = {"pooling_mode_mean_tokens": "mean", "pooling_mode_cls_token": "cls"}
 """Poolings in settings of earlier versions, where the one that is used is true. Others have their name at the end."""
@@ -119,17 +120,24 @@ def _dense(model: str, folder: str) -> nn.Sequential:
 
 def _read_json(model: str, name: str) -> Any:
     """Return the contents of an optional file. Without a connection, one that is not in the cache counts as missing."""
-    from transformers.utils.hub import cached_file
-
-    options = {"_raise_exceptions_for_missing_entries": False, "_raise_exceptions_for_connection_errors": False}
-    path = cached_file(model, name, **options)
-    return {} if path is None else json.loads(Path(path).read_text())
+    path = _find_file(model, name, _raise_exceptions_for_connection_errors=False)
+    return {} if path is None else json.loads(path.read_text())
 
 
 def _require_file(model: str, name: str) -> Path:
-    from transformers.utils.hub import cached_file
-
-    path = cached_file(model, name, _raise_exceptions_for_missing_entries=False)
+    path = _find_file(model, name)
     if path is None:
         raise FileNotFoundError(f"it has no {name}")
-    return Path(path)
+    return path
+
+
+def _find_file(model: str, name: str, **options: Any) -> Path | None:
+    """Return a file of a model; None if it has none. The hub is asked only if the cache knows neither."""
+    from huggingface_hub import try_to_load_from_cache
+    from transformers.utils.hub import cached_file
+
+    repository, revision = split_revision(model)
+    path = None if Path(model).is_dir() else try_to_load_from_cache(repository, name, revision=revision)
+    if path is None:
+        path = cached_file(repository, name, revision=revision, _raise_exceptions_for_missing_entries=False, **options)
+    return Path(path) if isinstance(path, str) else None

@@ -6,18 +6,18 @@ module:callable        your own function: samples (n) and their rate in Hz to a 
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from hashlib import sha256
 from itertools import islice
 
 import numpy as np
 import torch
 
 from gblend.config.custom_code import import_callable
+from gblend.data.embedding_source import SpeechSource
 from gblend.data.stored_clip import StoredClip
 from gblend.embedding.transcript import Audio, Phrase, WindowTranscript
 from gblend.embedding.whisper import Whisper
 from gblend.errors import InputError
-from gblend.networks.backbones.backbone import checksum_of
+from gblend.networks.backbones.identity import Identity, identify
 from gblend.schemas.features import FeatureSpec
 from gblend.storage.flac import from_flac
 
@@ -40,10 +40,17 @@ class SpeechRecogniser:
     """Rate of the audio that it reads."""
     window_s: float
     """Longest audio that it reads at a time."""
-    checksum: str
-    """SHA-256 of the weights and the decoding rules, or of the code of a function without weights."""
-    former_checksum: str | None = None
-    """What versions of gblend that lost words stored for the same weights."""
+    identity: Identity
+    """Of the weights together with the decoding rules."""
+    weights: Identity | None = None
+    """Of the weights alone, which is what versions of gblend that lost words stored."""
+
+    def lost_words(self, source: SpeechSource) -> bool:
+        """Whether such a version has written a text with these weights."""
+        is_from_earlier_release = not source.recogniser_former_sha256
+        return (
+            is_from_earlier_release and self.weights is not None and self.weights.is_among([source.recogniser_sha256])
+        )
 
     def transcribe(self, waveforms: Sequence[Audio]) -> list[list[Phrase]]:
         """Return the transcript of each waveform. A window begins where the transcript of the one before it ends."""
@@ -100,7 +107,7 @@ def load_recogniser(name: str, features: FeatureSpec, *, device: str, language: 
         ],
         sample_rate_hz=rate_hz,
         window_s=float("inf"),
-        checksum=checksum_of(function, name),
+        identity=identify(function, name),
     )
 
 
@@ -110,6 +117,6 @@ def _load_whisper(name: str, device: torch.device, language: str) -> SpeechRecog
         hear=whisper,
         sample_rate_hz=whisper.sample_rate_hz,
         window_s=whisper.window_s,
-        checksum=sha256(f"{whisper.weights_sha256} {WHISPER_DECODING}".encode()).hexdigest(),
-        former_checksum=whisper.weights_sha256,
+        identity=whisper.identity.followed_by(str(WHISPER_DECODING)),
+        weights=whisper.identity,
     )

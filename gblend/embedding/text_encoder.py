@@ -10,10 +10,10 @@ Weights are read from safetensors only, and code of a model's own is never run.
 """
 
 import logging
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from hashlib import sha256
 from typing import Any
 
 import numpy as np
@@ -24,8 +24,10 @@ from torch import Tensor
 from gblend.config.custom_code import import_callable
 from gblend.embedding.sentence_model import SentenceModel, UnsupportedModuleError, load_sentence_model, pooling_of
 from gblend.errors import InputError
-from gblend.networks.backbones.backbone import checksum_of, clear_unused, no_weights, one_line, used_by
+from gblend.networks.backbones.backbone import clear_unused, no_weights, one_line, used_by
 from gblend.networks.backbones.from_transformers import import_transformers, load_model, quiet_transformers
+from gblend.networks.backbones.hub import TOKENIZER, WEIGHTS, from_pretrained, local_folder
+from gblend.networks.backbones.identity import Identity, identify
 
 logger = logging.getLogger(__name__)
 
@@ -43,8 +45,8 @@ class TextEncoder:
     """As the user gave it."""
     network: Callable[[Sequence[str]], Any]
     """Maps texts to their features."""
-    checksum: str
-    """SHA-256 of the weights and the steps around them, or of the code of a function without weights."""
+    identity: Identity
+    """Of the weights together with the steps around them."""
 
     def encode(self, texts: Sequence[str]) -> TextFeatures:
         """Return a vector for each text."""
@@ -66,31 +68,31 @@ class TextEncoder:
         return (None if text is None else next(vectors) for text in given)
 
 
-def load_text_encoder(name: str, *, device: torch.device, stored_checksum: str = "") -> TextEncoder:
+def load_text_encoder(name: str, *, device: torch.device, stored: Collection[str] = ()) -> TextEncoder:
     """Load an encoder by its name.
 
-    ``stored_checksum`` is that of a modality whose vectors are to be reproduced. Earlier versions of gblend applied
+    ``stored`` has the checksums of a modality whose vectors are to be reproduced. Earlier versions of gblend applied
     only the pooling of a sentence-transformers model. If they made the modality, this encoder does the same.
     """
     library, _, model = name.partition(":")
     if not model or library in ("timm", "torchvision", "torchaudio"):
         raise InputError(f"encoder {name!r} does not read text; give transformers:NAME or module:callable")
     if library == "transformers":
-        return _load_transformers(name, model, device, stored_checksum)
+        return _load_transformers(name, model, device, stored)
     network = import_callable("encoder", name, purpose="no argument, or with a list of texts")
     if isinstance(network, type):
         network = network()
     if isinstance(network, torch.nn.Module):
         network = network.eval().requires_grad_(False).to(device)
-    return TextEncoder(name=name, network=network, checksum=checksum_of(network, name))
+    return TextEncoder(name=name, network=network, identity=identify(network, name))
 
 
 @quiet_transformers()
-def _load_transformers(name: str, model: str, device: torch.device, stored_checksum: str) -> TextEncoder:
+def _load_transformers(name: str, model: str, device: torch.device, stored: Collection[str]) -> TextEncoder:
     transformers = import_transformers()
     try:
         network, missing = load_model(model, lambda config: transformers.AutoModel)
-        tokenizer = transformers.AutoTokenizer.from_pretrained(model, trust_remote_code=False)
+        tokenizer = from_pretrained(transformers.AutoTokenizer, model, TOKENIZER)
     except Exception as error:
         raise InputError(no_weights(name, error)) from error
     tower = network.get_encoder() if network.config.is_encoder_decoder else getattr(network, "text_model", network)
@@ -104,10 +106,9 @@ def _load_transformers(name: str, model: str, device: torch.device, stored_check
         clear_unused(network, missing, used_by(features, network), name=name)
     network.eval().requires_grad_(False).to(device)
 
-    checksum = checksum_of(tower)
+    identity = identify(tower, name)
     try:
-        steps = None if checksum == stored_checksum else load_sentence_model(model)
-        pooling = pooling_of(model) if steps is None else steps.pooling
+        steps, pooling = _find_steps(model, identity, stored)
     except UnsupportedModuleError as error:
         raise InputError(
             f"{name} has {error}; gblend applies Transformer, Pooling, and plain Dense and Normalize: choose another "
@@ -119,12 +120,28 @@ def _load_transformers(name: str, model: str, device: torch.device, stored_check
         raise InputError(f"{name} joins its tokens by {pooling}, which gblend cannot; choose another encoder")
     if steps is None:
         encode = partial(_encode_in_pieces, tower=tower, tokenizer=tokenizer, pooling=pooling)
-        return TextEncoder(name=name, network=encode, checksum=checksum)
+        return TextEncoder(name=name, network=encode, identity=identity)
     return TextEncoder(
         name=name,
         network=SentenceEncoder(name, tower=tower, tokenizer=tokenizer, steps=steps),
-        checksum=sha256(f"{checksum} {steps.describe()}".encode()).hexdigest(),
+        identity=identity.followed_by(steps.describe()),
     )
+
+
+def _find_steps(model: str, identity: Identity, stored: Collection[str]) -> tuple[SentenceModel | None, str]:
+    """Return the steps of a sentence-transformers model, if they are to be applied, and the pooling.
+
+    The cache may not know which optional files a model lacks. A stored checksum that fits shows it without the hub.
+    """
+    if stored and (folder := local_folder(model, WEIGHTS)) is not None:
+        if identity.sha256 in stored:
+            return None, pooling_of(str(folder))
+        with suppress(OSError, UnsupportedModuleError):  # The steps below report it, or download what is missing.
+            steps = load_sentence_model(str(folder))
+            if steps is not None and identity.followed_by(steps.describe()).is_among(stored):
+                return steps, steps.pooling
+    steps = None if stored and identity.is_among(stored) else load_sentence_model(model)
+    return steps, pooling_of(model) if steps is None else steps.pooling
 
 
 def _encode_in_pieces(texts: Sequence[str], *, tower: Any, tokenizer: Any, pooling: str) -> Tensor:

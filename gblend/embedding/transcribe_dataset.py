@@ -5,6 +5,7 @@ Every shard gets a file with the phrases and their times. Models do not read it:
 
 from collections.abc import Iterable
 from dataclasses import asdict, dataclass
+from functools import cached_property
 from typing import Any, Literal
 
 import pyarrow as pa
@@ -66,12 +67,16 @@ class ShardTranscriber:
             config.model, self.info.features, device=config.device, language=config.language
         )
 
-    @property
+    @cached_property
     def source(self) -> SpeechSource:
         """How the text is made."""
-        config = self.config
+        identity = self.recogniser.identity
         return SpeechSource(
-            recogniser=config.model, recogniser_sha256=self.recogniser.checksum, language=config.language
+            recogniser=self.config.model,
+            recogniser_sha256=identity.sha256,
+            recogniser_former_sha256=identity.former(),
+            recogniser_revision=identity.revision,
+            language=self.config.language,
         )
 
     def is_done(self, shard: str, done: ShardDone) -> bool:
@@ -128,7 +133,7 @@ def transcribe_dataset(
     stored = [source for done in dataset.done.values() if (source := speech_sources(done).get(name)) is not None]
     other = next((source for source in stored if not source.hears_same(transcriber.source)), None)
     if other is not None and config.on_change == "refuse":
-        is_former = other.recogniser_sha256 == transcriber.recogniser.former_checksum
+        is_former = transcriber.recogniser.lost_words(other)
         how = "an earlier version of gblend, which lost words" if is_former else "other weights, code or settings"
         raise InputError(
             f"{config.data} has a text {name!r} that {other.recogniser} wrote with {how}; choose another --name, or "

@@ -19,8 +19,10 @@ from torch import Tensor
 
 from gblend.embedding.transcript import Audio, Phrase, WindowTranscript
 from gblend.errors import InputError
-from gblend.networks.backbones.backbone import checksum_of, no_weights
+from gblend.networks.backbones.backbone import no_weights
 from gblend.networks.backbones.from_transformers import import_transformers, load_model, quiet_transformers
+from gblend.networks.backbones.hub import PROCESSOR, TOKENIZER, from_pretrained
+from gblend.networks.backbones.identity import identify
 
 logger = logging.getLogger(__name__)
 
@@ -38,6 +40,9 @@ English one. It ends the loops in which the model repeats itself."""
 
 PROMPT_TOKENS = 4
 """Most tokens that come before the text: its start, the language and the task."""
+
+GENERATION = ("generation_config.json",)
+"""The file with the special tokens and the languages, which `gblend embed` does not download."""
 
 TIMESTAMP_S = 0.02
 """Time between two timestamp tokens."""
@@ -61,8 +66,8 @@ class Whisper:
     def __init__(self, name: str, *, device: torch.device, language: str) -> None:
         transformers, repository = import_transformers(), name.partition(":")[2]
         try:
-            model, _ = load_model(repository, lambda config: transformers.AutoModelForSpeechSeq2Seq)
-            processor = transformers.AutoProcessor.from_pretrained(repository, trust_remote_code=False)
+            model, _ = load_model(repository, lambda config: transformers.AutoModelForSpeechSeq2Seq, GENERATION)
+            processor = from_pretrained(transformers.AutoProcessor, repository, PROCESSOR, TOKENIZER)
         except Exception as error:
             raise InputError(no_weights(name, error)) from error
         _require_usable(model, name=name, language=language)
@@ -76,7 +81,7 @@ class Whisper:
         self._no_speech, self._first_timestamp = no_timestamps - 1, no_timestamps + 1
         self.sample_rate_hz: int = self._extractor.sampling_rate
         self.window_s = float(self._extractor.chunk_length)
-        self.weights_sha256 = checksum_of(model)
+        self.identity = identify(model, name)
 
         self._silence, (of_silence,) = self._encode([np.zeros(self.sample_rate_hz, np.float32)])
         if of_silence <= NO_SPEECH:

@@ -1,8 +1,11 @@
 """Inference with a finished run: classify media files, detect events in videos, or use the model in other programs.
 
-sources.py            the files that the user names, also in folders
-file_prediction.py    decodes a file, and has clip_prediction.py predict it by every head and predictor
-prediction_files.py   predictions as JSON lines, CSV and text
+sources.py            the files that the user gives, also in folders; clip_tables.py those that a table lists
+loaded_model.py       the model, its encoders and its decoders, which threads share by computing.py
+file_prediction.py    decodes a file; clip_windows.py embeds it, and clip_prediction.py applies heads and predictors
+feature_prediction.py the same for arrays and tables of features
+prediction.py         the result; prediction_files.py has it as Arrow, CSV and text
+prediction_parts.py   many clips to Parquet files, also on a cluster
 clip_classifier.py    the model with its preprocessing, as a ``torch.nn.Module``; onnx_export.py writes it
 
 Temporal event detection:

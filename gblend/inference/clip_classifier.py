@@ -34,29 +34,27 @@ class ClipClassifier(nn.Module):
         super().__init__()
         self.network = trained.model
         self.refitted_head = None if trained.refitted is None else trained.refitted.heads[FUSED]
-        self._trained = trained
+        self.trained = trained
         self.register_load_state_dict_pre_hook(_keep_refitted_head)
         self.eval()
 
     @property
     def predict_by(self) -> Any:
         """Name of the head or predictor by which the run is scored. With several tasks, a dict with that of each."""
-        return single_or_dict(
-            {key: head_name(key, self._trained.result.primary) for key in self._trained.inputs.by_key}
-        )
+        return single_or_dict({key: head_name(key, self.trained.result.primary) for key in self.trained.inputs.by_key})
 
     @property
     def output_names(self) -> tuple[str, ...]:
         """Names of all heads and predictors, in the order of the probabilities."""
-        tasks = self._trained.inputs.by_key
-        combined = [head_name(key, name) for key in self._trained.choices for name in (BEST_HEAD, MEAN, STACK)]
+        tasks = self.trained.inputs.by_key
+        combined = [head_name(key, name) for key in self.trained.choices for name in (BEST_HEAD, MEAN, STACK)]
         refitted = [] if self.refitted_head is None else [head_name(key, REFIT) for key in tasks]
         return (*self.network.head_names, *combined, *refitted)
 
     @property
     def classes(self) -> Any:
         """Class names in the order of the probabilities. With several tasks, a dict with those of each."""
-        return single_or_dict({key: task.classes for key, task in self._trained.inputs.by_key.items()})
+        return single_or_dict({key: task.classes for key, task in self.trained.inputs.by_key.items()})
 
     @property
     def modalities(self) -> tuple[str, ...]:
@@ -66,12 +64,12 @@ class ClipClassifier(nn.Module):
     @property
     def window(self) -> InputConfig:
         """Size of the windows that the model was trained on."""
-        return self._trained.config.input
+        return self.trained.config.input
 
     @property
     def features(self) -> FeatureSpec:
         """How the modalities are computed from a video."""
-        return self._trained.inputs.features
+        return self.trained.inputs.features
 
     @property
     def input_shapes(self) -> dict[str, tuple[int, ...]]:
@@ -83,7 +81,7 @@ class ClipClassifier(nn.Module):
             "logmel": (size.mel_frames, mels),
             "waveform": (count_samples(size, self.features),),
         }
-        columns = {name: spec.shape for name, spec in self._trained.inputs.columns.items()}
+        columns = {name: spec.shape for name, spec in self.trained.inputs.columns.items()}
         return {name: {**known, **columns}[name] for name in self.modalities}
 
     def open_clips(self, data: str | os.PathLike[str], *, split: str = "test") -> ClipDataset:
@@ -99,7 +97,7 @@ class ClipClassifier(nn.Module):
         Raises:
             InputError: The dataset has none of the classes, or other features than the run was trained on.
         """
-        path, run = os.fspath(data), self._trained
+        path, run = os.fspath(data), self.trained
         info = read_dataset_info(path)
         require_compatible(info, run.inputs, data=path)
         clips = ClipDataset(
@@ -131,11 +129,11 @@ class ClipClassifier(nn.Module):
             present = {name: torch.ones(len(some), dtype=torch.bool) for name in self.modalities}
         present = {name: present[name] for name in self.modalities}
         logits = self._logits(self._standardise(inputs), present)
-        policy, tasks = self._trained.config.missing_in_training, self._trained.inputs.by_key
+        policy, tasks = self.trained.config.missing_in_training, self.trained.inputs.by_key
         counted = {name: head_mask(name, present, missing=policy).to(some.device) for name in logits}
         is_multilabel = {key: task.kind == "multi" for key, task in tasks.items()}
         predictions = {}
-        for key, choice in self._trained.choices.items():
+        for key, choice in self.trained.choices.items():
             heads = [head_name(key, branch) for branch in self.network.branches]
             values = torch.stack([logits[name] for name in heads])
             combined = combine_heads(
@@ -176,8 +174,8 @@ class ClipClassifier(nn.Module):
                 )
             if name == "flow":
                 standard[name] = values.float().transpose(1, 2)
-            elif name in self._trained.inputs.columns:
-                spec = self._trained.inputs.columns[name]
+            elif name in self.trained.inputs.columns:
+                spec = self.trained.inputs.columns[name]
                 mean, sd = (torch.tensor(x, dtype=torch.float64, device=values.device) for x in (spec.mean, spec.sd))
                 standard[name] = ((values - mean) / sd).float().movedim(-1, 1)
             elif name == "waveform":

@@ -12,21 +12,23 @@ import numpy as np
 import pyarrow as pa
 from jaxtyping import Float, Float32
 
-from gblend.data.choose_window import Views
+from gblend.data.choose_window import CENTRAL, Views
 from gblend.data.clip_index import ClipIndex
-from gblend.data.embedding_source import is_same_model
 from gblend.data.shard_reader import ClipReader
 from gblend.data.stored_clip import StoredClip, decode_clip_rows
 from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.data.text_column import TextColumn
-from gblend.embedding.clip_encoder import ClipEncoder, load_encoder_of
+from gblend.embedding.clip_encoder import ClipEncoder
+from gblend.embedding.stored_encoder import load_stored_encoder
 from gblend.errors import InputError
+from gblend.networks.model import BlendModel
 from gblend.runs.evaluation import measure_views
 from gblend.runs.finished_runs import TrainedNetwork
 from gblend.schemas.features import STORED_MODALITIES, FeatureSpec, StoredModality
 from gblend.schemas.heads import FUSED, branch_of, head_name
 from gblend.schemas.run import REFIT
 from gblend.scoring.combine_heads import MaskedLogProbs
+from gblend.scoring.head_outputs import HeadOutputs, average_groups
 from gblend.scoring.predictors import head_predictions, predictors
 
 MISSING_TEXT = {
@@ -52,13 +54,13 @@ class HeadProbabilities:
     """Heads and predictors without a prediction, with the reason."""
 
 
-def required_modalities(trained: TrainedNetwork) -> tuple[StoredModality, ...]:
-    """Return the modalities that must be computed from a video for this model and its encoders."""
+def require_media_modalities(trained: TrainedNetwork) -> None:
+    """Raise `InputError` unless all that a model reads can be computed from a media file and a text beside it."""
     for name in trained.inputs.not_in_videos:
         if name in trained.model.modalities:
             raise InputError(
-                f"{trained.directory} reads {name!r}, a column of your own, which a video file does not hold; score "
-                "the run on a dataset that has it with `gblend evaluate`, or use a run of other modalities"
+                f"{trained.directory} reads {name!r}, a column of your own, which a video file does not hold; give a "
+                "table or arrays of features if it reads nothing else, or score it on a dataset with `gblend evaluate`"
             )
     sources = [source for name, source in trained.inputs.encoders.items() if name in trained.model.modalities]
     columns = sorted({source.column for source in sources if source.reads == "text"})
@@ -67,6 +69,10 @@ def required_modalities(trained: TrainedNetwork) -> tuple[StoredModality, ...]:
             f"{trained.directory} reads several texts of a clip ({', '.join(columns)}), and a file has only one beside "
             "it; score the run with `gblend evaluate`, or use a run on one text"
         )
+
+
+def required_modalities(trained: TrainedNetwork) -> tuple[StoredModality, ...]:
+    """Return the modalities that must be computed from a video for this model and its encoders."""
     needed = {_computed_from(name, trained) for name in trained.model.modalities}
     return tuple(name for name in STORED_MODALITIES if name in needed)
 
@@ -79,19 +85,12 @@ def _computed_from(name: str, trained: TrainedNetwork) -> str:
 
 def load_encoders(trained: TrainedNetwork, *, device: str) -> dict[str, ClipEncoder]:
     """Load the encoders that made the modalities of a model, by modality. Their weights must be the same as then."""
-    encoders = {}
-    for name in trained.model.modalities:
-        if name not in trained.inputs.encoders:
-            continue
-        source = trained.inputs.encoders[name]
-        encoders[name] = load_encoder_of(source, trained.inputs.features, device=device)
-        if not is_same_model((source.encoder, encoders[name].checksum), (source.encoder, source.weights_sha256)):
-            raise InputError(
-                f"{source.encoder} has other weights or code (SHA-256 {encoders[name].checksum[:12]}) than when it "
-                f"made {name!r} for {trained.directory} ({source.weights_sha256[:12]}); put those back, or replace "
-                f"{name!r} with `gblend embed --on-change redo` and train again"
-            )
-    return encoders
+    sources, features = trained.inputs.encoders, trained.inputs.features
+    return {
+        name: load_stored_encoder(sources[name], features, modality=name, device=device)
+        for name in trained.model.modalities
+        if name in sources
+    }
 
 
 def clip_from_rows(
@@ -117,11 +116,11 @@ def clip_from_rows(
         count = trained.inputs.features.count_images(name, frames)
         if name in trained.inputs.modalities and name not in read and count > 0:
             unread[name] = [b""] * count
-    columns = _embed(decode_clip_rows(rows, {}), text, encoders) if encoders else {}
+    columns = embed_clip(decode_clip_rows(rows, {}), text, encoders) if encoders else {}
     return replace(clip, columns=columns, **unread)
 
 
-def _embed(
+def embed_clip(
     clip: StoredClip, text: str | None, encoders: Mapping[str, ClipEncoder]
 ) -> dict[str, Float32[np.ndarray, "..."]]:
     """Return the features of a clip by modality. Those of frames, audio or text that it lacks are left out."""
@@ -143,37 +142,44 @@ def without_speech(clip: StoredClip, encoders: Mapping[str, ClipEncoder]) -> boo
     )
 
 
-def predict(trained: TrainedNetwork, clip: StoredClip, views: Views) -> HeadProbabilities:
-    """Predict one clip from some of its windows."""
-    predictions = predict_clips(trained, [clip], views=views, spec=trained.inputs.features)
-    predicted = {name: np.exp(by.log_probs[0]) for name, by in predictions.items() if by.has_prediction[0]}
-    probabilities = {name: values for name, values in predicted.items() if np.isfinite(values).all()}
-    return HeadProbabilities(
-        probabilities=probabilities,
-        missing={
-            name: DIVERGED if name in predicted else why_missing(branch_of(name), clip, trained)
+def predict_windows(
+    trained: TrainedNetwork, clips: Sequence[Sequence[StoredClip]], *, views: Views, spec: FeatureSpec
+) -> list[HeadProbabilities]:
+    """Predict clips, each given as one or more windows. A head's probabilities are averaged over those it can read."""
+    if not clips:
+        return []
+    windows, sizes = [window for of_clip in clips for window in of_clip], [len(of_clip) for of_clip in clips]
+    predictions, results = predict_clips(trained, windows, views=views, spec=spec, sizes=sizes), []
+    for at, of_clip in enumerate(clips):
+        predicted = {name: np.exp(by.log_probs[at]) for name, by in predictions.items() if by.has_prediction[at]}
+        probabilities = {name: values for name, values in predicted.items() if np.isfinite(values).all()}
+        missing = {
+            name: DIVERGED if name in predicted else why_missing(branch_of(name), of_clip[0], trained)
             for name in predictions
             if name not in probabilities
-        },
-    )
+        }
+        results.append(HeadProbabilities(probabilities=probabilities, missing=missing))
+    return results
 
 
 def predict_clips(
-    trained: TrainedNetwork, clips: Sequence[StoredClip], *, views: Views, spec: FeatureSpec
+    trained: TrainedNetwork, clips: Sequence[StoredClip], *, views: Views, spec: FeatureSpec, sizes: Sequence[int] = ()
 ) -> dict[str, MaskedLogProbs]:
     """Return the predictions of clips that no dataset holds, by every head and predictor.
 
-    ``spec`` says how their frames are encoded.
+    ``spec`` says how their frames are encoded. With ``sizes``, groups of so many consecutive clips have one prediction.
     """
-    data = _as_dataset(clips, trained, views, spec)
-    by_task, refitted = (
-        {}
-        if model is None
-        else measure_views(model, data, spec=trained.spec, missing=trained.config.missing_in_training)
-        for model in (trained.model, trained.refitted)
-    )
+    has_windows = not {*trained.model.modalities} <= trained.inputs.columns.keys()  # Features are read as a whole.
+    data = _as_dataset(clips, trained, views if has_windows else CENTRAL, spec)
+
+    def outputs_of(model: BlendModel) -> dict[str, HeadOutputs]:
+        by_task = measure_views(model, data, spec=trained.spec, missing=trained.config.missing_in_training)
+        is_grouped = 0 < len(sizes) < len(clips)
+        return {key: average_groups(outputs, sizes) if is_grouped else outputs for key, outputs in by_task.items()}
+
+    refitted = {} if trained.refitted is None else outputs_of(trained.refitted)
     predictions: dict[str, MaskedLogProbs] = {}
-    for key, outputs in by_task.items():
+    for key, outputs in outputs_of(trained.model).items():
         predictions |= {head_name(key, head): by for head, by in head_predictions(outputs)}
         if key in trained.choices:
             combined = predictors(outputs, trained.choices[key], refitted.get(key))
@@ -184,10 +190,15 @@ def predict_clips(
 def why_missing(branch: str, clip: StoredClip, trained: TrainedNetwork) -> str:
     """Report which modality a head or predictor needs and the clip lacks."""
     if branch in trained.model.modalities:
-        return MISSING_TEXT[_computed_from(branch, trained)]
+        return _missing_text(branch, trained)
     policy = " (trained with --missing drop, on clips that lack nothing)" if branch in (FUSED, REFIT) else ""
-    missing = [_computed_from(name, trained) for name in trained.model.modalities if not clip.has(name)]
-    return ", ".join(dict.fromkeys(MISSING_TEXT[name] for name in missing)) + policy
+    missing = [_missing_text(name, trained) for name in trained.model.modalities if not clip.has(name)]
+    return ", ".join(dict.fromkeys(missing)) + policy
+
+
+def _missing_text(modality: str, trained: TrainedNetwork) -> str:
+    is_own = modality in trained.inputs.not_in_videos
+    return f"no {modality}" if is_own else MISSING_TEXT[_computed_from(modality, trained)]
 
 
 def _as_dataset(

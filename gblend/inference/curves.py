@@ -3,7 +3,6 @@
 The window has the length that the model was trained on. At both ends of the video it stays within the video.
 """
 
-import threading
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
@@ -15,7 +14,14 @@ from gblend.data.choose_window import CENTRAL, audio_length_s
 from gblend.data.stored_clip import decode_clip_rows
 from gblend.embedding.clip_encoder import ClipEncoder
 from gblend.errors import InputError
-from gblend.inference.clip_prediction import DIVERGED, predict_clips, required_modalities, why_missing
+from gblend.inference.clip_prediction import (
+    DIVERGED,
+    predict_clips,
+    require_media_modalities,
+    required_modalities,
+    why_missing,
+)
+from gblend.inference.computing import computing
 from gblend.inference.video_parts import SlidingWindow, VideoPart, cut_windows, decode_video, frames_read
 from gblend.pipelines.decoding.clip_types import CUT_AT_END, AudioFile, ClipFailure, DecodeJob, EncodedClip
 from gblend.pipelines.decoding.errors import DecodeError
@@ -26,9 +32,6 @@ from gblend.schemas.heads import head_name
 
 AFTER_END = frozenset({"bad-span", "no-frames", "no-samples"})
 """Reasons why a part after the end of a video has no data."""
-
-_computing = threading.Lock()
-"""Videos can be predicted in several threads. Models that compute at once would only share the same cores."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -100,7 +103,7 @@ def predict_curves(
             notes |= dict.fromkeys(text for text in texts if text and not text.startswith(CUT_AT_END))
             if watch is not None:
                 watch(part)
-            with _computing:
+            with computing():
                 predictions |= _predict_part(part, part.outcome, trained, encoders, window)
             report(min(length_s, part.steps.stop * every_s), part.video_s)
     except DecodeError as error:
@@ -138,6 +141,7 @@ def window_s(trained: TrainedNetwork) -> float:
     It is that of the model's own windows, or of the clips whose features it reads. Raises `InputError` if the
     model reads the transcript, which has no such length.
     """
+    require_media_modalities(trained)
     config, features, inputs = trained.config.input, trained.inputs.features, trained.inputs
     spoken = [name for name in trained.model.modalities if name in inputs.encoders and inputs.encoders[name].column]
     if spoken:

@@ -79,4 +79,4 @@ def detect_events(
                 file=source.name, events=tuple(events), duration_s=curves.length_s, notes=curves.notes, name=name
             )
     if videos:
-        write_timeline_page(page, videos, run=predictor.trained.directory, failed=errors)
+        write_timeline_page(page, videos, run=predictor.model.trained.directory, failed=errors)

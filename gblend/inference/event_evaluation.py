@@ -15,6 +15,7 @@ from gblend.errors import InputError, JobError
 from gblend.inference.curves import Curves, window_s
 from gblend.inference.file_prediction import LIMITS, decode_job
 from gblend.inference.find_events import ChosenRules, choose_rules, find_events, rules_for
+from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.sources import sources_below
 from gblend.inference.video_workers import VideoPredictor, predict_videos
 from gblend.pipelines.annotations import BadRows, events_by_video, read_events
@@ -124,7 +125,8 @@ def evaluate_events(
         for path, of_video in truth.items()
         if path in scored | on_val
     }
-    predictor = VideoPredictor(trained=trained, job=decode_job(trained, limits=LIMITS), every_s=stride_s, device=device)
+    model = LoadedModel(trained, device=device)
+    predictor = VideoPredictor(model=model, job=decode_job(trained, limits=LIMITS), every_s=stride_s)
     sources = list(sources_below(absolute(videos), list(truth), files, follow_links=follow_links))
     curves: dict[str, Curves] = {}
     failed: dict[str, str] = {}

@@ -1,26 +1,19 @@
-"""Classify whole media files with a finished run: decode each as its dataset was, and predict it by every head."""
+"""Classify media files with a finished run: decode each as its dataset was, and predict it by every head."""
 
 import logging
 from collections import Counter, deque
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from dataclasses import dataclass, field, replace
-from typing import Any
-
-import numpy as np
-import torch
+from dataclasses import replace
+from itertools import groupby
 
 from gblend.data.choose_window import Views
-from gblend.embedding.clip_encoder import ClipEncoder
-from gblend.errors import InputError
-from gblend.global_state import compute_threads
-from gblend.inference.clip_prediction import (
-    clip_from_rows,
-    load_encoders,
-    predict as predict_clip,
-    required_modalities,
-    without_speech,
-)
+from gblend.inference.clip_prediction import predict_windows, required_modalities, without_speech
+from gblend.inference.clip_windows import embed_windows
+from gblend.inference.computing import computing
+from gblend.inference.feature_prediction import FeatureClip, predict_features
+from gblend.inference.loaded_model import LoadedModel
+from gblend.inference.prediction import Prediction, prediction_of
 from gblend.inference.sources import EMPTY_FOLDER, Source
 from gblend.pipelines.annotations.text_beside import read_text_beside
 from gblend.pipelines.decoding.clip_types import (
@@ -31,107 +24,22 @@ from gblend.pipelines.decoding.clip_types import (
     EncodedClip,
     SourceRequest,
 )
+from gblend.pipelines.decoding.decoder_pool import DecoderPool
 from gblend.pipelines.decoding.errors import DecodeError, TooLongError
-from gblend.pipelines.decoding.subprocess_client import shared_decoder
+from gblend.pipelines.decoding.subprocess_client import DecoderClient, in_order
 from gblend.pipelines.features.flow import resolve_flow_spec
+from gblend.pipelines.read_ahead import read_ahead
+from gblend.pipelines.tensor_files import read_tensors_of_clip
 from gblend.progress import progress
 from gblend.runs.finished_runs import TrainedNetwork
-from gblend.schemas import Task
-from gblend.schemas.heads import branch_of, head_name, task_key_of
-from gblend.storage.machine_limits import count_cores
 
 logger = logging.getLogger(__name__)
 
-
-@dataclass(frozen=True, kw_only=True, repr=False, eq=False)
-class Prediction:
-    """The prediction for one media file. If the file cannot be predicted, `error` has the reason."""
-
-    file: str
-    """The path as it was given, or as it was found in a folder."""
-    error: str | None = None
-    """Why there is no prediction."""
-    reason: str | None = None
-    """The kind of the error, as in the ledger of a dataset."""
-    duration_s: float | None = None
-    """Length of the file."""
-    note: str = ""
-    """What was left out or repaired in decoding."""
-    predict_by: str = ""
-    """The head or predictor whose prediction counts."""
-    outputs: Mapping[str, np.ndarray] = field(default_factory=dict)
-    """Probabilities of all classes by every head and predictor; with several tasks, by ``<task>/<name>``."""
-    missing: Mapping[str, str] = field(default_factory=dict)
-    """Heads and predictors without a prediction, each with the reason, such as a missing modality."""
-    tasks: Mapping[str, Task] = field(default_factory=dict)
-    """Tasks by name. The only task of a run has the empty name."""
-
-    @property
-    def label(self) -> str | None:
-        """The most probable class; with several tasks, those of all tasks, joined by spaces. None if there is none."""
-        best = [self.top(1, task=key) for key in self.tasks]
-        return " ".join(label for ((label, _),) in best) if best and all(best) else None
-
-    @property
-    def probability(self) -> float | None:
-        """The probability of `label`; with several tasks, the product."""
-        if self.label is None:
-            return None
-        return float(np.prod([self.top(1, task=key)[0][1] for key in self.tasks]))
-
-    def top(self, k: int | None = 5, *, task: str = "", by: str = "") -> list[tuple[str, float]]:
-        """Return the ``k`` most probable classes with their probabilities, or all for None. Empty without a prediction.
-
-        ``task`` is needed if the run has several. ``by`` is a head or a predictor; default: `predict_by`.
-        """
-        if self.error is not None:
-            return []
-        key = "" if "" in self.tasks and task == self.tasks[""].name else task
-        name = head_name(key, by or self.predict_by)
-        if name in self.missing:
-            return []
-        if name not in self.outputs:
-            raise InputError(f"there is no prediction {name!r}; task/by must be one of {', '.join(self.outputs)}")
-        order = np.argsort(-self.outputs[name], kind="stable")[:k]
-        return [(self.tasks[key].classes[at], float(self.outputs[name][at])) for at in order]
-
-    def to_json(self, top: int | None = 5) -> dict[str, Any]:
-        """Return the line that ``gblend predict`` prints, with this number of classes by every head and predictor."""
-        if self.error is not None:
-            return {"file": self.file, "error": self.error, "reason": self.reason}
-        best = {key: next(iter(self.top(1, task=key)), (None, None)) for key in self.tasks}
-        by_task = {
-            name: {key: pair[at] for key, pair in best.items()} for at, name in enumerate(("class", "probability"))
-        }
-        return {
-            **{name: values.get("", values) for name, values in by_task.items()},
-            "file": self.file,
-            "duration_s": self.duration_s,
-            "predict_by": self.predict_by,
-            "predictions": {
-                name: [
-                    {"class": label, "probability": probability}
-                    for label, probability in self.top(top, task=task_key_of(name), by=branch_of(name))
-                ]
-                for name in self.outputs
-            },
-            "missing": dict(self.missing),
-            **({"note": self.note} if self.note else {}),
-        }
-
-    def __repr__(self) -> str:
-        if self.label is None:
-            return f"Prediction({self.file!r}, no label: {self.error or ', '.join({*self.missing.values()})})"
-        return f"Prediction({self.file!r}, label={self.label!r}, probability={self.probability:.3f})"
-
-
 LIMITS = DecodeLimits()
-
 
 NO_SPEECH = "nobody speaks, so the transcript that is classified is empty"
 
-AHEAD = 1
-"""Number of files that are decoded while the model computes. Of standard input, no file waits for the next one."""
+Decoded = EncodedClip | FeatureClip | ClipFailure
 
 
 def decode_job(trained: TrainedNetwork, *, limits: DecodeLimits, raft_weights: str | None = None) -> DecodeJob:
@@ -143,51 +51,32 @@ def decode_job(trained: TrainedNetwork, *, limits: DecodeLimits, raft_weights: s
     return DecodeJob(videos="", features=features, limits=limits)
 
 
-def decode_ahead(
-    sources: Iterable[Source], job: DecodeJob, *, most: int
-) -> Iterator[tuple[Source, EncodedClip | ClipFailure]]:
-    """Yield every file with its clip, or with the reason why it cannot be decoded.
-
-    The next files, at ``most`` this number, are decoded while the caller works on this one.
-    """
-    waiting: deque[tuple[Source, Future[EncodedClip | ClipFailure]]] = deque()
-    with ThreadPoolExecutor(max_workers=1) as pool:
-        for source in sources:
-            waiting.append((source, pool.submit(decode, source, job)))
-            if len(waiting) > most:
-                first, made = waiting.popleft()
-                yield first, made.result()
-        for source, made in waiting:
-            yield source, made.result()
-
-
-def decode(source: Source, job: DecodeJob) -> EncodedClip | ClipFailure:
-    """Decode one file in a separate process."""
-    if not source.uri:
-        return EMPTY_FOLDER
-    clip = ClipRequest(clip_id=source.uri, start_s=None, end_s=None)
-    request = SourceRequest(uri=source.uri, clips=(clip,), modalities=job.features.modalities, audio=source.audio)
-    (result,) = shared_decoder().clips(request, source.in_job(job))
-    return result.outcome
-
-
 def predict_files(
-    sources: Iterable[Source], trained: TrainedNetwork, job: DecodeJob, *, total: int | None, views: Views, device: str
+    sources: Iterable[Source], model: LoadedModel, job: DecodeJob, *, views: Views, looks_ahead: bool
 ) -> Iterator[Prediction]:
-    """Yield the prediction for every file. ``total`` is their number, if it is known."""
-    trained.to(torch.device(device))
-    encoders = load_encoders(trained, device=device)
-    threads = min(torch.get_num_threads(), count_cores())  # PyTorch knows no quota of a cgroup.
+    """Yield the prediction for every source. Each is computed alone, so it does not depend on the others.
+
+    With ``looks_ahead``, the next files are decoded meanwhile. Of standard input, no file waits for the next one.
+    """
+    if not isinstance(sources, Sequence) or not all(source.is_tensors for source in sources):
+        model.encoders(start_decoder=bool(job.features.modalities))
+    # On a CPU, threads of the model that wait for a busy core take ten times as long.
+    ahead = 0 if not looks_ahead else model.decoders.size if model.device == "cuda" else 1
+    for source, decoded in _decode_ahead(sources, job, model.decoders, most=ahead):
+        prediction = _predict_source(source, decoded, model, views)
+        yield replace(prediction, clip_id=source.clip_id, start_s=source.start_s, end_s=source.end_s)
+
+
+def with_progress(
+    predictions: Iterable[Prediction], modalities: Sequence[str], total: int | None
+) -> Iterator[Prediction]:
+    """Pass predictions on while showing the progress. At the end, log how many clips lack one of the modalities."""
     good = bad = speechless = 0
-    lacking = Counter[str]()  # Modalities that files lack, with the reason.
-    with progress("predict", "files", total=total) as bar:
-        for source, outcome in decode_ahead(sources, job, most=0 if total is None else AHEAD):
-            with compute_threads(torch_threads=threads):
-                prediction = _predict_source(source, outcome, trained, views, encoders)
+    lacking = Counter[str]()
+    with progress("predict", "files", total=total, is_shown=total != 1) as bar:
+        for prediction in predictions:
             good, bad = good + (prediction.error is None), bad + (prediction.error is not None)
-            lacking.update(
-                f"{name}: {why}" for name, why in prediction.missing.items() if name in trained.model.modalities
-            )
+            lacking.update(f"{name}: {why}" for name, why in prediction.missing.items() if name in modalities)
             speechless += NO_SPEECH in prediction.note
             yield prediction
             bar.step(good + bad, total, f"{bad} failed" if bad else "")
@@ -197,38 +86,78 @@ def predict_files(
         logger.warning(f"{count} of {good} files have no prediction by {lack}")
 
 
-def _predict_source(
-    source: Source,
-    outcome: EncodedClip | ClipFailure,
-    trained: TrainedNetwork,
-    views: Views,
-    encoders: Mapping[str, ClipEncoder],
-) -> Prediction:
-    if isinstance(outcome, ClipFailure):
-        error = source.error_text(outcome)
-        if outcome.reason == TooLongError.reason:
+def decode(sources: Sequence[Source], job: DecodeJob, decoder: DecoderClient) -> Iterator[EncodedClip | ClipFailure]:
+    """Decode the clips of one file in a separate process."""
+    if not sources[0].uri:
+        yield from [EMPTY_FOLDER] * len(sources)
+        return
+    clips = tuple(ClipRequest(clip_id="clip", start_s=each.start_s, end_s=each.end_s) for each in sources)
+    with sources[0].on_disk() as file:
+        request = SourceRequest(uri=file.uri, clips=clips, modalities=job.features.modalities, audio=file.audio)
+        yield from (result.outcome for result in in_order(decoder.clips(request, file.in_job(job))))
+
+
+def _decode_ahead(
+    sources: Iterable[Source], job: DecodeJob, decoders: DecoderPool, *, most: int
+) -> Iterator[tuple[Source, Decoded]]:
+    """Yield every source with its clip, or with the reason why there is none. At ``most`` so many files wait.
+
+    The consecutive segments of a file are requested together, so that it is read once.
+    """
+    by_file = groupby(sources, key=lambda each: (each.root, each.uri, each.audio) if each.is_segment else object())
+    files = ([*clips] for _, clips in by_file) if most else ([source] for source in sources)
+    waiting = deque[tuple[Source, Future[Decoded]]]()
+
+    def finished(*, leaving: int) -> Iterator[tuple[Source, Decoded]]:
+        while len(waiting) > leaving:
+            source, decoded = waiting.popleft()
+            yield source, decoded.result()
+
+    def read_segments(segments: Sequence[Source]) -> Iterator[EncodedClip | ClipFailure]:
+        with decoders.borrow(wait=False) as decoder:
+            yield from decode(segments, job, decoder)
+
+    with ThreadPoolExecutor(max_workers=max(1, most)) as pool:
+        for clips in files:
+            if len(clips) > 1:
+                yield from finished(leaving=0)
+                yield from zip(clips, read_ahead(read_segments(clips)), strict=True)
+            else:
+                waiting.append((clips[0], pool.submit(_read, clips[0], job, decoders)))
+                yield from finished(leaving=most)
+        yield from finished(leaving=0)
+
+
+def _read(source: Source, job: DecodeJob, decoders: DecoderPool) -> Decoded:
+    if not source.is_tensors:
+        with decoders.borrow() as decoder:
+            (decoded,) = decode([source], job, decoder)
+        return decoded
+    try:
+        with source.on_disk() as file:
+            tensors, _ = read_tensors_of_clip(file.root, file.uri, job.limits, follow_links=file.follow_links)
+    except DecodeError as error:
+        return ClipFailure.from_error(error)
+    return FeatureClip(name=source.name, tensors=tensors)
+
+
+def _predict_source(source: Source, decoded: Decoded, model: LoadedModel, views: Views) -> Prediction:
+    if isinstance(decoded, FeatureClip):
+        return next(predict_features([decoded], model))
+    if isinstance(decoded, ClipFailure):
+        error = source.error_text(decoded)
+        if decoded.reason == TooLongError.reason:
             error = error.replace("give it spans", "add --stride-s 1, or raise --limits.max-duration-s")
-        return Prediction(file=source.name, error=error, reason=outcome.reason)
-    rows = {str(name): row for name, row in outcome.batches.items()}
-    text, note = None, outcome.note
-    if any(encoder.reads == "text" for encoder in encoders.values()):
+        return Prediction(file=source.name, error=error, reason=decoded.reason)
+    encoders, trained, text, notes = model.encoders(), model.trained, source.text, [decoded.note]
+    if text is None and source.contents is None and any(encoder.reads == "text" for encoder in encoders.values()):
         try:
             text = read_text_beside(*source.root_and_name, follow_links=source.follow_links)
         except (ValueError, DecodeError) as error:
-            note = "; ".join(filter(None, [note, f"the text beside it cannot be read: {error}"]))
-    clip = clip_from_rows(rows, trained, frames=outcome.presence["frames"], encoders=encoders, text=text)
-    if without_speech(clip, encoders):
-        note = "; ".join(filter(None, [note, NO_SPEECH]))
-    prediction = predict_clip(trained, clip, views)
-    if not prediction.probabilities:
-        why = "; ".join(f"{name}: {reason}" for name, reason in prediction.missing.items())
-        return Prediction(file=source.name, error=f"no head can predict ({why})", reason="missing-modality")
-    return Prediction(
-        file=source.name,
-        duration_s=outcome.presence["duration_s"],
-        note=note or "",
-        predict_by=trained.result.primary,
-        outputs=prediction.probabilities,
-        missing=prediction.missing,
-        tasks=trained.inputs.by_key,
-    )
+            notes.append(f"the text beside it cannot be read: {error}")
+    with computing():
+        windows = embed_windows(decoded, trained, encoders, views=views, text=text)
+        (heads,) = predict_windows(trained, [windows.clips], views=windows.views, spec=windows.spec)
+    notes += [windows.note, NO_SPEECH if without_speech(windows.clips[0], encoders) else ""]
+    note = "; ".join(filter(None, notes))
+    return prediction_of(heads, trained, file=source.name, note=note, duration_s=decoded.presence["duration_s"])

@@ -2,12 +2,13 @@
 
 The graph is that of `gblend.inference.clip_classifier.ClipClassifier`, preprocessing included. Its inputs are the
 modalities and one mask for each, and its outputs are the probabilities by head and by predictor. The metadata of the
-file are JSON texts that describe them.
+file are JSON texts that describe them. A run on embeddings has the embeddings as its inputs.
 """
 
 import json
+import logging
 import warnings
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from typing import Any
 
@@ -19,6 +20,9 @@ from torch.overrides import TorchFunctionMode
 from gblend.data.torch_dataset import single_or_dict
 from gblend.errors import InputError
 from gblend.inference.clip_classifier import ClipClassifier
+from gblend.inference.encoder_description import describe_encoders
+
+logger = logging.getLogger(__name__)
 
 OUTPUT_PREFIX = "probabilities/"
 """Prefix of the outputs' names, because a head has the name of the modality that it reads."""
@@ -35,8 +39,8 @@ AXES = {
 """Description of each built-in modality."""
 
 
-def export_onnx(network: ClipClassifier) -> bytes:
-    """Return the contents of an ONNX file that takes batches of any size."""
+def export_onnx(network: ClipClassifier, description: Mapping[str, Any]) -> bytes:
+    """Return the contents of an ONNX file that takes batches of any size. `describe` gives its description."""
     try:
         import onnxscript  # noqa: F401  # PyTorch's exporter needs it.
     except ImportError as error:
@@ -76,7 +80,7 @@ def export_onnx(network: ClipClassifier) -> bytes:
     model = program.model_proto
     for node in (*model.graph.node, *(node for function in model.functions for node in function.node)):
         node.ClearField("metadata_props")  # PyTorch notes lines and paths of the source code there.
-    for key, value in describe(network).items():
+    for key, value in description.items():
         model.metadata_props.add(key=key, value=json.dumps(value))
     return model.SerializeToString()
 
@@ -91,7 +95,13 @@ def describe(network: ClipClassifier) -> dict[str, Any]:
         name: AXES.get(name, f"(batch, {', '.join(map(str, shape))}), float32, your own values")
         for name, shape in network.input_shapes.items()
     }
+    encoders = describe_encoders(network.trained)
+    for name, encoder in encoders.items():
+        axes = ", ".join(map(str, network.input_shapes[name]))
+        texts[name] = f"(batch, {axes}), float32, embeddings by {encoder['encoder']}, as 'encoders' describes them"
+        logger.warning(f"the ONNX file lacks {encoder['encoder']}; its metadata 'encoders' has how to compute {name}")
     masks = {f"{MASK_PREFIX}{name}": f"(batch), bool, whether the clip has {name}" for name in texts}
+    read = {*texts, *(encoder["reads"] for encoder in encoders.values())}
     main = network.predict_by
     by_task = {"": main} if isinstance(main, str) else main
     return {
@@ -99,7 +109,8 @@ def describe(network: ClipClassifier) -> dict[str, Any]:
         "predict_by": single_or_dict({key: f"{OUTPUT_PREFIX}{name}" for key, name in by_task.items()}),
         "inputs": texts | masks,
         "window": asdict(network.window),
-        "features": {name: features.describe(name) for name in features.modalities if name in texts},
+        "features": {name: features.describe(name) for name in features.modalities if name in read},
+        **({"encoders": encoders} if encoders else {}),
     }
 
 

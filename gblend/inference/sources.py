@@ -1,24 +1,48 @@
-"""The media files that a user names, also as folders."""
+"""The media files that a user gives: by path, in folders, as bytes or as open files."""
 
+import inspect
+import io
 import logging
 import os
+import re
+import shutil
+import tempfile
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import lru_cache
+from typing import Any
 
 import pyarrow as pa
 
 from gblend.errors import InputError
 from gblend.pipelines.annotations.audio_files import audio_beside, lie_beside_video
-from gblend.pipelines.annotations.files import clip_paths, explain_left_out, is_utf8, list_files
+from gblend.pipelines.annotations.files import are_media, clip_paths, explain_left_out, is_utf8, list_files
 from gblend.pipelines.decoding.clip_types import AudioFile, ClipFailure, DecodeJob
-from gblend.storage.paths import PathLike
+from gblend.pipelines.settings import TENSOR_EXTENSIONS
+from gblend.storage.files import is_directory, one_line_no_space
+from gblend.storage.paths import absolute
+from gblend.storage.scratch import process_scratch
 from gblend.storage.store_errors import refuse_credentials
 
 logger = logging.getLogger(__name__)
 
 EMPTY_FOLDER = ClipFailure(stage="open", reason="missing-file", message="the folder holds no media file")
 """Outcome of a `Source` without ``uri``."""
+
+UPLOAD = "upload"
+"""Name of the temporary file for bytes."""
+
+EXTENSIONS = (
+    (rb"GIF8", ".gif"),
+    (rb"BM....\0\0\0\0", ".bmp"),
+    (rb"II\*\0|MM\0\*", ".tif"),
+    (rb"....jP  ", ".jp2"),
+    (rb"P[56]\s", ".ppm"),
+)
+"""First bytes of the images that the decoder tells from videos by their extension alone."""
+
+HEAD_BYTES = 16
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -35,6 +59,50 @@ class Source:
     """The audio file of a video, paired as `gblend manifest folder` does."""
     follow_links: bool = False
     """Whether links may leave ``root`` after all."""
+    contents: Any = None
+    """The bytes, or an open file, in place of ``root``. ``uri`` then only has the extension."""
+    clip_id: str | None = None
+    """Of a clip in a table: its id."""
+    start_s: float | None = None
+    end_s: float | None = None
+    text: str | None = None
+    """The text that its table has for an encoder of text. None: that of a file beside it."""
+
+    @property
+    def is_tensors(self) -> bool:
+        """Whether the file has features."""
+        return self.uri.lower().endswith(TENSOR_EXTENSIONS)
+
+    @property
+    def is_segment(self) -> bool:
+        """Whether the clip is a part of a media file."""
+        return (self.start_s is not None or self.end_s is not None) and not self.is_tensors
+
+    @property
+    def files(self) -> list[tuple[str, str]]:
+        """Root and path of the file, and of its audio file."""
+        return [(self.root, self.uri), *([(self.audio.root or self.root, self.audio.uri)] if self.audio else [])]
+
+    @contextmanager
+    def on_disk(self) -> Iterator["Source"]:
+        """Yield the source as a file that a decoder process can open: ``contents`` are written to a temporary one."""
+        if self.contents is None:
+            yield self
+            return
+        with tempfile.TemporaryDirectory(dir=process_scratch()) as folder:
+            with one_line_no_space(folder, "make room or set TMPDIR to where there is some"):
+                with open(f"{folder}/{self.uri}", "wb") as file:
+                    shutil.copyfileobj(_as_file(self.contents), file)
+                with open(file.name, "rb") as written:
+                    uri = self.uri + ("" if "." in self.uri else _extension_by_content(written.read(HEAD_BYTES)))
+            os.rename(file.name, f"{folder}/{uri}")
+            yield replace(self, root=folder, uri=uri, contents=None)
+
+    def for_workers(self) -> "Source":
+        """Return the source in a form that can be sent to other machines."""
+        if self.contents is None:
+            return replace(self, root=absolute(self.root))
+        return replace(self, contents=_as_file(self.contents).read())
 
     def in_job(self, job: DecodeJob) -> DecodeJob:
         """Return the settings for decoding this file."""
@@ -60,34 +128,73 @@ def sources_below(root: str, uris: list[str], files: pa.Array, *, follow_links: 
     return (Source(name=uri, root=root, uri=uri, audio=audio.get(uri), follow_links=follow_links) for uri in uris)
 
 
-def sources_of(files: Iterable[PathLike | Source], *, follow_links: bool = False) -> Iterator[Source]:
-    """Yield every file, those of a folder in the order of their paths."""
-    audio_in = lru_cache(maxsize=16)(_audio_in)
+def sources_of(files: Iterable[Any], *, follow_links: bool = False, tensors: bool = False) -> Iterator[Source]:
+    """Yield every file, those of a folder in the order of their paths. ``tensors``: folders may have features."""
     for file in files:
         if isinstance(file, Source):
             yield file
             continue
-        name = os.fspath(file)
+        if _has_contents(file):
+            yield _source_of_contents(file)
+            continue
+        if not isinstance(file, str | os.PathLike):
+            raise InputError(f"a file must be a path, a URL, bytes or an open binary file, got {type(file).__name__}")
+        name = os.fsdecode(file)
         refuse_credentials(name)
         remote = "://" in name
-        if name.endswith("/") if remote else os.path.isdir(name):
-            yield from _sources_in(name, follow_links=follow_links)
+        if is_folder(name):
+            yield from _sources_in(name, follow_links=follow_links, tensors=tensors)
             continue
         # A link that the user names may lead anywhere. A link found in a folder must stay in it.
         root, _, uri = (name if remote else os.path.realpath(name)).rpartition("/")
         folder, own_name = os.path.split(os.path.abspath(name))
-        audio = None if remote else audio_in(folder, _changed_ns(folder)).get(own_name)
+        audio = None if remote else _audio_in(folder, _changed_ns(folder)).get(own_name)
         yield Source(name=name, root=root or "/", uri=uri, audio=audio, follow_links=follow_links)
 
 
-def _sources_in(folder: str, *, follow_links: bool) -> Iterator[Source]:
+def is_folder(name: str) -> bool:
+    """Whether a path is a folder. A URL is one if it ends with a slash, or if its store has files below it."""
+    if "://" not in name:
+        return os.path.isdir(name)
+    if name.endswith("/") or name.startswith(("http://", "https://")) or os.path.splitext(name)[1]:
+        return name.endswith("/")  # Asking for each of many files would take long.
+    return is_directory(name)
+
+
+def _has_contents(file: object) -> bool:
+    return isinstance(file, bytes | bytearray | memoryview) or hasattr(file, "read")
+
+
+def _as_file(contents: Any) -> Any:
+    return contents if hasattr(contents, "read") else io.BytesIO(contents)
+
+
+def _source_of_contents(contents: Any) -> Source:
+    """Return the source for bytes or an open file. Anybody may have chosen its name, so only the extension is used."""
+    read = _as_file(contents).read
+    if getattr(contents, "closed", False) or inspect.iscoroutinefunction(read) or not isinstance(read(0), bytes):
+        raise InputError(
+            f"a file must be open in binary mode, and not asynchronous; got a {type(contents).__name__}: pass its bytes"
+        )
+    name = getattr(contents, "name", None)
+    name = name if isinstance(name, str) else "<bytes>"
+    extension = re.search(r"\.[A-Za-z0-9]{1,5}$", name)
+    return Source(name=name, root="", uri=UPLOAD + (extension[0] if extension else ""), contents=contents)
+
+
+def _extension_by_content(head: bytes) -> str:
+    return next((extension for pattern, extension in EXTENSIONS if re.match(pattern, head, re.DOTALL)), "")
+
+
+def _sources_in(folder: str, *, follow_links: bool, tensors: bool) -> Iterator[Source]:
     notes: list[str] = []
     files = list_files(folder, note=notes.append, follow_links=follow_links)
-    clips = clip_paths(files)
+    has_tensors = tensors and are_media(files, TENSOR_EXTENSIONS).any()
+    clips = files.filter(pa.array(are_media(files, TENSOR_EXTENSIONS))) if has_tensors else clip_paths(files)
     beside_video = lie_beside_video(clips)  # As for `gblend manifest folder`, these are no clips.
     if beside_video.any():
         notes.append(f"{beside_video.sum()} audio files beside a video of the same name are used where it has no audio")
-    for note in (*notes, *explain_left_out(files)):
+    for note in (*notes, *(() if has_tensors else explain_left_out(files))):
         logger.warning(f"note: {note}")
     uris = clips.filter(pa.array(~beside_video)).to_pylist()
     if not uris:
@@ -100,6 +207,7 @@ def _changed_ns(folder: str) -> int:
     return os.stat(folder).st_mtime_ns if os.access(folder, os.R_OK) and os.path.isdir(folder) else 0
 
 
+@lru_cache(maxsize=16)
 def _audio_in(folder: str, changed_ns: int) -> dict[str, AudioFile]:
     """Return the audio file of each video in a local folder. ``changed_ns`` is 0 if it cannot be listed."""
     names = pa.array(sorted(filter(is_utf8, os.listdir(folder) if changed_ns else ())), pa.string())
@@ -107,15 +215,15 @@ def _audio_in(folder: str, changed_ns: int) -> dict[str, AudioFile]:
 
 
 def find_sources(
-    files: PathLike | Iterable[PathLike | Source], *, follow_links: bool = False
+    files: Any, *, follow_links: bool = False, tensors: bool = False
 ) -> tuple[Iterable[Source], int | None]:
     """Return the files and their number. An iterator may have no end, so it is not read ahead, and has no number."""
     if isinstance(files, Mapping) or (getattr(files, "ndim", 1) > 1):
-        raise InputError(
-            f"files must be paths, got a {type(files).__name__}; for arrays in memory, call the module that "
-            "`load_model()` returns"
-        )
+        raise InputError(f"files must be media files, got a {type(files).__name__}; `predict` also takes features")
+    if isinstance(files, str | os.PathLike) or _has_contents(files) or not isinstance(files, Iterable):
+        files = [files]
+    found = sources_of(files, follow_links=follow_links, tensors=tensors)
     if isinstance(files, Iterator):
-        return sources_of(files, follow_links=follow_links), None
-    sources = list(sources_of([files] if isinstance(files, str | os.PathLike) else files, follow_links=follow_links))
+        return found, None
+    sources = list(found)
     return sources, len(sources)

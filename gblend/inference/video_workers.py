@@ -10,27 +10,23 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass, replace
-from functools import cached_property, partial
-from typing import Any, Literal
+from functools import partial
+from typing import Any
 
 import cv2
-import torch
 
 from gblend.cluster.session import connect
 from gblend.durations import Step
-from gblend.embedding.clip_encoder import ClipEncoder
 from gblend.global_state import compute_threads
-from gblend.inference.clip_prediction import load_encoders
 from gblend.inference.curves import Curves, predict_curves
 from gblend.inference.event_files import clock
+from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.sources import EMPTY_FOLDER, Source
 from gblend.inference.timeline_page import Timeline
 from gblend.pipelines.decoding.clip_types import ClipFailure, DecodeJob
 from gblend.pipelines.decoding.errors import DecoderCrashError
 from gblend.pipelines.decoding.subprocess_client import DecoderClient, shared_decoder
-from gblend.runs.finished_runs import TrainedNetwork
 from gblend.storage.machine_limits import count_cores, count_threads, is_on_cluster
-from gblend.storage.paths import absolute
 
 MAX_AT_ONCE = 4
 """Videos that are predicted at once on one machine. Each takes about half a gigabyte, and more than one core."""
@@ -49,24 +45,16 @@ class VideoPrediction:
     """Its frames and audio, if a page shows them."""
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True, kw_only=True, slots=True)
 class VideoPredictor:
     """Predicts videos by a run. It can be sent to other processes, which load the encoders themselves."""
 
-    trained: TrainedNetwork
-    """The run, on the CPU."""
+    model: LoadedModel
     job: DecodeJob
     """How to decode videos (`gblend.inference.file_prediction.decode_job`)."""
     every_s: float
-    device: Literal["cpu", "cuda"] = "cpu"
     for_page: bool = False
     """Whether a page will show the videos."""
-
-    @cached_property
-    def encoders(self) -> dict[str, ClipEncoder]:
-        """The encoders that the model needs. With them, the model moves to its device."""
-        self.trained.to(torch.device(self.device))
-        return load_encoders(self.trained, device=self.device)
 
     def predict(
         self, source: Source, report: Callable[[float, float | None], object] = lambda *_: None
@@ -75,17 +63,18 @@ class VideoPredictor:
         timeline = Timeline(features=self.job.features) if self.for_page else None
         if not source.uri:
             return VideoPrediction(curves=EMPTY_FOLDER, timeline=timeline)
-        curves = predict_curves(
-            source.uri,
-            self.trained,
-            source.in_job(self.job),
-            self.encoders,
-            every_s=self.every_s,
-            name=source.name,
-            audio=source.audio,
-            report=report,
-            watch=None if timeline is None else timeline.add,
-        )
+        with source.on_disk() as file:
+            curves = predict_curves(
+                file.uri,
+                self.model.trained,
+                file.in_job(self.job),
+                self.model.encoders(),
+                every_s=self.every_s,
+                name=source.name,
+                audio=source.audio,
+                report=report,
+                watch=None if timeline is None else timeline.add,
+            )
         return VideoPrediction(curves=curves, timeline=timeline)
 
 
@@ -110,7 +99,7 @@ def _predict_here(
     sources: Iterable[Source], predictor: VideoPredictor, *, total: int | None, step: Step
 ) -> Generator[tuple[Source, VideoPrediction], None, None]:
     """Predict videos in threads, each with a decoder."""
-    predictor.encoders  # noqa: B018 - Loaded before the threads start.
+    predictor.model.encoders()  # Before the threads start, so that an error comes once.
     decoders, lock, shares = list[DecoderClient](), threading.Lock(), dict[int, float]()
 
     def report(at: int, name: str, done_s: float, video_s: float | None) -> None:
@@ -151,14 +140,15 @@ def _predict_on_cluster(
     """Predict videos in the actors of a cluster, which must be able to read them."""
     from gblend.cluster.embed_workers import spread_rows
 
-    rows = [
-        {"at": at, "source": pickle.dumps(replace(each, root=absolute(each.root)))} for at, each in enumerate(sources)
-    ]
+    rows = [{"at": at, "source": pickle.dumps(each.for_workers())} for at, each in enumerate(sources)]
     results = spread_rows(
         rows,
         PredictVideo,
-        lambda device, attempts: (replace(predictor, device=device), attempts),
-        device=predictor.device,
+        lambda device, attempts: (
+            replace(predictor, model=LoadedModel(predictor.model.trained, device=device)),
+            attempts,
+        ),
+        device=predictor.model.device,
     )
     waiting, following = dict[int, VideoPrediction](), 0
     for done, row in enumerate(results, start=1):

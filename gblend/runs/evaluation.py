@@ -12,7 +12,7 @@ from typing import Literal
 from gblend.data.choose_window import Views
 from gblend.data.clip_memory import ClipMemory
 from gblend.data.inputs import require_size
-from gblend.data.run_dataset_info import require_compatible
+from gblend.data.run_dataset_info import MUCH_LONGER, require_compatible
 from gblend.data.shard_reader import ClipReader
 from gblend.data.shared_loader import LoaderSettings, feed_from_loader
 from gblend.data.split import MODALITY_TEXTS, UNTRAINED, choose_clips, left_out_notes, open_split, unknown_class_notes
@@ -24,7 +24,7 @@ from gblend.networks.model import BlendModel
 from gblend.runs.evaluation_files import SplitScores, clip_scores_path, read_evaluation
 from gblend.runs.finished_runs import FinishedRun, TrainedNetwork, load_trained, main_prediction
 from gblend.runs.run_scores import scores_of_first_worker
-from gblend.schemas import FeatureSpec
+from gblend.schemas import DatasetInfo, FeatureSpec
 from gblend.schemas.heads import tasks_by_key
 from gblend.schemas.run import RunResult
 from gblend.scoring.clip_scores import ClipScores, read_clip_scores, write_clip_scores
@@ -97,6 +97,7 @@ def open_evaluation(
         notes += (leak,)
     if split in trained.config.blend.refit_splits and trained.knows_clips_of(data, info):
         notes += (f"The run was also trained on {split} (--blend.refit-on), so these scores are too high.",)
+    notes += _embedding_notes(trained, info, views)
     notes += unknown_class_notes(tasks_by_key(info.tasks), inputs.by_key)
     notes += tuple(note for note in trained.result.notes if note.startswith(UNTRAINED))
     cache = None if loader is None else loader.cache
@@ -123,6 +124,21 @@ def open_evaluation(
         annotations_file=info.annotations,
         notes=notes,
     )
+
+
+def _embedding_notes(trained: TrainedNetwork, info: DatasetInfo, views: Views) -> tuple[str, ...]:
+    """Return where stored embeddings give another score than `gblend predict` would, which computes them again."""
+    notes = []
+    for name in (name for name in trained.model.modalities if name in trained.inputs.encoders):
+        shape, stored = trained.inputs.columns[name].shape, info.columns[name].shape
+        if views.crops == "three" and trained.inputs.encoders[name].reads == "rgb":
+            notes.append(f"The stored {name} has one crop, so --crops three does not change it; `gblend predict` does.")
+        if len(shape) > 1 and stored[0] > MUCH_LONGER * shape[0]:
+            notes.append(
+                f"Clips have up to {stored[0]} steps of {name}, which are averaged to the {shape[0]} of the training; "
+                "`gblend predict` cuts such clips into windows."
+            )
+    return tuple(notes)
 
 
 def evaluate(

@@ -24,6 +24,7 @@ from gblend.data.run_dataset_info import RunDatasetInfo
 from gblend.errors import InputError
 from gblend.methods import find_method
 from gblend.methods.names import BUILT_IN
+from gblend.networks.backbones.encoder import adapt_checkpoint
 from gblend.networks.checkpoint import read_checkpoint
 from gblend.networks.model import BlendModel, make_model
 from gblend.runs.dataset_location import read_location
@@ -330,12 +331,12 @@ def _read(path: str) -> Mapping[str, torch.Tensor]:
     try:
         return read_checkpoint(path)
     except FileNotFoundError:
-        raise InputError(f"{path} is missing; train the run again") from None
+        raise InputError(f"{path} is missing; copy the whole run directory, or train the run again") from None
 
 
 def _load(module: torch.nn.Module, checkpoint: Mapping[str, torch.Tensor], path: str) -> None:
     try:
-        module.load_state_dict(checkpoint)
+        module.load_state_dict(adapt_checkpoint(module, checkpoint))
     except RuntimeError as error:
         start = " ".join(str(error).split())[:200]
         raise InputError(f"{path} does not fit the model that the run's settings describe: {start}") from error

@@ -118,6 +118,25 @@ def average_views(outputs: HeadOutputs, views: int) -> HeadOutputs:
     )
 
 
+def average_groups(outputs: HeadOutputs, sizes: Sequence[int]) -> HeadOutputs:
+    """Average groups of so many consecutive clips to one each. A head counts where it does for any clip of the group.
+
+    >>> log_probs, counted = np.log([[[0.5, 0.5], [0.1, 0.9], [1.0, 1.0]]]), np.array([[True, True, False]])
+    >>> three = HeadOutputs(heads=("a",), log_probs=log_probs, counted=counted, labels=np.zeros(3, int),
+    ...                     positions=np.arange(3))
+    >>> np.exp(average_groups(three, [3]).log_probs).round(6).tolist()
+    [[[0.3, 0.7]]]
+    """
+    starts = np.cumsum([0, *sizes[:-1]])
+    counted, log_probs = np.logical_or.reduceat(outputs.counted, starts, axis=1), outputs.log_probs[:, starts]
+    for head, group in np.argwhere(counted):
+        members = slice(starts[group], starts[group] + sizes[group])
+        used = outputs.log_probs[head, members][outputs.counted[head, members]]
+        log_probs[head, group] = mean_over_views(used[:, None], multilabel=outputs.several)[0]
+    first = {"labels": outputs.labels[starts], "positions": np.arange(len(starts))}
+    return replace(outputs, log_probs=log_probs, counted=counted, **first)
+
+
 def mean_over_views(
     log_probs: Float[np.ndarray, "views clips classes"], *, multilabel: bool
 ) -> Float[np.ndarray, "clips classes"]:

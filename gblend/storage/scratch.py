@@ -149,11 +149,16 @@ def _remove(path: str) -> None:
     shutil.rmtree(path, ignore_errors=True)
 
 
-@lru_cache(maxsize=1)
 def process_scratch() -> str:
     """Return the directory for downloads and uploads of this process. It is removed when the process ends."""
+    return _scratch_of(os.getpid())
+
+
+@lru_cache(maxsize=1)
+def _scratch_of(process: int) -> str:
+    """A forked process has a directory of its own. It inherits the exit handlers, and must not remove its parent's."""
     scratch = make_scratch(PROCESS_PREFIX)
-    atexit.register(scratch.remove)
+    atexit.register(lambda: os.getpid() == process and scratch.remove())
     return scratch.path
 
 

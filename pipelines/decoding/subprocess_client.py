@@ -194,5 +194,17 @@ def shared_decoder() -> DecoderClient:
 atexit.register(shared_decoder().close)
 
 
+def in_order(responses: Iterator[ClipResult[EncodedClip]]) -> Iterator[ClipResult[EncodedClip]]:
+    """Sort responses by index. Few have to wait, because the plan lists clips in the order in which decoding ends."""
+    waiting: dict[int, ClipResult[EncodedClip]] = {}
+    index = 0
+    for response in responses:
+        waiting[response.index] = response
+        while index in waiting:
+            yield waiting.pop(index)
+            index += 1
+    assert not waiting, "every clip has one response"
+
+
 def _failed(index: int, error: DecodeError) -> ClipResult[EncodedClip]:
     return ClipResult(index=index, outcome=ClipFailure.from_error(error))

@@ -119,7 +119,7 @@ def finalize_dataset(dataset_plan: DatasetPlan, tally: Tally, *, wall_s: float) 
     of_files = join_tensor_specs(_without_unfinished(done, dataset_plan.info))
     for name, steps in shortened_tensors(done, of_files).items():
         logger.warning(
-            f"note: {name} has up to {steps} steps, and models see every clip interpolated to {MOST_STEPS}; to keep "
+            f"note: {name} has up to {steps} steps, and models see every clip averaged to {MOST_STEPS}; to keep "
             "all steps, cut the clips shorter, or join neighbouring steps into one with more channels"
         )
     added, incomplete = unchanged_columns(done, dataset_plan.info)

@@ -28,7 +28,7 @@ SHARD_BYTES = 128 << 20
 """About how large the shards are."""
 
 MOST_STEPS = 256
-"""Longer tensors are shrunk to this number of steps when a model reads them."""
+"""Longer tensors are averaged to this number of steps when a model reads them."""
 
 FILE_SHARDS = 64
 """Files of tensors are divided into more shards than that, if these have 50 clips, so that all cores can read them."""
@@ -201,7 +201,8 @@ def join_tensor_specs(done: dict[str, ShardDone]) -> dict[str, TensorSpec]:
 
 def shortened_tensors(done: dict[str, ShardDone], columns: dict[str, TensorSpec]) -> dict[str, int]:
     """Return the steps of the longest tensor of those modalities that have more than `MOST_STEPS`."""
-    steps = {name: max(each.specs.get(name, {}).get("steps", 0) for each in done.values()) for name in columns}
+    sequences = [name for name, spec in columns.items() if len(spec.shape) > 1]  # Of vectors, it counts the channels.
+    steps = {name: max(each.specs.get(name, {}).get("steps", 0) for each in done.values()) for name in sequences}
     return {name: most for name, most in steps.items() if most > MOST_STEPS}
 
 

@@ -14,12 +14,11 @@ from gblend.errors import InputError
 from gblend.pipelines.decoding.clip_types import (
     ClipFailure,
     ClipRequest,
-    ClipResult,
     DecodeJob,
     EncodedClip,
     SourceRequest,
 )
-from gblend.pipelines.decoding.subprocess_client import shared_decoder
+from gblend.pipelines.decoding.subprocess_client import in_order, shared_decoder
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.finished_shards import (
     FinishedShard,
@@ -161,17 +160,5 @@ def _decode_clips(
             for row in source_rows
         )
         responses = shared_decoder().clips(SourceRequest(uri=uri, clips=clips, modalities=modalities, audio=audio), job)
-        for row, response in zip(source_rows, _in_order(responses), strict=True):
+        for row, response in zip(source_rows, in_order(responses), strict=True):
             yield row, response.outcome
-
-
-def _in_order(responses: Iterator[ClipResult[EncodedClip]]) -> Iterator[ClipResult[EncodedClip]]:
-    """Sort responses by index. Few have to wait, because the plan lists clips in the order in which decoding ends."""
-    waiting: dict[int, ClipResult[EncodedClip]] = {}
-    index = 0
-    for response in responses:
-        waiting[response.index] = response
-        while index in waiting:
-            yield waiting.pop(index)
-            index += 1
-    assert not waiting, "every clip has one response"

@@ -13,11 +13,12 @@ import pyarrow as pa
 import pytest
 
 from gblend.data.choose_window import Views
-from gblend.inference.clip_prediction import clip_from_rows, predict as ask, required_modalities
+from gblend.inference.clip_prediction import clip_from_rows, predict_windows, required_modalities
 from gblend.inference.file_prediction import decode, decode_job
 from gblend.inference.sources import Source
 from gblend.jobs.cli import main
 from gblend.pipelines.decoding.clip_types import DecodeLimits
+from gblend.pipelines.decoding.subprocess_client import shared_decoder
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.write_shard import write_shard
 from gblend.runs.evaluation import measure_views, open_evaluation
@@ -40,6 +41,10 @@ FEATURES = FeatureSpec(rgb=RgbSpec(fps=10.0, short_side_px=16), flow=FlowSpec(bo
 TASKS = (ACTION, EVENT)
 COUNTS = {"train": 12, "val": 3, "test": 4}
 VIEWS = Views(windows_in_time=3, crops="three")
+
+
+def ask(trained, clip, views):
+    return predict_windows(trained, [[clip]], views=views, spec=trained.inputs.features)[0]
 
 
 def frame(i: int, level: int) -> np.ndarray:
@@ -82,7 +87,7 @@ def equal(made, tmp_path_factory) -> str:
 def predicted(run: str, file: Path, views: Views = VIEWS):
     trained = load_trained(run)
     job = decode_job(trained, limits=DecodeLimits())
-    found = decode(Source(name="", root=str(file.parent), uri=file.name), job)
+    (found,) = decode([Source(name="", root=str(file.parent), uri=file.name)], job, shared_decoder())
     return ask(trained, clip_from_rows(dict(found.batches), trained, frames=found.presence["frames"]), views)
 
 
@@ -129,7 +134,7 @@ def test_without_audio_heads_that_need_it_say_so_and_the_fused_one_follows_the_p
     trained = load_trained(equal)
     trained = replace(trained, config=replace(trained.config, missing=policy))
     job = decode_job(trained, limits=DecodeLimits())
-    row = decode(Source(name="", root=str(made[1]), uri="test-2.mkv"), job)
+    (row,) = decode([Source(name="", root=str(made[1]), uri="test-2.mkv")], job, shared_decoder())
     found = ask(trained, clip_from_rows(dict(row.batches), trained, frames=row.presence["frames"]), VIEWS)
     needs_all = {f"{task}/{way}" for task in ("action", "event") for way in ("fused", "refit")}
     silent = {"action/logmel", "event/logmel"} | (needs_all if policy == "drop" else set())

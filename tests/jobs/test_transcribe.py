@@ -16,6 +16,7 @@ from gblend.data.embedding_source import SpeechSource
 from gblend.embedding.transcribe_dataset import ShardTranscriber
 from gblend.embedding.transcript import Phrase, WindowTranscript
 from gblend.jobs.cli import main
+from gblend.networks.backbones.identity import Identity
 from gblend.runs.evaluation import measure_views, open_evaluation
 from gblend.schemas import FeatureSpec, RgbSpec
 from gblend.storage.dataset_files import read_dataset_info
@@ -182,7 +183,7 @@ def test_transcripts_of_an_earlier_version_are_not_extended_and_their_run_warns(
     made, data, tmp_path, capsys, monkeypatch
 ):
     class ToneWhisper:
-        sample_rate_hz, window_s, weights_sha256 = 16_000, 30.0, "5f" * 32
+        sample_rate_hz, window_s, identity = 16_000, 30.0, Identity(sha256="a1" * 32, former=lambda: ("5f" * 32,))
 
         def __init__(self, name, *, device, language):
             pass
@@ -193,7 +194,7 @@ def test_transcripts_of_an_earlier_version_are_not_extended_and_their_run_warns(
     monkeypatch.setattr("gblend.embedding.speech.Whisper", ToneWhisper)
     whisper = ["transcribe", "--data", data, "--model", "transformers:openai/whisper-small"]
     with monkeypatch.context() as earlier:  # It stored the checksum of the weights alone.
-        stored = SpeechSource(recogniser=whisper[-1], recogniser_sha256=ToneWhisper.weights_sha256)
+        stored = SpeechSource(recogniser=whisper[-1], recogniser_sha256="5f" * 32)
         earlier.setattr(ShardTranscriber, "source", stored)
         assert main(whisper) == 0
     assert main(["embed", "--data", data, *WORDS]) == 0

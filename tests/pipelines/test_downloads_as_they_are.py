@@ -21,6 +21,7 @@ from gblend.inference.sources import find_sources
 from gblend.inference.video_parts import SlidingWindow, decode_video
 from gblend.pipelines.annotations.files import list_files
 from gblend.pipelines.decoding.clip_types import DecodeJob
+from gblend.pipelines.decoding.subprocess_client import shared_decoder
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.write_shard import write_shard
 from gblend.schemas import FeatureSpec, RgbSpec
@@ -194,12 +195,12 @@ def test_files_to_predict_get_their_audio_and_follow_links(tmp_path):
     job = DecodeJob(videos="", features=FeatureSpec(modalities=("rgb", "waveform"), rgb=RGB))
     for name, follow_links in (("v", False), ("v/a.mkv", False), ("links", True)):
         (source,), _ = find_sources(tmp_path / name, follow_links=follow_links)
-        assert decode(source, job).presence["has_audio"]
+        assert next(decode([source], job, shared_decoder())).presence["has_audio"]
         window = SlidingWindow(every_s=1.0, length_s=0.8)
         first, *_ = decode_video(source.uri, source.in_job(job), window, audio=source.audio)
         assert first.outcome.presence["has_audio"]
     (source,), _ = find_sources(tmp_path / "links")
-    assert "--follow-links" in decode(source, job).message
+    assert "--follow-links" in next(decode([source], job, shared_decoder())).message
 
 
 def test_links_to_files_need_the_flag_which_every_job_names(tmp_path):
@@ -325,4 +326,4 @@ def test_features_with_more_steps_than_a_network_sees_get_a_note(tmp_path, caplo
     with caplog.at_level(logging.WARNING, "gblend"):
         gblend.preprocess(table_of(tmp_path / "f", ["a.npz,,,train,x"]), out=tmp_path / "data")
     (note,) = (text for text in caplog.messages if "interpolated" in text)
-    assert note.startswith("note: long has up to 512 steps, and models see every clip interpolated to 256")
+    assert note.startswith("note: long has up to 512 steps, and models see every clip averaged to 256")

@@ -20,6 +20,7 @@ from gblend.networks.backbones.from_transformers import (
     load_model,
     quiet_transformers,
 )
+from gblend.networks.backbones.hub import PROCESSOR, from_pretrained
 
 Waveforms = Float32[Tensor, "clip sample"]
 """Samples from -1 to 1."""
@@ -117,7 +118,7 @@ def load_audio_model(name: str, **settings: Any) -> tuple[Any, Any]:
         raise InputError(no_weights(name, error)) from error
     no_audio = f"{name} does not encode audio; choose another encoder"
     try:
-        extractor = transformers.AutoFeatureExtractor.from_pretrained(model, trust_remote_code=False)
+        extractor = from_pretrained(transformers.AutoFeatureExtractor, model, PROCESSOR)
     except (ValueError, OSError) as error:
         raise InputError(no_audio) from error
     if not hasattr(extractor, "sampling_rate"):

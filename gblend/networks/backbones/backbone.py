@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
-from hashlib import sha256
 from typing import Any
 
 import torch
@@ -10,7 +9,6 @@ import torch.nn.functional as F
 from jaxtyping import Float32, UInt8
 from torch import Tensor, nn
 
-from gblend.config.code_checksum import checksum_of_code
 from gblend.errors import InputError
 
 Images = UInt8[Tensor, "image 3 height width"]
@@ -33,8 +31,8 @@ class ImageFormat:
     """Of red, green and blue, in [0, 1]."""
     sd: tuple[float, float, float]
 
-    def apply(self, images: Images) -> Float32[Tensor, "image 3 h w"]:
-        """Scale, crop and standardize images.
+    def apply(self, images: Images, *, position: float = 0.5) -> Float32[Tensor, "image 3 h w"]:
+        """Scale, crop and standardize images. The crop lies at a ``position`` along their longer side, from 0 to 1.
 
         >>> import torch
         >>> images = torch.full((2, 3, 64, 96), 255, dtype=torch.uint8)
@@ -52,6 +50,10 @@ class ImageFormat:
             interpolation=InterpolationMode(self.interpolation),
             antialias=True,
         )
+        if position != 0.5:
+            axis = 2 if scaled.shape[2] > scaled.shape[3] else 3
+            length = min(size[axis - 2], scaled.shape[axis])
+            scaled = scaled.narrow(axis, round(position * (scaled.shape[axis] - length)), length)
         cropped = functional.center_crop(scaled, size)
         return functional.normalize(cropped.float() / 255, list(self.mean), list(self.sd))
 
@@ -147,18 +149,6 @@ def clear_unused(network: nn.Module, missing: Collection[str], used: Collection[
                     "fine-tuned for classification"
                 )
             parameter.zero_()
-
-
-def checksum_of(network: object, path: str = "") -> str:
-    """Return the SHA-256 of all weights and buffers of a model, or else of its code, ``path`` (module:callable)."""
-    weights = network.state_dict() if isinstance(network, nn.Module) else {}
-    if not weights:
-        return checksum_of_code(path) if path else ""
-    digest = sha256()
-    for name, value in weights.items():
-        digest.update(name.encode())
-        digest.update(value.cpu().contiguous().numpy().tobytes())
-    return digest.hexdigest()
 
 
 class PatchLayer(nn.Conv3d):

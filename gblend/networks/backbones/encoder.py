@@ -11,9 +11,11 @@ transformers:NAME      an image or video model of transformers, from the hub, it
 gradients, because PyTorch keeps intermediate results only from the first trained parameter on.
 """
 
+import copy
 import json
 from collections import Counter
 from collections.abc import Mapping
+from contextlib import nullcontext
 from typing import Any, cast
 
 import torch
@@ -28,10 +30,17 @@ from gblend.networks.backbones.audio_from_transformers import load_audio_backbon
 from gblend.networks.backbones.backbone import Backbone, use_patch_layers
 from gblend.networks.backbones.from_timm import load_timm
 from gblend.networks.backbones.from_torchvision import load_torchvision
-from gblend.networks.backbones.from_transformers import load_transformers
+from gblend.networks.backbones.from_transformers import load_transformers, quiet_transformers
+from gblend.networks.backbones.parameter_names import library_model, published_names, with_current_names
 from gblend.networks.pretrained import adapt_channels
 
 LISTS = (nn.Sequential, nn.ModuleList)
+
+EXTRA_STATE = "_extra_state"
+"""PyTorch's name for the result of ``get_extra_state``."""
+
+PUBLISHED_NAMES = "published_names"
+"""Key in a stored architecture (`gblend.networks.backbones.parameter_names`)."""
 
 
 def freeze(network: nn.Module, trained: Trained, *, last_blocks: int, name: str) -> None:
@@ -149,7 +158,8 @@ class PretrainedEncoder(nn.Module):
         self.network = backbone.network
         self.output_dim = backbone.output_dim
         self._name = name
-        self._architecture = json.dumps(backbone.architecture)
+        renamed = published_names(backbone.network)
+        self._architecture = json.dumps({**backbone.architecture, **({PUBLISHED_NAMES: renamed} if renamed else {})})
         self._frames = backbone.frames
         self._format = backbone.format
         self.sample_rate_hz = backbone.sample_rate_hz
@@ -187,6 +197,16 @@ class PretrainedEncoder(nn.Module):
 
     def set_extra_state(self, state: Any) -> None:
         """Accept the architecture of a checkpoint. The model has it already."""
+
+    def adapt_state(self, state: Mapping[str, Tensor]) -> dict[str, Tensor]:
+        """Return a stored state of this encoder with the names that the installed library gives its parameters."""
+        stored = {name.removeprefix("network."): value for name, value in state.items() if name != EXTRA_STATE}
+        if stored.keys() == self.network.state_dict().keys():
+            return dict(state)
+        published = json.loads(bytes(state[EXTRA_STATE].tolist())).get(PUBLISHED_NAMES, {})
+        with quiet_transformers() if library_model(self.network) else nullcontext():
+            current = with_current_names(self.network, stored, published)
+        return {EXTRA_STATE: state[EXTRA_STATE], **{f"network.{name}": value for name, value in current.items()}}
 
     def _require_features(self, features: Any) -> Tensor:
         """Return the output of the model after checking its shape."""
@@ -239,6 +259,17 @@ def make_pretrained_encoder(
     encoder = PretrainedEncoder(backbone, name=name, in_channels=in_channels)
     freeze(encoder.network, config.trained, last_blocks=config.last_blocks, name=path)
     return encoder.train()
+
+
+def adapt_checkpoint(model: nn.Module, checkpoint: Mapping[str, Tensor]) -> dict[str, Tensor]:
+    """Apply `PretrainedEncoder.adapt_state` to every such encoder in the checkpoint of a model."""
+    adapted = copy.copy(cast(dict[str, Tensor], checkpoint))  # It keeps the versions of PyTorch's modules.
+    for path, module in model.named_modules():
+        if isinstance(module, PretrainedEncoder) and f"{path}.{EXTRA_STATE}" in checkpoint:
+            names = [name for name in checkpoint if name.startswith(f"{path}.")]
+            state = module.adapt_state({name.removeprefix(f"{path}."): adapted.pop(name) for name in names})
+            adapted |= {f"{path}.{name}": value for name, value in state.items()}
+    return adapted
 
 
 def load_backbone(name: str, *, architecture: Mapping[str, Any] | None = None, size_px: int | None = None) -> Backbone:

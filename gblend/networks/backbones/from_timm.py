@@ -9,6 +9,7 @@ from typing import Any
 
 from gblend.errors import InputError
 from gblend.networks.backbones.backbone import Backbone, ImageFormat, no_weights, require_size
+from gblend.networks.backbones.hub import CONFIG, WEIGHTS, local_folder
 
 HUB_PREFIX = re.compile("hf[-_]hub:", re.IGNORECASE)
 """Prefix with which timm itself names models of the hub. A name such as ``timm/resnet18.a1_in1k`` needs none here."""
@@ -80,11 +81,12 @@ def _with_weights(timm: Any, model: str) -> tuple[Any, dict[str, Any]]:
             raise InputError(f"timm has no model {model!r}{hint}; `timm.list_models(pretrained=True)` lists all")
     arguments: dict[str, Any] = {}
     try:
-        network = timm.create_model(source, pretrained=True, num_classes=0)
+        source, options = _cached(timm, source)
+        network = timm.create_model(source, pretrained=True, num_classes=0, **options)
         if source.startswith("hf-hub:"):
             arguments = timm.models.load_model_config_from_hf(hub_id)[2]
         elif source != model:
-            with open(f"{model}/config.json", encoding="utf-8") as file:
+            with open(f"{source.removeprefix('local-dir:')}/config.json", encoding="utf-8") as file:
                 arguments = json.load(file).get("model_args", {})
     except Exception as error:
         what = f"timm:{model}" if source == model or os.path.isdir(model) else f"timm:{model}, which is no folder here,"
@@ -92,3 +94,16 @@ def _with_weights(timm: Any, model: str) -> tuple[Any, dict[str, Any]]:
     # Where the weights came from says nothing about the model.
     config = {name: value for name, value in network.pretrained_cfg.items() if name not in ("file", "source")}
     return network, {"name": config["architecture"], "pretrained_cfg": config, "arguments": arguments}
+
+
+def _cached(timm: Any, source: str) -> tuple[str, dict[str, Any]]:
+    """Return the name and the options with which timm reads a model from the cache, if it is there."""
+    if source.startswith("hf-hub:"):
+        folder = local_folder(source.removeprefix("hf-hub:"), CONFIG, WEIGHTS[:1])
+        return source if folder is None else f"local-dir:{folder}", {}
+    config = None if source.startswith("local-dir:") else timm.models.get_pretrained_cfg(source)
+    if config is None or not config.hf_hub_id or config.hf_hub_filename:
+        return source, {}
+    folder = local_folder(config.hf_hub_id, WEIGHTS[:1])
+    overlay = {} if folder is None else {"file": str(folder / WEIGHTS[0]), "custom_load": False}
+    return source, {"pretrained_cfg_overlay": overlay}

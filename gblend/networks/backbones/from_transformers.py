@@ -30,6 +30,7 @@ from gblend.networks.backbones.backbone import (
     require_size,
     used_by,
 )
+from gblend.networks.backbones.hub import CONFIG, PROCESSOR, WEIGHTS, FileNames, from_pretrained
 
 INTERPOLATIONS = {2: "bilinear", 3: "bicubic"}
 """Names of Pillow's numbers."""
@@ -86,23 +87,23 @@ def reads_images(model: str) -> bool:
     """Whether a model, given by name or folder, reads images or videos, and no audio."""
     transformers = import_transformers()
     try:
-        kind = type(transformers.AutoConfig.from_pretrained(model, trust_remote_code=False))
+        kind = type(from_pretrained(transformers.AutoConfig, model, CONFIG))
     except Exception as error:
         raise InputError(no_weights(f"transformers:{model}", error)) from error
     return kind in transformers.IMAGE_PROCESSOR_MAPPING and kind not in transformers.FEATURE_EXTRACTOR_MAPPING
 
 
-def load_model(name: str, class_for: Callable[[Any], Any], **settings: Any) -> tuple[Any, Collection[str]]:
+def load_model(
+    name: str, class_for: Callable[[Any], Any], *needs: FileNames, **settings: Any
+) -> tuple[Any, Collection[str]]:
     """Return a model with its weights, and the names of the parameters that these lack.
 
     ``class_for`` returns its class for its configuration. ``settings`` replace those of the configuration, which
-    ignores what it does not have.
+    ignores what it does not have. ``needs`` are further files that it reads.
     """
-    options: dict[str, Any] = {"trust_remote_code": False}
-    config = import_transformers().AutoConfig.from_pretrained(name, **settings, **options)
-    network, report = class_for(config).from_pretrained(
-        name, config=config, dtype=torch.float32, use_safetensors=True, output_loading_info=True, **options
-    )
+    config = from_pretrained(import_transformers().AutoConfig, name, CONFIG, **settings)
+    options = {"config": config, "dtype": torch.float32, "use_safetensors": True, "output_loading_info": True}
+    network, report = from_pretrained(class_for(config), name, WEIGHTS, *needs, **options)
     return network, report["missing_keys"]
 
 
@@ -177,9 +178,9 @@ def _load_processor(model: str) -> Any:
     """Return what prepares the images of a model. Some models of videos have only a processor of videos."""
     transformers = import_transformers()
     try:
-        return transformers.AutoImageProcessor.from_pretrained(model, trust_remote_code=False)
+        return from_pretrained(transformers.AutoImageProcessor, model, PROCESSOR)
     except (OSError, ValueError):
-        return transformers.AutoVideoProcessor.from_pretrained(model, trust_remote_code=False)
+        return from_pretrained(transformers.AutoVideoProcessor, model, PROCESSOR)
 
 
 def _class_for(config: Any, model: str) -> Any:

@@ -80,7 +80,7 @@ def test_a_parameter_that_the_features_do_not_need_changes_no_checksum(folders, 
     expected = load(folder).encode(tone(440, seconds=1.0), fps=2.0)
     drop_weights(folder, "masked_spec_embed")
     first, second = load(folder), load(folder)
-    assert first.checksum == second.checksum
+    assert first.identity.former() == second.identity.former()
     np.testing.assert_array_equal(first.encode(tone(440, seconds=1.0), fps=2.0), expected)
 
 
@@ -97,7 +97,7 @@ def test_the_documented_encoder_of_speech_has_one_checksum(need_hub):
     need_hub("facebook/wav2vec2-base-960h")
     name = "transformers:facebook/wav2vec2-base-960h"
     first = load_audio_encoder(name, device=torch.device("cpu"))
-    assert first.checksum == load_audio_encoder(name, device=torch.device("cpu")).checksum
+    assert first.identity.former() == load_audio_encoder(name, device=torch.device("cpu")).identity.former()
     assert first.encode(tone(440, seconds=1.0), fps=2.0).shape == (2, 768)
 
 

@@ -157,7 +157,8 @@ def test_the_weights_are_in_the_description_of_a_shard(data, encoder):
     assert source == {
         "encoder": f"timm:{encoder[0]}",
         "fps": 5.0,
-        "weights_sha256": load_encoder(source["encoder"]).checksum,
+        "weights_sha256": load_encoder(source["encoder"]).identity.sha256,
+        "former_sha256": [*load_encoder(source["encoder"]).identity.former()],
     }
 
 

@@ -15,6 +15,7 @@ from gblend.data.embedding_source import SpeechSource
 from gblend.embedding.speech import SpeechRecogniser, load_recogniser
 from gblend.embedding.transcript import Phrase, WindowTranscript
 from gblend.networks.backbones.from_transformers import load_model
+from gblend.networks.backbones.identity import Identity
 from gblend.schemas import FeatureSpec
 
 WHISPER = "transformers:openai/whisper-tiny"
@@ -35,7 +36,7 @@ def test_a_phrase_that_a_window_cuts_is_heard_whole_in_the_next():
             return WindowTranscript(phrases=whole)
         return WindowTranscript(phrases=whole[:-1], resume_s=starts[-1] / 10)
 
-    recogniser = SpeechRecogniser(hear=hear, sample_rate_hz=10, window_s=2.0, checksum="")
+    recogniser = SpeechRecogniser(hear=hear, sample_rate_hz=10, window_s=2.0, identity=Identity(sha256=""))
     long, quiet, short = recogniser.transcribe([audio, 0 * audio, audio[:7]])
     assert [phrase.text for phrase in long] == [f"{word}" * 7 for word in range(1, 9)]
     np.testing.assert_allclose([phrase.start_s for phrase in long], 0.7 * np.arange(8), atol=1e-6)
@@ -137,7 +138,7 @@ def test_an_edited_function_is_another_recogniser(tmp_path, monkeypatch):
         shutil.rmtree(tmp_path / "__pycache__", ignore_errors=True)
         name = "edited_recogniser:hear"
         recogniser = load_recogniser(name, FeatureSpec(modalities=("waveform",)), device="cpu")
-        return SpeechSource(recogniser=name, recogniser_sha256=recogniser.checksum)
+        return SpeechSource(recogniser=name, recogniser_sha256=recogniser.identity.sha256)
 
     assert source("a").hears_same(source("a"))
     assert not source("a").hears_same(source("b"))

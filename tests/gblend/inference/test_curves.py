@@ -11,7 +11,7 @@ from gblend.config import OptimConfig
 from gblend.data.choose_window import Views, choose_window
 from gblend.data.stored_clip import StoredClip
 from gblend.inference import video_parts
-from gblend.inference.clip_prediction import clip_from_rows, load_encoders, predict
+from gblend.inference.clip_prediction import clip_from_rows, load_encoders, predict_windows
 from gblend.inference.curves import Curves, predict_curves, window_s
 from gblend.inference.file_prediction import decode_job
 from gblend.inference.find_events import EventRules, find_events
@@ -79,7 +79,8 @@ def test_a_step_says_what_the_clip_of_its_window_says(trained, video):
         assert not isinstance(result.outcome, ClipFailure)
         rows = {str(name): row for name, row in result.outcome.batches.items()}
         alone = clip_from_rows(rows, trained, frames=result.outcome.presence["frames"])
-        expected = predict(trained, alone, Views(windows_in_time=1)).probabilities["stack"]
+        (heads,) = predict_windows(trained, [[alone]], views=Views(windows_in_time=1), spec=trained.inputs.features)
+        expected = heads.probabilities["stack"]
         np.testing.assert_allclose(curves.probabilities[""][step], expected, atol=ROUNDING)
 
 

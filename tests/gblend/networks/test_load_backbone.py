@@ -9,8 +9,8 @@ import torch
 import torchvision
 
 from gblend.config import EncodersConfig
-from gblend.networks.backbones.backbone import checksum_of
 from gblend.networks.backbones.encoder import load_backbone, make_pretrained_encoder
+from gblend.networks.backbones.identity import checksum_of
 from tests.support.image_models import encoder_of
 
 pytestmark = pytest.mark.slow

@@ -1,0 +1,106 @@
+"""Measures `Run.predict` beside a plain script with the same decoding and encoders (plain_predict.py).
+
+    python -m benchmarks.predict [--clips 24] [--rounds 5] [--check]        (about four minutes)
+
+The model is that of `gblend auto`, and the videos have 10 s. Both programs take turns, and each figure is the median of
+the ratios within the rounds. CPU time includes that of the decoder processes.
+"""
+
+import argparse
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from dataclasses import asdict
+from pathlib import Path
+
+import psutil
+
+import gblend as gb
+from benchmarks.shared.job import ROOT
+from benchmarks.shared.media import write_clips
+from benchmarks.shared.table import table
+from benchmarks.speed.plain_predict import SIDE_PX, PlainModel
+from gblend.embedding.presets import FAST, FPS
+from gblend.schemas import RgbSpec
+
+MAX_TIME_RATIO, MIN_SPEED_RATIO = 1.3, 0.9
+
+STARTS = (
+    "import sys, gblend; gblend.load_run(sys.argv[2]).predict(sys.argv[1])",
+    "import sys; from benchmarks.speed.plain_predict import PlainModel; PlainModel().predict(sys.argv[1])",
+)
+"""Programs that end with their first prediction."""
+
+
+def train_model(videos: Path, names: list[str], out: Path) -> gb.Run:
+    """Train the model of `auto` on some videos with arbitrary labels."""
+    rows = [
+        {"path": name, "label": "ab"[i % 2], "split": "val" if i < 4 else "train"} for i, name in enumerate(names[:12])
+    ]
+    clips, rgb = gb.Manifest.from_table(rows, videos=videos), RgbSpec(fps=FPS, short_side_px=SIDE_PX)
+    data = gb.preprocess(clips, out=out / "data", modalities=["rgb", "waveform"], rgb=rgb)
+    for name, by in FAST.items():
+        data.embed(by.encoder, name=name, fps=FPS, **asdict(by.options))
+    return gb.fit(data, gb.recipes.features().with_settings({"epochs": 1}), method="linear+equal", out=out / "run")
+
+
+def cpu_s() -> float:
+    """Return the CPU time of this process and its running children."""
+    return time.process_time() + sum(sum(child.cpu_times()[:2]) for child in psutil.Process().children())
+
+
+def take_turns(
+    ours: Callable[[], object], plain: Callable[[], object], *, rounds: int, clock: Callable[[], float]
+) -> tuple[float, float, float]:
+    """Return the median seconds of both programs, and the median of their ratios."""
+    seconds: dict[Callable[[], object], list[float]] = {ours: [], plain: []}
+    for turn in range(rounds):
+        for program in (ours, plain)[:: -1 if turn % 2 else 1]:
+            start_s = clock()
+            program()
+            seconds[program].append(clock() - start_s)
+    ratios = [one / other for one, other in zip(*seconds.values(), strict=True)]
+    return statistics.median(seconds[ours]), statistics.median(seconds[plain]), statistics.median(ratios)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
+    parser.add_argument("--clips", type=int, default=24, help="videos in the folder, at least 12")
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--check", action="store_true", help="exit with 1 if a ratio is outside its limit")
+    args = parser.parse_args()
+    with tempfile.TemporaryDirectory() as directory:
+        videos = Path(directory, "videos")
+        names = write_clips(videos, clips=args.clips, distinct=4, seconds=10.0)
+        run, plain, files = train_model(videos, names, Path(directory)), PlainModel(), [str(videos / n) for n in names]
+        run.predict(files[0])
+        plain.predict(files[0])
+
+        def start(program: str) -> Callable[[], object]:
+            command = [sys.executable, "-c", program, files[0], run.path]
+            return lambda: subprocess.run(command, cwd=ROOT, check=True, capture_output=True)
+
+        wall = time.perf_counter
+        warm = take_turns(
+            lambda: run.predict(files[0]), lambda: plain.predict(files[0]), rounds=8 * args.rounds, clock=wall
+        )
+        cold = take_turns(*map(start, STARTS), rounds=args.rounds, clock=wall)
+        folder = take_turns(
+            lambda: run.predict(videos), lambda: [*map(plain.predict, files)], rounds=args.rounds, clock=cpu_s
+        )
+        run.close()
+    speed = (len(files) / folder[0], len(files) / folder[1], 1 / folder[2])
+    rows = [
+        ["warm call with one file, s", *warm, f"at most {MAX_TIME_RATIO}"],
+        ["start to the first prediction, s", *cold, f"at most {MAX_TIME_RATIO}"],
+        ["folder, clips per CPU second", *speed, f"at least {MIN_SPEED_RATIO}"],
+    ]
+    print(table(["what", "gblend", "plain script", "ratio", "limit"], rows))
+    return int(args.check and (max(warm[2], cold[2]) > MAX_TIME_RATIO or speed[2] < MIN_SPEED_RATIO))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,159 @@
+"""What `Run.predict` was given: media files, a list of clips, or features."""
+
+import os
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+import pyarrow as pa
+import torch
+
+from gblend.api.manifest import Manifest, as_arrow
+from gblend.errors import InputError
+from gblend.inference.clip_prediction import require_media_modalities
+from gblend.inference.clip_tables import find_column, sources_of_table
+from gblend.inference.feature_prediction import (
+    FeatureClip,
+    clips_of_arrays,
+    clips_of_table,
+    modalities_in,
+    open_table_in_memory,
+)
+from gblend.inference.sources import Source, find_sources
+from gblend.pipelines.annotations.table_files import open_table
+from gblend.pipelines.decoding.clip_types import DecodeLimits
+from gblend.pipelines.feature_table import FeatureTable
+from gblend.pipelines.settings import is_table
+from gblend.runs.finished_runs import TrainedNetwork
+from gblend.schemas import TensorSpec
+from gblend.storage.files import is_directory
+from gblend.storage.paths import PathLike, absolute
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Inputs:
+    """The clips to predict: files, or else features."""
+
+    sources: Iterable[Source] | None = None
+    features: Iterable[FeatureClip] = ()
+    total: int | None
+    """Their number. None: they come from an iterator, which is not read ahead."""
+
+
+def open_inputs(
+    given: Any, trained: TrainedNetwork, *, videos: PathLike | None, limits: DecodeLimits, follow_links: bool
+) -> Inputs:
+    """Return the clips of any form that `Run.iter_predictions` takes."""
+    if isinstance(given, list | tuple) and len(given) == 1 and _is_table_file(given[0]):
+        (given,) = given
+    is_records = isinstance(given, list | tuple) and bool(given) and all(isinstance(row, Mapping) for row in given)
+    if isinstance(given, Manifest):
+        inputs = _of_table(given.table, trained, videos or given.videos, "the manifest", limits, follow_links)
+    elif _is_table_file(given):
+        inputs = _of_table_file(absolute(given), trained, videos, limits, follow_links)
+    elif is_records or hasattr(given, "iloc") or hasattr(given, "__arrow_c_stream__"):
+        table = given if isinstance(given, pa.Table) else as_arrow(given) if getattr(given, "ndim", 2) == 2 else None
+        if table is None:  # A column of a DataFrame.
+            return open_inputs([*given], trained, videos=videos, limits=limits, follow_links=follow_links)
+        inputs = _of_table(table, trained, videos, "the table", limits, follow_links)
+    elif videos:
+        raise InputError("videos (--videos) is the root of the paths in a table or a manifest; leave it out")
+    elif isinstance(given, Mapping) or _is_numbers(given):
+        inputs = _of_arrays(given, trained)
+    else:
+        sources, total = find_sources(given, follow_links=follow_links, tensors=bool(trained.inputs.not_in_videos))
+        inputs = Inputs(sources=sources, total=total)
+    if inputs.sources is None:
+        return inputs
+    checked = _readable(inputs.sources, trained)
+    return Inputs(sources=checked if inputs.total is None else [*checked], total=inputs.total)
+
+
+def _is_table_file(given: Any) -> bool:
+    return isinstance(given, str | os.PathLike) and is_table(os.fspath(given)) and not is_directory(absolute(given))
+
+
+def _is_numbers(given: Any) -> bool:
+    """Whether something is an array or a tensor of numbers, and not one of paths."""
+    return isinstance(given, torch.Tensor) or getattr(getattr(given, "dtype", None), "kind", "O") in "fiub"
+
+
+def _readable(sources: Iterable[Source], trained: TrainedNetwork) -> Iterator[Source]:
+    for source in sources:
+        if source.is_tensors:
+            _feature_specs(trained)
+        else:
+            require_media_modalities(trained)
+        yield source
+
+
+def _feature_specs(trained: TrainedNetwork) -> dict[str, TensorSpec]:
+    """Return the modalities of a model, after checking that all of them are features."""
+    if others := [name for name in trained.model.modalities if name not in trained.inputs.columns]:
+        raise InputError(
+            f"{trained.directory} reads {others[0]}, which comes from media files; give these, or pass arrays to the "
+            "module that `load_model()` returns"
+        )
+    return {name: trained.inputs.columns[name] for name in trained.model.modalities}
+
+
+def _of_arrays(given: Any, trained: TrainedNetwork) -> Inputs:
+    specs = _feature_specs(trained)
+    if not isinstance(given, Mapping) and len(specs) > 1:
+        example = ", ".join(f'"{name}": ...' for name in specs)
+        raise InputError(f"the run reads several modalities; name the arrays, as in {{{example}}}")
+    features = given if isinstance(given, Mapping) else dict.fromkeys(specs, given)
+    clips = clips_of_arrays(features, specs, others=trained.inputs.modalities)
+    return Inputs(features=clips, total=len(clips))
+
+
+def _has_features(schema: pa.Schema, trained: TrainedNetwork, what: str) -> bool:
+    """Whether a table has the features of its clips, and not their paths."""
+    if not trained.inputs.columns:
+        return False
+    found = modalities_in(schema, what=what)
+    if not found.isdisjoint(trained.model.modalities):
+        return bool(_feature_specs(trained))
+    if trained.inputs.not_in_videos and find_column(schema, "path") is None:
+        raise InputError(
+            f"the run reads {', '.join(trained.model.modalities)}, and {what} has "
+            f"{', '.join(sorted(found)) or 'no features'}; name its columns as in the table of the training"
+        )
+    return False
+
+
+def _of_table_file(
+    path: str, trained: TrainedNetwork, videos: PathLike | None, limits: DecodeLimits, follow_links: bool
+) -> Inputs:
+    with open_table(path) as file:
+        has_features = not videos and _has_features(file.schema, trained, path)
+        if not has_features or find_column(file.schema, "id") is None:
+            batches = [*file.read([name for name in file.schema.names if name])]
+            table = pa.concat_tables(batches) if batches else file.schema.empty_table()
+            root = videos or (None if has_features else path.rpartition("/")[0])
+            return _of_table(table, trained, root, path, limits, follow_links)
+    features = FeatureTable(path, limits)  # It may be larger than the memory.
+    return Inputs(features=clips_of_table(features, features.clips), total=len(features.clips))
+
+
+def _of_table(
+    table: pa.Table,
+    trained: TrainedNetwork,
+    videos: PathLike | None,
+    what: str,
+    limits: DecodeLimits,
+    follow_links: bool,
+) -> Inputs:
+    if not table.num_rows:
+        return Inputs(total=0)
+    if not videos and _has_features(table.schema, trained, what):
+        features = open_table_in_memory(table, limits)
+        return Inputs(features=clips_of_table(features, features.clips), total=len(features.clips))
+    encoders = [trained.inputs.encoders.get(name) for name in trained.model.modalities]
+    text = next((each.column for each in encoders if each is not None and each.reads == "text"), "")
+    root = absolute(videos or ".")
+    sources = [*sources_of_table(table, videos=root, what=what, text_column=text, follow_links=follow_links)]
+    if is_table(root):  # The paths of such a manifest are the ids of a table of features.
+        _feature_specs(trained)
+        return Inputs(features=clips_of_table(FeatureTable(root, limits), [s.uri for s in sources]), total=len(sources))
+    return Inputs(sources=sources, total=len(sources))

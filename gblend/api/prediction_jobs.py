@@ -1,0 +1,70 @@
+"""Predict the inputs of a `Run`: in this process, or into Parquet files on the devices of a cluster."""
+
+import logging
+from collections.abc import Iterator
+from contextlib import nullcontext
+
+import torch
+
+from gblend.api.prediction_inputs import Inputs
+from gblend.api.predictions import PredictionFiles
+from gblend.cluster.session import connect
+from gblend.data.choose_window import Views
+from gblend.errors import InputError, JobError
+from gblend.inference.feature_prediction import predict_features
+from gblend.inference.file_prediction import predict_files, with_progress
+from gblend.inference.loaded_model import LoadedModel
+from gblend.inference.prediction import Prediction
+from gblend.inference.prediction_parts import PartWriter, write_in_order, write_parts
+from gblend.pipelines.decoding.clip_types import DecodeJob
+from gblend.progress import progress
+from gblend.storage.machine_limits import is_on_cluster
+from gblend.storage.outputs import claim_output
+
+logger = logging.getLogger(__name__)
+
+
+def predict_inputs(inputs: Inputs, model: LoadedModel, job: DecodeJob, views: Views) -> Iterator[Prediction]:
+    """Yield the prediction for every clip, computed in this process."""
+    _check_crops(inputs, model, views)
+    if inputs.sources is None:
+        predictions = predict_features(inputs.features, model)
+    else:
+        predictions = predict_files(inputs.sources, model, job, views=views, looks_ahead=inputs.total is not None)
+    return with_progress(predictions, model.trained.model.modalities, inputs.total)
+
+
+def write_predictions(inputs: Inputs, model: LoadedModel, job: DecodeJob, views: Views, *, out: str) -> PredictionFiles:
+    """Write the predictions to a directory. Only files go to a cluster; what is in memory is predicted here."""
+    sources = [] if inputs.sources is None else [*inputs.sources]
+    total = len(sources) or inputs.total
+    if not total:
+        raise InputError("there is no clip to predict")
+    with claim_output(out):
+        if inputs.sources is None or any(source.contents is not None for source in sources):
+            listed = inputs if inputs.sources is None else Inputs(sources=sources, total=total)
+            failed = write_in_order(predict_inputs(listed, model, job, views), model.trained, views=views, out=out)
+        else:
+            uses_ray = is_on_cluster() or (model.device == "cuda" and torch.cuda.device_count() > 1)
+            if not uses_ray:
+                _check_crops(inputs, model, views)
+            writer = PartWriter(model=model, job=job, views=views, out=out)
+            with connect() if uses_ray else nullcontext(), progress("predict", "clips", total=total) as bar:
+                failed = write_parts(sources, writer, step=bar.step, on_cluster=model.device if uses_ray else None)
+    reasons = ", ".join(f"{count} {reason}" for reason, count in sorted(failed.items()))
+    if failed.total() == total:
+        raise JobError(f"none of the {total} clips could be predicted ({reasons}); the column error in {out} has why")
+    if failed:
+        logger.warning(f"{failed.total()} of {total} clips failed ({reasons}); the column error has why")
+    return PredictionFiles(path=out, predicted=total - failed.total(), failed=dict(failed))
+
+
+def _check_crops(inputs: Inputs, model: LoadedModel, views: Views) -> None:
+    """Refuse three crops of features, and warn of the encoders that read whole frames."""
+    if views.crops != "three":
+        return
+    if inputs.sources is None:
+        raise InputError("crops three needs frames, and features have none; leave it out")
+    for name, encoder in model.encoders().items():
+        if encoder.reads in ("rgb", "flow") and encoder.at_crop is None:
+            logger.warning(f"--crops three does not change {name}, whose encoder reads whole frames")

@@ -1,0 +1,93 @@
+"""The windows and crops at which a model on embeddings predicts a file.
+
+Such a model has been trained on whole clips, and has no window of its own. A file that is much longer than its training
+clips is therefore cut into windows of their usual length. Each is embedded as a training clip was, and their
+probabilities are averaged. Averaging the embeddings would not do, because those of audio depend on all that the encoder
+has read.
+"""
+
+import math
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+
+import numpy as np
+
+from gblend.data.choose_window import Views
+from gblend.data.run_dataset_info import MUCH_LONGER
+from gblend.data.stored_clip import StoredClip, decode_clip_rows
+from gblend.embedding.clip_encoder import ClipEncoder
+from gblend.inference.clip_prediction import clip_from_rows, embed_clip
+from gblend.inference.prediction import LONG_CLIP
+from gblend.inference.video_parts import cut_windows
+from gblend.pipelines.decoding.clip_types import EncodedClip
+from gblend.runs.finished_runs import TrainedNetwork
+from gblend.schemas import FeatureSpec
+
+ENDS = (0.0, 1.0)
+"""Positions of the two crops beside the central one."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class ClipWindows:
+    """The clips whose mean prediction is that of a file."""
+
+    clips: list[StoredClip]
+    views: Views
+    """Windows within each of them, for modalities that the model reads itself."""
+    spec: FeatureSpec
+    """How their frames are encoded."""
+    note: str = ""
+    """Which part of the file they cover, if it was cut."""
+
+
+def embed_windows(
+    decoded: EncodedClip,
+    trained: TrainedNetwork,
+    encoders: Mapping[str, ClipEncoder],
+    *,
+    views: Views,
+    text: str | None,
+) -> ClipWindows:
+    """Return the windows of a decoded file, with the embeddings that the model reads."""
+    rows, duration_s = {str(name): row for name, row in decoded.batches.items()}, decoded.presence["duration_s"]
+    whole, inputs = decode_clip_rows(rows, {}), trained.inputs
+    has_ends = views.crops == "three" and whole.height != whole.width
+    at_ends = [{name: each.at_crop(end) for name, each in encoders.items() if each.at_crop} for end in ENDS]
+    at_ends = [cropping for cropping in at_ends if cropping and has_ends]
+    usual_s, longest_s = inputs.clip_lengths_s(trained.model.modalities)
+    if duration_s <= MUCH_LONGER * longest_s:
+        clip = clip_from_rows(rows, trained, frames=decoded.presence["frames"], encoders=encoders, text=text)
+        sides = [_with_columns(clip, embed_clip(whole, None, cropping)) for cropping in at_ends]
+        return ClipWindows(clips=[clip, *sides], views=views, spec=inputs.features)
+
+    length_s = max(usual_s, 1 / inputs.features.rgb.fps)  # A window begins with a frame.
+    needed = math.ceil(duration_s / length_s - 1e-3)
+    starts_s = spread_starts_s(duration_s, length_s=length_s, count=min(needed, views.windows_in_time))
+    of_text = {name: each for name, each in encoders.items() if inputs.encoders[name].column}
+    in_time = {name: each for name, each in encoders.items() if name not in of_text}
+    texts = embed_clip(whole, text, of_text)  # A window would cut words and sentences.
+    central = [_with_columns(each, texts) for each in cut_windows(whole, starts_s, length_s, trained, in_time)]
+    sides = [
+        _with_columns(window, side.columns)
+        for cropping in at_ends
+        for window, side in zip(central, cut_windows(whole, starts_s, length_s, trained, cropping), strict=True)
+    ]
+    note = f"{LONG_CLIP}: mean of {len(starts_s)} windows of {length_s:.3g} s"
+    if len(starts_s) < needed:
+        note += f", spread over its {duration_s:.3g} s (--clips {needed} covers all)"
+    inner = replace(views, windows_in_time=math.ceil(views.windows_in_time / len(starts_s)))
+    return ClipWindows(clips=[*central, *sides], views=inner, spec=inputs.features.as_raw(), note=note)
+
+
+def spread_starts_s(duration_s: float, *, length_s: float, count: int) -> list[float]:
+    """Return where windows begin that lie in the middle of equal parts of a file, and within it.
+
+    >>> spread_starts_s(20.0, length_s=1.0, count=2), spread_starts_s(2.5, length_s=1.0, count=3)
+    ([4.5, 14.5], [0.0, 0.75, 1.5])
+    """
+    centres_s = (np.arange(count) + 0.5) * duration_s / count
+    return np.clip(centres_s - length_s / 2, 0.0, max(0.0, duration_s - length_s)).tolist()
+
+
+def _with_columns(clip: StoredClip, columns: Mapping[str, np.ndarray]) -> StoredClip:
+    return replace(clip, columns={**clip.columns, **columns})

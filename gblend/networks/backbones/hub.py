@@ -1,0 +1,62 @@
+"""Where the files of a pre-trained model are: in a folder, in the Hugging Face cache, or on the hub.
+
+A model is a folder, or a repository with an optional revision: ``facebook/dinov2-small@ed25f3a``. The libraries ask the
+hub for every file, also for those in the cache, and retry for minutes if it is down. So what the cache has is loaded
+from its folder there.
+"""
+
+import os
+from collections.abc import Sequence
+from contextlib import suppress
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+FileNames = Sequence[str]
+"""Patterns for the names of a file, of which a model has one."""
+
+CONFIG: FileNames = ("config.json",)
+WEIGHTS: FileNames = ("model.safetensors", "model.safetensors.index.json")
+PROCESSOR: FileNames = ("*processor_config.json",)
+TOKENIZER: FileNames = ("tokenizer.json", "vocab.*", "*.model")
+
+
+def split_revision(model: str) -> tuple[str, str | None]:
+    """Return the repository or folder of a model, and its revision.
+
+    >>> split_revision("openai/whisper-tiny@169d4a4"), split_revision("openai/whisper-tiny")
+    (('openai/whisper-tiny', '169d4a4'), ('openai/whisper-tiny', None))
+    """
+    repository, _, revision = (model, "", "") if os.path.isdir(model) else model.partition("@")
+    return repository, revision or None
+
+
+def local_folder(model: str, *needs: FileNames) -> Path | None:
+    """Return the folder of a model, or its snapshot in the cache if that has the needed files."""
+    if os.path.isdir(model):
+        return Path(model)
+    repository, revision = split_revision(model)
+    try:
+        find = import_module("huggingface_hub").try_to_load_from_cache
+        files = [find(repository, name, revision=revision) for name in (*CONFIG, *WEIGHTS)]
+    except (ImportError, ValueError):  # The library that loads the model reports what is missing or invalid.
+        return None
+    folder = next((Path(file).parent for file in files if isinstance(file, str)), None)
+    if folder is None or not all(any(file for pattern in names for file in folder.glob(pattern)) for names in needs):
+        return None
+    return folder
+
+
+def cached_revision(model: str) -> str:
+    """Return the commit of a model's weights in the cache; empty for a folder, or if the cache lacks them."""
+    folder = None if os.path.isdir(model) else local_folder(model, WEIGHTS)
+    return "" if folder is None else folder.name
+
+
+def from_pretrained(kind: Any, model: str, *needs: FileNames, **options: Any) -> Any:
+    """Call ``kind.from_pretrained`` of transformers, without network if the cache has the needed files."""
+    repository, revision = split_revision(model)
+    if not os.path.isdir(model) and (folder := local_folder(model, *needs)) is not None:
+        with suppress(OSError):  # A download was interrupted, and the hub has the other files.
+            return kind.from_pretrained(str(folder), trust_remote_code=False, **options)
+    return kind.from_pretrained(repository, revision=revision or "main", trust_remote_code=False, **options)
