@@ -21,8 +21,8 @@ repos:
         types: [python]
         pass_filenames: false
       - id: tables
-        name: tables of docs/data.md
+        name: tables of docs/dataset-format.md
         entry: .venv/bin/python docs/make_tables.py
         language: system
-        files: ^(docs/data\.md|docs/make_tables\.py|schemas/.*\.py|pipelines/decoding/limits\.py)$
+        files: ^(docs/dataset-format\.md|docs/make_tables\.py|schemas/.*\.py|pipelines/decoding/limits\.py)$
         pass_filenames: false

@@ -33,11 +33,14 @@ nav:
       - Shared steps: guides/large-datasets.md
       - Event detection: events.md
   - Prepare data:
+      - Manifests: manifests.md
       - Datasets: data.md
       - Pre-trained encoders: encoders.md
   - Train and compare:
       - Training: training.md
-      - Methods and results: method.md
+      - Methods: method.md
+      - Results: results.md
+      - Using a model: serving.md
       - Hyperparameter search: tuning.md
       - Reports: reports.md
       - Clusters: clusters.md
@@ -48,8 +51,11 @@ nav:
       - Export to other tools: other-tools.md
   - Reference:
       - Benchmarks: benchmarks.md
+      - Dataset format: dataset-format.md
       - Glossary: glossary.md
-      - gblend: api/gblend.md
+      - Workflow: api/gblend.md
+      - Extension points: api/extension-points.md
+      - Low-level names: api/low-level.md
       - Formulas: api/method.md
       - gblend.schemas: api/schemas.md
       - gblend.pipelines: api/pipelines.md

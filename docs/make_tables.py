@@ -1,4 +1,4 @@
-"""Write the tables of docs/data.md from the code. Run `python docs/make_tables.py` after changing schemas.
+"""Write the tables of docs/dataset-format.md from the code. Run `python docs/make_tables.py` after changing schemas.
 
 A table is between the comments `<!-- table: NAME -->` and `<!-- end -->`. The rest of the page is not changed.
 """
@@ -22,7 +22,7 @@ from gblend.schemas.tables import (
     Column,
 )
 
-PAGE = Path(__file__).with_name("data.md")
+PAGE = Path(__file__).with_name("dataset-format.md")
 
 
 def columns_table(columns: tuple[Column, ...]) -> list[str]:

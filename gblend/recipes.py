@@ -35,14 +35,14 @@ def demo() -> TrainConfig:
 
 UNTIL_LEARNED = {"epochs": 40, "patience": 8}
 """Settings with which `small_cpu` and `demo` train a model to use. Their own epochs are for comparisons in minutes,
-and more of them gain much (docs/method.md)."""
+and more of them gain much (docs/results.md)."""
 
 
 def features() -> TrainConfig:
     """Train on feature vectors or their sequences, such as those of `gblend embed`, in seconds for each run.
 
     Without ``--modalities`` it uses all added modalities of the dataset. Every model trains on all training clips, for
-    at least 1,000 steps. The same settings serve all datasets of docs/method.md, on whose val they were chosen.
+    at least 1,000 steps. The same settings serve all datasets of docs/results.md, on whose val they were chosen.
     """
     base = small_cpu()
     return replace(

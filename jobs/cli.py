@@ -30,7 +30,6 @@ from tyro.conf import Positional
 from gblend import __version__
 from gblend.aliases import old_names
 from gblend.errors import GblendError, InputError, JobError
-from gblend.invocation import invoked_as
 from gblend.jobs.help import common_flags, unwrap_arguments
 from gblend.jobs.hints import did_you_mean, refuse_misspelt_methods, refuse_unknown_subcommand, shorten_complaint
 from gblend.jobs.terminal import (
@@ -42,7 +41,8 @@ from gblend.jobs.terminal import (
     show,
     using_output_options,
 )
-from gblend.termination import STATUS, Terminated, stop_on_sigterm
+from gblend.process.invocation import invoked_as
+from gblend.process.termination import STATUS, Terminated, stop_on_sigterm
 
 __getattr__ = old_names(__name__)
 

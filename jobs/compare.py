@@ -8,11 +8,11 @@ import sys
 
 import gblend
 from gblend.config import ComputeConfig, TrainConfig
-from gblend.invocation import invoked_as
 from gblend.jobs.cli import Flat, Unchanged, main, prints_log
 from gblend.jobs.shell import gblend_here
 from gblend.jobs.terminal import Result, echo, terminal_columns
 from gblend.jobs.train import schedule_below_flags
+from gblend.process.invocation import invoked_as
 
 COMPUTE = ComputeConfig()
 SEEDS = (0, 1, 2)

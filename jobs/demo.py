@@ -20,7 +20,7 @@ from gblend.jobs.preprocess import preprocess
 from gblend.jobs.shell import gblend_here
 from gblend.jobs.terminal import Result, echo
 from gblend.pipelines.sources.build import SpanFlags
-from gblend.progress import progress
+from gblend.process.progress import progress
 from gblend.recipes import demo as recipe
 from gblend.schemas.features import FlowSpec, RgbSpec
 from gblend.storage.outputs import claim_output

@@ -8,13 +8,13 @@ import sys
 from typing import Any, Literal
 
 import gblend
-from gblend.cluster.session import connect
 from gblend.jobs.cli import main, prints_log
 from gblend.jobs.terminal import Result
 from gblend.pipelines.dataset import PreprocessConfig, preview
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.schemas.features import MODALITIES, FlowSpec, LogmelSpec, RgbSpec, StoredModality, WaveformSpec
 from gblend.storage.paths import absolute
+from gblend.workers.session import connect
 
 RGB, FLOW, LOGMEL, WAVEFORM, LIMITS = RgbSpec(), FlowSpec(), LogmelSpec(), WaveformSpec(), DecodeLimits()
 

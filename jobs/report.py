@@ -11,9 +11,9 @@ from typing import Literal
 
 import gblend
 from gblend.config.settings import to_flags
-from gblend.invocation import invoked_as
 from gblend.jobs.cli import Positional, main, prints_log
 from gblend.jobs.terminal import Result
+from gblend.process.invocation import invoked_as
 from gblend.storage.paths import require_suffix
 
 

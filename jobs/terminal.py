@@ -20,7 +20,7 @@ from types import MappingProxyType
 from typing import Any, TextIO
 
 from gblend.aliases import old_names
-from gblend.logs import PROGRESS, handle_log
+from gblend.process.logs import PROGRESS, handle_log
 
 __getattr__ = old_names(__name__)
 

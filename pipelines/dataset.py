@@ -12,9 +12,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack, nullcontext
 from dataclasses import replace
 
-from gblend.durations import Step, periodic_log
 from gblend.errors import InputError
-from gblend.logs import PROGRESS, redirect_log
 from gblend.pipelines.decoding.local_media import no_root_text
 from gblend.pipelines.engines import Engine, ShardError, ShardTask, open_engine
 from gblend.pipelines.job_estimate import JobEstimate, estimate_job
@@ -32,12 +30,14 @@ from gblend.pipelines.shards.finished_shards import is_made_of, stored_modalitie
 from gblend.pipelines.shards.media_digests import write_digests
 from gblend.pipelines.shards.plan import group_by_source, largest_first
 from gblend.pipelines.shards.tensors import choose_shard_size
+from gblend.process.durations import Step, periodic_log
+from gblend.process.logs import PROGRESS, redirect_log
+from gblend.process.machine_limits import count_cores, is_on_cluster
+from gblend.process.system import require_unix
 from gblend.schemas.features import FORMAT_VERSION, STORED_MODALITIES, FeatureSpec, FlowSpec, StoredModality
 from gblend.schemas.tables import pc
 from gblend.storage.files import Store, is_local
-from gblend.storage.machine_limits import count_cores, is_on_cluster
 from gblend.storage.outputs import claim_output
-from gblend.storage.system import require_unix
 
 logger = logging.getLogger(PROGRESS)
 

@@ -21,8 +21,8 @@ from gblend.pipelines.decoding.subprocess_client import DecoderClient, shared_de
 from gblend.pipelines.settings import PreprocessConfig, is_table
 from gblend.pipelines.shards.finished_shards import FinishedShard
 from gblend.pipelines.shards.write_shard import LostClipError, extend_shard, write_shard
+from gblend.process.machine_limits import count_cores, is_on_cluster, visible_gpus
 from gblend.schemas.features import FeatureSpec
-from gblend.storage.machine_limits import count_cores, is_on_cluster, visible_gpus
 from gblend.storage.scratch import process_scratch
 
 MAX_THREADS = 16
@@ -52,7 +52,7 @@ class ShardTask:
 
 
 def group_tasks(tasks: Iterable[ShardTask]) -> Iterator[tuple[str, Iterator[ShardTask]]]:
-    """Yield each shared source with its tasks, and every other task alone, with an empty source."""
+    """Group the tasks that share a source file. Any other task is a group of its own, whose source is empty."""
     for (source, _), group in groupby(
         tasks, lambda task: (task.shared_source, "" if task.shared_source else task.name)
     ):

@@ -165,7 +165,9 @@ class FeatureTable:
 
     @cached_property
     def clips(self) -> list[str]:
-        """Names of all clips, in the order of their first rows."""
+        """Names of all clips, in the order of their first rows. It is an `InputError` if a row has none."""
+        if self._bounds[0]:
+            raise InputError(f"row {self._order[: self._bounds[0]].min()} of the table has no id; give every row one")
         return self._names.to_pylist()
 
     def clip_bytes(self, clips: pa.ChunkedArray) -> float:

@@ -17,7 +17,6 @@ import numpy as np
 import pyarrow as pa
 from jaxtyping import Int
 
-from gblend.durations import duration_text
 from gblend.pipelines.decoding.downloads import hold_download, keep_download
 from gblend.pipelines.decoding.errors import DecodeError
 from gblend.pipelines.decoding.subprocess_client import shared_decoder
@@ -27,10 +26,11 @@ from gblend.pipelines.shards.dataset_plan import DatasetPlan
 from gblend.pipelines.shards.finished_shards import audio_file, rows_hash, stored_modalities
 from gblend.pipelines.shards.plan import TYPICAL_CLIP_MS, clip_lengths_ms, group_by_source
 from gblend.pipelines.shards.write_shard import write_shard
+from gblend.process.durations import duration_text
+from gblend.process.machine_limits import is_on_cluster
 from gblend.schemas.features import FeatureSpec
 from gblend.schemas.tables import pc
 from gblend.storage.files import is_local
-from gblend.storage.machine_limits import is_on_cluster
 from gblend.storage.scratch import process_scratch
 
 MAX_TRIED = 8

@@ -28,9 +28,9 @@ from ray.data import ActorPoolStrategy
 from ray.exceptions import RayError
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
-from gblend.durations import LINE_EVERY_S
-from gblend.logs import PROGRESS
-from gblend.storage.machine_limits import GPU_LABEL, can_add_nodes, read_node_limits
+from gblend.process.durations import LINE_EVERY_S
+from gblend.process.logs import PROGRESS
+from gblend.process.machine_limits import GPU_LABEL, can_add_nodes, read_node_limits
 from gblend.storage.outputs import find_unshared, held_claims
 
 logger = logging.getLogger(PROGRESS)

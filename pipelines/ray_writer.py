@@ -38,9 +38,9 @@ from gblend.pipelines.ray_rows import (
 )
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.finished_shards import FinishedShard
+from gblend.process.machine_limits import can_add_nodes
 from gblend.schemas.features import FeatureSpec
 from gblend.schemas.layout import ShardDone
-from gblend.storage.machine_limits import can_add_nodes
 
 Row = dict[str, Any]
 

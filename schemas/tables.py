@@ -47,7 +47,7 @@ SPLITS = ("train", "val", "test")
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Column:
-    """A column of an Arrow file, with a description for the tables in docs/data.md.
+    """A column of an Arrow file, with a description for the tables in docs/dataset-format.md.
 
     >>> Column(name="row", type=pa.int32(), nullable=False, meaning="row in the shard").field
     pyarrow.Field<row: int32 not null>

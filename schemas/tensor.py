@@ -23,6 +23,9 @@ TENSOR_FORMAT = 3
 CLIP_TENSOR_FORMAT = 4
 """The same for tensors that came with the clips."""
 
+MOST_STEPS = 256
+"""Longer tensors are shortened to this number of steps when a model reads them."""
+
 GBLEND_NAMES = (*STORED_MODALITIES, "audio", "clips", "ledger", "fused", "mean", "stack", "refit")
 """gblend's own names of files, heads, presence flags and predictors, which a custom modality must not have."""
 
@@ -55,6 +58,9 @@ class TensorSpec:
     sha256: str
     """Checksum of the values of all clips. It tells whether two columns are the same. Empty if the dataset was made of
     files of tensors; ``shape`` then has the number of steps to which all tensors are stretched."""
+    averaged: bool = False
+    """For tensors that are shortened to `MOST_STEPS`: whether their steps are averaged. Earlier releases interpolated
+    them, which their datasets and runs keep doing."""
 
     def __post_init__(self) -> None:
         if not self.shape or min(self.shape) < 1:
@@ -77,6 +83,11 @@ class TensorSpec:
         """
         return math.prod(self.shape)
 
+    @property
+    def averages_steps(self) -> bool:
+        """Whether a longer tensor is shortened by averaging, and not by interpolation."""
+        return self.averaged or self.shape[0] != MOST_STEPS
+
     def describe(self) -> dict[str, Any]:
         """Return the spec and the format version as plain JSON values."""
         return {"format_version": TENSOR_FORMAT, "column": self.to_json()}
@@ -87,7 +98,7 @@ class TensorSpec:
 
     def to_json(self) -> dict[str, Any]:
         """Return plain JSON values for `from_json`."""
-        return json.loads(json.dumps(asdict(self)))
+        return json.loads(json.dumps({name: value for name, value in asdict(self).items() if value is not False}))
 
     @classmethod
     def from_json(cls, values: Mapping[str, Any]) -> "TensorSpec":
@@ -98,7 +109,7 @@ class TensorSpec:
         True
         """
         tuples = {name: tuple(values[name]) for name in ("shape", "mean", "sd")}
-        return cls(sha256=values["sha256"], **tuples)
+        return cls(sha256=values["sha256"], averaged=values.get("averaged", False), **tuples)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

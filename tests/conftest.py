@@ -35,7 +35,7 @@ os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
 FIXTURES = SHARED / "fixtures"
 
 FORKED_IMPORTS = [
-    "gblend.cluster.local_worker",
+    "gblend.workers.local_worker",
     "gblend.data.shared_loader",
     "gblend.embedding.embed_dataset",
     "gblend.pipelines.decoding.subprocess_main",
@@ -111,7 +111,7 @@ def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
     """
     with pytest.MonkeyPatch.context() as patch:
         if "ray_session" not in getattr(item, "fixturenames", ()):
-            patch.setattr("gblend.storage.machine_limits.sys", SimpleNamespace(modules={}))
+            patch.setattr("gblend.process.machine_limits.sys", SimpleNamespace(modules={}))
         return (yield)
 
 
@@ -138,7 +138,7 @@ def one_thread() -> Iterator[None]:
 @pytest.fixture
 def lines() -> Iterator[list[str]]:
     """The lines that the library logs during a test."""
-    from gblend.logs import redirect_log
+    from gblend.process.logs import redirect_log
 
     logged: list[str] = []
     with redirect_log(logged.append):
@@ -223,7 +223,7 @@ def s3_bucket(s3_client: Any) -> str:
 @pytest.fixture(scope="session")
 def ray_session(s3_socket: socket.socket, tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     """A private local cluster with two CPUs, started once, whatever clusters run on the host."""
-    from gblend.cluster.session import connect
+    from gblend.workers.session import connect
     from tests.support.ray_worker import can_fork, forked_workers
 
     address = os.environ.pop("RAY_ADDRESS", None)

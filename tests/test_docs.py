@@ -13,7 +13,9 @@ DOCS = ROOT / "docs"
 PAGES = (
     "quickstart",
     "method",
+    "manifests",
     "data",
+    "serving",
     "events",
     "encoders",
     "clusters",
@@ -32,12 +34,17 @@ def make_tables():
 
 
 def test_the_tables_of_the_data_page_are_what_the_code_says():
-    page = (DOCS / "data.md").read_text()
+    page = (DOCS / "dataset-format.md").read_text()
     assert make_tables().filled(page) == page, "run python docs/make_tables.py"
 
 
+@pytest.mark.parametrize("page", sorted(DOCS.rglob("*.md")), ids=lambda page: page.stem)
+def test_no_page_has_more_than_3000_words(page):
+    assert len(page.read_text().split()) <= 3000
+
+
 def test_every_table_is_on_the_page():
-    page = (DOCS / "data.md").read_text()
+    page = (DOCS / "dataset-format.md").read_text()
     assert set(re.findall(r"<!-- table: ([a-z-]+) -->", page)) == set(make_tables().TABLES)
 
 

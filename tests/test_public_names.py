@@ -1,11 +1,13 @@
 """The public names of each package exist, are sorted and are complete."""
 
 import inspect
+import re
 
 import pytest
 
 import gblend
 from gblend import schemas
+from tests.support.paths import ROOT
 
 
 @pytest.mark.parametrize("package", [gblend, schemas], ids=lambda package: package.__name__)
@@ -22,3 +24,8 @@ def test_every_public_import_of_a_package_is_listed(package):
         name for name, value in vars(package).items() if not name.startswith("_") and not inspect.ismodule(value)
     }
     assert imported - set(package.__all__) == set()
+
+
+def test_the_api_reference_has_every_public_name_once():
+    pages = "".join((ROOT / f"docs/api/{name}.md").read_text() for name in ("gblend", "extension-points", "low-level"))
+    assert sorted(re.findall(r"^::: gblend\.(\w+)$", pages, re.MULTILINE)) == sorted([*gblend.__all__, "lightning"])

@@ -33,8 +33,8 @@ from benchmarks.shared.job import (
 from benchmarks.shared.media import write_clips
 from benchmarks.shared.nodes import Nodes
 from benchmarks.shared.processes import Process, adopted_orphans, descendants, orphans
-from gblend.cluster.session import SCRATCH_PREFIX
 from gblend.storage.scratch import is_abandoned, make_scratch
+from gblend.workers.session import SCRATCH_PREFIX
 
 Kind = Literal["worker", "driver", "node", "decoder"]
 KINDS: tuple[Kind, ...] = get_args(Kind)

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from gblend.cluster.private_access import new_token_environment
+from gblend.workers.private_access import new_token_environment
 
 ROOT = str(Path(__file__).resolve().parents[2])
 """Root of the checkout. Jobs run here, so benchmarks measure this code from any working directory."""

@@ -25,7 +25,7 @@ from typing import IO
 
 from benchmarks.shared.job import ROOT, TOKEN, environment
 from benchmarks.shared.processes import Process, descendants, read_process
-from gblend.cluster.session import ONE_MACHINE_SETTINGS, offline_head_environment
+from gblend.workers.session import ONE_MACHINE_SETTINGS, offline_head_environment
 
 OBJECT_STORE_BYTES = 100 * 2**20
 """Object store of a node. By default, every simulated node would reserve a share of the whole machine's memory."""

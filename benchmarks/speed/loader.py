@@ -38,17 +38,17 @@ import torch
 from benchmarks.shared.job import ROOT
 from benchmarks.shared.table import table
 from benchmarks.speed.ray_passes import compare_passes
-from gblend.cluster.ray_loader import feed_from_ray
-from gblend.cluster.session import connect
 from gblend.config import InputConfig, TrainConfig
 from gblend.data.batches import Batch, training_batches, training_loader
 from gblend.data.choose_window import Window, choose_window
 from gblend.data.run_data import RunData, load_run_data
 from gblend.data.shared_loader import LoaderSettings
 from gblend.data.stored_clip_dataset import StoredClipDataset
+from gblend.data.windows import frame_indices, mel_positions
 from gblend.recipes import small_cpu
 from gblend.schemas import FeatureSpec, RgbSpec
-from gblend.windows import frame_indices, mel_positions
+from gblend.workers.ray_loader import feed_from_ray
+from gblend.workers.session import connect
 from tests.support.shards import Clip, write_dataset
 
 MIN_RATIO = 0.90

@@ -61,10 +61,11 @@ def to_manifest(folder: Path) -> None:
     """Do the work of `gblend manifest audioset`, except for listing the files."""
     import pyarrow as pa
 
-    from gblend.pipelines.annotations import audioset, name_files, open_texts
+    from gblend.pipelines.annotations import name_files, open_texts
     from gblend.pipelines.build_manifest import build_manifest
     from gblend.pipelines.manifest import write_manifest
     from gblend.pipelines.manifest_report import write_report
+    from gblend.pipelines.sources import audioset
 
     report_stage("manifest: start")
     with pa.OSFile(str(folder / "listing.arrow"), "rb") as source:

@@ -55,11 +55,11 @@ def _read_once(reader: subprocess.Popen[str]) -> float:
 
 
 def main() -> None:
-    from gblend.cluster.ray_loader import feed_from_ray
-    from gblend.cluster.session import connect
     from gblend.data.batches import training_batches, training_loader
     from gblend.data.run_data import load_run_data
     from gblend.recipes import small_cpu
+    from gblend.workers.ray_loader import feed_from_ray
+    from gblend.workers.session import connect
 
     torch.set_num_threads(1)
     run = load_run_data(sys.argv[1], replace(small_cpu(), modalities=("rgb", "logmel")))

@@ -125,7 +125,7 @@ def _torchcodec_share(videos: Path, out: Path, share: int, shares: int) -> None:
 def _run_read_videos(videos: Path, out: Path, processes: int) -> None:
     import ray.data
 
-    from gblend.cluster.session import connect
+    from gblend.workers.session import connect
 
     with connect(num_cpus=processes):
         frames = ray.data.read_videos(str(videos), include_timestamps=False, include_paths=True)

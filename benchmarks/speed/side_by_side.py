@@ -19,7 +19,7 @@ from pathlib import Path
 from benchmarks.shared.job import ROOT, environment
 from benchmarks.shared.table import table
 from benchmarks.speed.blend_cost import write_clips
-from gblend.storage.machine_limits import count_cores
+from gblend.process.machine_limits import count_cores
 
 MAX_RATIO = 1.15
 """Limit for the time of `gblend compare`, relative to plain processes."""

@@ -2,7 +2,7 @@
 
     python -m benchmarks.baselines DATA [--embedded NAME=DATASET[:FOLDS] ...] [--methods NAME ...] [--out DIR]
 
-DATA is a folder with the feature datasets of docs/method.md. ``--embedded`` adds datasets of `gblend embed`. gblend
+DATA is a folder with the feature datasets of docs/results.md. ``--embedded`` adds datasets of `gblend embed`. gblend
 runs with its default flags: three seeds, or one for each fold. The regression has the same clips and standardized
 features, and its C is chosen on val. It reads sequences both as their mean over time and flattened; the table has the
 better of the two *on test*, which favors it. ``--out`` keeps the runs, so that a second call only prints the table.

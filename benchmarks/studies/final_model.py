@@ -2,7 +2,7 @@
 
     python -m benchmarks.final_model DATA --out DIR [--embedded NAME=DATASET:FOLDS ...]
 
-DATA is a folder with the feature datasets of docs/method.md. Each fold is test once, and the next one val. `linear`
+DATA is a folder with the feature datasets of docs/results.md. Each fold is test once, and the next one val. `linear`
 trains on the other folds. ``linear+equal`` and scikit-learn's regression choose on val, and then train on val too. The
 regression reads sequences as their mean over time or flattened, whichever is better *on test*, which favors it.
 """

@@ -82,7 +82,7 @@ def measure(data: gb.Dataset, variant: Variant, optimizer: str, out: Path) -> di
     def train(rate: float, methods: list[str], seeds: int) -> list[gb.Run]:
         config = recipe(optimizer, rate).with_settings(variant.settings)
         compute = gb.ComputeConfig(in_process=True, checkpoint_every=0)
-        comparison = gb.compare(data, config, methods=methods, seeds=seeds, out=out / str(rate), compute=compute)
+        comparison = gb.compare(data, config, methods=methods, seeds=range(seeds), out=out / str(rate), compute=compute)
         return sorted((run for run in comparison.runs if run.seed < seeds), key=lambda run: run.seed)
 
     methods = list(variant.methods.values())

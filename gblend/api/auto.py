@@ -26,7 +26,6 @@ from gblend.api.manifest import Manifest
 from gblend.api.run import Run, load_run
 from gblend.api.settings import resolve_config
 from gblend.api.training import compare, fit
-from gblend.cluster.cross_validation import all_clips
 from gblend.config import TrainConfig
 from gblend.data.run_data import RunData, load_run_data
 from gblend.embedding.presets import PRESETS, Preset, PresetEncoder, choose_encoders
@@ -35,6 +34,7 @@ from gblend.inspection.ultrasound import ultrasound_note
 from gblend.methods import RunSpec
 from gblend.methods.average import Average
 from gblend.methods.planning import default_methods
+from gblend.process.machine_limits import is_on_cluster
 from gblend.recipes import features
 from gblend.report.commands import use_command
 from gblend.report.comparison_report import report_on
@@ -49,9 +49,9 @@ from gblend.schemas.run import CHECKPOINT_FILE, CONFIG_FILE, REPORT_FILE, RESULT
 from gblend.scoring.predictors import score_heads
 from gblend.storage.documents import read_object, to_json, write_json
 from gblend.storage.files import Store, delete, exists, is_directory, list_directory
-from gblend.storage.machine_limits import is_on_cluster
 from gblend.storage.outputs import claim_output
 from gblend.storage.paths import PathLike, absolute
+from gblend.workers.cross_validation import all_clips
 
 logger = logging.getLogger(__name__)
 

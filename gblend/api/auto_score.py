@@ -8,13 +8,12 @@ from typing import cast
 import numpy as np
 import torch
 
-from gblend.cluster.cross_validation import Fold, all_clips, predict_folds
 from gblend.config import TrainConfig
 from gblend.data.clip_index import ClipIndex
+from gblend.data.folds import CLIPS_PER_CLUSTER, group_folds, similar_clusters, strata_codes
 from gblend.data.run_data import RunData
 from gblend.data.split import label_values, strata
 from gblend.data.stored_clip_dataset import StoredClipDataset
-from gblend.folds import CLIPS_PER_CLUSTER, group_folds, similar_clusters, strata_codes
 from gblend.networks.checkpoint import read_checkpoint
 from gblend.results.model_score import CLEAR_DIFFERENCE, Metric, ModelScore, Source, bootstrap_variance, interval
 from gblend.schemas.heads import FUSED
@@ -24,6 +23,7 @@ from gblend.scoring.compared_by import chosen_metric, measured_by
 from gblend.scoring.head_outputs import HeadOutputs, load_outputs
 from gblend.scoring.predictors import score
 from gblend.training.feature_pass import read_features
+from gblend.workers.cross_validation import Fold, all_clips, predict_folds
 
 FOLDS = 5
 

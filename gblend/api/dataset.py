@@ -15,7 +15,7 @@ import gblend
 from gblend.config.custom_code import name_of
 from gblend.data.embedding_options import EmbeddingOptions, Precision
 from gblend.errors import InputError
-from gblend.progress import progress
+from gblend.process.progress import progress
 from gblend.schemas import Task
 from gblend.schemas.checks import require_one_of
 from gblend.storage.dataset_files import read_dataset_info, read_ledger
@@ -254,7 +254,7 @@ class Dataset:
             split: ``train``, ``val`` or ``test``. Default: all.
             modalities: Those to decode. Default: all.
         """
-        from gblend.cluster.ray_dataset import read_clips
+        from gblend.workers.ray_dataset import read_clips
 
         return read_clips(self.path, split, tuple(modalities))
 

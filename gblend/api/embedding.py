@@ -9,19 +9,19 @@ from typing import Any, Literal, TypeVar, get_args
 
 import torch
 
-from gblend.cluster.session import connect
 from gblend.data.clip_texts import have_texts_changed
 from gblend.data.embedding_source import read_embedding_sources
 from gblend.embedding.embed_dataset import EmbedConfig, embed_dataset
 from gblend.embedding.transcribe_dataset import TranscribeConfig, transcribe_dataset
 from gblend.errors import InputError
-from gblend.global_state import compute_threads
-from gblend.progress import progress
+from gblend.process.global_state import compute_threads
+from gblend.process.machine_limits import count_cores, count_threads, is_on_cluster
+from gblend.process.progress import progress
 from gblend.schemas.checks import require_one_of
 from gblend.storage.dataset_files import read_dataset_info
-from gblend.storage.machine_limits import count_cores, count_threads, is_on_cluster
 from gblend.storage.outputs import claim_output
 from gblend.storage.paths import absolute
+from gblend.workers.session import connect
 
 logger = logging.getLogger(__name__)
 
@@ -69,7 +69,7 @@ def on_devices(work: Callable[..., Summary], config: Any, device: Device, *, tit
     require_one_of("on_change", config.on_change, ("refuse", "redo"))
     with claim_output(config.data), progress(title, "clips") as bar:
         if is_on_cluster() or (device != "cpu" and torch.cuda.device_count() > 1):
-            from gblend.cluster.embed_workers import embed_on_cluster  # Only here, because Ray takes a second to load.
+            from gblend.workers.embed_workers import embed_on_cluster  # Only here, because Ray takes a second to load.
 
             with connect():
                 return work(config, step=bar.step, embed_shards=partial(embed_on_cluster, device=device))

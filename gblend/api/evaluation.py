@@ -9,7 +9,6 @@ import pyarrow as pa
 
 from gblend.api.settings import resolve_compute
 from gblend.api.tabular import Tabular
-from gblend.cluster.evaluate_run import EvaluationTask, evaluate_split
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.data.choose_window import Views
 from gblend.errors import InputError
@@ -18,11 +17,13 @@ from gblend.results.text_format import aligned, decimal
 from gblend.runs.dataset_location import find_dataset, is_dataset_of
 from gblend.runs.evaluation import evaluate_ensemble
 from gblend.runs.evaluation_files import SplitScores, clip_scores_path, evaluation_path
-from gblend.runs.finished_runs import FinishedRun, stored_inputs
+from gblend.runs.finished_runs import FinishedRun
+from gblend.runs.trained_network import stored_inputs
 from gblend.schemas.run import HeadScore
 from gblend.scoring.head_metrics import metric_text
 from gblend.storage.documents import to_json, write_json
 from gblend.storage.outputs import require_writable_file
+from gblend.workers.evaluate_run import EvaluationTask, evaluate_split
 
 logger = logging.getLogger(__name__)
 

@@ -24,7 +24,7 @@ from gblend.pipelines.annotations.table_files import open_table
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.pipelines.feature_table import FeatureTable
 from gblend.pipelines.settings import is_table
-from gblend.runs.finished_runs import TrainedNetwork
+from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas import TensorSpec
 from gblend.storage.files import is_directory
 from gblend.storage.paths import PathLike, absolute
@@ -51,10 +51,8 @@ def open_inputs(
         inputs = _of_table(given.table, trained, videos or given.videos, "the manifest", limits, follow_links)
     elif _is_table_file(given):
         inputs = _of_table_file(absolute(given), trained, videos, limits, follow_links)
-    elif is_records or hasattr(given, "iloc") or hasattr(given, "__arrow_c_stream__"):
-        table = given if isinstance(given, pa.Table) else as_arrow(given) if getattr(given, "ndim", 2) == 2 else None
-        if table is None:  # A column of a DataFrame.
-            return open_inputs([*given], trained, videos=videos, limits=limits, follow_links=follow_links)
+    elif is_records or hasattr(given, "columns") or isinstance(given, pa.RecordBatch):
+        table = given if isinstance(given, pa.Table) else as_arrow(given)
         inputs = _of_table(table, trained, videos, "the table", limits, follow_links)
     elif videos:
         raise InputError("videos (--videos) is the root of the paths in a table or a manifest; leave it out")

@@ -8,18 +8,19 @@ import torch
 
 from gblend.api.prediction_inputs import Inputs
 from gblend.api.predictions import PredictionFiles
-from gblend.cluster.session import connect
 from gblend.data.choose_window import Views
 from gblend.errors import InputError, JobError
+from gblend.inference.clip_prediction import required_modalities
 from gblend.inference.feature_prediction import predict_features
 from gblend.inference.file_prediction import predict_files, with_progress
 from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.prediction import Prediction
 from gblend.inference.prediction_parts import PartWriter, write_in_order, write_parts
 from gblend.pipelines.decoding.clip_types import DecodeJob
-from gblend.progress import progress
-from gblend.storage.machine_limits import is_on_cluster
+from gblend.process.machine_limits import is_on_cluster
+from gblend.process.progress import progress
 from gblend.storage.outputs import claim_output
+from gblend.workers.session import connect
 
 logger = logging.getLogger(__name__)
 
@@ -46,8 +47,7 @@ def write_predictions(inputs: Inputs, model: LoadedModel, job: DecodeJob, views:
             failed = write_in_order(predict_inputs(listed, model, job, views), model.trained, views=views, out=out)
         else:
             uses_ray = is_on_cluster() or (model.device == "cuda" and torch.cuda.device_count() > 1)
-            if not uses_ray:
-                _check_crops(inputs, model, views)
+            _check_crops(inputs, model, views)
             writer = PartWriter(model=model, job=job, views=views, out=out)
             with connect() if uses_ray else nullcontext(), progress("predict", "clips", total=total) as bar:
                 failed = write_parts(sources, writer, step=bar.step, on_cluster=model.device if uses_ray else None)
@@ -63,8 +63,13 @@ def _check_crops(inputs: Inputs, model: LoadedModel, views: Views) -> None:
     """Refuse three crops of features, and warn of the encoders that read whole frames."""
     if views.crops != "three":
         return
-    if inputs.sources is None:
+    trained = model.trained
+    if inputs.sources is None or {*trained.inputs.not_in_videos} & {*trained.model.modalities}:
         raise InputError("crops three needs frames, and features have none; leave it out")
-    for name, encoder in model.encoders().items():
+    if not {"rgb", "flow"} & {*required_modalities(trained)}:
+        logger.warning("--crops three changes nothing, because the run reads no frames")
+    # The driver of a cluster may have no GPU.
+    here = model if model.device == "cpu" or torch.cuda.is_available() else LoadedModel(trained, device="cpu")
+    for name, encoder in here.encoders().items():
         if encoder.reads in ("rgb", "flow") and encoder.at_crop is None:
             logger.warning(f"--crops three does not change {name}, whose encoder reads whole frames")

@@ -10,7 +10,6 @@ from typing import Any, Literal
 
 from gblend.api.dataset import Dataset
 from gblend.api.manifest import Manifest
-from gblend.cluster.session import connect
 from gblend.data.clip_texts import have_texts_changed
 from gblend.data.dataset_summary import leaked_labels, noted_clips, summarize_dataset
 from gblend.data.embedding_source import EmbeddingSource, read_embedding_sources
@@ -23,7 +22,7 @@ from gblend.pipelines.dataset import (
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.pipelines.features.flow import resolve_flow_spec
 from gblend.pipelines.manifest import write_manifest
-from gblend.progress import progress
+from gblend.process.progress import progress
 from gblend.schemas.checks import require_one_of
 from gblend.schemas.features import (
     MODALITIES,
@@ -36,6 +35,7 @@ from gblend.schemas.features import (
 )
 from gblend.storage.dataset_files import find_dataset_info
 from gblend.storage.paths import PathLike, absolute
+from gblend.workers.session import connect
 
 logger = logging.getLogger(__name__)
 

@@ -13,8 +13,6 @@ from gblend.api.evaluation import Evaluation, evaluate_and_save
 from gblend.api.prediction_inputs import open_inputs
 from gblend.api.prediction_jobs import predict_inputs, write_predictions
 from gblend.api.predictions import Detections, PredictionFiles, Predictions
-from gblend.cluster.evaluate_run import EvaluationTask
-from gblend.cluster.train_runs import result_text
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.data.choose_window import Crops, Views
 from gblend.errors import InputError, JobError
@@ -32,18 +30,21 @@ from gblend.inference.sources import find_sources
 from gblend.inference.video_workers import VideoPredictor
 from gblend.methods import method_of_row
 from gblend.pipelines.decoding.clip_types import DecodeJob, DecodeLimits
+from gblend.process.machine_limits import is_on_cluster
 from gblend.report.commands import use_command
 from gblend.results.run_notes import require_useful
 from gblend.runs.dataset_location import find_dataset, is_dataset_of
 from gblend.runs.evaluation_files import evaluation_path
-from gblend.runs.finished_runs import FinishedRun, TrainedNetwork, load_trained, read_run
+from gblend.runs.finished_runs import FinishedRun, read_run
+from gblend.runs.trained_network import TrainedNetwork, load_trained
 from gblend.schemas.checks import require, require_one_of
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import to_json
 from gblend.storage.files import write_bytes
-from gblend.storage.machine_limits import is_on_cluster
 from gblend.storage.outputs import choose_output, require_writable_file
 from gblend.storage.paths import PathLike, absolute, require_suffix
+from gblend.workers.evaluate_run import EvaluationTask
+from gblend.workers.train_runs import result_text
 
 logger = logging.getLogger(__name__)
 
@@ -183,7 +184,7 @@ class Run:
                 takes arrays by modality, a table of features, or ``.npz`` files. A table is a file or a DataFrame.
             videos: Root of the paths in a table. Default: that of the `Manifest`, or the folder of the table's file.
             views: Windows per file, spread evenly in time. For a run on embeddings, at most so many, and only of files
-                that are longer than its training clips.
+                that are longer than its training clips. Given features are read in as many windows as cover them.
             crops: Crops per window: ``centre``, or ``three`` along the longer side of the frame.
             device: Device of the model.
             data: The dataset of the run. Only runs of release 0.1.0 may need it.

@@ -17,7 +17,6 @@ from gblend.api.settings import (
     resolve_config,
     warn_of_late_changes,
 )
-from gblend.cluster.train_runs import result_text, train_plans
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.data.annotations import read_folds, with_annotations
 from gblend.data.clip_index import resolve_modalities
@@ -49,6 +48,7 @@ from gblend.storage.documents import read_json
 from gblend.storage.files import exists
 from gblend.storage.outputs import claim_output, require_no_live_comparison
 from gblend.storage.paths import PathLike, absolute, path_text
+from gblend.workers.train_runs import result_text, train_plans
 
 logger = logging.getLogger(__name__)
 
@@ -132,7 +132,7 @@ def _default_method(data: str, out: str, config: TrainConfig, schedule: TrialCon
 
 
 def _usual(config: TrainConfig) -> TrainConfig:
-    """Return the settings against which a change counts as the user's wish for estimated weights."""
+    """Return the unchanged recipe. If ``blend`` differs from it, the user wants Gradient-Blending."""
     return recipe_of(config) if config.name in RECIPES else TrainConfig(name=config.name)
 
 

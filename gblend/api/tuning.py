@@ -10,18 +10,15 @@ import pyarrow as pa
 
 from gblend.api.settings import resolve_compute, resolve_config
 from gblend.api.tabular import Tabular
-from gblend.cluster.resources import cluster_nodes, require_room
-from gblend.cluster.session import connect
-from gblend.cluster.train_runs import train_plans
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.custom_code import name_of, require_importable
 from gblend.config.settings import flatten_settings, settings_to_repeat
 from gblend.config.versions import VERSION
 from gblend.data.run_data import load_run_data, without_test
 from gblend.errors import InputError, JobError
-from gblend.invocation import current_invocation
 from gblend.methods import Equal, Online
-from gblend.progress import progress
+from gblend.process.invocation import current_invocation
+from gblend.process.progress import progress
 from gblend.recipes import Recipe, load_recipe, recipe_of
 from gblend.report.search_page import trial_row, write_search_page
 from gblend.report.trial_figures import importance, why_no_importance
@@ -50,6 +47,9 @@ from gblend.search.trial_files import RUN_DIRECTORY, begun_workers, first_data_p
 from gblend.search.trial_results import Trial, best_trial, pareto_trials, to_table
 from gblend.storage.outputs import claim_output
 from gblend.storage.paths import PathLike, absolute
+from gblend.workers.resources import cluster_nodes, require_room
+from gblend.workers.session import connect
+from gblend.workers.train_runs import train_plans
 
 logger = logging.getLogger(__name__)
 

@@ -9,8 +9,8 @@
           shard_reader.py           a `StoredClip` from a memory map, or the part that a window needs from a store
           clip_memory.py            decodes what a window needs of it, once for all processes
             image_reader.py         JPEG, H.264 or raw bytes to arrays
-          choose_window.py          the window: a random one, or the central one
+          choose_window.py          the window: a random one, or the central one (windows.py has its indices)
           inputs.py                 the arrays of the window, which `to_inputs` converts to floats on the device
 
-`gblend.runs` has the way from there to a step.
+``folds.py`` draws the folds of a cross-validation. `gblend.runs` has the way from there to a step.
 """

@@ -88,7 +88,7 @@ def read_folds(data: str, info: DatasetInfo, column: str) -> Folds:
 
 
 def fold_of_run(data: str, info: DatasetInfo, fold: str, heldout: Collection[str] | None) -> str:
-    """Return the fold of a run if a dataset has its column and clips of its training, and otherwise none.
+    """Return the run's fold if it was trained on this dataset, and otherwise an empty string.
 
     ``heldout`` are the ids of V, which come from the training folds; None if they are unknown. The splits of their
     dataset do not count: the run may have trained on its test clips. All clips of another dataset are new.

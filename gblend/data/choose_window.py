@@ -28,11 +28,11 @@ from jaxtyping import Bool, Float, Float32
 from gblend.aliases import old_names
 from gblend.config import InputConfig
 from gblend.data.stored_clip import StoredClip
+from gblend.data.windows import audio_mask, frame_indices, mel_positions, start_count
 from gblend.schemas import FeatureSpec
 from gblend.schemas.checks import require, require_choices
 from gblend.schemas.features import key_frame_before
 from gblend.storage.flac import read_levels, to_waveform
-from gblend.windows import audio_mask, frame_indices, mel_positions, start_count
 
 __getattr__ = old_names(__name__)
 

@@ -175,11 +175,11 @@ class ClipMemory:
         def fill(tensors: np.ndarray) -> None:
             for shard in self._shards:
                 first = self._first_rows[shard.name]
-                self._read_shard(shard.name, name, tensors[first : first + shard.clips])
+                self._read_shard(shard.name, name, tensors[first : first + shard.clips], average=spec.averages_steps)
 
-        return self._memory.array(f"{name} {spec.shape}", (self.clips, *spec.shape), fill)
+        return self._memory.array(f"{name} {spec.shape} {spec.averaged}", (self.clips, *spec.shape), fill)
 
-    def _read_shard(self, shard: str, name: str, tensors: np.ndarray) -> None:
+    def _read_shard(self, shard: str, name: str, tensors: np.ndarray, *, average: bool) -> None:
         table = self._files.read_table(shard, feature_file(name))
         require_file(table.schema, name, self._info, self._files.path(shard, feature_file(name)))
         has = table[f"has_{name}"].to_numpy()
@@ -189,4 +189,5 @@ class ClipMemory:
             tensors[has] = values.reshape(-1, *tensors.shape[1:])
             return
         for row, end, length in zip(np.flatnonzero(has), np.cumsum(lengths), lengths, strict=True):
-            tensors[row] = stretch(values[end - length : end].reshape(-1, *tensors.shape[2:]), tensors.shape[1])
+            stored = values[end - length : end].reshape(-1, *tensors.shape[2:])
+            tensors[row] = stretch(stored, tensors.shape[1], average=average)

@@ -14,14 +14,14 @@ import torch
 from jaxtyping import Float, Float32
 from torch import Tensor
 
-from gblend.channel_statistics import RGB_MEAN, RGB_STD
 from gblend.config import InputConfig
 from gblend.data.choose_window import Window, apply_masks, cut_audio, window_mel_positions
 from gblend.data.image_reader import ImageReader
 from gblend.data.stored_clip import StoredClip
+from gblend.data.windows import frame_indices, mel_window
 from gblend.errors import InputError
 from gblend.schemas import FeatureSpec, TensorSpec
-from gblend.windows import frame_indices, mel_window
+from gblend.storage.channel_statistics import RGB_MEAN, RGB_STD
 
 Levels = TypeVar("Levels", np.ndarray, Tensor)
 
@@ -75,17 +75,19 @@ def require_size(spec: FeatureSpec, config: InputConfig, modalities: Sequence[st
         )
 
 
-def stretch(values: Float32[np.ndarray, "*axes"], steps: int) -> Float32[np.ndarray, "*stretched"]:
+def stretch(
+    values: Float32[np.ndarray, "*axes"], steps: int, *, average: bool = True
+) -> Float32[np.ndarray, "*stretched"]:
     """Change the number of steps in time, the first axis: to more by linear interpolation, to fewer by averaging.
 
-    Interpolating to fewer steps would leave most of a long clip unread.
+    Without ``average``, it interpolates to fewer steps too, which leaves most of a long clip unread.
 
     >>> stretch(np.array([[0.0], [2.0]], dtype=np.float32), 3).tolist()
     [[0.0], [1.0], [2.0]]
     >>> stretch(np.array([[0.0], [6.0], [3.0], [0.0], [0.0], [0.0]], dtype=np.float32), 2).tolist()
     [[3.0], [0.0]]
     """
-    if steps < len(values):
+    if average and steps < len(values):
         edges = np.arange(steps + 1) * len(values) // steps
         sums = np.add.reduceat(values, edges[:-1], axis=0, dtype=np.float64)
         return (sums / np.diff(edges).reshape(-1, *[1] * (values.ndim - 1))).astype(np.float32)
@@ -105,7 +107,7 @@ def custom_input(values: Float32[np.ndarray, "*axes"] | None, spec: TensorSpec) 
     if values is None:
         return np.zeros((spec.channels, *spec.shape[:-1]), dtype=np.float32)
     if len(values) != spec.shape[0]:
-        values = stretch(values, spec.shape[0])
+        values = stretch(values, spec.shape[0], average=spec.averages_steps)
     return custom_inputs(values[None], spec)[0]
 
 

@@ -12,7 +12,6 @@ import numpy as np
 import pyarrow as pa
 from jaxtyping import Bool, Int
 
-from gblend.channel_statistics import channel_statistics
 from gblend.config import BlendConfig, TrainConfig
 from gblend.data.annotations import read_folds
 from gblend.data.clip_index import ClipIndex
@@ -34,6 +33,7 @@ from gblend.errors import InputError
 from gblend.holdout import hold_out, sample_groups
 from gblend.schemas import SPLITS, DatasetInfo, ShardEntry, Task, TensorSpec
 from gblend.schemas.heads import tasks_by_key
+from gblend.storage.channel_statistics import channel_statistics
 
 CANDIDATES = 5
 """If V is limited, V and T' are chosen from a random sample with this many times their clips. That is enough to

@@ -35,14 +35,14 @@ from gblend.data.batches import Batch, read_batch, upcoming
 from gblend.data.prefetch import Prefetch
 from gblend.data.shard_reader import INDEX_BYTES
 from gblend.data.stored_clip_dataset import BatchIndex, StoredClipDataset, WindowDataset
-from gblend.durations import bytes_text
 from gblend.errors import InputError
+from gblend.process.durations import bytes_text
+from gblend.process.system import prepare_child_processes
+from gblend.process.termination import defer_sigterm, is_sigterm_deferred
 from gblend.schemas import feature_file
 from gblend.storage.range_file import RangeFile
 from gblend.storage.shard_cache import GIB, ShardCache
 from gblend.storage.shared_memory import leave_memory
-from gblend.storage.system import prepare_child_processes
-from gblend.termination import defer_sigterm, is_sigterm_deferred
 
 Request = tuple[str, tuple[str, ...], BatchIndex, Sequence[BatchIndex]]
 """Name of a dataset, modalities, the index of a batch, and those of the batches that the same process reads next."""

@@ -29,9 +29,9 @@ import numpy as np
 
 from gblend.errors import InputError
 from gblend.pipelines.annotations.csv_cells import format_csv
+from gblend.process.machine_limits import count_cores
+from gblend.process.system import prepare_child_processes
 from gblend.storage.documents import write_text
-from gblend.storage.machine_limits import count_cores
-from gblend.storage.system import prepare_child_processes
 
 ACTIONS = ("noop", "left", "right", "fire", "left-fire", "right-fire")
 """Labels. Without the hyphen, each is the name of an action in ale-py."""

@@ -16,10 +16,10 @@ from gblend.data.embedding_source import read_embedding_sources
 from gblend.embedding.column_values import OtherValuesError, Tensors, read_tensors
 from gblend.embedding.finished_dataset import FinishedDataset
 from gblend.errors import InputError
-from gblend.logs import PROGRESS
 from gblend.pipelines.shards.shard_writer import write_modalities
 from gblend.pipelines.shards.tensors import columns_of, kept_columns, tensor_table
 from gblend.pipelines.tensor_files import PART_BYTES, TensorColumn
+from gblend.process.logs import PROGRESS
 from gblend.schemas.layout import CLIPS_FILE, ShardDone, feature_file
 from gblend.schemas.tables import pc
 from gblend.schemas.tensor import TensorSpec, read_tensor_spec, require_custom_name, tensor_schema

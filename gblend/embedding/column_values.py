@@ -16,12 +16,12 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 from jaxtyping import Bool, Float32, Int
 
-from gblend.channel_statistics import channel_statistics
 from gblend.errors import InputError
 from gblend.pipelines.feature_table import read_lists
 from gblend.pipelines.manifest import repeated_rows
 from gblend.schemas.tables import pc
 from gblend.schemas.tensor import TensorSpec
+from gblend.storage.channel_statistics import channel_statistics
 from gblend.storage.open_file import open_file
 
 BATCH_ROWS = 1024

@@ -16,12 +16,12 @@ from gblend.data.embedding_options import DEFAULT_OPTIONS, EmbeddingOptions
 from gblend.data.embedding_source import UNKNOWN, EmbeddingSource, modality_read_by
 from gblend.data.shard_reader import ClipReader
 from gblend.data.stored_clip import StoredClip
-from gblend.durations import Step
 from gblend.embedding.clip_encoder import load_clip_encoder, load_clip_text_encoder
 from gblend.embedding.finished_dataset import EmbedShards, FinishedDataset, ShardColumn, embed_here
 from gblend.errors import InputError
 from gblend.pipelines.shards.tensors import TensorStatistics, join_tensor_specs, tensor_table
 from gblend.pipelines.tensor_files import TensorColumn
+from gblend.process.durations import Step
 from gblend.schemas.checks import require
 from gblend.schemas.layout import ShardDone, feature_file
 from gblend.schemas.tensor import TensorForm, require_custom_name, tensor_schema

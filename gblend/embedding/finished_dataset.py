@@ -15,9 +15,9 @@ from gblend.data.clip_texts import speech_sources
 from gblend.data.shard_reader import ClipReader
 from gblend.data.split import open_split
 from gblend.data.stored_clip import StoredClip
-from gblend.durations import Step
 from gblend.errors import InputError
 from gblend.pipelines.shards.shard_writer import write_modalities
+from gblend.process.durations import Step
 from gblend.schemas import DatasetInfo
 from gblend.schemas.layout import CLIPS_FILE, DATASET_FILE, ShardDone
 from gblend.schemas.tensor import TensorSpec
@@ -122,7 +122,7 @@ class FinishedDataset:
             step(finished, sum(clips.values()), shard)
 
     def require_no_text(self, name: str) -> None:
-        """Raise `InputError` if `gblend transcribe` has written a text of this name, which has the same file."""
+        """Raise `InputError` if a transcript has this name. A modality of that name would overwrite its file."""
         if any(name in speech_sources(done) for done in self.done.values()):
             raise InputError(f"{self._data} has a text {name!r}; choose another --name for the modality")
 

@@ -78,11 +78,11 @@ def _load_revision(
     If the cache has only another revision, that is tried first, because most commits change only the model card.
     """
     library, _, model = name.partition(":")
-    pinned = f"{split_revision(model)[0]}@{revision}" if revision else model
-    has_only_other = pinned != model and not cached_revision(pinned) and cached_revision(model)
+    pinned = f"{library}:{split_revision(model)[0]}@{revision}" if revision else name
+    has_only_other = pinned != name and not cached_revision(pinned) and cached_revision(name)
     if has_only_other and (other := load(name)).identity.is_among(checksums):
         return other, True
-    loaded = load(f"{library}:{pinned}")
+    loaded = load(pinned)
     return loaded, checksums[0] in UNKNOWN or loaded.identity.is_among(checksums)
 
 

@@ -14,10 +14,10 @@ from gblend.data.annotations import read_own_columns
 from gblend.data.clip_texts import SPEECH_KEY, TEXT_FIELDS, ClipTexts, speech_sources
 from gblend.data.embedding_source import UNKNOWN, SpeechSource
 from gblend.data.stored_clip import StoredClip
-from gblend.durations import Step
 from gblend.embedding.finished_dataset import EmbedShards, FinishedDataset, ShardColumn, embed_here
 from gblend.embedding.speech import load_recogniser
 from gblend.errors import InputError
+from gblend.process.durations import Step
 from gblend.schemas.checks import require
 from gblend.schemas.features import fingerprint_of
 from gblend.schemas.layout import ShardDone
@@ -125,7 +125,7 @@ def transcribe_dataset(
     step: Step,
     embed_shards: EmbedShards = embed_here,
 ) -> TranscribeSummary:
-    """Write the transcript into every shard, in this process or by ``embed_shards``, as the file ``<name>.arrow``."""
+    """Write the transcripts of every shard to ``<name>.arrow``. ``embed_shards`` decides where that work runs."""
     dataset, name = FinishedDataset(config.data), config.name
     if name in dataset.info.columns or name in read_own_columns(config.data, dataset.info).column_names:
         raise InputError(f"{config.data} has another column {name!r}; choose another --name")

@@ -14,7 +14,7 @@ from gblend.data.inputs import to_inputs
 from gblend.data.run_dataset_info import require_compatible
 from gblend.data.torch_dataset import ClipDataset, for_network, single_or_dict
 from gblend.errors import InputError
-from gblend.runs.finished_runs import TrainedNetwork, load_trained
+from gblend.runs.trained_network import TrainedNetwork, load_trained
 from gblend.schemas import FeatureSpec
 from gblend.schemas.heads import FUSED, head_name, task_key_of
 from gblend.schemas.run import BEST_HEAD, MEAN, REFIT, STACK

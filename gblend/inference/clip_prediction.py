@@ -23,7 +23,7 @@ from gblend.embedding.stored_encoder import load_stored_encoder
 from gblend.errors import InputError
 from gblend.networks.model import BlendModel
 from gblend.runs.evaluation import measure_views
-from gblend.runs.finished_runs import TrainedNetwork
+from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas.features import STORED_MODALITIES, FeatureSpec, StoredModality
 from gblend.schemas.heads import FUSED, branch_of, head_name
 from gblend.schemas.run import REFIT

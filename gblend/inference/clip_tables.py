@@ -29,7 +29,7 @@ def sources_of_table(
     path, identifier = find_column(table.schema, "path"), find_column(table.schema, "id")
     if path is None:
         raise InputError(f"{what} has no column 'path'; add one with the path of each file below the video root")
-    empty = [None] * table.num_rows
+    empty, prefix = [None] * table.num_rows, f"{videos.rstrip('/')}/"
     ids, texts = (
         to_text(table[name]).to_pylist() if name in table.column_names else empty for name in (identifier, text_column)
     )
@@ -43,10 +43,11 @@ def sources_of_table(
         start_s, end_s, duration_s = (times.get(role, empty)[at] for role in ("start", "end", "duration"))
         if end_s is None and duration_s is not None:
             end_s = (start_s or 0.0) + duration_s
-        if os.path.isabs(uri) and uri.startswith(f"{videos}/"):
-            uri = uri.removeprefix(f"{videos}/")
+        uri = uri.removeprefix(prefix)
+        if os.path.isabs(uri) or "://" in uri:
+            raise InputError(f"{what}: row {at} has {uri!r}, which is not below {videos}; name its root with --videos")
         yield Source(
-            name=f"{videos.rstrip('/')}/{uri}" if not os.path.isabs(uri) else uri,
+            name=prefix + uri,
             root=videos,
             uri=uri,
             audio=paired,

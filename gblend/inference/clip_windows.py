@@ -20,7 +20,7 @@ from gblend.inference.clip_prediction import clip_from_rows, embed_clip
 from gblend.inference.prediction import LONG_CLIP
 from gblend.inference.video_parts import cut_windows
 from gblend.pipelines.decoding.clip_types import EncodedClip
-from gblend.runs.finished_runs import TrainedNetwork
+from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas import FeatureSpec
 
 ENDS = (0.0, 1.0)
@@ -63,6 +63,8 @@ def embed_windows(
     length_s = max(usual_s, 1 / inputs.features.rgb.fps)  # A window begins with a frame.
     needed = math.ceil(duration_s / length_s - 1e-3)
     starts_s = spread_starts_s(duration_s, length_s=length_s, count=min(needed, views.windows_in_time))
+    fps = inputs.features.rgb.fps
+    starts_s[-1] = math.ceil(starts_s[-1] * fps - 1e-3) / fps  # Rounded down to a frame, it would miss the end.
     of_text = {name: each for name, each in encoders.items() if inputs.encoders[name].column}
     in_time = {name: each for name, each in encoders.items() if name not in of_text}
     texts = embed_clip(whole, text, of_text)  # A window would cut words and sentences.

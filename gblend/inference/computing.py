@@ -11,8 +11,8 @@ from contextlib import contextmanager
 
 import torch
 
-from gblend.global_state import compute_threads
-from gblend.storage.machine_limits import count_cores
+from gblend.process.global_state import compute_threads
+from gblend.process.machine_limits import count_cores
 
 _lock, _is_forked = threading.RLock(), False
 

@@ -25,7 +25,7 @@ from gblend.inference.computing import computing
 from gblend.inference.video_parts import SlidingWindow, VideoPart, cut_windows, decode_video, frames_read
 from gblend.pipelines.decoding.clip_types import CUT_AT_END, AudioFile, ClipFailure, DecodeJob, EncodedClip
 from gblend.pipelines.decoding.errors import DecodeError
-from gblend.runs.finished_runs import TrainedNetwork
+from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas import Task
 from gblend.schemas.checks import require
 from gblend.schemas.heads import head_name

@@ -9,7 +9,7 @@ from gblend.data.embedding_source import EmbeddingSource
 from gblend.data.run_dataset_info import MUCH_LONGER
 from gblend.embedding.stored_encoder import load_stored_encoder
 from gblend.errors import InputError
-from gblend.runs.finished_runs import TrainedNetwork
+from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas import FeatureSpec
 
 logger = logging.getLogger(__name__)

@@ -12,7 +12,7 @@ from gblend.inference.sources import Source
 from gblend.inference.timeline_page import link_to, video_values, write_timeline_page
 from gblend.inference.video_workers import VideoPredictor, predict_videos
 from gblend.pipelines.decoding.clip_types import ClipFailure
-from gblend.progress import progress
+from gblend.process.progress import progress
 from gblend.schemas.features import STORED_MODALITIES
 from gblend.schemas.task import Event
 

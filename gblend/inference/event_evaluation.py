@@ -10,7 +10,6 @@ from typing import Any, Literal
 import numpy as np
 import torch
 
-from gblend.durations import duration_text
 from gblend.errors import InputError, JobError
 from gblend.inference.curves import Curves, window_s
 from gblend.inference.file_prediction import LIMITS, decode_job
@@ -23,15 +22,16 @@ from gblend.pipelines.annotations.text_files import counted, shorten
 from gblend.pipelines.decoding.clip_types import ClipFailure
 from gblend.pipelines.sources.build import measured_videos
 from gblend.pipelines.sources.listing import list_videos
-from gblend.progress import progress
+from gblend.process.durations import duration_text
+from gblend.process.machine_limits import is_on_cluster
+from gblend.process.progress import progress
 from gblend.results.text_format import aligned, decimal
-from gblend.runs.finished_runs import load_trained
+from gblend.runs.trained_network import load_trained
 from gblend.schemas.checks import require
 from gblend.schemas.heads import head_name
 from gblend.schemas.task import Event, Task
 from gblend.scoring.event_metrics import OVERLAPS, average_precision, left_out_s, right_seconds
 from gblend.storage.documents import write_json
-from gblend.storage.machine_limits import is_on_cluster
 from gblend.storage.outputs import choose_output
 from gblend.storage.paths import absolute
 

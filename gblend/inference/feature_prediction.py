@@ -23,10 +23,9 @@ from gblend.pipelines.annotations.column_names import find_table_columns, is_ann
 from gblend.pipelines.decoding.clip_types import ClipFailure, DecodeLimits
 from gblend.pipelines.decoding.errors import UnreadableError
 from gblend.pipelines.feature_table import FeatureTable
-from gblend.pipelines.shards.tensors import MOST_STEPS
 from gblend.pipelines.tensor_files import modality_name, to_tensor
 from gblend.schemas import TensorSpec
-from gblend.schemas.tensor import TensorForm
+from gblend.schemas.tensor import MOST_STEPS, TensorForm
 from gblend.storage.scratch import process_scratch
 
 BATCH = 256

@@ -23,15 +23,16 @@ from gblend.pipelines.decoding.clip_types import (
     DecodeLimits,
     EncodedClip,
     SourceRequest,
+    one_line,
 )
 from gblend.pipelines.decoding.decoder_pool import DecoderPool
-from gblend.pipelines.decoding.errors import DecodeError, TooLongError
+from gblend.pipelines.decoding.errors import BadSpanError, DecodeError, TooLongError
 from gblend.pipelines.decoding.subprocess_client import DecoderClient, in_order
 from gblend.pipelines.features.flow import resolve_flow_spec
 from gblend.pipelines.read_ahead import read_ahead
 from gblend.pipelines.tensor_files import read_tensors_of_clip
-from gblend.progress import progress
-from gblend.runs.finished_runs import TrainedNetwork
+from gblend.process.progress import progress
+from gblend.runs.trained_network import TrainedNetwork
 
 logger = logging.getLogger(__name__)
 
@@ -52,18 +53,31 @@ def decode_job(trained: TrainedNetwork, *, limits: DecodeLimits, raft_weights: s
 
 
 def predict_files(
-    sources: Iterable[Source], model: LoadedModel, job: DecodeJob, *, views: Views, looks_ahead: bool
+    sources: Iterable[Source],
+    model: LoadedModel,
+    job: DecodeJob,
+    *,
+    views: Views,
+    looks_ahead: bool,
+    catches: bool = False,
 ) -> Iterator[Prediction]:
     """Yield the prediction for every source. Each is computed alone, so it does not depend on the others.
 
-    With ``looks_ahead``, the next files are decoded meanwhile. Of standard input, no file waits for the next one.
+    With ``looks_ahead``, the next files are decoded meanwhile. Of standard input, no file waits for the next one. With
+    ``catches``, an exception of a model costs only its clip, and has no traceback.
     """
     if not isinstance(sources, Sequence) or not all(source.is_tensors for source in sources):
         model.encoders(start_decoder=bool(job.features.modalities))
     # On a CPU, threads of the model that wait for a busy core take ten times as long.
     ahead = 0 if not looks_ahead else model.decoders.size if model.device == "cuda" else 1
     for source, decoded in _decode_ahead(sources, job, model.decoders, most=ahead):
-        prediction = _predict_source(source, decoded, model, views)
+        try:
+            prediction = _predict_source(source, decoded, model, views)
+        except Exception as error:
+            if not catches:
+                raise
+            message = one_line(f"{type(error).__name__}: {error}")
+            prediction = Prediction(file=source.name, error=message, reason="internal-error")
         yield replace(prediction, clip_id=source.clip_id, start_s=source.start_s, end_s=source.end_s)
 
 
@@ -133,6 +147,8 @@ def _read(source: Source, job: DecodeJob, decoders: DecoderPool) -> Decoded:
         with decoders.borrow() as decoder:
             (decoded,) = decode([source], job, decoder)
         return decoded
+    if source.start_s is not None or source.end_s is not None:
+        return ClipFailure.from_error(BadSpanError("a file of tensors has no times; leave start and end empty"))
     try:
         with source.on_disk() as file:
             tensors, _ = read_tensors_of_clip(file.root, file.uri, job.limits, follow_links=file.follow_links)

@@ -10,8 +10,8 @@ from gblend.embedding.clip_encoder import ClipEncoder
 from gblend.inference.clip_prediction import load_encoders
 from gblend.inference.computing import computing
 from gblend.pipelines.decoding.decoder_pool import DecoderPool
-from gblend.runs.finished_runs import TrainedNetwork
-from gblend.storage.machine_limits import count_cores
+from gblend.process.machine_limits import count_cores
+from gblend.runs.trained_network import TrainedNetwork
 
 MAX_DECODERS = 4
 """Decoder processes of a model, if the machine has so many cores. An idle one takes 75 MB."""

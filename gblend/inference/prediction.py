@@ -8,7 +8,7 @@ import numpy as np
 
 from gblend.errors import InputError
 from gblend.inference.clip_prediction import HeadProbabilities
-from gblend.runs.finished_runs import TrainedNetwork
+from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas import Task
 from gblend.schemas.heads import branch_of, head_name, task_key_of
 

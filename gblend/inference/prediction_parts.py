@@ -7,6 +7,7 @@ whose names begin with ``_`` or ``.``.
 """
 
 import json
+import os
 import pickle
 import re
 from collections import Counter, defaultdict
@@ -15,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import asdict, dataclass, replace
 from hashlib import sha256
-from itertools import islice
+from itertools import chain, islice
 from typing import Any, Literal
 
 import cv2
@@ -23,22 +24,22 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from gblend.data.choose_window import Views
-from gblend.durations import Step
 from gblend.errors import InputError, JobError
 from gblend.inference.file_prediction import predict_files
 from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.prediction import Prediction
 from gblend.inference.prediction_files import prediction_table
 from gblend.inference.sources import Source
+from gblend.networks.backbones.identity import checksum_of
 from gblend.pipelines.decoding.clip_types import DecodeJob
 from gblend.pipelines.manifest import CheckedManifest
 from gblend.pipelines.shards.media_digests import digest_media
 from gblend.pipelines.shards.plan import largest_first, plan_shards
-from gblend.runs.finished_runs import TrainedNetwork
-from gblend.schemas.run import CHECKPOINT_FILE, INPUTS_FILE, REFIT_FILE
+from gblend.process.durations import Step
+from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas.tables import REASONS
 from gblend.storage.documents import read_object, reading, write_json
-from gblend.storage.files import REQUESTS_IN_FLIGHT, Store
+from gblend.storage.files import REQUESTS_IN_FLIGHT, Store, is_local
 from gblend.storage.open_file import open_file
 from gblend.storage.paths import absolute
 
@@ -77,12 +78,14 @@ class PartWriter:
         """Write what a part lacks, and return the numbers of its failed clips by reason."""
         store = Store(self.out)
         stored = self.read(part) if store.size(part.name) is not None else None
-        todo = [*range(len(part.rows))] if stored is None else self.to_retry(stored)
+        todo = [*range(len(part.rows))] if stored is None else self.to_retry(part, stored)
         if stored is not None and not todo:
             return count_reasons(stored)
         predictions = []
         sources = [part.sources[at] for at in todo]
-        for prediction in predict_files(sources, self.model, self.job, views=self.views, looks_ahead=True):
+        for prediction in predict_files(
+            sources, self.model, self.job, views=self.views, looks_ahead=True, catches=True
+        ):
             predictions.append(prediction)
             step(len(predictions), len(todo), "")
         table = prediction_table(predictions, self.model.trained.inputs.by_key, rows=[part.rows[at] for at in todo])
@@ -96,12 +99,15 @@ class PartWriter:
         """Read the file of a part."""
         return _read_part(f"{self.out}/{part.name}", columns)
 
-    def to_retry(self, stored: pa.Table) -> list[int]:
-        """Return the positions of a part's failed clips that may succeed now. Of remote files, one may have arrived."""
-        has_other_limits = stored.schema.metadata.get(LIMITS_KEY) != self._limits
-        cases = {"always", *(["with other limits"] if has_other_limits else [])}
-        reasons = {"missing-file", *(name for name, reason in REASONS.items() if reason.tried_again in cases)}
-        return [at for at, reason in enumerate(stored["reason"].to_pylist()) if reason in reasons]
+    def to_retry(self, part: Part, stored: pa.Table) -> list[int]:
+        """Return the positions of a part's failed clips that may succeed now. A remote file may have been replaced."""
+        cases = {
+            "always": lambda _: True,
+            "with other limits": lambda _: stored.schema.metadata.get(LIMITS_KEY) != self._limits,
+            "if changed": lambda source: not is_local(source.root),
+        }
+        failed = ((at, REASONS[reason]) for at, reason in enumerate(stored["reason"].to_pylist()) if reason in REASONS)
+        return [at for at, reason in failed if cases[reason.tried_again](part.sources[at])]
 
     @property
     def _limits(self) -> bytes:
@@ -113,7 +119,7 @@ def count_reasons(table: pa.Table) -> Counter[str]:
     return Counter(filter(None, table["reason"].to_pylist()))
 
 
-def plan_parts(sources: Sequence[Source]) -> list[Part]:
+def plan_parts(sources: Sequence[Source], *, with_text: bool) -> list[Part]:
     """Divide clips into parts, the largest first. The segments of a file stay together, so it is decoded once."""
     located = [replace(source, root=absolute(source.root)) for source in sources]
     columns = {
@@ -121,36 +127,38 @@ def plan_parts(sources: Sequence[Source]) -> list[Part]:
         "split": pa.repeat("test", len(located)),
         **{name: pa.array([getattr(each, name) for each in located], pa.float64()) for name in ("start_s", "end_s")},
     }
-    manifest, digests = CheckedManifest(table=pa.table(columns), tasks=()), _digests(located)
+    manifest, files = (
+        CheckedManifest(table=pa.table(columns), tasks=()),
+        [s.files(with_text=with_text) for s in located],
+    )
+    versions = _versions(files, follow_links=located[0].follow_links)
     plans = plan_shards(manifest)
     numbers, parts = {plan.name: number for number, plan in enumerate(plans)}, []
     for plan in largest_first(plans, manifest):
         rows = sorted(plan.positions.tolist())
-        clips = [(row, located[row], [digests.get(file) for file in located[row].files]) for row in rows]
+        clips = [(row, located[row], [versions.get(file) for file in files[row]]) for row in rows]
         name = f"part-{numbers[plan.name]:05}-{sha256(repr(clips).encode()).hexdigest()[:16]}.parquet"
         parts.append(Part(name=name, rows=rows, sources=[located[row] for row in rows]))
     return parts
 
 
-def _digests(sources: Iterable[Source]) -> dict[tuple[str, str], str]:
-    """Return the digests of the local files by root and path."""
-    by_root: dict[tuple[str, bool], list[str]] = defaultdict(list)
-    for source in sources:
-        for root, uri in source.files:
-            by_root[root, source.follow_links].append(uri)
-    return {
-        (root, uri): digest
-        for (root, follow_links), uris in by_root.items()
-        for uri, digest in digest_media(root, uris, follow_links=follow_links).items()
-    }
+def _versions(files: Iterable[Iterable[tuple[str, str]]], *, follow_links: bool) -> dict[tuple[str, str], str]:
+    """Return the digest and the modification time of those files of all clips that are local, by root and path."""
+    by_root: dict[str, list[str]] = defaultdict(list)
+    for root, uri in chain.from_iterable(files):
+        by_root[root].append(uri)
+    versions = {}
+    for root, uris in by_root.items():
+        folder = Store(root)
+        for uri, digest in digest_media(root, uris, follow_links=follow_links).items():
+            versions[root, uri] = f"{digest} {os.stat(folder.path(uri)).st_mtime_ns}"
+    return versions
 
 
 def begin_directory(out: str, trained: TrainedNetwork, views: Views) -> set[str]:
     """Return the parts that a directory has, after checking that they come from this model and these views."""
-    store, run, digest = Store(out), Store(trained.directory), sha256()
-    for name in (CHECKPOINT_FILE, REFIT_FILE, INPUTS_FILE):
-        digest.update(run.read(name) or b"")
-    settings = {"model_sha256": digest.hexdigest(), "predict_by": trained.result.primary, "views": views.name}
+    store, model = Store(out), json.dumps([checksum_of(trained.model), trained.inputs.to_json()]).encode()
+    settings = {"model_sha256": sha256(model).hexdigest(), "predict_by": trained.result.primary, "views": views.name}
     names = {name for name in store.entries() if not name.startswith(".")}
     parts = set(filter(PART_NAME.fullmatch, names))
     if names and SETTINGS_FILE not in names:
@@ -168,10 +176,14 @@ def begin_directory(out: str, trained: TrainedNetwork, views: Views) -> set[str]
 
 def finish_directory(out: str, parts: Iterable[str]) -> None:
     """Remove all parts but these, and mark the directory as complete."""
+    _remove_parts(out, keeping=parts)
+    Store(out).put(SUCCESS_FILE, b"")
+
+
+def _remove_parts(out: str, *, keeping: Iterable[str]) -> None:
     store = Store(out)
-    for name in {*filter(PART_NAME.fullmatch, store.entries())} - {*parts}:
+    for name in {*filter(PART_NAME.fullmatch, store.entries())} - {*keeping}:
         store.remove(name)
-    store.put(SUCCESS_FILE, b"")
 
 
 def write_parts(
@@ -181,11 +193,15 @@ def write_parts(
 
     ``on_cluster`` is the device of the workers; None: this process predicts.
     """
-    parts, existing = plan_parts(sources), begin_directory(writer.out, writer.model.trained, writer.views)
+    reads_text = any(source.reads == "text" for source in writer.model.trained.inputs.encoders.values())
+    parts, existing = (
+        plan_parts(sources, with_text=reads_text),
+        begin_directory(writer.out, writer.model.trained, writer.views),
+    )
     kept = [part for part in parts if part.name in existing]
     with ThreadPoolExecutor(REQUESTS_IN_FLIGHT) as pool:
         stored = zip(kept, pool.map(lambda part: writer.read(part, ["reason"]), kept), strict=True)
-        finished = {part.name: count_reasons(table) for part, table in stored if not writer.to_retry(table)}
+        finished = {part.name: count_reasons(table) for part, table in stored if not writer.to_retry(part, table)}
     todo, failed = [part for part in parts if part.name not in finished], sum(finished.values(), Counter[str]())
     done = len(sources) - sum(len(part.rows) for part in todo)
 
@@ -198,7 +214,12 @@ def write_parts(
             done += len(part.rows)
             failed.update(reasons)
             step_within(0)
-    finish_directory(writer.out, (part.name for part in parts))
+    names = {part.name for part in parts}
+    if failed.total() == len(sources) and existing - names:  # A wrong path must not cost finished predictions.
+        reasons = ", ".join(sorted(failed))
+        _remove_parts(writer.out, keeping=existing)
+        raise JobError(f"none of the {len(sources)} clips could be predicted ({reasons}); {writer.out} keeps its rows")
+    finish_directory(writer.out, names)
     return failed
 
 
@@ -237,7 +258,7 @@ def _write_part(store: Store, name: str, table: pa.Table, metadata: Mapping[byte
 def _write_on_cluster(
     parts: Sequence[Part], writer: PartWriter, device: Literal["cpu", "cuda"]
 ) -> Generator[tuple[Part, Counter[str]], None, None]:
-    from gblend.cluster.embed_workers import spread_rows  # Only here, because Ray takes a second to load.
+    from gblend.workers.embed_workers import spread_rows  # Only here, because Ray takes a second to load.
 
     def arguments(device: Literal["cpu", "cuda"], attempts: Any) -> tuple[Any, ...]:
         return replace(writer, model=LoadedModel(writer.model.trained, device=device)), attempts

@@ -18,6 +18,7 @@ import pyarrow as pa
 from gblend.errors import InputError
 from gblend.pipelines.annotations.audio_files import audio_beside, lie_beside_video
 from gblend.pipelines.annotations.files import are_media, clip_paths, explain_left_out, is_utf8, list_files
+from gblend.pipelines.annotations.text_beside import ENDINGS
 from gblend.pipelines.decoding.clip_types import AudioFile, ClipFailure, DecodeJob
 from gblend.pipelines.settings import TENSOR_EXTENSIONS
 from gblend.storage.files import is_directory, one_line_no_space
@@ -78,10 +79,12 @@ class Source:
         """Whether the clip is a part of a media file."""
         return (self.start_s is not None or self.end_s is not None) and not self.is_tensors
 
-    @property
-    def files(self) -> list[tuple[str, str]]:
-        """Root and path of the file, and of its audio file."""
-        return [(self.root, self.uri), *([(self.audio.root or self.root, self.audio.uri)] if self.audio else [])]
+    def files(self, *, with_text: bool) -> list[tuple[str, str]]:
+        """Return root and path of the file, of its audio file, and of the texts that may lie beside it."""
+        root, name = self.root_and_name
+        texts = [(root, name.rpartition(".")[0] + ending) for ending in ENDINGS if with_text]
+        audio = [(self.audio.root or self.root, self.audio.uri)] if self.audio else []
+        return [(self.root, self.uri), *audio, *texts]
 
     @contextmanager
     def on_disk(self) -> Iterator["Source"]:
@@ -89,6 +92,8 @@ class Source:
         if self.contents is None:
             yield self
             return
+        if getattr(self.contents, "closed", False):
+            raise InputError(f"{self.name} was closed before it was predicted; keep it open, or pass its bytes")
         with tempfile.TemporaryDirectory(dir=process_scratch()) as folder:
             with one_line_no_space(folder, "make room or set TMPDIR to where there is some"):
                 with open(f"{folder}/{self.uri}", "wb") as file:
@@ -106,7 +111,8 @@ class Source:
 
     def in_job(self, job: DecodeJob) -> DecodeJob:
         """Return the settings for decoding this file."""
-        return replace(job, videos=self.root, follow_links=self.follow_links)
+        # A decoder outlives the call, and stays in the directory in which it was started.
+        return replace(job, videos=absolute(self.root), follow_links=self.follow_links)
 
     @property
     def root_and_name(self) -> tuple[str, str]:

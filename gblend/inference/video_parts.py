@@ -25,6 +25,7 @@ from gblend.data.choose_window import CENTRAL
 from gblend.data.clip_memory import decode_once
 from gblend.data.decoded_clip import decode_clip
 from gblend.data.stored_clip import Encoded, StoredClip
+from gblend.data.windows import start_count
 from gblend.embedding.clip_encoder import ClipEncoder
 from gblend.pipelines.decoding.clip_types import (
     AudioFile,
@@ -39,11 +40,10 @@ from gblend.pipelines.decoding.errors import DecoderCrashError, OutOfMemoryError
 from gblend.pipelines.decoding.local_media import local_media
 from gblend.pipelines.decoding.subprocess_client import DecoderClient, shared_decoder
 from gblend.pipelines.read_ahead import read_ahead
-from gblend.runs.finished_runs import TrainedNetwork
+from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas import FeatureSpec
 from gblend.schemas.features import STORED_MODALITIES
 from gblend.storage.flac import to_flac, to_waveform
-from gblend.windows import start_count
 
 PART_S = 10.0
 """Length of a part. The model waits for the first part, and the decoder has nothing to do during the last one. Longer

@@ -15,9 +15,6 @@ from typing import Any
 
 import cv2
 
-from gblend.cluster.session import connect
-from gblend.durations import Step
-from gblend.global_state import compute_threads
 from gblend.inference.curves import Curves, predict_curves
 from gblend.inference.event_files import clock
 from gblend.inference.loaded_model import LoadedModel
@@ -26,7 +23,10 @@ from gblend.inference.timeline_page import Timeline
 from gblend.pipelines.decoding.clip_types import ClipFailure, DecodeJob
 from gblend.pipelines.decoding.errors import DecoderCrashError
 from gblend.pipelines.decoding.subprocess_client import DecoderClient, shared_decoder
-from gblend.storage.machine_limits import count_cores, count_threads, is_on_cluster
+from gblend.process.durations import Step
+from gblend.process.global_state import compute_threads
+from gblend.process.machine_limits import count_cores, count_threads, is_on_cluster
+from gblend.workers.session import connect
 
 MAX_AT_ONCE = 4
 """Videos that are predicted at once on one machine. Each takes about half a gigabyte, and more than one core."""
@@ -138,7 +138,7 @@ def _predict_on_cluster(
     sources: Sequence[Source], predictor: VideoPredictor, *, step: Step
 ) -> Generator[tuple[Source, VideoPrediction], None, None]:
     """Predict videos in the actors of a cluster, which must be able to read them."""
-    from gblend.cluster.embed_workers import spread_rows
+    from gblend.workers.embed_workers import spread_rows
 
     rows = [{"at": at, "source": pickle.dumps(each.for_workers())} for at, each in enumerate(sources)]
     results = spread_rows(

@@ -15,7 +15,7 @@ import pyarrow as pa
 from gblend.data.clip_index import ClipIndex, resolve_modalities
 from gblend.data.dataset_summary import DatasetSummary, MissingClips, leaked_labels, summarize_dataset
 from gblend.data.split import choose_clips, count_classes, left_out_notes, open_split
-from gblend.drift import Drift, class_drift, number_drift
+from gblend.inspection.drift import Drift, class_drift, number_drift
 from gblend.inspection.media_statistics import MediaStatistics, measure_media, summary_statistics
 from gblend.pipelines.annotations.source_names import leak_notes
 from gblend.schemas import SPLITS, DatasetInfo, Task, feature_file

@@ -12,10 +12,10 @@ from itertools import chain
 import numpy as np
 
 from gblend.data.dataset_summary import noted_clips
-from gblend.drift import CHANCE
-from gblend.durations import bytes_text, duration_text
+from gblend.inspection.drift import CHANCE
 from gblend.inspection.inventory import ClassCounts, Inventory
 from gblend.inspection.media_statistics import QUANTITIES, summary_statistics
+from gblend.process.durations import bytes_text, duration_text
 from gblend.results.text_format import aligned, decimal
 
 MAX_CLASSES = 20

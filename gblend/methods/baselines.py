@@ -74,7 +74,7 @@ class Pretrain(Method, name="pretrain"):
     heads = "fused"
 
     def starts_from_unimodal(self, config: TrainConfig) -> bool:
-        """Return True."""
+        """Its encoders always start from the unimodal runs."""
         return True
 
 
@@ -96,7 +96,7 @@ class PretrainEqual(Method, name="pretrain+equal"):
     )
 
     def starts_from_unimodal(self, config: TrainConfig) -> bool:
-        """Return True."""
+        """Its encoders and heads always start from the unimodal runs."""
         return True
 
 
@@ -163,11 +163,11 @@ class Ensemble(Method, name="ensemble"):
         return unimodal_methods(modalities)
 
     def count_models(self, modalities: int) -> int:
-        """Return 0."""
+        """An ensemble has no model of its own."""
         return 0
 
     def step_time(self, modalities: int) -> float:
-        """Return 0."""
+        """An ensemble trains nothing."""
         return 0.0
 
 

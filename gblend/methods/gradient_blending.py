@@ -1,7 +1,7 @@
 """Gradient-Blending (Wang, Tran, Feiszli, CVPR 2020): loss weights from how each branch overfits and generalizes.
 
 A *probe* trains one branch alone. Between its two ends, the loss on the holdout clips V falls by G, and its gap to the
-training loss grows by O. The weight of the branch's head is G / O^2, normalized (Eq. 5, `gblend.ogr`). The three
+training loss grows by O. The weight of the branch's head is G / O^2, normalized (Eq. 6, `gblend.ogr`). The three
 methods differ in where the probes come from.
 """
 

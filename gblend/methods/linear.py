@@ -13,8 +13,8 @@ from gblend.config import LossConfig, ModelConfig, TrainConfig
 from gblend.data.run_data import RunData
 from gblend.data.stored_clip_dataset import WindowDataset
 from gblend.errors import InputError
-from gblend.logistic import regularization_path
 from gblend.methods.base import Method
+from gblend.methods.logistic import regularization_path
 from gblend.networks import distributed
 from gblend.networks.model import BlendModel
 from gblend.networks.tensor_encoders import TemporalPooling

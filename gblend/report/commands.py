@@ -13,13 +13,14 @@ from gblend.data.clip_index import resolve_modalities
 from gblend.data.split import open_split, strata
 from gblend.estimation.estimate_weights import MIN_CLIPS
 from gblend.holdout import hold_out
-from gblend.invocation import current_invocation
 from gblend.methods import is_custom, method_of_row, modality_of_row, name_in_row
 from gblend.methods.average import Average
 from gblend.methods.planning import METHOD_SETTINGS, has_fused_head, unread_settings
+from gblend.process.invocation import current_invocation
 from gblend.recipes import RECIPES, UNTIL_LEARNED, small_cpu
-from gblend.runs.finished_runs import FinishedRun, stored_inputs
+from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.run_files import ANNOTATIONS, ANNOTATIONS_FILE, METHOD_CODE, PREDICT_BY
+from gblend.runs.trained_network import stored_inputs
 from gblend.schedule import late_changes
 from gblend.schemas.features import STORED_MODALITIES
 from gblend.schemas.heads import FUSED

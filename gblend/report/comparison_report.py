@@ -7,7 +7,7 @@ from gblend.config.settings import differing_settings, with_settings
 from gblend.config.versions import VERSION_KEY
 from gblend.data.dataset_summary import summarize_dataset
 from gblend.errors import InputError
-from gblend.invocation import current_invocation
+from gblend.process.invocation import current_invocation
 from gblend.report.commands import next_commands, train_commands
 from gblend.report.model_report import ModelReport
 from gblend.report.run_report import write_report

@@ -18,7 +18,7 @@ from typing import Any
 
 from matplotlib.ticker import MaxNLocator
 
-from gblend.global_state import log_levels
+from gblend.process.global_state import log_levels
 from gblend.report.page import INK, MUTED, RULE, Figure, head_ink, panel
 from gblend.results.text_format import decimal
 from gblend.search.sampling import Domain

@@ -46,9 +46,6 @@ RARE_CLASSES = "Some classes are rare: with --loss.class-weights balanced, they 
 RARE_CLASSES_FROM = 0.1
 """Show the class-imbalance hint if majority-class accuracy exceeds the best balanced accuracy by this much."""
 
-LONGER = "On small datasets, twice the epochs (--epochs) often gain as much as a better method."
-"""What the comparison cannot show, because all its methods train for the same number of epochs."""
-
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ShownScore:
@@ -120,7 +117,7 @@ def advise(table: ComparisonTable, guess: Guess | None) -> Advice:
         method = best.method if len(table.rows) == 1 and not method_of_row(best.method).is_ensemble else None
         if len(scored) > 1 and not any(math.isfinite(row.val_score) for row in scored):
             explanation = "No model is recommended, because the choice is made on val, and no clip there has a label."
-    why = [] if method is None or chosen is None else [_why(table, chosen), LONGER, _blending(table)]
+    why = [] if method is None or chosen is None else [_why(table, chosen), _naive_loses(table), _blending(table)]
     return Advice(
         sentence=sentence,
         explanation=explanation,
@@ -361,6 +358,28 @@ def _why(table: ComparisonTable, chosen: MethodRow) -> str:
             left_out.setdefault(reason, []).append(label_of_row(row.method))
     not_compared = [f" Not compared, because {reason}: {join_words(names)}." for reason, names in left_out.items()]
     return f"{text}.{''.join(not_compared)}"
+
+
+def _naive_loses(table: ComparisonTable) -> str:
+    """Report that naive training is below the best unimodal model, and name the remedies that were not compared.
+
+    It is the one case in which estimated weights have gained in our studies (docs/results.md).
+    """
+    naive = table.row(NAIVE)
+    difference = None if naive is None else naive.differences.get("best single")
+    if naive is None or difference is None:
+        return ""
+    gap = difference.mean + _plain_score(table, naive) - table.score(naive)
+    if not gap <= -0.001:
+        return ""
+    below = _comparison(table, "the best unimodal model", modality_of_row(table.best_single or ""), gap)
+    remedies = [f"the method {name}" for name in (Offline().name, Online().name) if table.row(name) is None]
+    remedies += ["the predictor stack"] if table.joint_predictor == FUSED else []
+    remedies += ["a learning rate that is tuned for each method"]
+    return (
+        f"Naive joint training is {below}, which is where Gradient-Blending can help; with `gblend compare`, try "
+        f"{join_words(remedies)}."
+    )
 
 
 def _blending(table: ComparisonTable) -> str:

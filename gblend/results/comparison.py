@@ -11,10 +11,10 @@ import numpy as np
 
 from gblend.data.choose_window import CENTRAL
 from gblend.methods.average import Average
-from gblend.results.advice import LONGER, Advice, advise
+from gblend.results.advice import Advice, advise
 from gblend.results.comparison_table import comparison_tables
 from gblend.results.predictor_scores import PredictorRow, left_without, predictor_rows
-from gblend.results.run_notes import divergence, has_diverged, has_stopped_improving, notes_on, without_diverged_scores
+from gblend.results.run_notes import divergence, has_diverged, notes_on, was_still_improving, without_diverged_scores
 from gblend.results.table import ComparisonTable
 from gblend.results.table_columns import columns_to_text, table_to_text, views_columns
 from gblend.results.text_format import decimal, wrapped
@@ -116,8 +116,9 @@ def compare_runs(runs: Sequence[FinishedRun]) -> ComparisonResult:
         if left and tables[0].windows.get(tables[0].split, CENTRAL) != CENTRAL:
             left += " These scores are those of the central window."
         advice = replace(advice, reasons=(*advice.reasons, *filter(None, [left])))
-    if trained and all(map(has_stopped_improving, trained)):  # More epochs would not have helped.
-        advice = replace(advice, reasons=tuple(reason for reason in advice.reasons if reason != LONGER))
+    if advice.method is not None and (cut := sum(map(was_still_improving, trained))):
+        more = f"In {cut} of {len(trained)} runs, the epochs ended before the patience did, so more of them may gain."
+        advice = replace(advice, reasons=(*advice.reasons, more))
     return ComparisonResult(
         runs=tuple(runs),
         tables=tables,

@@ -63,10 +63,10 @@ def without_diverged_scores(run: FinishedRun) -> RunResult:
     return change_scores(run.result, unscored)
 
 
-def has_stopped_improving(run: FinishedRun) -> bool:
-    """Whether ``patience`` has ended a run, and not the number of its epochs."""
+def was_still_improving(run: FinishedRun) -> bool:
+    """Whether a run with ``patience`` was ended by the number of its epochs."""
     patience, kept = run.config.get("patience", 0), run.result.kept_epoch
-    return patience > 0 and kept is not None and run.result.epochs - kept >= patience
+    return patience > 0 and kept is not None and run.result.epochs - kept < patience
 
 
 def require_useful(run: FinishedRun) -> None:

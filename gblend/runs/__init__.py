@@ -1,6 +1,6 @@
 """Training one run, its checkpoints and run directory, and reading finished runs back. The way of one clip to a step:
 
-    api/training.py                    hands the runs that plan.py plans to workers (`gblend.cluster`)
+    api/training.py                    hands the runs that plan.py plans to workers (`gblend.workers`)
       data/run_data.py                 opens the splits (data/split.py), in every worker
       runs/runner.py                   has make_learner.py make the model, and trainer.py go through the epochs
         training/loop.py               takes batches
@@ -8,5 +8,6 @@
             data/stored_clip_dataset.py    reads a clip, chooses a window, and makes the input of the model
           training/step.py             forward pass, loss and update
 
+``finished_runs.py`` reads the records of a run back, and ``trained_network.py`` its model.
 `gblend.estimation` has the way of a loss weight.
 """

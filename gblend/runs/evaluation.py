@@ -17,13 +17,14 @@ from gblend.data.shard_reader import ClipReader
 from gblend.data.shared_loader import LoaderSettings, feed_from_loader
 from gblend.data.split import MODALITY_TEXTS, UNTRAINED, choose_clips, left_out_notes, open_split, unknown_class_notes
 from gblend.data.stored_clip_dataset import StoredClipDataset
-from gblend.durations import PROGRESS_INTERVAL_S, Report, Timer
 from gblend.errors import InputError
 from gblend.networks import distributed
 from gblend.networks.model import BlendModel
+from gblend.process.durations import PROGRESS_INTERVAL_S, Report, Timer
 from gblend.runs.evaluation_files import SplitScores, clip_scores_path, read_evaluation
-from gblend.runs.finished_runs import FinishedRun, TrainedNetwork, load_trained, main_prediction
+from gblend.runs.finished_runs import FinishedRun, main_prediction
 from gblend.runs.run_scores import scores_of_first_worker
+from gblend.runs.trained_network import TrainedNetwork, load_trained
 from gblend.schemas import DatasetInfo, FeatureSpec
 from gblend.schemas.heads import tasks_by_key
 from gblend.schemas.run import RunResult
@@ -135,7 +136,7 @@ def _embedding_notes(trained: TrainedNetwork, info: DatasetInfo, views: Views) -
             notes.append(f"The stored {name} has one crop, so --crops three does not change it; `gblend predict` does.")
         if len(shape) > 1 and stored[0] > MUCH_LONGER * shape[0]:
             notes.append(
-                f"Clips have up to {stored[0]} steps of {name}, which are averaged to the {shape[0]} of the training; "
+                f"Clips have up to {stored[0]} steps of {name}, which are shortened to the {shape[0]} of the training; "
                 "`gblend predict` cuts such clips into windows."
             )
     return tuple(notes)

@@ -13,10 +13,10 @@ from dataclasses import dataclass, field
 
 from gblend.config import TrainConfig
 from gblend.data.batches import passes_per_epoch, steps_per_epoch
-from gblend.durations import LINE_EVERY_S, PROGRESS_INTERVAL_S, Rate, Report, Timer, duration_text
 from gblend.estimation.probes import Probes
 from gblend.methods import Method, find_method
 from gblend.methods.base import FORWARD_PASS
+from gblend.process.durations import LINE_EVERY_S, PROGRESS_INTERVAL_S, Rate, Report, Timer, duration_text
 from gblend.training.loop import EpochRange
 from gblend.training.train_state import TrainState
 

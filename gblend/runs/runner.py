@@ -16,13 +16,13 @@ import torch
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.data.batches import passes_per_epoch
 from gblend.data.run_data import RunData
-from gblend.durations import Report
 from gblend.errors import InputError
 from gblend.estimation.probes import SubmitProbes
-from gblend.logs import redirect_log
 from gblend.methods import RunSpec, find_method, needed_runs
 from gblend.networks import distributed
 from gblend.networks.checkpoint import save_checkpoint
+from gblend.process.durations import Report
+from gblend.process.logs import redirect_log
 from gblend.runs.checkpoints import CheckpointManager
 from gblend.runs.dataset_location import DatasetLocation, write_location
 from gblend.runs.loggers import open_log

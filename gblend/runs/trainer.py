@@ -25,6 +25,7 @@ from gblend.estimation.weight_estimator import WeightEstimator
 from gblend.methods import Method, RunSpec, SuperEpoch, find_method
 from gblend.networks import distributed
 from gblend.networks.model import BlendModel
+from gblend.process.termination import RunStoppedError, is_stop_requested
 from gblend.runs.checkpoints import CheckpointManager
 from gblend.runs.learning_check import LearningCheck, first_judged_epoch
 from gblend.runs.progress import ProgressReporter, RunStatus
@@ -41,7 +42,6 @@ from gblend.schemas.run import (
 from gblend.scoring.compared_by import chosen_metric, measured_by
 from gblend.scoring.head_metrics import ACCURACY
 from gblend.storage.documents import field_values
-from gblend.termination import RunStoppedError, is_stop_requested
 from gblend.training.loop import RUN_STREAM, EpochRange, begin_refit, continue_refit, train_networks
 from gblend.training.randomness import ALL_RANKS, preserve_random_state, seed_generators, seed_of
 from gblend.training.snapshots import LossSnapshot, snapshots_from_state, snapshots_to_state, take_snapshot
@@ -280,7 +280,7 @@ class Trainer:
                 raise RunStoppedError(f"it was stopped and saved: {self.status}")
 
     def _is_asked_to_stop(self) -> bool:
-        """Whether any worker is to stop (`gblend.termination`). Several workers agree on that."""
+        """Whether any worker is to stop (`gblend.process.termination`). Several workers agree on that."""
         if distributed.world_size() == 1:
             return is_stop_requested()
         return not distributed.all_true(not is_stop_requested(), device=next(self.model.parameters()).device)

@@ -1,7 +1,7 @@
 """Search for loss weights and their schedule with Ray Tune (`gblend tune`). The way of a trial:
 
     run_search.py              has Ray Tune start trials at points (sampling.py) of a space (search_spaces.py)
-      trial_callback.py        queues them for workers (`gblend.cluster`), and records their ends
+      trial_callback.py        queues them for workers (`gblend.workers`), and records their ends
         trial_task.py          trains one, and measures its objective after every epoch
           trial_relay.py        passes that to Ray Tune, which decides whether the trial goes on
         trial_files.py         keeps its state, from which a restarted search continues

@@ -1,6 +1,6 @@
 """Runs a search with Ray Tune: chooses the points of the trials, runs trials in parallel and collects their results.
 
-Tune decides which trials start and stop. The workers of every other training train them (`gblend.cluster.worker`), from
+Tune decides which trials start and stop. The workers of every other training train them (`gblend.workers.worker`), from
 one queue. The search does not use Tune's own saved state. A restarted search needs only the files of
 `gblend.search.trial_files`, so the same command continues a search even if the driver was lost.
 
@@ -23,16 +23,10 @@ from ray import tune
 from ray.tune.schedulers import ASHAScheduler, FIFOScheduler, MedianStoppingRule, TrialScheduler
 from ray.tune.search import Searcher
 
-from gblend.cluster.placement import amounts_text, count_fitting_workers, fitting_runs, resources_of, without_clips
-from gblend.cluster.ray_group import make_ray_workers
-from gblend.cluster.ray_storage import ray_storage
-from gblend.cluster.run_queue import at_work
-from gblend.cluster.worker import Worker
-from gblend.cluster.worker_log import listen_to_workers, start_on_this_node
 from gblend.config import ComputeConfig
-from gblend.durations import Step
 from gblend.errors import InputError
-from gblend.global_state import environment_variables, log_levels
+from gblend.process.durations import Step
+from gblend.process.global_state import environment_variables, log_levels
 from gblend.runs.plan import Plan
 from gblend.runs.run_files import RAY_PREFIX, delete_ray_directories
 from gblend.schemas.run import STATE_DIRECTORY
@@ -52,6 +46,12 @@ from gblend.search.trial_files import RUN_DIRECTORY, load_trials, trial_director
 from gblend.search.trial_relay import EPOCH, OBJECTIVE, TrialRelay
 from gblend.search.trial_results import Trial, write_trials
 from gblend.storage.files import delete
+from gblend.workers.placement import amounts_text, count_fitting_workers, fitting_runs, resources_of, without_clips
+from gblend.workers.ray_group import make_ray_workers
+from gblend.workers.ray_storage import ray_storage
+from gblend.workers.run_queue import at_work
+from gblend.workers.worker import Worker
+from gblend.workers.worker_log import listen_to_workers, start_on_this_node
 
 logger = logging.getLogger(__name__)
 

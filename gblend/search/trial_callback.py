@@ -10,9 +10,7 @@ from typing import Any, Literal
 import ray
 from ray import tune
 
-from gblend.cluster.run_queue import RunQueue
-from gblend.cluster.worker_log import error_reason
-from gblend.durations import LINE_EVERY_S, Step, Timer
+from gblend.process.durations import LINE_EVERY_S, Step, Timer
 from gblend.scoring.head_metrics import metric_text
 from gblend.search.sampling import Point
 from gblend.search.search_config import Search
@@ -21,6 +19,8 @@ from gblend.search.trial_relay import EPOCH, OBJECTIVE
 from gblend.search.trial_results import Trial, write_trials
 from gblend.search.trial_task import TrialTask, add_trial, epoch_result
 from gblend.storage.store_errors import FILE_ERROR
+from gblend.workers.run_queue import RunQueue
+from gblend.workers.worker_log import error_reason
 
 logger = logging.getLogger(__name__)
 

@@ -14,8 +14,6 @@ from typing import Any
 
 import ray
 
-from gblend.cluster.run_queue import RunQueue
-from gblend.cluster.worker import TrainRun, WorkerProcess
 from gblend.config import BlendConfig, TrainConfig
 from gblend.config.settings import settings_to_hash
 from gblend.data.run_data import SEARCH_SPLIT, load_run_data, without_test
@@ -32,6 +30,8 @@ from gblend.search.trial_config import TrialConfig
 from gblend.search.trial_files import RUN_DIRECTORY, read_reached, trial_directory, write_reached
 from gblend.search.trial_relay import EPOCH, OBJECTIVE, EpochResult
 from gblend.search.trial_results import TrialEpoch
+from gblend.workers.run_queue import RunQueue
+from gblend.workers.worker import TrainRun, WorkerProcess
 
 SHARED_DIRECTORY = "shared"
 """Directory of runs that several trials build on, in that of the search."""

@@ -32,6 +32,7 @@ import fsspec.config
 from fsspec.implementations.local import LocalFileSystem
 
 from gblend.errors import InputError, StoreError
+from gblend.process.system import sync
 from gblend.storage.scratch import process_scratch
 from gblend.storage.store_errors import (
     error_text,
@@ -41,7 +42,6 @@ from gblend.storage.store_errors import (
     refuse_credentials,
     retry,
 )
-from gblend.storage.system import sync
 
 Response = TypeVar("Response")
 

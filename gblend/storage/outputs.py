@@ -25,9 +25,9 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from gblend.errors import InputError, JobError, StoreError
+from gblend.process.system import is_running, process_start, process_table_id
+from gblend.process.termination import interrupt, stop_on_sigterm
 from gblend.storage.files import CLAIM, Store, make_parent
-from gblend.storage.system import is_running, process_start, process_table_id
-from gblend.termination import interrupt, stop_on_sigterm
 
 logger = logging.getLogger(__name__)
 

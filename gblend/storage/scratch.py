@@ -20,7 +20,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import lru_cache
 
-from gblend.storage.system import NoLocksError, lock_file, unlock_file, user_id
+from gblend.process.system import NoLocksError, lock_file, unlock_file, user_id
 
 LOCK_FILE = "owner.lock"
 

@@ -28,10 +28,10 @@ from dataclasses import dataclass
 import pyarrow as pa
 
 from gblend.errors import InputError
+from gblend.process.system import has_locks, lock_file, require_unix, temporary_directory_with_locks, user_id
 from gblend.storage.open_file import open_file
 from gblend.storage.scratch import is_at, locked
 from gblend.storage.store_errors import NoRangesError
-from gblend.storage.system import has_locks, lock_file, require_unix, temporary_directory_with_locks, user_id
 
 CHECKED_NS = 1_000_000_000 * 10**9
 """Modification time, in nanoseconds, of a file whose checksum was right."""

@@ -21,9 +21,9 @@ from dataclasses import dataclass
 import numpy as np
 import pyarrow as pa
 
-from gblend.storage.machine_limits import free_memory_bytes
+from gblend.process.machine_limits import free_memory_bytes
+from gblend.process.system import has_locks, lock_file, temporary_directory_with_locks, unlock_file, user_id
 from gblend.storage.scratch import Scratch, clean_up, locked, share_scratch
-from gblend.storage.system import has_locks, lock_file, temporary_directory_with_locks, unlock_file, user_id
 
 PREFIX = "gblend-memory-"
 """Start of the names of the directories."""

@@ -3,29 +3,15 @@
     your own table        user_table.py      what its columns mean (column_names.py, times.py), and its rows as text
                                              (table_files.py, text_files.py)
     a folder tree         folder.py          the folders name classes and splits
-    events in videos       events/            read_events.py tells which tool wrote a file, cut_clips.py makes clips
-    large datasets       kinetics.py ...    a file for each, in whole columns (table.py)
-    small datasets       crema_d.py ...     a file for each, clip by clip (clip_list.py)
+    events in videos       events/           read_events.py tells which tool wrote a file, cut_clips.py makes clips
+
+The public datasets are in `gblend.pipelines.sources`. Large ones are read in whole columns (table.py), and small ones
+clip by clip (clip_list.py).
 
 labels.py turns the text of labels into classes, and splits.py draws the splits that are not given. Then
 `gblend.pipelines.build_manifest` finds the file of every clip (match_files.py), and writes and reports what is there.
 """
 
-from gblend.pipelines.annotations import (
-    audioset,
-    ave,
-    crema_d,
-    epic_kitchens,
-    hmdb51,
-    kinetics,
-    kinetics_sounds,
-    meld,
-    music21,
-    ravdess,
-    sports1m,
-    ucf101,
-    vggsound,
-)
 from gblend.pipelines.annotations.class_names import class_list
 from gblend.pipelines.annotations.events.cut_clips import CutConfig, CutVideos, cut_clips, events_by_video
 from gblend.pipelines.annotations.events.read_events import read_events
@@ -46,30 +32,17 @@ __all__ = [
     "CutVideos",
     "FileContents",
     "SourceVideos",
-    "audioset",
-    "ave",
     "class_list",
-    "crema_d",
     "cut_clips",
     "draw_validation",
-    "epic_kitchens",
     "events_by_video",
     "find_copies",
     "from_csv",
     "from_folder",
-    "hmdb51",
-    "kinetics",
-    "kinetics_sounds",
     "list_files",
-    "meld",
-    "music21",
     "name_files",
     "open_texts",
     "parse_table",
     "pick_files",
-    "ravdess",
     "read_events",
-    "sports1m",
-    "ucf101",
-    "vggsound",
 ]

@@ -25,7 +25,7 @@ from gblend.schemas.task import Task
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Clip:
+class ListedClip:
     """An annotated clip."""
 
     name: str
@@ -42,7 +42,7 @@ class Clip:
     end_s: float | None = None
     """End in the file; None means its end."""
     utterance: str | None = None
-    """The speech in it, if the dataset has that."""
+    """Its transcript, if the dataset has one."""
     source: str | None = None
     line: int | None = None
 
@@ -50,7 +50,7 @@ class Clip:
 class ClipList:
     """The clips of a dataset, and what the report says about them."""
 
-    def __init__(self, clips: Iterable[Clip] = (), *, bad_rows: BadRows = "refuse") -> None:
+    def __init__(self, clips: Iterable[ListedClip] = (), *, bad_rows: BadRows = "refuse") -> None:
         self.clips, self.bad, self.notes = list(clips), list[BadRow](), list[str]()
         self.left_out: list[str] = []
         self._bad_rows: BadRows = bad_rows
@@ -58,7 +58,7 @@ class ClipList:
     def read(
         self,
         texts: Mapping[str, Text],
-        to_clip: Callable[[str, int, Any], Clip | str | None],
+        to_clip: Callable[[str, int, Any], ListedClip | str | None],
         *,
         rows: Callable[..., Iterable[tuple[int, Any]]] = text_lines,
     ) -> None:
@@ -74,7 +74,7 @@ class ClipList:
                 elif clip is not None:
                     self.clips.append(replace(clip, source=what, line=line))
 
-    def leave_out(self, is_left_out: Callable[[Clip], bool], why: str) -> None:
+    def leave_out(self, is_left_out: Callable[[ListedClip], bool], why: str) -> None:
         """Remove clips. The report says how many, and why."""
         left_out = [clip for clip in self.clips if is_left_out(clip)]
         self.notes += counted(len(left_out), why)

@@ -14,7 +14,6 @@ from typing import Any
 
 import pyarrow as pa
 
-from gblend.durations import duration_text
 from gblend.errors import InputError
 from gblend.pipelines.annotations.class_names import NO_VALUE
 from gblend.pipelines.annotations.column_names import (
@@ -54,6 +53,7 @@ from gblend.pipelines.annotations.text_files import (
 from gblend.pipelines.annotations.times import seconds_columns
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.pipelines.settings import is_table
+from gblend.process.durations import duration_text
 
 ABSOLUTE_PATH = r"^[/\\]|^[A-Za-z][A-Za-z0-9+.-]+:[^ ]"
 """Matches absolute paths, and names that FFmpeg could take for a protocol, such as ``concat:``."""

@@ -13,8 +13,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import BinaryIO
 
-from gblend.durations import bytes_text
 from gblend.errors import StoreError
+from gblend.process.durations import bytes_text
 from gblend.storage.scratch import PROCESS_PREFIX, clean_up, process_scratch
 
 DOWNLOAD_PREFIX = "download-"

@@ -26,8 +26,8 @@ from gblend.pipelines.decoding.media_file import MediaFile
 from gblend.pipelines.decoding.subprocess_pipe import GRACE_S, LENGTH, pack_json, request_from_json
 from gblend.pipelines.features.flow import warm_up
 from gblend.pipelines.features.make_clips import make_clips
+from gblend.process.system import allocated_bytes, limit_allocations
 from gblend.schemas.features import FeatureSpec
-from gblend.storage.system import allocated_bytes, limit_allocations
 
 
 def main() -> None:

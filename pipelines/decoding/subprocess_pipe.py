@@ -28,7 +28,7 @@ from typing import Any
 
 from gblend.pipelines.decoding.clip_types import AudioFile, ClipRequest, SourceRequest
 from gblend.pipelines.decoding.errors import DecoderStartError
-from gblend.storage.system import grow_pipe, require_unix
+from gblend.process.system import grow_pipe, require_unix
 
 LENGTH = struct.Struct("<I")
 

@@ -34,7 +34,7 @@ TRIAL_FRAMES = 2
 """Frames that show that a track is no cover image, which is a track of one frame."""
 
 SAME_LENGTH = 0.9
-"""A track lasts as long as the longest one if it has this share of its length."""
+"""A track counts as complete if it has at least this fraction of the longest track's length."""
 
 SPECIAL = (
     Disposition.comment

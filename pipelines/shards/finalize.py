@@ -21,7 +21,6 @@ from gblend.pipelines.shards.finished_shards import FinishedShard, is_made_of
 from gblend.pipelines.shards.plan import ShardPlan
 from gblend.pipelines.shards.shard_writer import make_ledger
 from gblend.pipelines.shards.tensors import (
-    MOST_STEPS,
     add_missing_files,
     columns_of,
     join_tensor_specs,
@@ -52,6 +51,7 @@ from gblend.schemas.tables import (
     manifest_schema,
     pc,
 )
+from gblend.schemas.tensor import MOST_STEPS
 from gblend.storage.dataset_files import read_shard_table
 
 logger = logging.getLogger(__name__)

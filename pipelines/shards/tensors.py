@@ -10,7 +10,6 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from gblend.channel_statistics import Moments
 from gblend.errors import InputError
 from gblend.pipelines.decoding.clip_types import ClipFailure, EncodedClip
 from gblend.pipelines.decoding.errors import BadSpanError
@@ -20,15 +19,13 @@ from gblend.pipelines.shards.shard_writer import write_modalities, write_new_sha
 from gblend.pipelines.tensor_files import TensorColumn, TensorFiles
 from gblend.schemas.layout import CLIPS_FILE, DatasetInfo, ShardDone, feature_file
 from gblend.schemas.tables import pc
-from gblend.schemas.tensor import TensorForm, TensorSpec, read_tensor_spec, tensor_schema
+from gblend.schemas.tensor import MOST_STEPS, TensorForm, TensorSpec, read_tensor_spec, tensor_schema
+from gblend.storage.channel_statistics import Moments
 from gblend.storage.dataset_files import read_shard_table
 from gblend.storage.files import Store
 
 SHARD_BYTES = 128 << 20
 """About how large the shards are."""
-
-MOST_STEPS = 256
-"""Longer tensors are averaged to this number of steps when a model reads them."""
 
 FILE_SHARDS = 64
 """Files of tensors are divided into more shards than that, if these have 50 clips, so that all cores can read them."""
@@ -195,7 +192,8 @@ def join_tensor_specs(done: dict[str, ShardDone]) -> dict[str, TensorSpec]:
         steps = min(MOST_STEPS, max(spec["steps"] for spec in specs.values()))
         shape = tuple(form["tensors"]["shape"])
         shape = shape if form["tensors"]["time"] == "none" else (steps, *shape)
-        columns[name] = TensorSpec(shape=shape, mean=mean, sd=sd, sha256="")
+        is_shortened = len(shape) > 1 and steps == MOST_STEPS
+        columns[name] = TensorSpec(shape=shape, mean=mean, sd=sd, sha256="", averaged=is_shortened)
     return columns
 
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from gblend.pipelines.annotations import Annotations, BadRows, SourceVideos, find_copies
+from gblend.pipelines.annotations import Annotations, BadRows, FileContents, SourceVideos, find_copies, name_files
 from gblend.pipelines.annotations.files import clip_paths
 from gblend.pipelines.build_manifest import SharedVideos, build_manifest
 from gblend.pipelines.decoding.clip_types import VideoLength
@@ -16,7 +16,7 @@ from gblend.pipelines.decoding.subprocess_client import shared_decoder
 from gblend.pipelines.manifest import DRAWN_KEY, earlier_splits
 from gblend.pipelines.manifest_report import ManifestReport
 from gblend.pipelines.sources.listing import Listing, list_videos
-from gblend.progress import progress
+from gblend.process.progress import progress
 from gblend.storage.files import Store
 from gblend.storage.paths import absolute
 
@@ -57,6 +57,17 @@ class SpanFlags(ListFlags):
     """What to do with source videos that have clips in several splits."""
     window_s: float = 1.0
     """Length of a training window. The report counts shorter clips."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class FileFlags(SpanFlags):
+    """Flags of datasets of YouTube videos, whose copies differ in the names of their files."""
+
+    template: str | None = None
+    """File name with {id}, {start_ms}, {end_ms}, {start_s}, {end_s}, such as Y{id}.wav. The extension is optional.
+    Default: the known template that finds the most files."""
+    files: FileContents = "clips"
+    """Whether the files are clips that have been cut already, or whole source videos."""
 
 
 CHECKS = ("bad_rows", "shared_videos", "window_s")
@@ -117,3 +128,11 @@ def build(
     if drawn is not None:
         table = table.replace_schema_metadata({**table.schema.metadata, DRAWN_KEY: json.dumps(drawn).encode()})
     return BuiltManifest(table=table, report=report)
+
+
+def build_named(clips: Annotations, flags: FileFlags, *, official: str = "") -> BuiltManifest:
+    """Do the same for clips whose file names follow a template. ``official`` is that of the dataset's own download."""
+    listing = flags.list_videos()
+    paths = listing.files
+    clips = name_files(clips, paths=paths, template=flags.template, holds=flags.files, official=official)
+    return build(clips, flags, listing=listing)

@@ -21,7 +21,7 @@ from gblend.pipelines.annotations.match_files import base_names, stems
 from gblend.pipelines.annotations.text_files import shorten
 from gblend.pipelines.manifest_report import ManifestReport
 from gblend.pipelines.settings import TENSOR_EXTENSIONS, is_table
-from gblend.progress import progress
+from gblend.process.progress import progress
 from gblend.schemas.tables import AUDIO_URI, pc
 from gblend.storage.files import Store
 

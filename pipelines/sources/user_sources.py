@@ -22,7 +22,7 @@ from gblend.pipelines.sources.build import (
     look_for_copies,
     measured_videos,
 )
-from gblend.progress import progress
+from gblend.process.progress import progress
 from gblend.schemas.task import UNCLEAR_EVENT
 
 CUT = CutConfig()

@@ -8,9 +8,9 @@ import pytest
 
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.settings import settings_to_repeat, with_settings
-from gblend.invocation import invoked_as
 from gblend.jobs.cli import Flat, command_line, run
 from gblend.methods import check_methods
+from gblend.process.invocation import invoked_as
 from gblend.recipes import RECIPES, paper_r3d50, small_cpu
 from gblend.report.commands import final_settings, next_commands, train_commands, use_command
 from gblend.runs.finished_runs import read_run

@@ -13,7 +13,12 @@ import pyarrow as pa
 import pytest
 
 from gblend.data.choose_window import Views
-from gblend.inference.clip_prediction import clip_from_rows, predict_windows, required_modalities
+from gblend.inference.clip_prediction import (
+    clip_from_rows,
+    predict_windows,
+    require_media_modalities,
+    required_modalities,
+)
 from gblend.inference.file_prediction import decode, decode_job
 from gblend.inference.sources import Source
 from gblend.jobs.cli import main
@@ -22,7 +27,7 @@ from gblend.pipelines.decoding.subprocess_client import shared_decoder
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.write_shard import write_shard
 from gblend.runs.evaluation import measure_views, open_evaluation
-from gblend.runs.finished_runs import load_trained
+from gblend.runs.trained_network import load_trained
 from gblend.schemas import (
     DatasetInfo,
     FeatureSpec,
@@ -150,7 +155,7 @@ def test_a_column_of_the_users_own_cannot_come_from_a_video(equal):
     spec = TensorSpec(shape=(2,), mean=(0.0, 0.0), sd=(1.0, 1.0), sha256="")
     trained = replace(trained, inputs=replace(trained.inputs, columns={"logmel": spec}))
     with pytest.raises(ValueError, match="reads 'logmel', a column of your own, which a video file does not hold"):
-        required_modalities(trained)
+        require_media_modalities(trained)
 
 
 def lines_of(capsys) -> list[dict]:
@@ -338,8 +343,8 @@ def test_a_csv_file_is_a_table_with_every_probability(made, equal, tmp_path, cap
         assert float(rows[0][f"action/{each['class']}"]) == pytest.approx(each["probability"])
     assert [row["file"] for row in rows] == files
     assert (rows[2]["action/class"], rows[2]["error"]) == ("", "there is no file /nowhere/x.mp4")
-    assert main(["predict", "--run", equal, "--out", "predictions.parquet", files[0]]) == 1
-    assert "predictions.parquet would hold JSON lines" in capsys.readouterr().err
+    assert main(["predict", "--run", equal, "--out", "predictions.xlsx", files[0]]) == 1
+    assert "predictions.xlsx would hold JSON lines" in capsys.readouterr().err
 
 
 def test_a_document_has_all_files_those_that_fail_as_well(made, equal, tmp_path, capsys):

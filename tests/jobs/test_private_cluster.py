@@ -14,7 +14,7 @@ JOB = """
 import contextlib, json, os, sys
 import ray  # Before gblend, as a user's program may do.
 import psutil  # That of Ray.
-from gblend.cluster.session import connect
+from gblend.workers.session import connect
 
 before = dict(os.environ)
 for _ in range(int(sys.argv[1])):

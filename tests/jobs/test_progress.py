@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from gblend.durations import LINE_EVERY_S, RECENT_S, Rate, in_words, periodic_log
+from gblend.process.durations import LINE_EVERY_S, RECENT_S, Rate, in_words, periodic_log
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.slow
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.slow
 WORK = """
 import sys, time
 from gblend.jobs.cli import run
-from gblend.progress import progress
+from gblend.process.progress import progress
 from gblend.jobs.terminal import Result, echo
 
 def work() -> Result:

@@ -21,10 +21,10 @@ from gblend.config import ComputeConfig
 from gblend.config.settings import flatten_settings
 from gblend.errors import InputError
 from gblend.jobs.cli import main
+from gblend.process.termination import Terminated
 from gblend.schemas import FeatureSpec, RgbSpec
 from gblend.search.trial_files import require_same_search, write_search
 from gblend.search.trial_task import shared_runs_id
-from gblend.termination import Terminated
 from tests.support.other_systems import MACOS, NO_LOCKS, environment_with
 from tests.support.paths import ROOT
 from tests.support.shards import gradient_clip, write_dataset, write_done

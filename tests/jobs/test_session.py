@@ -11,7 +11,7 @@ import pytest
 import ray
 from ray.exceptions import AuthenticationError
 
-from gblend.cluster.session import connect
+from gblend.workers.session import connect
 from tests.support.paths import ROOT
 
 
@@ -30,7 +30,7 @@ def init(monkeypatch) -> dict[str, Any]:
 
     monkeypatch.setattr(ray, "init", fake)
     # Other tests may have connected this process to a cluster, whose token it must keep.
-    monkeypatch.setattr("gblend.cluster.session.private_access", nullcontext)
+    monkeypatch.setattr("gblend.workers.session.private_access", nullcontext)
     monkeypatch.setattr(ray, "is_initialized", lambda: False)
     monkeypatch.setattr(ray, "shutdown", lambda: None)
     for name in ("RAY_ADDRESS", "RAY_AUTH_MODE", "OMP_NUM_THREADS", "RAY_JOB_CONFIG_JSON_ENV_VAR"):
@@ -47,7 +47,7 @@ def test_only_the_processes_of_a_private_cluster_are_told_to_use_one_thread(init
 
 def test_a_private_cluster_has_the_cores_and_the_memory_of_the_allocation(init, monkeypatch, tmp_path):
     (tmp_path / "memory.max").write_text(str(10**9))
-    monkeypatch.setattr("gblend.storage.system.CGROUP", tmp_path)
+    monkeypatch.setattr("gblend.process.system.CGROUP", tmp_path)
     cores = os.sched_getaffinity(0)
     os.sched_setaffinity(0, [min(cores)])
     try:
@@ -102,7 +102,7 @@ def test_a_cluster_that_cannot_be_joined_is_named(init, monkeypatch, error):
 PRIVATE_CLUSTER = """
 import os, pathlib, time
 import ray
-from gblend.cluster.session import connect
+from gblend.workers.session import connect
 
 with connect(num_cpus=1):
     print(ray.get(ray.remote(lambda: os.path.expanduser("~")).remote()))

@@ -16,7 +16,7 @@ from tests.support.own_folders import LOSS, write_folders
 WHERE = """
 import json, os, runpy, sys, time, urllib.request, ray
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
-from gblend.cluster.session import connect
+from gblend.workers.session import connect
 
 dashboard = sys.argv.pop(1)
 

@@ -12,12 +12,11 @@ import ray
 from ray.tune.schedulers import FIFOScheduler, TrialScheduler
 
 from benchmarks.shared.processes import descendants
-from gblend.cluster.worker import WorkerTask, process_here
 from gblend.config import EncodersConfig
 from gblend.data.run_data import load_run_data, without_test
-from gblend.durations import Report
 from gblend.jobs.cli import main
 from gblend.methods import RunSpec
+from gblend.process.durations import Report
 from gblend.recipes import small_cpu
 from gblend.runs.runner import Runner
 from gblend.schemas import Task
@@ -29,6 +28,7 @@ from gblend.search.run_search import run_search
 from gblend.search.sampling import random_points
 from gblend.search.search_config import SearchOptions, require_not_drawn, require_settings_are_used
 from gblend.search.trial_config import TrialConfig
+from gblend.workers.worker import WorkerTask, process_here
 from tests.support.interrupted_runs import assert_same_run
 from tests.support.tiny_search import COMPUTE, CONFIG, make_search, write_data
 

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from benchmarks.shared.job import TOKEN, environment
 from benchmarks.shared.processes import descendants
-from gblend.cluster.session import ONE_MACHINE_SETTINGS, offline_head_environment
+from gblend.workers.session import ONE_MACHINE_SETTINGS, offline_head_environment
 from tests.support.job_server import RAY, free_port
 
 OBJECT_STORE_BYTES = 80 * 2**20

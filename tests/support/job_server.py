@@ -16,8 +16,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from benchmarks.shared.processes import descendants
-from gblend.cluster.private_access import new_token_environment
-from gblend.cluster.session import ONE_MACHINE_SETTINGS, offline_head_environment
+from gblend.workers.private_access import new_token_environment
+from gblend.workers.session import ONE_MACHINE_SETTINGS, offline_head_environment
 from tests.support.paths import ROOT
 
 RAY = str(Path(sys.executable).with_name("ray"))

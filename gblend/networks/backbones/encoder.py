@@ -22,7 +22,6 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
-from gblend.channel_statistics import RGB_MEAN, RGB_STD
 from gblend.config import EncodersConfig
 from gblend.config.model_config import Trained
 from gblend.errors import InputError
@@ -33,6 +32,7 @@ from gblend.networks.backbones.from_torchvision import load_torchvision
 from gblend.networks.backbones.from_transformers import load_transformers, quiet_transformers
 from gblend.networks.backbones.parameter_names import library_model, published_names, with_current_names
 from gblend.networks.pretrained import adapt_channels
+from gblend.storage.channel_statistics import RGB_MEAN, RGB_STD
 
 LISTS = (nn.Sequential, nn.ModuleList)
 

@@ -9,10 +9,7 @@ from typing import Any
 
 from gblend.errors import InputError
 from gblend.networks.backbones.backbone import Backbone, ImageFormat, no_weights, require_size
-from gblend.networks.backbones.hub import CONFIG, WEIGHTS, local_folder
-
-HUB_PREFIX = re.compile("hf[-_]hub:", re.IGNORECASE)
-"""Prefix with which timm itself names models of the hub. A name such as ``timm/resnet18.a1_in1k`` needs none here."""
+from gblend.networks.backbones.hub import CONFIG, TIMM_PREFIX, WEIGHTS, hub_model, local_folder
 
 
 def load_timm(model: str, *, architecture: Mapping[str, Any] | None = None, size_px: int | None = None) -> Backbone:
@@ -64,7 +61,7 @@ def load_timm(model: str, *, architecture: Mapping[str, Any] | None = None, size
 
 def _with_weights(timm: Any, model: str) -> tuple[Any, dict[str, Any]]:
     """Return the model with its weights, and its architecture."""
-    hub_id = HUB_PREFIX.sub("", model)
+    hub_id = TIMM_PREFIX.sub("", model)
     if os.path.isdir(model):
         source = f"local-dir:{model}"
     elif re.fullmatch(r"[\w.-]+/[\w.@-]+", hub_id) and not model.startswith("."):
@@ -75,7 +72,7 @@ def _with_weights(timm: Any, model: str) -> tuple[Any, dict[str, Any]]:
         )
     else:
         source = model
-        if not timm.is_model(model.partition(".")[0]):
+        if not timm.is_model(re.split("[.@]", model)[0]):
             similar = timm.list_models(f"*{model.partition('.')[0]}*", pretrained=True)[:3]
             hint = f"; similar: {', '.join(similar)}" if similar else ""
             raise InputError(f"timm has no model {model!r}{hint}; `timm.list_models(pretrained=True)` lists all")
@@ -85,11 +82,13 @@ def _with_weights(timm: Any, model: str) -> tuple[Any, dict[str, Any]]:
         network = timm.create_model(source, pretrained=True, num_classes=0, **options)
         if source.startswith("hf-hub:"):
             arguments = timm.models.load_model_config_from_hf(hub_id)[2]
-        elif source != model:
+        elif source.startswith("local-dir:"):
             with open(f"{source.removeprefix('local-dir:')}/config.json", encoding="utf-8") as file:
                 arguments = json.load(file).get("model_args", {})
     except Exception as error:
-        what = f"timm:{model}" if source == model or os.path.isdir(model) else f"timm:{model}, which is no folder here,"
+        what = (
+            f"timm:{model}" if "/" not in model or os.path.isdir(model) else f"timm:{model}, which is no folder here,"
+        )
         raise InputError(no_weights(what, error)) from error
     # Where the weights came from says nothing about the model.
     config = {name: value for name, value in network.pretrained_cfg.items() if name not in ("file", "source")}
@@ -101,9 +100,9 @@ def _cached(timm: Any, source: str) -> tuple[str, dict[str, Any]]:
     if source.startswith("hf-hub:"):
         folder = local_folder(source.removeprefix("hf-hub:"), CONFIG, WEIGHTS[:1])
         return source if folder is None else f"local-dir:{folder}", {}
-    config = None if source.startswith("local-dir:") else timm.models.get_pretrained_cfg(source)
-    if config is None or not config.hf_hub_id or config.hf_hub_filename:
+    repository = "" if source.startswith("local-dir:") else hub_model(f"timm:{source}")
+    if not repository:
         return source, {}
-    folder = local_folder(config.hf_hub_id, WEIGHTS[:1])
-    overlay = {} if folder is None else {"file": str(folder / WEIGHTS[0]), "custom_load": False}
-    return source, {"pretrained_cfg_overlay": overlay}
+    folder = local_folder(repository, WEIGHTS[:1])
+    overlay = {"hf_hub_id": repository} if folder is None else {"file": str(folder / WEIGHTS[0]), "custom_load": False}
+    return source.partition("@")[0], {"pretrained_cfg_overlay": overlay}

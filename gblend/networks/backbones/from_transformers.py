@@ -20,7 +20,6 @@ import torch
 from torch import Tensor, nn
 
 from gblend.errors import InputError
-from gblend.global_state import log_levels
 from gblend.networks.backbones.backbone import (
     Backbone,
     ImageFormat,
@@ -31,6 +30,7 @@ from gblend.networks.backbones.backbone import (
     used_by,
 )
 from gblend.networks.backbones.hub import CONFIG, PROCESSOR, WEIGHTS, FileNames, from_pretrained
+from gblend.process.global_state import log_levels
 
 INTERPOLATIONS = {2: "bilinear", 3: "bicubic"}
 """Names of Pillow's numbers."""

@@ -6,6 +6,7 @@ from its folder there.
 """
 
 import os
+import re
 from collections.abc import Sequence
 from contextlib import suppress
 from importlib import import_module
@@ -19,6 +20,9 @@ CONFIG: FileNames = ("config.json",)
 WEIGHTS: FileNames = ("model.safetensors", "model.safetensors.index.json")
 PROCESSOR: FileNames = ("*processor_config.json",)
 TOKENIZER: FileNames = ("tokenizer.json", "vocab.*", "*.model")
+
+TIMM_PREFIX = re.compile("hf[-_]hub:", re.IGNORECASE)
+"""Prefix with which timm itself names models of the hub. A name such as ``timm/resnet18.a1_in1k`` needs none here."""
 
 
 def split_revision(model: str) -> tuple[str, str | None]:
@@ -47,9 +51,29 @@ def local_folder(model: str, *needs: FileNames) -> Path | None:
     return folder
 
 
-def cached_revision(model: str) -> str:
-    """Return the commit of a model's weights in the cache; empty for a folder, or if the cache lacks them."""
-    folder = None if os.path.isdir(model) else local_folder(model, WEIGHTS)
+def hub_model(name: str) -> str:
+    """Return the repository of an encoder, ``library:MODEL``, with its revision; empty if it is not on the hub.
+
+    >>> hub_model("timm:resnet18.a1_in1k@491b427"), hub_model("torchvision:resnet18")
+    ('timm/resnet18.a1_in1k@491b427', '')
+    """
+    library, _, model = name.partition(":")
+    if library not in ("timm", "transformers") or os.path.isdir(model):
+        return ""
+    if library == "transformers" or "/" in model:
+        return TIMM_PREFIX.sub("", model)
+    architecture, at, revision = model.partition("@")
+    try:
+        config = import_module("timm").models.get_pretrained_cfg(architecture)
+    except (ImportError, RuntimeError):  # Loading the model reports what is missing or unknown.
+        return ""
+    return config.hf_hub_id + at + revision if config and config.hf_hub_id and not config.hf_hub_filename else ""
+
+
+def cached_revision(name: str) -> str:
+    """Return the commit of an encoder's weights in the cache; empty if it is not on the hub, or not in the cache."""
+    model = hub_model(name)
+    folder = local_folder(model, WEIGHTS) if model else None
     return "" if folder is None else folder.name
 
 

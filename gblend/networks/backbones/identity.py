@@ -71,7 +71,7 @@ def identify(network: object, name: str) -> Identity:
         checksum = _checksum(_stored_tensors(folder))
     return Identity(
         sha256=checksum,
-        revision="" if folder is None else cached_revision(model),
+        revision=cached_revision(name),
         former=lambda: tuple(sorted({*_former_checksums(network), *FORMER_OF_PRESETS.get(checksum, ())})),
     )
 

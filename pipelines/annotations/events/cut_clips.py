@@ -19,7 +19,7 @@ from dataclasses import dataclass, replace
 
 from gblend.errors import InputError
 from gblend.pipelines.annotations.class_names import class_names
-from gblend.pipelines.annotations.clip_list import Clip, ClipList
+from gblend.pipelines.annotations.clip_list import ClipList, ListedClip
 from gblend.pipelines.annotations.events.videos import EventList, SourceVideos
 from gblend.pipelines.annotations.source_names import join_groups, source_names
 from gblend.pipelines.annotations.splits import draw_splits
@@ -158,7 +158,7 @@ def cut_clips(
     no_event = () if any(len(labels) > 1 for labels in by_span.values()) else (NO_EVENT,)
     cut = ClipList(
         [
-            Clip(
+            ListedClip(
                 name=path,
                 labels=tuple(sorted(labels)) or no_event,
                 split=splits[path],
@@ -172,7 +172,7 @@ def cut_clips(
     )
     classes = sorted({label for clip in cut.clips for label in clip.labels} or {NO_EVENT})
     cut.clips += [  # The report names them.
-        Clip(name=each.file, labels=(), split="train", group=each.file, start_s=each.start_s, end_s=each.end_s)
+        ListedClip(name=each.file, labels=(), split="train", group=each.file, start_s=each.start_s, end_s=each.end_s)
         for each in missing
     ]
     cut.notes, cut.bad = notes, list(found.bad)

@@ -27,7 +27,7 @@ from gblend.inference.curves import predict_curves, window_s
 from gblend.jobs.cli import main
 from gblend.pipelines.decoding.clip_types import DecodeJob
 from gblend.runs.evaluation import measure_views, open_evaluation
-from gblend.runs.finished_runs import load_trained
+from gblend.runs.trained_network import load_trained
 from gblend.schemas import FeatureSpec, RgbSpec
 from gblend.storage.dataset_files import read_dataset_info
 from tests.support.audio_models import write_ast, write_wav2vec2, write_whisper
@@ -169,7 +169,7 @@ def threads(images):
 
 @pytest.mark.parametrize(("variable", "expected"), [("1", 1), ("3,1", 3), ("64", 4), ("", 4), ("0", 4)])
 def test_embed_computes_with_the_cores_or_the_threads_that_the_user_allows(dataset, monkeypatch, variable, expected):
-    monkeypatch.setattr("gblend.storage.machine_limits.count_cores", lambda: 4)
+    monkeypatch.setattr("gblend.process.machine_limits.count_cores", lambda: 4)
     monkeypatch.setenv("OMP_NUM_THREADS", variable)
     dataset.embed(f"{__name__}:threads", name="x", device="cpu")
     assert {*stored(dataset, 0)[1].ravel()} == {expected}

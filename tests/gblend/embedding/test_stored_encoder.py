@@ -45,7 +45,16 @@ def test_the_checksums_of_the_last_release_are_known_for_its_encoder(need_hub):
     need_hub("facebook/dinov2-small")
     encoder = load_encoder("transformers:facebook/dinov2-small")
     assert checksum_of(encoder.network) in FORMER_OF_PRESETS[encoder.identity.sha256]
-    assert encoder.identity.revision == cached_revision("facebook/dinov2-small") != ""
+    assert encoder.identity.revision == cached_revision("transformers:facebook/dinov2-small") != ""
+
+
+@pytest.mark.slow
+def test_an_encoder_of_timm_has_a_revision_by_which_it_can_be_loaded(need_hub):
+    need_hub("timm/resnet18.a1_in1k")
+    first = load_encoder("timm:resnet18.a1_in1k")
+    assert len(first.identity.revision) == 40
+    pinned = load_encoder(f"timm:resnet18.a1_in1k@{first.identity.revision}")
+    assert (pinned.identity.sha256, pinned.format) == (first.identity.sha256, first.format)
 
 
 @pytest.fixture(scope="module")

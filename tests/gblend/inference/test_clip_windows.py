@@ -2,13 +2,16 @@
 
 import json
 import shutil
+from dataclasses import replace
 
 import numpy as np
 import pytest
 from PIL import Image
 
 import gblend as gb
-from gblend.data.inputs import stretch
+from gblend.data.inputs import custom_input
+from gblend.schemas import TensorSpec
+from gblend.storage.dataset_files import read_dataset_info
 from tests.support.audio_models import write_whisper
 from tests.support.image_models import write_dinov2
 from tests.support.media import steady, write_media
@@ -60,9 +63,19 @@ def test_a_model_of_photos_reads_all_of_a_video(photos, tmp_path):
     assert prediction.probability == pytest.approx(0.75, abs=0.05)
 
 
-def test_training_averages_the_steps_of_a_long_sequence():
-    values = np.random.default_rng(0).normal(size=(1024, 3)).astype(np.float32)
-    np.testing.assert_allclose(stretch(values, 256), values.reshape(256, 4, 3).mean(1), atol=1e-6)
+def test_the_last_window_reaches_the_end_of_a_file(photos, tmp_path):
+    pts_s = steady(1.2)
+    video = write_media(tmp_path / "a.mkv", pts_s=pts_s, image=lambda at: image(RED if pts_s[at] > 0.9 else BLUE))
+    assert gb.load_run(photos / "run").predict(video)[0].probability == pytest.approx(2 / 3, abs=0.05)
+
+
+def test_training_averages_the_steps_of_long_sequences_and_earlier_runs_keep_interpolating(tmp_path):
+    values = np.random.default_rng(0).normal(size=(12, 1024, 3)).astype(np.float32)
+    data = gb.Dataset.from_arrays({"pose": values}, np.arange(12) % 2, out=tmp_path / "data")
+    spec = replace(read_dataset_info(data.path).columns["pose"], mean=(0.0,) * 3, sd=(1.0,) * 3)
+    np.testing.assert_allclose(custom_input(values[0], spec).T, values[0].reshape(256, 4, 3).mean(1), atol=1e-6)
+    former = TensorSpec.from_json({key: value for key, value in spec.to_json().items() if key != "averaged"})
+    np.testing.assert_allclose(custom_input(values[0], former).T[[0, -1]], values[0, [0, -1]], atol=1e-6)
 
 
 def test_three_crops_are_the_mean_of_both_ends_and_the_middle(tmp_path):

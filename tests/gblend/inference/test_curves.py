@@ -17,7 +17,7 @@ from gblend.inference.file_prediction import decode_job
 from gblend.inference.find_events import EventRules, find_events
 from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest, DecodeLimits, SourceRequest, VideoLength
 from gblend.pipelines.decoding.subprocess_client import shared_decoder
-from gblend.runs.finished_runs import TrainedNetwork, load_trained
+from gblend.runs.trained_network import TrainedNetwork, load_trained
 from gblend.schemas import FeatureSpec, RgbSpec
 from tests.support.media import gray_level, steady, tone, write_media
 from tests.support.noisy_dataset import ACTION, CONFIG, train_on

@@ -38,6 +38,7 @@ def evaluate(tmp_path, monkeypatch):
         "load_trained": lambda _: SimpleNamespace(inputs=SimpleNamespace(by_key=TASKS)),
         "window_s": lambda _: 1.0,
         "decode_job": lambda *_, **__: None,
+        "LoadedModel": lambda *_, **__: None,
         "VideoPredictor": lambda **_: None,
         "predict_videos": prediction,
         "measured_videos": lambda *_, **__: videos,

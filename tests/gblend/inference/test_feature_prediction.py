@@ -106,6 +106,7 @@ def test_a_bad_row_costs_no_other(run):
         ({"audio": ["a"], "pose": POSE}, r"must be numbers of shape \(clips, 3\)"),
         (AUDIO, "the run reads several modalities; name the arrays"),
         (pd.DataFrame({"x_0": [1.0], "x_1": [2.0]}), "the run reads audio_features, pose, and the table has x"),
+        (TABLE.set_column(0, "id", [[*IDS[:-1], None]]), "row 19 of the table has no id"),
         (b"\0" * 100, "which a video file does not hold"),
     ],
 )

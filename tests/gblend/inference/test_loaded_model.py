@@ -156,3 +156,10 @@ def test_a_checkpoint_with_a_wrong_byte_is_refused(photos, tmp_path):
     checkpoint.write_bytes(flip_a_byte(checkpoint.read_bytes()))
     with pytest.raises(gb.InputError, match=r"copy/checkpoint\.pt is damaged.*copy it again"):
         gb.load_run(tmp_path / "copy").predict(photos / "media/red/1.png")
+
+
+def test_a_relative_folder_follows_the_working_directory(photos, tmp_path, monkeypatch):
+    run = gb.load_run(photos / "run")
+    for colour in ("red", "blue"):
+        monkeypatch.chdir(shutil.copytree(photos / "media" / colour, tmp_path / colour / "clips").parent)
+        assert {each.label for each in run.predict("clips")} == {colour}

@@ -5,12 +5,13 @@ import shutil
 
 import pandas as pd
 import pytest
+from PIL import Image
 
 import gblend as gb
 from gblend.jobs.cli import main
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from tests.support.media import steady, write_media
-from tests.support.small_classifiers import BLUE, RED, image
+from tests.support.small_classifiers import BLUE, RED, image, photo_model
 
 
 @pytest.fixture(scope="module")
@@ -96,3 +97,27 @@ def test_other_predictions_and_other_files_are_not_overwritten(run, media, tmp_p
     assert (tmp_path / "out/_SUCCESS").exists()
     with pytest.raises(gb.InputError, match="`gblend predict` did not make it"):
         run.write_predictions(media, out=media)
+
+
+def test_a_wrong_path_costs_no_finished_row(run, media, tmp_path):
+    written = run.write_predictions(media, out=tmp_path / "out")
+    before = written.to_arrow()
+    with pytest.raises(
+        gb.JobError, match=r"none of the 1 clips could be predicted \(missing-file\); .* keeps its rows"
+    ):
+        run.write_predictions(tmp_path / "medai", out=tmp_path / "out")
+    assert written.to_arrow() == before
+
+
+def fail_on_black(images):
+    if images.shape[3] < 64 and images.max() == 0:
+        raise RuntimeError("too dark")
+    return images.float().mean(dim=(2, 3))
+
+
+def test_an_error_of_the_encoder_costs_only_its_clip(tmp_path):
+    run = photo_model(tmp_path, f"{__name__}:fail_on_black")
+    Image.new("RGB", (32, 32)).save(tmp_path / "media/black.png")
+    written = run.write_predictions(tmp_path / "media", out=tmp_path / "out")
+    assert (written.predicted, written.failed) == (20, {"internal-error": 1})
+    assert written.to_arrow()["error"][0].as_py() == "RuntimeError: too dark"

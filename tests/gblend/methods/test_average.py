@@ -7,7 +7,7 @@ from scipy import stats
 from sklearn.metrics import adjusted_rand_score
 
 import gblend as gb
-from gblend.folds import group_folds, similar_clusters
+from gblend.data.folds import group_folds, similar_clusters
 from gblend.networks.average import MeanProbability
 from gblend.results.model_score import bootstrap_variance, interval
 from tests.support.feature_tables import CLASSES, SPLITS, noisy_vectors, write_features
@@ -77,7 +77,7 @@ def test_folds_keep_groups_and_balance_classes():
 
 
 def test_clusters_find_sources_also_in_blocks(monkeypatch):
-    monkeypatch.setattr("gblend.folds.BLOCK_CLIPS", 300)
+    monkeypatch.setattr("gblend.data.folds.BLOCK_CLIPS", 300)
     rng = np.random.default_rng(0)
     sources, classes = np.arange(1000) // 10, np.arange(1000) % 2
     features = rng.normal(size=(100, 32))[sources] + 5 * classes[:, None] + 0.1 * rng.normal(size=(1000, 32))

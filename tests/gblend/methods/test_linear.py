@@ -14,9 +14,9 @@ from sklearn.preprocessing import StandardScaler
 
 import gblend as gb
 from gblend.api.settings import resolve_config
-from gblend.logistic import regularization_path
 from gblend.methods import check_methods
 from gblend.methods.linear import STRENGTHS
+from gblend.methods.logistic import regularization_path
 from gblend.recipes import features
 from gblend.storage.documents import write_json
 from tests.support.feature_tables import CLASSES, SPLITS, noisy_vectors, write_features

@@ -290,9 +290,8 @@ def test_an_unfinished_comparison_counts_the_folds_that_a_method_has():
 
 
 def test_the_reasons_say_how_the_method_was_chosen_and_what_gradient_blending_gained():
-    why, longer, blending, noise = advise(table(val_noise=0.03), None).reasons
+    why, blending, noise = advise(table(val_noise=0.03), None).reasons
     assert why == "The choice was made on the validation clips, where no other model is better."
-    assert "--epochs" in longer
     assert blending == "Gradient-Blending did not clearly beat equal weights: offline +0.020 for 4.0 times the epochs."
     assert noise.startswith("With 2 seeds, differences under 0.050 may be chance (95 %).")
 
@@ -304,7 +303,7 @@ def test_the_reasons_say_why_a_better_network_on_val_was_not_chosen():
 
 
 def test_gradient_blending_beats_equal_weights_only_beyond_noise():
-    assert "Gradient-Blending beat equal weights" in advise(table(noise=0.01), None).reasons[2]
+    assert "Gradient-Blending beat equal weights" in advise(table(noise=0.01), None).reasons[1]
 
 
 def test_one_seed_asks_for_another():
@@ -320,3 +319,14 @@ def test_a_network_as_good_as_the_best_modality_is_level_with_it():
     alone = [result("uni:rgb", seed, {"rgb": 0.45}, val={"rgb": 0.2}) for seed in (0, 1)]
     advice = advise(comparison_table([*equal, *alone]), None)
     assert "level with the best unimodal model (rgb)" in advice.sentence
+
+
+def test_naive_training_below_the_best_unimodal_model_is_named_with_what_to_try():
+    assert not any(reason.startswith("Naive") for reason in advise(table(), None).reasons)
+    alone = [result("uni:words", seed, {"words": 0.58}) for seed in (0, 1)]
+    losing = replace(comparison_table([*runs(0), *runs(1), *alone]), val_noise=0.1, seeds_95=0.05, clips_95=0.0)
+    (reason,) = [reason for reason in advise(losing, None).reasons if reason.startswith("Naive")]
+    assert "clearly below the best unimodal model (words, " in reason
+    assert "0.100" in reason
+    assert "the method online" in reason
+    assert "the method offline" not in reason

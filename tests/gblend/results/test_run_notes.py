@@ -140,4 +140,5 @@ def test_more_epochs_are_advised_unless_val_stopped_improving_in_every_run(kept,
         replace(each, result=replace(each.result, kept_epoch=epoch))
         for each, epoch in zip(runs, kept_epochs, strict=True)
     ]
-    assert any("twice the epochs" in reason for reason in compare_runs(runs).advice.reasons) == helps
+    assert any("In 1 of 3 runs, the epochs ended" in reason for reason in compare_runs(runs).advice.reasons) == helps
+    assert not any("epochs ended" in reason for reason in compare_runs([run(), run("naive")]).advice.reasons)

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 import torch
 
-from gblend.logs import redirect_log
+from gblend.process.logs import redirect_log
 from gblend.runs.checkpoints import CheckpointManager, require_workers, saved_by
 
 SETTINGS = {"epochs": 3, "rate": 0.1}

@@ -17,9 +17,10 @@ from gblend.data.choose_window import Views, Window
 from gblend.data.inputs import cut_window, to_inputs
 from gblend.data.shard_reader import ClipReader
 from gblend.data.shared_loader import LoaderSettings
-from gblend.durations import Timer
+from gblend.process.durations import Timer
 from gblend.runs.evaluation import evaluate, measure_views, open_evaluation, shared_order
-from gblend.runs.finished_runs import load_trained, read_run
+from gblend.runs.finished_runs import read_run
+from gblend.runs.trained_network import load_trained
 from gblend.schemas import Task
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.shard_cache import ShardCache

@@ -18,8 +18,8 @@ from gblend.methods import RunSpec
 from gblend.networks.backbones import from_timm
 from gblend.networks.backbones.encoder import PretrainedEncoder
 from gblend.networks.model import make_model
-from gblend.runs.finished_runs import load_trained
 from gblend.runs.runner import Runner
+from gblend.runs.trained_network import load_trained
 from gblend.training.loop import EpochRange, make_optimizer, train
 from tests.support.interrupted_runs import assert_same_files, assert_same_run, stop_repeatedly
 from tests.support.local_probes import LocalProbes

@@ -6,8 +6,8 @@ from itertools import pairwise
 import pytest
 
 from gblend.config import BlendConfig
-from gblend.durations import LINE_EVERY_S, duration_text
 from gblend.methods import RunSpec
+from gblend.process.durations import LINE_EVERY_S, duration_text
 from gblend.runs import runner
 from gblend.runs.progress import ProgressReporter, branch_epochs
 from gblend.runs.runner import Runner

@@ -14,9 +14,9 @@ import torch.multiprocessing as mp
 
 from gblend.config import BlendConfig, ComputeConfig
 from gblend.data.batches import training_batches
-from gblend.logs import redirect_log
 from gblend.methods import RunSpec
 from gblend.networks import distributed
+from gblend.process.logs import redirect_log
 from gblend.runs import trainer
 from gblend.runs.checkpoints import CheckpointManager
 from gblend.runs.runner import Runner

@@ -5,7 +5,6 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from gblend.cluster.train_runs import result_text
 from gblend.config import LossConfig, OptimConfig
 from gblend.networks.checkpoint import read_checkpoint
 from gblend.networks.model import make_model
@@ -16,6 +15,7 @@ from gblend.scoring.head_outputs import join_outputs, load_outputs
 from gblend.scoring.predictors import score_predictions
 from gblend.storage.documents import read_json, read_lines, to_json, write_json
 from gblend.training.measure import measure
+from gblend.workers.train_runs import result_text
 from tests.support.tiny import CLASSES, MODALITIES, NOUN, VERB, tiny_config, tiny_data
 from tests.support.trained_runs import (
     remove_new_settings,

@@ -10,7 +10,7 @@ import pytest
 import ray
 
 from gblend.config import ComputeConfig
-from gblend.durations import Report
+from gblend.process.durations import Report
 from gblend.runs.plan import Plan
 from gblend.search import run_search as module
 from gblend.search.run_search import max_parallel_trials, run_search

@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from gblend.cluster.run_queue import RunQueue
 from gblend.schemas.run import HeadScore
 from gblend.search.search_config import Search
 from gblend.search.trial_config import TrialConfig
 from gblend.search.trial_task import TrialEvaluator, add_trial, shared_config, shared_runs_id
+from gblend.workers.run_queue import RunQueue
 from tests.support.tiny_search import CONFIG, make_search, write_data
 
 REUSE = TrialConfig(method="online", settings={"blend.reuse": "offline"})

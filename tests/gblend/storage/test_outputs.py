@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from gblend.errors import InputError, JobError
+from gblend.process.system import process_table_id
 from gblend.storage import outputs
 from gblend.storage.files import Store
 from gblend.storage.outputs import (
@@ -21,7 +22,6 @@ from gblend.storage.outputs import (
     require_no_live_comparison,
     require_writable_file,
 )
-from gblend.storage.system import process_table_id
 from tests.support.paths import ROOT
 
 JOB = """

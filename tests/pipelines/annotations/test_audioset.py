@@ -4,8 +4,9 @@ import io
 import pyarrow as pa
 import pytest
 
-from gblend.pipelines.annotations import audioset, name_files
+from gblend.pipelines.annotations import name_files
 from gblend.pipelines.build_manifest import build_manifest
+from gblend.pipelines.sources import audioset
 
 CLASSES = {"/m/a": "Speech", "/t/dd1": "Male speech, man speaking", "/g/c": "Dog"}
 TEXT = """# Segments csv created Sun Mar  5 10:54:25 2017

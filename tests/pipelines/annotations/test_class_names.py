@@ -2,8 +2,8 @@ import json
 
 import pytest
 
-from gblend.pipelines.annotations import kinetics, sports1m, vggsound
 from gblend.pipelines.annotations.class_names import class_list, class_notes
+from gblend.pipelines.sources import kinetics, sports1m, vggsound
 from gblend.schemas.task import Task
 
 NAMES = ("abseiling", "air drumming", "playing cards, poker", "3 point shot")

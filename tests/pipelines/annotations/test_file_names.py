@@ -3,8 +3,9 @@
 import pyarrow as pa
 import pytest
 
-from gblend.pipelines.annotations import kinetics, kinetics_sounds, name_files, vggsound
+from gblend.pipelines.annotations import name_files
 from gblend.pipelines.build_manifest import build_manifest
+from gblend.pipelines.sources import kinetics, kinetics_sounds, vggsound
 
 ID = "-a_aaaaaaaa"
 SETS = {

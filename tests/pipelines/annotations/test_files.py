@@ -8,13 +8,14 @@ import fsspec
 import pyarrow as pa
 import pytest
 
-from gblend.pipelines.annotations import crema_d, from_folder, list_files, meld, parse_table, pick_files, ravdess
+from gblend.pipelines.annotations import from_folder, list_files, parse_table, pick_files
 from gblend.pipelines.annotations.columns import make_clip_ids
 from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS_BY_FORMAT, VIDEO_EXTENSIONS_BY_FORMAT, is_media
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.decoding.media_file import SAFE_OPTIONS
 from gblend.pipelines.manifest import repeated_rows
 from gblend.pipelines.manifest_report import report_path, write_report
+from gblend.pipelines.sources import crema_d, meld, ravdess
 from gblend.schemas.tables import make_clip_id, pc
 
 
@@ -184,7 +185,7 @@ def test_the_report_file_is_complete(tmp_path):
 
 
 def test_audio_beside_a_video_of_the_same_name_is_not_ambiguous():
-    from gblend.pipelines.annotations import vggsound
+    from gblend.pipelines.sources import vggsound
 
     annotations = vggsound.parse({"v.csv": "aaaaaaaaaaa,1,x,test\n"})
     table, report = build_manifest(annotations, files=["aaaaaaaaaaa_000001.mp4", "aaaaaaaaaaa_000001.wav"])

@@ -3,9 +3,9 @@ import io
 
 import pytest
 
-from gblend.pipelines.annotations import kinetics
 from gblend.pipelines.annotations.class_names import class_list
 from gblend.pipelines.build_manifest import build_manifest
+from gblend.pipelines.sources import kinetics
 
 HEADER = "label,youtube_id,time_start,time_end,split\n"
 DASH = "-_3456_89ab"

@@ -1,8 +1,8 @@
 import pytest
 
-from gblend.pipelines.annotations import sports1m
 from gblend.pipelines.annotations.class_names import class_list
 from gblend.pipelines.build_manifest import build_manifest
+from gblend.pipelines.sources import sports1m
 
 CLASSES = ("boomerang", "boxing", "kyūdō")
 LINE = "https://www.youtube.com/watch?v=-lsNw_WvGgE"

@@ -1,0 +1,112 @@
+"""What a process may use: cores, memory and GPUs of its allocation on this machine, or of a Ray cluster.
+
+``ray up`` puts the node types of a cluster into a file on the head node, where submitted jobs run. Ray has no public
+function that returns them, and on Kubernetes only KubeRay knows them.
+"""
+
+import json
+import os
+import sys
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from gblend.process.system import count_cores, free_memory_bytes
+
+__all__ = [
+    "CLUSTER_CONFIG_FILE",
+    "GPU_LABEL",
+    "NodeLimits",
+    "can_add_nodes",
+    "count_cores",
+    "count_threads",
+    "free_memory_bytes",
+    "is_on_cluster",
+    "read_node_limits",
+    "visible_gpus",
+]
+
+
+def count_threads() -> int:
+    """Return the threads with which a model may compute: one for each core, or fewer if OMP_NUM_THREADS says so.
+
+    PyTorch's own default knows no quota of a cgroup. OpenMP ignores a value that is no positive number, and reads a
+    list as the threads of nested levels.
+    """
+    wanted = os.environ.get("OMP_NUM_THREADS", "").partition(",")[0].strip()
+    return min(int(wanted), count_cores()) if wanted.isdecimal() and int(wanted) else count_cores()
+
+
+def visible_gpus() -> list[str]:
+    """Return the names of the GPUs that this process may use, as CUDA_VISIBLE_DEVICES has them."""
+    import torch  # It takes a second, and few callers need GPUs.
+
+    visible = os.environ.get("CUDA_VISIBLE_DEVICES")
+    return visible.split(",") if visible else [str(index) for index in range(torch.cuda.device_count())]
+
+
+CLUSTER_CONFIG_FILE = "ray_bootstrap_config.yaml"
+"""File in the home directory in which ``ray up`` writes the configuration of the cluster, as JSON."""
+
+
+GPU_LABEL = "gblend-gpu"
+"""Label of nodes with GPUs, with the value ``yes``. Work for CPUs stays away from them."""
+
+
+def is_on_cluster() -> bool:
+    """Whether this process is connected to a Ray cluster, or told to use one."""
+    ray = sys.modules.get("ray")  # Importing it takes half a second. A program that is connected has imported it.
+    return bool(os.environ.get("RAY_ADDRESS")) or (ray is not None and ray.is_initialized())
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class NodeLimits:
+    """What all nodes together can have after an autoscaler has added as many as it may."""
+
+    cpus: int
+    """CPUs of the nodes without GPUs."""
+    gpus: int
+    gpus_are_labelled: bool
+    """Whether all nodes with GPUs have the label `GPU_LABEL`."""
+
+    @classmethod
+    def of(cls, cluster: Mapping[str, Any]) -> "NodeLimits":
+        """Return the limits of a cluster from its configuration, with the resources of every node type.
+
+        >>> cpu = {"resources": {"CPU": 16}, "max_workers": 3}
+        >>> gpu = {"resources": {"CPU": 48, "GPU": 4}, "max_workers": 2}
+        >>> types = {"head": {"resources": {"CPU": 2}, "max_workers": 0}, "cpu": cpu, "gpu": gpu}
+        >>> NodeLimits.of({"head_node_type": "head", "available_node_types": types})
+        NodeLimits(cpus=50, gpus=8, gpus_are_labelled=False)
+        """
+        cpus, gpus, labelled = 0, 0, True
+        for name, node in cluster["available_node_types"].items():
+            resources = node.get("resources", {})
+            count = node.get("max_workers", 0) + (name == cluster["head_node_type"])
+            gpus += int(resources.get("GPU", 0)) * count
+            if resources.get("GPU", 0):
+                labelled = labelled and node.get("labels", {}).get(GPU_LABEL) == "yes"
+            else:
+                cpus += int(resources.get("CPU", 0)) * count
+        return cls(cpus=cpus, gpus=gpus, gpus_are_labelled=labelled)
+
+
+def can_add_nodes() -> bool:
+    """Whether an autoscaler may add nodes, as far as the head node can tell. A private cluster of a job never grows."""
+    if not os.environ.get("RAY_ADDRESS"):
+        return False
+    # KubeRay runs its autoscaler beside the head node, and tells the head node to run none.
+    return _read_cluster_config() is not None or "--no-monitor" in os.environ.get("KUBERAY_GEN_RAY_START_CMD", "")
+
+
+def read_node_limits() -> NodeLimits | None:
+    """Return the limits of the cluster in ``RAY_ADDRESS``; None if it cannot grow, or if its node types are unknown."""
+    cluster = _read_cluster_config() if can_add_nodes() else None
+    return None if cluster is None else NodeLimits.of(cluster)
+
+
+def _read_cluster_config() -> Mapping[str, Any] | None:
+    """Return the configuration of a cluster of ``ray up``. Other heads have no such file, or an empty one."""
+    path = Path.home() / CLUSTER_CONFIG_FILE
+    return (json.loads(path.read_text().strip() or "{}") or None) if os.access(path, os.R_OK) else None

@@ -1,0 +1,209 @@
+"""Load the model of a finished run, from a local path or any fsspec URL.
+
+``checkpoint.pt`` holds only parameters and buffers, and no code from it runs. ``config.json`` describes the model,
+``inputs.json`` its inputs and classes, and ``result.json`` what was chosen on V: the best head and the stack's weights.
+"""
+
+import itertools
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+import torch
+
+from gblend.config import TrainConfig
+from gblend.config.settings import with_settings
+from gblend.data.annotations import fold_of_run, read_annotations
+from gblend.data.clip_index import resolve_modalities
+from gblend.data.inputs import window_spec
+from gblend.data.run_dataset_info import RunDatasetInfo
+from gblend.errors import InputError
+from gblend.methods import find_method
+from gblend.networks.backbones.encoder import adapt_checkpoint
+from gblend.networks.checkpoint import read_checkpoint
+from gblend.networks.model import BlendModel, make_model
+from gblend.runs.dataset_location import read_location
+from gblend.runs.finished_runs import read_run
+from gblend.runs.run_files import ANNOTATIONS_FILE
+from gblend.schemas import DatasetInfo, FeatureSpec
+from gblend.schemas.heads import FUSED
+from gblend.schemas.run import (
+    CHECKPOINT_FILE,
+    CONFIG_FILE,
+    HOLDOUT_FILE,
+    INPUTS_FILE,
+    REFIT_FILE,
+    RunResult,
+)
+from gblend.schemas.task import decode_tasks
+from gblend.scoring.predictors import Choice, choice_of
+from gblend.storage.dataset_files import read_annotations_table
+from gblend.storage.documents import read_json, read_object
+from gblend.storage.files import exists
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class TrainedNetwork:
+    """A finished run with its model."""
+
+    directory: str
+    config: TrainConfig
+    """Settings of the model and its windows. The settings of training have their defaults."""
+    inputs: RunDatasetInfo
+    result: RunResult
+    """Result of the run, with the predictor it was trained with."""
+    data: str
+    """Dataset that the run was trained on."""
+    annotations_file: str
+    """Name of the table there with the annotations that it was trained on; empty if there was none."""
+    model: BlendModel
+    """The model in eval mode, on the CPU until `to` moves it."""
+    refitted: BlendModel | None
+    """The branch with the refitted fused head; None if there is none."""
+
+    @property
+    def choices(self) -> dict[str, Choice]:
+        """What was chosen on V, per task key; empty for a model with a single branch."""
+        if self.result.predictions is None:
+            return {}
+        return {key: choice_of(self.result.predictions, self.model.branches, key) for key in self.inputs.by_key}
+
+    @property
+    def heldout_ids(self) -> list[str] | None:
+        """Ids of the clips in V; None if the directory was copied without them."""
+        path = f"{self.directory}/{HOLDOUT_FILE}"
+        return read_json(path) if exists(path) else None
+
+    def fold_on(self, data: str, info: DatasetInfo) -> str:
+        """Return the fold that decides the splits of a dataset for this run; empty if none does."""
+        return fold_of_run(data, info, self.result.fold, self.heldout_ids) if self.result.fold else ""
+
+    def knows_clips_of(self, data: str, info: DatasetInfo) -> bool:
+        """Return whether a dataset has clips of the one that the run was trained on."""
+        return not {*(self.heldout_ids or ())}.isdisjoint(read_annotations(data, info)["clip_id"].to_pylist())
+
+    def leak_note(self, data: str, info: DatasetInfo, clip_ids: Sequence[str]) -> str:
+        """Describe how many clips of a split were in train when the run was trained; empty if none was."""
+        file, folder = self.annotations_file, data.rstrip("/")
+        if not (file and info.annotations) or file == info.annotations:
+            return ""
+        if not exists(f"{folder}/{file}"):
+            if not self.knows_clips_of(data, info):
+                return ""  # The run was trained on other clips.
+            return (
+                "The annotations that the run was trained on are gone, so some of these clips may have been in train "
+                "then; train again, with another --out, to be sure."
+            )
+        tasks = decode_tasks(read_annotations_table(data, file).schema.metadata, what=file)
+        then = read_annotations(data, replace(info, annotations=file, tasks=tasks), self.result.fold)
+        was_train = (split == "train" for split in then["split"].to_pylist())
+        known = len({*itertools.compress(then["clip_id"].to_pylist(), was_train)}.intersection(clip_ids))
+        if not known:
+            return ""
+        return (
+            f"{known} of these {len(clip_ids)} clips were in train when the run was trained, so its scores are too "
+            "high; train again, with another --out."
+        )
+
+    @property
+    def spec(self) -> FeatureSpec:
+        """How the arrays of a window are stored (`gblend.data.inputs.window_spec`)."""
+        return window_spec(self.inputs.features, self.config.input)
+
+    def to(self, device: torch.device) -> None:
+        """Move the models to a device."""
+        for model in (self.model, self.refitted):
+            if model is not None:
+                model.to(device)
+
+
+def load_trained(directory: str, *, info: DatasetInfo | None = None) -> TrainedNetwork:
+    """Load a finished run and its model. Runs of earlier versions, without ``inputs.json``, need ``info``."""
+    directory = directory.rstrip("/")
+    result = read_run(directory).result
+    method = find_method(result.method)
+    if method.is_ensemble:
+        raise InputError(
+            f"{directory} is an {result.method}, which has no model; give the run of one of the models it joins"
+        )
+    settings = read_object(f"{directory}/{CONFIG_FILE}")
+    try:
+        config = method.configure(network_config(settings))
+    except (KeyError, TypeError, ValueError) as error:
+        raise InputError(f"{directory}/{CONFIG_FILE} was written by another version of gblend ({error})") from error
+    inputs = stored_inputs(directory)
+    if inputs is None and info is not None:
+        inputs = RunDatasetInfo.of(info, resolve_modalities(info, config.modalities))
+    if inputs is None:
+        raise InputError(
+            f"{directory} was written by an earlier version without {INPUTS_FILE}; name the dataset that the run was "
+            "trained on with --data"
+        )
+    checkpoint = _read(f"{directory}/{CHECKPOINT_FILE}")
+    model = _network(config, inputs, result, checkpoint)
+    _load(model, checkpoint, f"{directory}/{CHECKPOINT_FILE}")
+    refitted = None
+    if result.refit_epochs > 0:
+        refitted = model.branch(FUSED)
+        _load(refitted.heads[FUSED], _read(f"{directory}/{REFIT_FILE}"), f"{directory}/{REFIT_FILE}")
+        refitted.eval()
+    return TrainedNetwork(
+        directory=directory,
+        config=config,
+        inputs=inputs,
+        result=result,
+        data=read_location(directory, settings).path,
+        annotations_file=str(settings.get(ANNOTATIONS_FILE, "")),
+        model=model.eval(),
+        refitted=refitted,
+    )
+
+
+def stored_inputs(directory: str) -> RunDatasetInfo | None:
+    """Read ``inputs.json`` of a run directory; None if the file does not exist."""
+    path = f"{directory}/{INPUTS_FILE}"
+    return RunDatasetInfo.from_json(read_json(path), what=path) if exists(path) else None
+
+
+def network_config(settings: Mapping[str, Any]) -> TrainConfig:
+    """Return the settings in ``config.json`` that decide the model and its inputs.
+
+    Pre-trained weights are left out, because the checkpoint replaces them.
+
+    >>> network_config(TrainConfig(name="doc", epochs=3, missing="zero").to_json()).missing
+    'zero'
+    """
+    kept = {name: settings[name] for name in ("name", "modalities", "missing", "input", "model")}
+    kept["modality_dropout"] = settings.get("modality_dropout", 0.0)  # Earlier versions had none.
+    kept["blend.refit_on"] = settings.get("blend", {}).get("refit_on", "none")  # It tells which clips the model knows.
+    no_weights = {"model.visual_weights": None, "model.audio_weights": None}
+    return with_settings(TrainConfig(name=""), {**kept, **no_weights})
+
+
+def _network(
+    config: TrainConfig, inputs: RunDatasetInfo, result: RunResult, checkpoint: Mapping[str, torch.Tensor]
+) -> BlendModel:
+    """Make the model that the run's method trains (`gblend.runs.runner`). Its parameters are replaced afterwards."""
+    classes = {key: len(task.classes) for key, task in inputs.by_key.items()}
+    # A model of one modality is a part of a joint one. The checkpoint has no architecture for the other parts.
+    stored = {name.split(".")[1] for name in checkpoint if name.startswith("encoders.")}
+    dropped = set(config.model.encoders.pretrained()) - stored
+    model_config = replace(config.model, encoders=replace(config.model.encoders, **dict.fromkeys(dropped)))
+    shapes = inputs.shapes | dict.fromkeys(dropped, (1,))  # The smallest models take their places.
+    joint = make_model(inputs.modalities, classes, model_config, seed=0, shapes=shapes, stored=checkpoint)
+    return find_method(result.method).build_model(joint)
+
+
+def _read(path: str) -> Mapping[str, torch.Tensor]:
+    try:
+        return read_checkpoint(path)
+    except FileNotFoundError:
+        raise InputError(f"{path} is missing; copy the whole run directory, or train the run again") from None
+
+
+def _load(module: torch.nn.Module, checkpoint: Mapping[str, torch.Tensor], path: str) -> None:
+    try:
+        module.load_state_dict(adapt_checkpoint(module, checkpoint))
+    except RuntimeError as error:
+        start = " ".join(str(error).split())[:200]
+        raise InputError(f"{path} does not fit the model that the run's settings describe: {start}") from error

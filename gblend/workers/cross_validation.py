@@ -1,0 +1,103 @@
+"""Cross-validation of the method ``linear+equal`` over all clips of a dataset, in processes of this machine.
+
+A fold is no run: nobody needs its model, and its clips come from no column of the dataset. Its logits are saved under
+a name that depends on its clips, so a stopped job goes on with the other folds.
+"""
+
+import io
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from hashlib import sha256
+
+import numpy as np
+from jaxtyping import Bool, Float
+
+from gblend.config import ComputeConfig, TrainConfig
+from gblend.data.folds import group_folds
+from gblend.data.run_data import RunData, join_clips, load_run_data, with_training_clips
+from gblend.data.split import strata
+from gblend.data.stored_clip_dataset import StoredClipDataset
+from gblend.errors import JobError
+from gblend.methods.average import Average, fit_average
+from gblend.networks.model import make_model
+from gblend.process.machine_limits import count_cores
+from gblend.process.progress import progress
+from gblend.schemas.heads import FUSED, head_name
+from gblend.storage.documents import reading
+from gblend.storage.files import exists, read_bytes, write_bytes
+from gblend.training.measure import measure_features
+from gblend.workers.local_worker import LocalWorker
+from gblend.workers.run_queue import RunQueue, at_work
+from gblend.workers.train_runs import raise_failures
+from gblend.workers.worker import WorkerProcess
+
+VAL_FOLDS = 5
+"""One of this many parts of a fold's training clips chooses the regularization."""
+
+
+def all_clips(data: RunData) -> StoredClipDataset:
+    """Return the labelled clips of all splits."""
+    return join_clips([data.train, data.heldout, *data.splits.values()])
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Fold:
+    """The task to fit the model without some clips, and to predict these."""
+
+    data: str
+    config: TrainConfig
+    is_held_out: Bool[np.ndarray, " clips"]
+    """Mask of `all_clips`."""
+    groups: np.ndarray
+    """Number of every clip's group, which val must not divide either."""
+    out: str
+    needed: dict[str, str] = field(default_factory=dict)
+    epochs: float = 1.0
+    title: str = "a fold"
+
+    @property
+    def directory(self) -> str:
+        """The file with its logits."""
+        return f"{self.out}/{sha256(self.is_held_out.tobytes() + self.groups.tobytes()).hexdigest()[:16]}.npy"
+
+    def work(self, process: WorkerProcess) -> None:
+        """Save the logits at temperature 1, with the classes of all tasks side by side."""
+        data = load_run_data(self.data, self.config, process.loader_settings)
+        clips = all_clips(data)
+        known = clips.with_index(clips.index.take(~self.is_held_out))
+        is_val = group_folds(strata(known.index), self.groups[~self.is_held_out], VAL_FOLDS, seed=0) == 0
+        # A single group cannot be divided, and then the training clips make the choices.
+        val, train = (known.with_index(known.index.take(mask)) for mask in (is_val, ~is_val | is_val.all()))
+        data = replace(with_training_clips(data, train), heldout=val, splits={})
+        joint = make_model(data.modalities, data.classes, self.config.model, seed=0, shapes=data.shapes)
+        model = Average().build_model(joint)
+        fit_average(model, data, self.config, val=val, final=known, seed=0, calibrates=False)
+        outputs = measure_features(model, clips.with_index(clips.index.take(self.is_held_out)), spec=data.spec)
+        file = io.BytesIO()
+        np.save(file, np.hstack([outputs.logits[head_name(key, FUSED)].numpy() for key in data.tasks]))
+        write_bytes(self.directory, file.getvalue())
+
+
+def predict_folds(folds: Sequence[Fold]) -> list[Float[np.ndarray, "_clips classes"]]:
+    """Return the logits of the clips that each fold holds out."""
+    queue = RunQueue(fold for fold in folds if not exists(fold.directory))
+    if count := min(len(queue.tasks), max(1, int(count_cores()))):
+        workers, done = [LocalWorker(at, sharers=count, compute=ComputeConfig()) for at in range(count)], []
+        with progress("cross-validate", "folds", total=len(queue.tasks)) as bar:
+
+            def finish(index: int, _: object) -> None:
+                done.append(index)
+                bar.report(len(done) / len(queue.tasks), "")
+
+            try:
+                with at_work(workers, queue, finish=finish, fail=finish):
+                    queue.wait()
+                raise_failures(queue.tasks, queue.failures, queue.first_error)
+            except RuntimeError as error:
+                raise JobError(f"cross-validation failed: {error}") from error
+    return [_read_logits(fold.directory) for fold in folds]
+
+
+def _read_logits(path: str) -> np.ndarray:
+    with reading(path):
+        return np.load(io.BytesIO(read_bytes(path)))

@@ -1,0 +1,124 @@
+"""Embeds or transcribes the shards of a dataset on a Ray cluster. Stored bytes and resuming do not depend on Ray.
+
+`spread_rows` runs any step for many rows in a pool of actors, each of which holds a model. There is one for each GPU,
+or for each CPU if there are no GPUs. The pool grows with the cluster. If a cluster can add GPU machines, but has none
+yet, the first actor makes it start one.
+"""
+
+from collections.abc import Callable, Generator, Sequence
+from dataclasses import replace
+from functools import cached_property
+from typing import Any, Literal, cast
+
+import ray
+
+from gblend.data.embedding_source import SpeechSource
+from gblend.embedding.embed_dataset import EmbedConfig, ShardEmbedder
+from gblend.embedding.finished_dataset import write_column
+from gblend.embedding.transcribe_dataset import ShardTranscriber
+from gblend.errors import InputError
+from gblend.pipelines.ray_rows import actor_pool, begin_row, count_attempts, cpu_nodes_only, make_rows, take_results
+from gblend.process.machine_limits import can_add_nodes, read_node_limits
+from gblend.schemas.layout import ShardDone
+from gblend.workers.placement import count_fitting_workers
+from gblend.workers.resources import cluster_nodes, this_node
+
+WORKER_BYTES = 2 * 1024**3
+"""Memory for a worker without a GPU: a model, and a batch of frames in it."""
+
+
+def spread_rows(
+    rows: Sequence[dict[str, Any]],
+    worker: type,
+    make_arguments: Callable[[Literal["cpu", "cuda"], Any], tuple[Any, ...]],
+    *,
+    device: Literal["auto", "cpu", "cuda"],
+) -> Generator[dict[str, Any], None, None]:
+    """Yield the result for each row, as soon as it is there. Closing the generator ends the workers.
+
+    ``worker`` is the class of the actors, which is called with a row and returns another one. ``make_arguments`` gets
+    the device of the actors and the actor that counts attempts (`gblend.pipelines.ray_rows.begin_row`), and returns the
+    arguments of ``worker``. The device auto takes GPUs if the cluster has some, or can add some.
+    """
+    nodes, limits, grows = cluster_nodes(), read_node_limits(), can_add_nodes()
+    places = count_fitting_workers(nodes, {"GPU": 1.0, "CPU": 1.0})
+    # On Kubernetes, the limits are unknown, so GPUs are only waited for if the user wants them.
+    unknown = len(rows) if grows and device == "cuda" else 0
+    most = unknown if limits is None else limits.gpus
+    on_gpus = device != "cpu" and max(places, most) > 0
+    if device == "cuda" and not on_gpus:
+        raise InputError("device cuda: the cluster has no such GPU; leave --device out")
+    if not on_gpus:
+        places = count_fitting_workers(nodes, {"CPU": 1.0, "memory": float(WORKER_BYTES)})
+        unknown = len(rows) if grows else 0
+        most = unknown if limits is None else limits.cpus
+    attempts = count_attempts()
+    results = make_rows(rows, label_selector=None if on_gpus else cpu_nodes_only()).map(
+        cast(Any, worker),
+        fn_constructor_args=make_arguments("cuda" if on_gpus else "cpu", attempts),
+        compute=actor_pool(places, most=min(max(places, most), len(rows))),
+        num_gpus=1 if on_gpus else None,  # Ray Data adds a CPU.
+    )
+    yield from take_results(results, steps=[("GPU" if on_gpus else "CPU", attempts)])
+
+
+Embedder = ShardEmbedder | ShardTranscriber
+
+
+def embed_on_cluster(
+    embedder: Embedder, shards: Sequence[str], *, device: Literal["auto", "cpu", "cuda"]
+) -> Generator[tuple[str, ShardDone], None, None]:
+    """Yield each shard that the cluster has embedded with its new ``done.json``. Closing the generator ends the
+    workers.
+
+    ``embedder`` is the encoder or recognizer of this process, which embeds nothing. ``device`` is as for `spread_rows`.
+    """
+    workers = spread_rows(
+        [{"shard": shard} for shard in shards],
+        EmbedShard,
+        lambda device, attempts: (
+            type(embedder),
+            replace(embedder.config, device=device),
+            embedder.source,
+            attempts,
+        ),
+        device=device,
+    )
+    for row in workers:
+        if row["error"] is not None:
+            raise InputError(row["error"])
+        yield row["shard"], ShardDone.loads(row["done"])
+
+
+class EmbedShard:
+    """Embeds shards. An actor loads the encoder once, with its first shard."""
+
+    def __init__(self, kind: type[Embedder], config: Any, source: SpeechSource, attempts: Any) -> None:
+        self.kind, self.config, self.source, self.attempts = kind, config, source, attempts
+
+    @cached_property
+    def embedder(self) -> Embedder:
+        """The encoder, whose weights must be those of the driver."""
+        config: Any = self.config
+        if config.device == "cuda" and isinstance(config, EmbedConfig):
+            # The encoder is faster than one core can decode, so each core decodes clips of its own.
+            node = this_node()
+            config = replace(config, threads=max(1, int(node.get("CPU", 1) // node.get("GPU", 1))))
+        embedder = self.kind(config)
+        if not embedder.source.is_same(cast(Any, self.source)):
+            raise InputError(
+                f"{self.source.model} has other weights or code on {ray.util.get_node_ip_address()} than where the job "
+                "was started; copy the same files to all machines"
+            )
+        return embedder
+
+    def __call__(self, row: dict[str, Any]) -> dict[str, Any]:
+        """Embed one shard and return its ``done.json``, or an error."""
+        shard, done = row["shard"], ""
+        try:
+            problem = begin_row(self.attempts, shard)
+            if problem is None:
+                done = write_column(self.embedder, shard).dumps()
+        except Exception as error:
+            problem = str(error) if isinstance(error, ValueError) else f"{type(error).__name__}: {error}"
+        return {"shard": shard, "done": done, "error": problem and f"shard {shard} could not be embedded: {problem}"}

@@ -1,0 +1,98 @@
+"""The evaluation of a finished run as a task, for this process or for the workers of a Ray cluster."""
+
+import logging
+from dataclasses import dataclass, replace
+from typing import Literal
+
+from gblend.config import ComputeConfig
+from gblend.data.choose_window import Views
+from gblend.data.shared_loader import LoaderSettings
+from gblend.errors import InputError, JobError
+from gblend.process.durations import Report
+from gblend.process.global_state import compute_threads
+from gblend.process.machine_limits import is_on_cluster
+from gblend.process.progress import progress
+from gblend.runs.evaluation import SplitData, evaluate, open_evaluation
+from gblend.runs.evaluation_files import SplitScores
+from gblend.runs.trained_network import TrainedNetwork
+from gblend.workers.session import connect
+from gblend.workers.worker import WorkerProcess
+
+logger = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class EvaluationTask:
+    """The task to score a finished run on a split. Every worker must be able to read both directories."""
+
+    run: str
+    data: str
+    split: str
+    views: Views
+    missing: Literal["auto", "drop", "zero"] = "auto"
+    """What to do with clips that lack a modality (`gblend.runs.evaluation.open_evaluation`)."""
+    without: tuple[str, ...] = ()
+    """Modalities to hide from the model."""
+    clips_out: str = ""
+    """File for the scores of every clip; empty if they are not saved."""
+
+    @property
+    def title(self) -> str:
+        """Name in messages."""
+        return f"evaluation of {self.run}"
+
+    def work(self, process: WorkerProcess) -> SplitScores:
+        """Score the run, on all processes of a worker together."""
+        trained, data = self.open(process.loader_settings)
+        trained.to(process.device)
+        return evaluate(trained, data, without=self.without, clips_out=self.clips_out, report=process.report)
+
+    def open(self, loader: LoaderSettings | None) -> tuple[TrainedNetwork, SplitData]:
+        """Load the run and open the split (`gblend.runs.evaluation.open_evaluation`)."""
+        return open_evaluation(self.run, self.data, self.split, self.views, loader, self.missing)
+
+
+def evaluate_on_cluster(task: EvaluationTask, compute: ComputeConfig, *, storage: str, report: Report) -> SplitScores:
+    """Score a finished run on a new worker of ``compute.world_size`` processes.
+
+    Ray Train keeps its own state below ``storage``, a directory shared by the nodes, until the end.
+    """
+    from gblend.workers.ray_group import make_ray_worker  # Only here, because importing Ray takes a second.
+    from gblend.workers.resources import require_room
+    from gblend.workers.worker_log import listen_to_workers
+
+    compute = replace(compute, parallel_runs=1)
+    require_room(compute, spread=False)
+    with listen_to_workers(compute) as listener:
+        worker = make_ray_worker("", compute=compute, listener=listener, storage=storage)
+        try:
+            worker.start()
+            return worker.run(task, report)
+        finally:
+            worker.stop()
+
+
+def evaluate_split(task: EvaluationTask, compute: ComputeConfig, *, storage: str) -> SplitScores:
+    """Score a finished run in this process or, with a cluster or several workers, as `evaluate_on_cluster` does."""
+    is_alone = compute.in_process or (compute.world_size == 1 and not is_on_cluster())
+    if compute.world_size > 1 and not storage:
+        raise InputError("several --workers need a directory that they can write to; name a file in one with --out")
+    process = WorkerProcess.alone(compute, sharers=1) if is_alone else None
+    # Workers open the run and its data again, but wrong data are rejected before they start.
+    trained, opened = task.open(None if process is None else process.loader_settings)
+    known = trained.model.modalities
+    if not set(task.without) <= set(known) or set(task.without) == set(known):
+        raise InputError(f"--without takes some of {', '.join(known)}, but not all; got {' '.join(task.without)}")
+    for note in opened.notes:
+        logger.warning(note)
+    with progress("evaluate", "clips", total=len(opened.clips.index)) as bar:
+        try:
+            if process is None:
+                with connect():
+                    return evaluate_on_cluster(task, compute, storage=storage, report=bar.report)
+            threads = max(1, int(compute.cpus_per_worker))
+            with compute_threads(torch_threads=threads, opencv_threads=threads):
+                trained.to(process.device)
+                return evaluate(trained, opened, without=task.without, clips_out=task.clips_out, report=bar.report)
+        except RuntimeError as error:
+            raise JobError(f"evaluation failed: {error}") from error

@@ -1,0 +1,223 @@
+"""How many workers fit on the nodes of a cluster: arithmetic that needs no cluster."""
+
+import math
+from collections.abc import Iterable, Mapping, Sequence
+
+import torch
+
+from gblend.config import ComputeConfig
+from gblend.errors import InputError
+from gblend.process.machine_limits import count_cores, free_memory_bytes
+from gblend.runs.plan import Plan
+from gblend.storage.shard_cache import GIB
+from gblend.storage.shared_memory import FREE_SHARE
+
+MIN_LOGGED_BYTES = 2**27
+"""The memory for clips is logged if it is at least this large."""
+
+Resources = Mapping[str, float]
+"""Amounts by Ray's names, such as ``CPU`` and ``GPU``."""
+
+
+def this_machine() -> dict[str, float]:
+    """Return the resources of this machine: ``CPU``, ``GPU``, and ``memory`` in bytes."""
+    return {"CPU": float(count_cores()), "GPU": float(torch.cuda.device_count()), "memory": float(free_memory_bytes())}
+
+
+def resources_of(compute: ComputeConfig) -> dict[str, float]:
+    """Return the resources of one worker.
+
+    >>> resources_of(ComputeConfig(cpus_per_worker=2.0))
+    {'CPU': 2.0}
+    """
+    gpus = {"GPU": compute.gpus_per_worker} if compute.gpus_per_worker > 0 else {}
+    return {"CPU": compute.cpus_per_worker, **gpus}
+
+
+def count_fitting_workers(nodes: Iterable[Resources], worker: Resources) -> int:
+    """Return the number of workers that fit on empty nodes.
+
+    >>> count_fitting_workers([{"CPU": 4.0, "GPU": 1.0}, {"CPU": 3.0}], {"CPU": 1.5})
+    4
+    >>> count_fitting_workers([{"CPU": 9.0, "GPU": 2.0}, {"CPU": 3.0}], {"CPU": 1.0, "GPU": 0.4})
+    4
+    """
+    return sum(
+        min(_count_parts(node.get(name, 0.0), amount, whole=name == "GPU") for name, amount in worker.items())
+        for node in nodes
+    )
+
+
+def workers_per_gpu(compute: ComputeConfig) -> int:
+    """Return how many workers share a GPU. None of them uses parts of two.
+
+    >>> [workers_per_gpu(ComputeConfig(gpus_per_worker=share)) for share in (1.0, 0.5, 0.4)]
+    [1, 2, 2]
+    """
+    return _count_parts(1.0, compute.gpus_per_worker)
+
+
+def _count_parts(available: float, amount: float, *, whole: bool = False) -> int:
+    """Return how often an amount is available; with ``whole``, without parts that belong to two units."""
+    if whole and amount < 1:
+        units, rest = divmod(available, 1.0)
+        return int(units) * _count_parts(1.0, amount) + _count_parts(rest, amount)
+    # The small addend makes up for rounding: 1 CPU has room for 10 workers of 0.1 CPU, not 9.
+    return math.floor(available / amount + 1e-6)
+
+
+def fitting_runs(nodes: Iterable[Resources], compute: ComputeConfig, *, memory_bytes: int) -> int:
+    """Return the number of runs that can train at the same time, at least one, because the memory is an estimate.
+
+    ``nodes`` are the free resources of every node, with ``memory`` in bytes, and each worker needs ``memory_bytes``.
+
+    >>> nodes = [{"CPU": 4.0, "memory": 8e9}, {"CPU": 2.0, "memory": 8e9}]
+    >>> [fitting_runs(nodes, ComputeConfig(), memory_bytes=size) for size in (0, 3_000_000_000, 9_000_000_000)]
+    [6, 4, 1]
+    """
+    worker = {**resources_of(compute), **({"memory": float(memory_bytes)} if memory_bytes else {})}
+    return max(1, count_fitting_workers(nodes, worker) // compute.world_size)
+
+
+def runs_at_once(nodes: Iterable[Resources], compute: ComputeConfig, plans: Sequence[Plan]) -> tuple[int, str | None]:
+    """Return how many runs should train at the same time, and a line for the user if memory decides it.
+
+    ``nodes`` are as for `fitting_runs`.
+    """
+    nodes, pending = list(nodes), sum(plan.pending for plan in plans)
+    if compute.parallel_runs is not None:
+        return min(pending, compute.parallel_runs), None
+    memory_bytes = max(plan.memory_bytes for plan in plans)
+    nodes = without_clips(nodes, compute, plans)
+    count = min(pending, fitting_runs(nodes, compute, memory_bytes=memory_bytes))
+    if count == min(pending, fitting_runs(nodes, compute, memory_bytes=0)):
+        return count, None
+    return count, (
+        f"memory limits the number of runs at the same time to {count}: each worker needs about "
+        f"{memory_bytes / 1e9:.1f} GB; --parallel-runs sets another number"
+    )
+
+
+def without_clips(nodes: Iterable[Resources], compute: ComputeConfig, plans: Sequence[Plan]) -> list[Resources]:
+    """Return the nodes with the memory that is left when those with room for all clips of these runs hold them."""
+    needed = max(plan.clips_bytes for plan in plans)
+    return [
+        {**node, "memory": node.get("memory", 0.0) - (needed if needed <= _limit_for_clips(node, compute) else 0)}
+        for node in nodes
+    ]
+
+
+def clips_in_memory_text(nodes: Sequence[Resources], compute: ComputeConfig, plans: Sequence[Plan]) -> str | None:
+    """Return a line about the memory for clips, unless it is small or the user wants none."""
+    needed = max(plan.clips_bytes for plan in plans)
+    if needed < MIN_LOGGED_BYTES or compute.memory_gib == 0:
+        return None
+    where = "" if len(nodes) == 1 else " on each node"
+    smallest = min(_limit_for_clips(node, compute) for node in nodes)
+    if needed <= smallest:
+        return f"the clips take up to {needed / GIB:.1f} GiB of memory{where}, which all runs share"
+    return (
+        f"the clips would take {needed / GIB:.1f} GiB of memory{where}, and the limit is {smallest / GIB:.1f}: they "
+        "are decoded again in every epoch; --memory-gib and the space in /dev/shm set the limit"
+    )
+
+
+def _limit_for_clips(node: Resources, compute: ComputeConfig) -> float:
+    """Return the memory that clips may take. Of this machine, ``clips`` states it."""
+    usual = FREE_SHARE * node.get("memory", 0.0) if compute.memory_bytes is None else float(compute.memory_bytes)
+    return node.get("clips", usual)
+
+
+def groups_beside(nodes: Iterable[Resources], worker: Resources, *, workers: int) -> int:
+    """Return how many more groups fit beside the run's own, each with the same number of workers.
+
+    >>> groups_beside([{"CPU": 8.0}], {"CPU": 1.0}, workers=2)
+    3
+    """
+    return count_fitting_workers(nodes, worker) // workers - 1
+
+
+def require_torch_ingest(compute: ComputeConfig) -> None:
+    """Raise `InputError` if Ray Data reads clips on the CPUs that probe groups need."""
+    if compute.ingest == "ray":
+        raise InputError(
+            "--ingest ray reads clips on all CPUs that training leaves, where --blend.probes spread would place its "
+            "groups; use --ingest torch, or --blend.probes shared"
+        )
+
+
+def require_workers(nodes: Iterable[Resources], compute: ComputeConfig) -> None:
+    """Raise `InputError` if the smallest allowed number of workers does not fit.
+
+    >>> require_workers([{"CPU": 2.0}], ComputeConfig(workers=3))
+    Traceback (most recent call last):
+    ...
+    gblend.errors.InputError: 3 workers of 1 CPU each do not fit on the cluster, which has room for 2; use fewer
+    --workers, less for each of them, or more nodes. If nodes are still joining, try again later.
+    """
+    fewest, worker = compute.min_workers or compute.world_size, resources_of(compute)
+    fitting = count_fitting_workers(nodes, worker)
+    if fitting < fewest:
+        raise InputError(
+            f"{fewest} workers of {amounts_text(worker)} each do not fit on the cluster, which has room for {fitting}; "
+            "use fewer --workers, less for each of them, or more nodes. If nodes are still joining, try again later."
+        )
+
+
+def readers_each(nodes: Iterable[Resources], compute: ComputeConfig) -> int:
+    """Return the number of CPUs that read clips for each worker: an equal share of those that training leaves.
+
+    >>> readers_each([{"CPU": 8.0}, {"CPU": 4.0}], ComputeConfig(workers=2))
+    5
+    """
+    return max(1, int(_free_cpus(nodes, compute) // compute.world_size))
+
+
+def require_readers(nodes: Iterable[Resources], compute: ComputeConfig) -> None:
+    """Raise `InputError` if training leaves fewer CPUs to read clips than it has workers."""
+    nodes = list(nodes)
+    free = _free_cpus(nodes, compute)
+    if free < compute.world_size:
+        raise InputError(
+            f"--ingest ray needs at least one free CPU per worker; the cluster has {_cpus(nodes):g} CPUs, and "
+            f"{compute.world_size} workers with {compute.cpus_per_worker:g} each leave {max(free, 0.0):g}; add CPU "
+            "nodes, use fewer workers, or use --ingest torch"
+        )
+
+
+def idle_gpus(nodes: Iterable[Resources], compute: ComputeConfig) -> str | None:
+    """Return a line of advice if training uses only CPUs and there are GPUs.
+
+    >>> idle_gpus([{"CPU": 8.0, "GPU": 4.0}], ComputeConfig())
+    'training uses CPUs only, although there are 4 GPUs; to use one for each run, add --gpus-per-worker 1'
+    """
+    gpus = int(sum(node.get("GPU", 0.0) for node in nodes))
+    if compute.gpus_per_worker > 0 or gpus == 0:
+        return None
+    found = "there is 1 GPU" if gpus == 1 else f"there are {gpus} GPUs"
+    return f"training uses CPUs only, although {found}; to use one for each run, add --gpus-per-worker 1"
+
+
+def require_group_beside(nodes: Iterable[Resources], compute: ComputeConfig) -> None:
+    """Raise `InputError` if no second group of workers fits beside the run's own."""
+    nodes, worker = list(nodes), resources_of(compute)
+    if groups_beside(nodes, worker, workers=compute.world_size) < 1:
+        raise InputError(
+            f"--blend.probes spread needs a group of {compute.world_size} workers beside the run's own, so room for "
+            f"{2 * compute.world_size} workers of {amounts_text(worker)}; the cluster has room for "
+            f"{count_fitting_workers(nodes, worker)}: use --blend.probes shared, fewer --workers, or more nodes"
+        )
+
+
+def _cpus(nodes: Iterable[Resources]) -> float:
+    return sum(node.get("CPU", 0.0) for node in nodes)
+
+
+def _free_cpus(nodes: Iterable[Resources], compute: ComputeConfig) -> float:
+    """Return the number of CPUs that training does not use."""
+    return _cpus(nodes) - compute.world_size * compute.cpus_per_worker
+
+
+def amounts_text(worker: Resources) -> str:
+    """Return the resources of a worker for messages, such as ``1 CPU and 1 GPU``."""
+    return " and ".join(f"{amount:g} {name}" for name, amount in worker.items())

@@ -1,0 +1,118 @@
+"""Workers of one process on a cluster: Ray actors, on any node.
+
+A group of Ray Train could do the same, but each has a controller and two other processes on the driver's node, with
+670 MB together. A comparison trains dozens of runs at the same time. So this module, which every actor imports, imports
+neither Ray Train nor Ray Data: they would take a fifth of the time of its start.
+"""
+
+from typing import Any
+
+import ray
+from ray.exceptions import RayError, RayTaskError
+
+from gblend.config import ComputeConfig
+from gblend.errors import InputError
+from gblend.process.durations import Report
+from gblend.storage.outputs import find_unshared
+from gblend.workers.placement import count_fitting_workers, resources_of
+from gblend.workers.resources import OPEN_SETS, this_node
+from gblend.workers.worker import WorkerTask, process_here, run_task
+from gblend.workers.worker_log import Listener, Presence, Progress, WorkerLog, error_reason
+
+
+class RayWorker:
+    """The driver's handle of an actor that works on one task after another."""
+
+    def __init__(self, name: str, *, compute: ComputeConfig, listener: Listener) -> None:
+        self._name, self._compute, self._listener = name, compute, listener
+        self._actor: Any = None
+        self._stopped = False
+
+    def start(self) -> None:
+        """Start the actor, and wait until a node has room for it. If it is lost meanwhile, another one starts."""
+        for restarts_left in range(self._compute.restarts, -1, -1):
+            self._actor = (
+                ray.remote(WorkerActor)
+                .options(num_cpus=self._compute.cpus_per_worker, num_gpus=self._compute.gpus_per_worker)
+                .remote(self._name, self._compute, self._listener.log)
+            )
+            if self._stopped:  # Before there was an actor to end.
+                self.stop()
+            try:
+                problem = ray.get(self._actor.arrive.remote())
+            except RayError as error:
+                if self._stopped or restarts_left == 0:
+                    raise RuntimeError(error_reason(error)) from error
+            else:
+                if problem is not None:
+                    raise InputError(problem)
+                return
+        raise AssertionError("the last attempt returns or raises")
+
+    def run(self, task: WorkerTask, report: Report) -> Any:
+        """Return the result of a task. If the actor is lost, a new one repeats the task, ``compute.restarts`` times at
+        most. After a task that has failed, the next one gets a new actor.
+        """
+        for restarts_left in range(self._compute.restarts, -1, -1):
+            if self._actor is None:
+                self.start()
+            actor: Any = self._actor
+            try:
+                with self._listener.expect(report) as number:
+                    return ray.get(actor.run.remote(task, number))
+            except RayTaskError as error:
+                self._actor = None
+                ray.kill(actor)
+                raise RuntimeError(error_reason(error)) from error
+            except RayError as error:
+                self._actor = None
+                if self._stopped or restarts_left == 0:
+                    raise RuntimeError(error_reason(error)) from error
+                self._listener.log.put(f"{task.title}: {error_reason(error)}; it continues on a new worker")
+        raise AssertionError("the last attempt returns or raises")
+
+    def request_stop(self) -> None:
+        """Ask the actor to save its run and stop."""
+        self._stopped = True
+        self._listener.request_stop()
+
+    def stop(self) -> None:
+        """End the actor, also one that still waits for room."""
+        self._stopped, actor = True, self._actor
+        if actor is not None:
+            ray.kill(actor)
+            self._listener.hear(Presence(worker=self._name, is_here=False))
+
+
+class WorkerActor:
+    """The actor."""
+
+    def __init__(self, name: str, compute: ComputeConfig, log: WorkerLog) -> None:
+        self._name, self._log, self._task = name, log, 0
+        self._process = process_here(
+            compute,
+            sharers=count_sharers(compute, here=1),
+            report=lambda share, note: log.put(Progress(task=self._task, share=share, note=note)),
+        )
+
+    def arrive(self) -> str | None:
+        """Tell the driver that this worker has started. Return why it cannot work on its node, if it cannot."""
+        self._log.watch_for_stop()
+        self._log.put(Presence(worker=self._name, is_here=True))
+        return find_unshared(self._log.claims)
+
+    def run(self, task: WorkerTask, number: int) -> Any:
+        """Return the result of a task."""
+        self._task = number
+        with self._log.forward():
+            return run_task(task, self._process)
+
+
+def count_sharers(compute: ComputeConfig, *, here: int) -> int:
+    """Return the number of processes that share the cache of this node. ``here`` are those of one worker on it."""
+    if compute.ingest == "ray":
+        return OPEN_SETS * max(1, int(this_node().get("CPU", 0.0)))  # Any CPU of the node may read any set of clips.
+    # Workers of other runs or of probes may join on this node.
+    return (
+        here if compute.parallel_runs == 1 else max(here, count_fitting_workers([this_node()], resources_of(compute)))
+    )

@@ -1,0 +1,165 @@
+"""Connect a job to a Ray cluster: the one in ``RAY_ADDRESS``, or a private one that ends with the job.
+
+A plain ``ray.init()`` would join any cluster on the machine, write an authentication token into the home directory,
+listen on all interfaces, send requests to cloud metadata addresses, and print much. So its defaults are set here.
+"""
+
+import json
+import logging
+import os
+import site
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext
+from pathlib import Path
+from typing import Any
+
+import gblend
+from gblend.errors import ClusterError
+from gblend.process.global_state import environment_variables, log_levels
+from gblend.process.machine_limits import CLUSTER_CONFIG_FILE, count_cores, free_memory_bytes
+from gblend.process.system import machine_free_bytes, require_unix, short_temporary_directory
+from gblend.process.termination import keep_sigterm_handler
+from gblend.storage.scratch import Scratch, make_scratch
+from gblend.workers.private_access import LOOPBACK_ENVIRONMENT, private_access
+
+JOB_CONFIG = "RAY_JOB_CONFIG_JSON_ENV_VAR"
+"""Environment variable with the settings of a submitted job, as JSON."""
+
+ACCELERATOR_OVERRIDE = "RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO"
+"""Without a value for this variable, Ray warns at its start."""
+
+ONE_MACHINE_SETTINGS = {
+    # Beside a program that keeps all cores busy, workers with Ray's low priority would need minutes to start.
+    "RAY_worker_niceness": "0",
+    # A node ends itself if its helper processes take longer than 30 s to start.
+    "RAY_agent_register_timeout_ms": "300000",
+    # Ray Train would notice only every 2 s that its workers have ended.
+    "RAY_TRAIN_HEALTH_CHECK_INTERVAL_S": "0.2",
+    # It is a process for every run, and nobody announces that this machine will be taken away.
+    "RAY_TRAIN_ENABLE_PREEMPTION_WATCHER": "0",
+}
+"""Environment variables of a cluster that shares one machine with other programs, unless the user has set them."""
+
+SCRATCH_PREFIX = "gb-"
+"""Prefix of the directories of private clusters."""
+
+ALLOCATION_SHARE = 0.95
+"""With less than this fraction of the machine's free memory, a process counts as limited."""
+
+OBJECT_STORE_SHARE, OBJECT_STORE_BYTES = 0.3, (80 * 2**20, 8 * 2**30)
+"""Ray's default fraction of the memory for its object store, and the range that it accepts with any ``/dev/shm``."""
+
+CHECKOUT = Path(gblend.__file__ or "").resolve().parents[1]
+"""The directory that holds ``gblend/``. For an installed gblend, this is ``site-packages``."""
+
+
+@contextmanager
+def connect(*, num_cpus: int | None = None) -> Iterator[None]:
+    """Connect to a cluster for the time of a ``with`` block, unless this process is connected already.
+
+    A private cluster has the cores and the memory of this process's allocation, or ``num_cpus``. Every process of the
+    job computes with one thread, because Ray assigns the cores.
+    """
+    import ray  # Only here, because it takes a second, and few jobs on a single machine need it.
+
+    require_unix("a job on Ray")
+    if ray.is_initialized():
+        yield
+        return
+    # Ray Data would warn that its progress bars are off.
+    levels: dict[str, int] = dict.fromkeys(("ray.data", "ray.train", "ray.tune"), logging.WARNING)
+    variables = {ACCELERATOR_OVERRIDE: os.environ.get(ACCELERATOR_OVERRIDE, "0")}
+    levels["ray.data._internal.progress"] = logging.ERROR
+    access = nullcontext() if os.environ.get("RAY_ADDRESS") else private_access()
+    with environment_variables(variables), log_levels(levels), access:
+        with keep_sigterm_handler():  # That of Ray would exit before the workers have saved.
+            scratch = _start(num_cpus)
+        try:
+            yield
+        finally:
+            ray.shutdown()
+            if scratch is not None:
+                scratch.remove()
+
+
+def _start(num_cpus: int | None) -> Scratch | None:
+    """Join the cluster, or start a private one and return its directory."""
+    import ray
+
+    address = os.environ.get("RAY_ADDRESS")
+    environment = {"OMP_NUM_THREADS": "1"}
+    quiet: dict[str, Any] = {"logging_level": logging.WARNING, "log_to_driver": False}
+    if address:
+        if _sets_threads():
+            environment.clear()  # Ray refuses variables that the submitted job sets too.
+        with _connection_errors(f"cannot join the Ray cluster at {address} (from RAY_ADDRESS)"):
+            ray.init(address=address, runtime_env={"env_vars": environment}, **quiet)
+        scratch = None
+    else:
+        environment |= {name: os.environ.get(name, value) for name, value in ONE_MACHINE_SETTINGS.items()}
+        environment["PYTHONPATH"] = os.pathsep.join(_import_paths())
+        # Ray puts sockets below this directory, and a socket path may have 107 bytes.
+        scratch = make_scratch(SCRATCH_PREFIX, root=short_temporary_directory())
+        environment |= offline_head_environment(scratch.path) | LOOPBACK_ENVIRONMENT
+        # Workers need the user's credentials and cached models.
+        of_workers = {"HOME": os.path.expanduser("~")}
+        with _connection_errors("cannot start a private Ray cluster"), environment_variables(environment):
+            ray.init(
+                address="local",
+                include_dashboard=False,
+                num_cpus=count_cores() if num_cpus is None else num_cpus,
+                runtime_env={"env_vars": of_workers},
+                _temp_dir=scratch.path,
+                # Without a dashboard nobody reads metrics, and their thread has crashed a driver of Ray 2.60.
+                _system_config={"enable_metrics_collection": False},
+                **_memory_of_allocation(),
+                **quiet,
+            )
+    return scratch
+
+
+def _memory_of_allocation() -> dict[str, Any]:
+    """Return the memory of a private cluster if a cgroup limits it. Ray reads only the root of the cgroups."""
+    free = free_memory_bytes()
+    if free >= ALLOCATION_SHARE * machine_free_bytes():
+        return {}
+    least, most = OBJECT_STORE_BYTES
+    store = min(max(int(OBJECT_STORE_SHARE * free), least), most)
+    return {"object_store_memory": store, "_memory": max(free - store, least)}
+
+
+def _import_paths() -> list[str]:
+    """Return where this process finds gblend and the user's modules. Those of a cluster start in other directories."""
+    installed = tuple(os.path.join(os.path.abspath(prefix), "lib") for prefix in (sys.prefix, sys.base_prefix))
+    paths = [*os.environ.get("PYTHONPATH", "").split(os.pathsep), *map(os.path.abspath, sys.path), str(CHECKOUT)]
+    return [path for path in dict.fromkeys(paths) if os.path.isdir(path) and not path.startswith(installed)]
+
+
+def offline_head_environment(directory: str | os.PathLike[str]) -> dict[str, str]:
+    """Return environment variables with which a Ray head sends nothing to other hosts. Its home is in ``directory``.
+
+    Even with usage statistics off, the head of Ray 2.60 asks the metadata addresses of three clouds where it runs,
+    unless its home directory has the configuration file of a cluster. An empty one is enough.
+    """
+    home = Path(directory, "home")
+    home.mkdir()
+    (home / CLUSTER_CONFIG_FILE).write_text("{}")
+    # Python looks for the packages of `pip install --user` in the home directory.
+    return {"HOME": str(home), "PYTHONUSERBASE": site.getuserbase(), "RAY_USAGE_STATS_ENABLED": "0"}
+
+
+def _sets_threads() -> bool:
+    """Tell whether the environment or the submitted job sets the number of threads."""
+    submitted = json.loads(os.environ.get(JOB_CONFIG) or "{}")
+    variables = (submitted.get("runtime_env") or {}).get("env_vars") or {}
+    return "OMP_NUM_THREADS" in os.environ or "OMP_NUM_THREADS" in variables
+
+
+@contextmanager
+def _connection_errors(what: str) -> Iterator[None]:
+    """Raise any error while connecting as a `ClusterError`, which a job shows as one line."""
+    try:
+        yield
+    except Exception as error:  # Ray raises a plain ``Exception`` if a node does not start in time.
+        raise ClusterError(f"{what}: {error}") from error

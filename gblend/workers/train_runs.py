@@ -1,0 +1,261 @@
+"""Training many runs at the same time: hands them to workers, and tells the user how far they are and how they ended.
+
+The workers take the runs from a `gblend.workers.run_queue`. A run that fails costs itself and the runs that build on
+it. `train_here` uses processes of this machine, `train_on_cluster` those of a Ray cluster.
+
+Settings and seed decide each run. Finished runs are read back and stopped ones are resumed, so a restarted worker, or
+the same command started again, continues where it was interrupted.
+"""
+
+import logging
+import threading
+from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
+from dataclasses import dataclass, field, replace
+
+from gblend.config import ComputeConfig
+from gblend.errors import InputError, JobError
+from gblend.estimation.probes import SubmitProbes
+from gblend.methods import find_method
+from gblend.process.durations import Report
+from gblend.process.global_state import compute_threads
+from gblend.process.machine_limits import is_on_cluster
+from gblend.process.progress import progress
+from gblend.process.system import require_unix
+from gblend.runs.plan import Plan
+from gblend.runs.progress import BRANCH_EPOCH
+from gblend.runs.run_files import delete_ray_directories
+from gblend.schemas.heads import heads_by_task
+from gblend.schemas.run import RunResult
+from gblend.scoring.head_metrics import metric_text
+from gblend.storage.shared_memory import memory_limit
+from gblend.workers.local_worker import LocalWorker
+from gblend.workers.placement import (
+    clips_in_memory_text,
+    idle_gpus,
+    require_torch_ingest,
+    require_workers,
+    runs_at_once,
+    this_machine,
+    workers_per_gpu,
+)
+from gblend.workers.run_queue import QueuedTask, RunQueue, at_work
+from gblend.workers.session import connect
+from gblend.workers.worker import TrainRun, Worker, WorkerProcess
+
+logger = logging.getLogger(__name__)
+
+
+NAMED_RUNS = 2
+"""Number of runs that the progress names. It counts the others."""
+
+
+def train_plans(plans: Sequence[Plan], compute: ComputeConfig, *, storage: str) -> None:
+    """Train the unfinished runs of several plans. Without any, no process is started."""
+    delete_ray_directories(storage)  # A driver that was killed may have left some.
+    plans = [plan for plan in plans if plan.pending]
+    if not plans:
+        return
+    require_unix("training with gblend's workers")
+    for note in dict.fromkeys(note for plan in plans for note in plan.notes):
+        logger.warning(note)
+    pending = sum(each.pending for each in plans)
+    runs = "1 run" if pending == 1 else f"{pending} runs"
+    cost = sum(each.branch_epochs for each in plans)
+    limit = "up to " if any(plan.config.patience for plan in plans) else ""
+    logger.info(f"to train: {runs}, {limit}{cost:.4g} branch epochs ({BRANCH_EPOCH})")
+    if compute.in_process:
+        train_in_process(plans, compute)
+        return
+    with progress("train", "branch epochs", total=cost) as bar:
+        try:
+            if can_train_here(plans, compute):
+                train_here(plans, compute, report=bar.report)
+            else:
+                with connect():
+                    train_on_cluster(plans, compute, storage=storage, report=bar.report)
+        except RuntimeError as error:
+            raise JobError(f"training failed: {error}") from error
+
+
+def train_in_process(plans: Sequence[Plan], compute: ComputeConfig) -> None:
+    """Train all unfinished runs in this thread, one after another. An exception ends that, and keeps its type.
+
+    The progress goes to the log, because a progress bar would draw over a debugger's prompt.
+    """
+    if any(plan.workers > 1 or plan.config.blend.probes == "spread" for plan in plans):
+        raise InputError("in_process cannot train spread probes, or a run that several workers began; leave it out")
+    process, threads = WorkerProcess.alone(compute, sharers=1), max(1, int(compute.cpus_per_worker))
+    runs = [(plan, run) for plan in plans for run in plan.unfinished]
+    with compute_threads(torch_threads=threads, opencv_threads=threads):
+        for number, (plan, run) in enumerate(runs, 1):
+            result = replace(process.runner(plan), step=None).run(run.spec, run.directory, run.needed)
+            logger.info(f"[{number}/{len(runs)}] {result_text(result)}")
+
+
+def can_train_here(plans: Sequence[Plan], compute: ComputeConfig) -> bool:
+    """Tell whether runs need no Ray: there is no cluster, and each run is trained by one process alone."""
+    return (
+        not is_on_cluster()
+        and compute.ingest == "torch"
+        and all(plan.workers == 1 and plan.config.blend.probes != "spread" for plan in plans)
+    )
+
+
+def train_here(plans: Sequence[Plan], compute: ComputeConfig, *, report: Report) -> None:
+    """Train all unfinished runs in processes of this machine, as many at the same time as it has room for.
+
+    The log gets a line for every finished, resumed or failed run, and ``report`` the progress of all runs together. If
+    runs fail, a ``RuntimeError`` names them when all others are finished.
+    """
+    machine = {**this_machine(), "clips": float(memory_limit(compute.memory_bytes))}
+    require_workers([machine], compute)
+    count, hint = runs_at_once([machine], compute, plans)
+    if compute.gpus_per_worker > 0 and count > machine["GPU"] * workers_per_gpu(compute):
+        raise InputError(
+            f"{count} runs at the same time with {compute.gpus_per_worker:g} GPUs each need more than the "
+            f"{machine['GPU']:g} GPUs of this machine; use fewer --parallel-runs, or a part of a GPU for each "
+            "(--gpus-per-worker 0.5)"
+        )
+    for line in filter(None, (idle_gpus([machine], compute), clips_in_memory_text([machine], compute, plans), hint)):
+        logger.info(line)
+    workers = [LocalWorker(number, sharers=count, compute=compute) for number in range(count)]
+    train_on_workers(plans, workers, report=report)
+
+
+def train_on_cluster(
+    plans: Sequence[Plan],
+    compute: ComputeConfig,
+    *,
+    storage: str,
+    report: Report = lambda *_: None,
+) -> None:
+    """Train all unfinished runs on a Ray cluster, as `train_here` does. The plans are on the same data.
+
+    Ray Train keeps its own state below ``storage``, a directory shared by the nodes, until the end. If the cluster
+    cannot grow, it must have room for the workers, for a second group that trains ``spread`` probes, and for the
+    processes of Ray Data that read clips.
+    """
+    # Only here, because importing Ray takes a second.
+    from gblend.workers.probe_service import serve_probes
+    from gblend.workers.ray_group import make_ray_workers
+    from gblend.workers.resources import cluster_nodes, free_nodes, require_room
+    from gblend.workers.worker_log import listen_to_workers
+
+    compute = replace(compute, workers=max(each.workers for each in plans))
+    spread = any(
+        plan.config.blend.probes == "spread" and find_method(run.spec.method).reads("probes")
+        for plan in plans
+        for run in plan.unfinished
+    )
+    if spread:
+        require_torch_ingest(compute)
+        compute = replace(compute, parallel_runs=None)  # There is one run, but workers of probes train beside it.
+    require_room(compute, spread=spread)
+    nodes = free_nodes()
+    for line in filter(None, (idle_gpus(cluster_nodes(), compute), clips_in_memory_text(nodes, compute, plans))):
+        logger.info(line)
+    count, hint = runs_at_once(nodes, compute, plans)
+    # `spread` probes and Ray Data use all that one run leaves free. The size of an elastic group follows from the free
+    # room, so there is one such group.
+    if spread or compute.ingest == "ray" or compute.min_workers not in (None, compute.world_size):
+        count, hint = 1, None
+    if hint is not None:
+        logger.info(hint)
+    with (
+        listen_to_workers(compute) as listener,
+        serve_probes(plans[0].data, compute, listener=listener, storage=storage)
+        if spread
+        else nullcontext() as submit_probes,
+    ):
+        workers = make_ray_workers(count, compute=compute, listener=listener, storage=storage)
+        train_on_workers(plans, workers, report=report, submit_probes=submit_probes)
+
+
+def train_on_workers(
+    plans: Sequence[Plan],
+    workers: Sequence[Worker],
+    *,
+    report: Report,
+    submit_probes: SubmitProbes | None = None,
+) -> None:
+    """Train all unfinished runs of these plans, and stop the workers. ``submit_probes`` starts ``spread`` probes."""
+    runs = [TrainRun(plan=plan, run=run, submit_probes=submit_probes) for plan in plans for run in plan.unfinished]
+    queue, reporter = RunQueue(runs), RunsReport(runs=runs, report=report)
+    with at_work(workers, queue, finish=reporter.finish, fail=reporter.fail, report=reporter.update):
+        queue.wait()
+    raise_failures(queue.tasks, queue.failures, queue.first_error)
+
+
+@dataclass(kw_only=True)
+class RunsReport:
+    """Collects the reports of all workers, which may come from several threads."""
+
+    runs: Sequence[TrainRun]
+    report: Report
+    finished: int = 0
+    _ended_epochs: float = 0.0
+    _current: dict[int, tuple[float, str]] = field(default_factory=dict)
+    _lock: threading.Lock = field(default_factory=threading.Lock)
+
+    def update(self, index: int, share: float, note: str) -> None:
+        """Show the progress of all runs after that of one run has changed."""
+        with self._lock:
+            self._current[index] = share, note
+            self._show()
+
+    def finish(self, index: int, result: RunResult) -> None:
+        """Show the scores of a finished run."""
+        with self._lock:
+            self.finished += 1
+            logger.info(f"[{self.finished}/{len(self.runs)}] {result_text(result)}")
+            self._end(index)
+
+    def fail(self, index: int, reason: str) -> None:
+        """Explain why a run has failed."""
+        with self._lock:
+            logger.warning(f"{self.runs[index].title} failed: {reason}")
+            self._end(index)
+
+    def _end(self, index: int) -> None:
+        self._current.pop(index, None)
+        self._ended_epochs += self.runs[index].epochs
+        self._show()
+
+    def _show(self) -> None:
+        current = [*self._current.items()]
+        done = self._ended_epochs + sum(self.runs[index].epochs * share for index, (share, _) in current)
+        if len(current) == 1:
+            note = current[0][1][1]
+        else:
+            others = len(current) - NAMED_RUNS
+            note = ", ".join(self.runs[index].title for index, _ in current[:NAMED_RUNS])
+            note += f" and {others} more" if others > 0 else ""
+        total = sum(run.epochs for run in self.runs)
+        self.report(done / total if total else 1.0, note)  # An ensemble takes no time.
+
+
+def raise_failures(tasks: Sequence[QueuedTask], failures: Mapping[int, str], cause: Exception | None = None) -> None:
+    """Raise ``RuntimeError`` with a line that names all tasks that failed or could not start, if there are any."""
+    if not failures:
+        return
+    if len(tasks) == 1:
+        raise RuntimeError(failures[0]) from cause
+    reasons = "; ".join(f"{tasks[index].title}: {reason}" for index, reason in sorted(failures.items()))
+    raise RuntimeError(
+        f"{len(failures)} of {len(tasks)} runs ({reasons}); the same command trains only these"
+    ) from cause
+
+
+def result_text(result: RunResult) -> str:
+    """Return one line with the scores of a finished run."""
+    run = f"{result.method} seed {result.seed}{f' ({result.fold})' if result.fold else ''}"
+    by_split = {split: score for split in result.scores if (score := result.primary_score(split)) is not None}
+    if not by_split:
+        return f"{run}: not scored, {result.seconds:.0f} s"
+    metric = metric_text(next(iter(by_split.values())).metric)
+    others = {split: f" {text}" for split, score in by_split.items() if (text := metric_text(score.metric)) != metric}
+    scores = ", ".join(f"{split}{others.get(split, '')} {score.value:.3f}" for split, score in by_split.items())
+    together = " of all tasks together" if len(heads_by_task(result.heads)) > 1 else ""
+    kept = "" if result.kept_epoch is None else f", epoch {result.kept_epoch} of {result.epochs}"
+    return f"{run}: {result.primary} {metric}{together} {scores}{kept}, {result.seconds:.0f} s"

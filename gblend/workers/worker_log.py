@@ -1,0 +1,247 @@
+"""Output and progress that workers send to the driver, which shows them. What C code prints goes to log files of Ray.
+
+The queue for them stays on the driver's node, so that losing another node loses no line. A line that cannot be sent is
+written to the worker's own log, because a message must never end a run.
+"""
+
+import itertools
+import logging
+import pickle
+import sys
+import threading
+import time
+import uuid
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, suppress
+from dataclasses import dataclass, field
+from typing import Any
+
+import ray
+from ray.exceptions import RayError
+from ray.util.queue import Empty, Queue
+from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
+
+from gblend.config import ComputeConfig
+from gblend.process.durations import LINE_EVERY_S, Report, Timer
+from gblend.process.termination import exit_after, is_stop_requested, request_stop
+from gblend.storage.outputs import held_claims
+from gblend.workers.placement import amounts_text, resources_of
+from gblend.workers.worker import error_text
+from gblend.workers.worker_output import Output, forward_output, log_levels
+
+logger = logging.getLogger(__name__)
+
+
+POLL_S = 0.5
+"""Seconds that the driver waits for a line before it checks whether the workers have finished."""
+
+STOP_POLL_S = 1.0
+"""Seconds between two looks of a worker for the request to stop."""
+LOST_CLUSTER_S = 3.0
+"""Time that a job gets to end in order after SIGTERM, if its cluster no longer responds."""
+
+PROCESS_LOST = "its process was lost: killed, out of memory, or with its node"
+"""Reason for a failure that the machine may have caused, and not the program."""
+
+
+CAUSES = ("cause", "controller_failure", "health_check_failure", "_base_exc")
+"""Attributes in which errors of Ray and of Ray Train keep the error that caused them."""
+
+
+def root_cause(error: BaseException) -> BaseException:
+    """Return the error behind one of Ray. If several workers have failed, it is that of a lost one, if any."""
+    failures = getattr(error, "worker_failures", None)  # Of a `ray.train.WorkerGroupError`.
+    if failures:
+        causes = [root_cause(failure) for failure in failures.values()]
+        return next((cause for cause in causes if isinstance(cause, RayError)), causes[0])
+    causes = (getattr(error, name, None) for name in CAUSES)
+    cause = next((cause for cause in causes if isinstance(cause, BaseException)), None)
+    return error if cause is None else root_cause(cause)
+
+
+def error_reason(error: BaseException) -> str:
+    """Return one line that says what went wrong.
+
+    >>> import ray.train
+    >>> lost = ray.exceptions.ActorDiedError()
+    >>> error_reason(ray.train.WorkerGroupError("", {0: KeyError(), 1: lost}))
+    'its process was lost: killed, out of memory, or with its node'
+    >>> error_reason(ray.exceptions.RayTaskError("work", "", OSError("no such clip")))
+    'no such clip'
+    """
+    cause = root_cause(error)
+    if type(cause) is RayError:  # The error could not be pickled. Ray sends its traceback instead.
+        return str(cause).strip().splitlines()[-1]
+    return PROCESS_LOST if isinstance(cause, RayError) else error_text(cause)
+
+
+class PickledQueue(Queue):
+    """A queue whose process never unpickles the items. So it starts without importing their modules and PyTorch."""
+
+    def put(self, item: Any, block: bool = True, timeout: float | None = None) -> None:
+        """See `Queue`."""
+        super().put(pickle.dumps(item), block, timeout)
+
+    def get(self, block: bool = True, timeout: float | None = None) -> Any:
+        """See `Queue`."""
+        return pickle.loads(super().get(block, timeout))
+
+
+def start_on_this_node(actor: type, *, threads: int) -> Any:
+    """Start an actor that needs no CPU and lives as long as the node of this process, even if other nodes are lost."""
+    this_node = NodeAffinitySchedulingStrategy(ray.get_runtime_context().get_node_id(), soft=False)
+    return ray.remote(actor).options(num_cpus=0, max_concurrency=threads, scheduling_strategy=this_node).remote()
+
+
+def queue_on_this_node() -> Queue:
+    """Return a queue that lives as long as the node of this process."""
+    this_node = NodeAffinitySchedulingStrategy(ray.get_runtime_context().get_node_id(), soft=False)
+    return PickledQueue(actor_options={"num_cpus": 0, "scheduling_strategy": this_node})
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Presence:
+    """Sent when a worker has started, and when it was lost and a new one must start."""
+
+    worker: str
+    is_here: bool
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Progress:
+    """How far a task is."""
+
+    task: int
+    """Number of the task (`Listener.expect`)."""
+    share: float
+    note: str
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class WorkerLog:
+    """The workers' end of the queue. It can be sent to them."""
+
+    queue: Queue
+    claims: tuple[str, ...] = field(default_factory=held_claims)
+    """The driver's claims of its outputs, which every worker must see (`gblend.storage.outputs`)."""
+    stop_name: str = field(default_factory=lambda: f"gblend-stop-{uuid.uuid4().hex}")
+    """Name of an actor whose existence asks the workers to stop. A busy actor takes no call, and the thread of a worker
+    of Ray Train no signal."""
+
+    levels: dict[str, int] = field(default_factory=log_levels)
+    """Levels of the driver's loggers."""
+
+    def forward(self) -> AbstractContextManager[None]:
+        """Send what this process prints, warns and logs during a ``with`` block."""
+        return forward_output(self.put, self.levels)
+
+    def watch_for_stop(self) -> None:
+        """Pass on the driver's request to stop to the training in this process, from now on."""
+
+        def watch() -> None:
+            while not is_stop_requested():
+                time.sleep(STOP_POLL_S)
+                with suppress(ValueError):  # There is no such actor.
+                    ray.get_actor(self.stop_name)
+                    request_stop()
+
+        threading.Thread(target=watch, daemon=True).start()
+
+    def put(self, message: str | Output | Presence | Progress) -> None:
+        """Send a message. If the driver cannot be reached, write it to this worker's log."""
+        try:
+            self.queue.put(message)
+        except RayError as error:
+            print(f"{message} (not passed on: {error})", file=sys.__stderr__)  # Others lead to this method again.
+
+
+@dataclass(kw_only=True)
+class Listener:
+    """The driver's end of the queue: passes on lines and progress, and reports a long wait for workers."""
+
+    waits: str
+    """Line to log now and then while there are no workers."""
+    log: WorkerLog
+    clock: Callable[[], float] = time.monotonic
+    workers: set[str] = field(default_factory=set)
+    reports: dict[int, Report] = field(default_factory=dict)
+    """Functions that are called with the progress of a task, by its number."""
+    timer: Timer = field(init=False)
+    """Tells when a wait for workers is worth a line."""
+    _stop_request: Any = None
+
+    def __post_init__(self) -> None:
+        self.timer = Timer(every_s=LINE_EVERY_S, clock=self.clock)
+
+    @contextmanager
+    def expect(self, report: Report) -> Iterator[int]:
+        """Yield a number for a task, and pass on its progress during a ``with`` block. Later messages are ignored."""
+        number = next(_numbers)
+        self.reports[number] = report
+        try:
+            yield number
+        finally:
+            del self.reports[number]
+
+    def request_stop(self) -> None:
+        """Ask all workers to save their runs and stop."""
+        if self._stop_request is None:
+            self._stop_request = ray.remote(_StopRequest).options(name=self.log.stop_name, num_cpus=0).remote()
+
+    def hear(self, message: object) -> None:
+        """Handle a message."""
+        if isinstance(message, Presence):
+            (self.workers.add if message.is_here else self.workers.discard)(message.worker)
+            self.timer.restart()
+        elif isinstance(message, Progress):
+            self.reports.get(message.task, lambda *_: None)(message.share, message.note)
+        elif isinstance(message, Output):
+            message.show()
+        else:
+            logger.info(str(message))
+
+    def hear_nothing(self) -> None:
+        """Report the wait for workers if it is time to. Ray waits for ever, and without a message."""
+        if not self.workers and self.timer.is_due():
+            logger.info(self.waits)
+
+
+class _StopRequest:
+    """See `WorkerLog.stop_name`."""
+
+
+_numbers = itertools.count()
+
+
+@contextmanager
+def listen_to_workers(compute: ComputeConfig) -> Iterator[Listener]:
+    """Pass on what workers send during a ``with`` block."""
+    fewest = compute.world_size if compute.min_workers is None else compute.min_workers
+    amounts = amounts_text(resources_of(compute))
+    waits = f"no workers yet: a run needs {fewest} with {amounts} each; they are starting, or the cluster is full"
+    listener, done = Listener(waits=waits, log=WorkerLog(queue=queue_on_this_node())), threading.Event()
+    queue = listener.log.queue
+
+    def forward() -> None:
+        while not done.is_set() or not queue.empty():
+            try:
+                listener.hear(queue.get(timeout=POLL_S))
+            except Empty:
+                listener.hear_nothing()
+            except RayError as error:
+                if is_stop_requested():  # The signal has ended the cluster, too, so no worker will save.
+                    exit_after(LOST_CLUSTER_S)
+                else:
+                    logger.info(
+                        f"output of the workers is no longer shown; training continues ({type(error).__name__})"
+                    )
+                return
+
+    thread = threading.Thread(target=forward, daemon=True)
+    thread.start()
+    try:
+        yield listener
+    finally:
+        done.set()
+        thread.join(timeout=10.0)
+        queue.shutdown()

@@ -1,0 +1,128 @@
+"""What code in a worker logs, warns and prints, and how the driver shows it as if that code had run in the driver."""
+
+import io
+import logging
+import sys
+import warnings
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import closing, contextmanager, redirect_stderr, redirect_stdout
+from dataclasses import dataclass
+from typing import Literal
+
+from gblend.process.logs import handle_log
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Logged:
+    """A record of any logger, with its message and traceback as text."""
+
+    name: str
+    level: int
+    text: str
+    filename: str
+    line: int
+
+    def show(self) -> None:
+        """Pass it to the handlers of the logger with the same name."""
+        logger = logging.getLogger(self.name)
+        if logger.isEnabledFor(self.level):
+            logger.handle(logger.makeRecord(self.name, self.level, self.filename, self.line, self.text, (), None))
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Warned:
+    """A warning that has passed the filters of the worker."""
+
+    text: str
+    category: type[Warning]
+    """The nearest built-in class, which the driver need not import."""
+    filename: str
+    line: int
+
+    def show(self) -> None:
+        """Issue it again, so that the filters of this process apply, too."""
+        warnings.warn_explicit(self.text, self.category, self.filename, self.line)
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Printed:
+    """Whole lines of standard output or standard error."""
+
+    text: str
+    stream: Literal["stdout", "stderr"]
+
+    def show(self) -> None:
+        """Write them to the same stream."""
+        print(self.text, file=getattr(sys, self.stream), flush=True)
+
+
+Output = Logged | Warned | Printed
+
+
+def log_levels() -> dict[str, int]:
+    """Return the levels that are set in this process, by the name of the logger. That of the root logger is empty."""
+    loggers = list(logging.root.manager.loggerDict.items())
+    levels = {name: each.level for name, each in loggers if isinstance(each, logging.Logger) and each.level}
+    return {"": logging.root.level, **{name: level for name, level in levels.items() if not name.startswith("ray")}}
+
+
+@contextmanager
+def forward_output(send: Callable[[Output], object], levels: Mapping[str, int]) -> Iterator[None]:
+    """Send the output of this process during a ``with`` block. ``levels`` are the driver's `log_levels`."""
+
+    def send_warning(message: Warning | str, category: type[Warning], filename: str, line: int, *_: object) -> None:
+        built_in = next(each for each in category.__mro__ if each.__module__ == "builtins")
+        send(Warned(text=str(message), category=built_in, filename=filename, line=line))
+
+    for name, level in levels.items():
+        logging.getLogger(name).setLevel(level)
+    handler, former = _SendingHandler(send), (logging.root.handlers, warnings.showwarning)
+    logging.root.handlers, warnings.showwarning = [handler], send_warning
+    try:
+        with (
+            handle_log(handler.handle),
+            closing(_SendingStream(send, "stdout")) as stdout,
+            closing(_SendingStream(send, "stderr")) as stderr,
+            redirect_stdout(stdout),
+            redirect_stderr(stderr),
+        ):
+            yield
+    finally:
+        logging.root.handlers, warnings.showwarning = former
+
+
+class _SendingHandler(logging.Handler):
+    """Sends records as plain values. Those of a `QueueHandler` keep their ``extra``, which may not be picklable."""
+
+    def __init__(self, send: Callable[[Output], object]) -> None:
+        super().__init__()
+        self._send = send
+
+    def emit(self, record: logging.LogRecord) -> None:
+        text = self.format(record)
+        self._send(
+            Logged(name=record.name, level=record.levelno, text=text, filename=record.pathname, line=record.lineno)
+        )
+
+
+class _SendingStream(io.StringIO):
+    """Sends whole lines, so that those of several workers do not mix. Libraries may keep it beyond its task."""
+
+    def __init__(self, send: Callable[[Output], object], stream: Literal["stdout", "stderr"]) -> None:
+        super().__init__()
+        self._send, self._rest = send, ""
+        self._stream: Literal["stdout", "stderr"] = stream
+
+    def write(self, text: str, /) -> int:
+        lines, newline, self._rest = (self._rest + text).rpartition("\n")
+        if newline:
+            self._send(Printed(text=lines, stream=self._stream))
+        return len(text)
+
+    def fileno(self) -> int:
+        """Return the descriptor of the worker's own log, for child processes and `faulthandler`."""
+        return 1 if self._stream == "stdout" else 2
+
+    def close(self) -> None:
+        if self._rest:
+            self.write("\n")
