@@ -4,11 +4,12 @@ It has the same decoder, frames, encoders and layers, and a linear head. It deco
 and does not import gblend.
 """
 
+from importlib import import_module
+
 import av
 import numpy as np
 import torch
 import torch.nn.functional as F
-import transformers
 
 FPS, FRAMES, SIDE_PX, RATE_HZ = 2, 4, 112, 16_000
 MEAN, SD = torch.tensor([0.485, 0.456, 0.406]).view(3, 1, 1), torch.tensor([0.229, 0.224, 0.225]).view(3, 1, 1)
@@ -18,7 +19,7 @@ class PlainModel:
     """DINOv2 on four frames, and two layers of Whisper on the audio."""
 
     def __init__(self) -> None:
-        options = {"local_files_only": True}
+        transformers, options = import_module("transformers"), {"local_files_only": True}
         self.visual = transformers.AutoModel.from_pretrained("facebook/dinov2-small", **options).eval()
         self.acoustic = transformers.AutoModel.from_pretrained("openai/whisper-tiny", **options).encoder.eval()
         extractor = transformers.AutoFeatureExtractor.from_pretrained("openai/whisper-tiny", **options)

@@ -40,7 +40,9 @@ def sources_of_table(
     for at, (uri, clip_id, text, paired) in enumerate(rows):
         if not uri:
             raise InputError(f"{what}: row {at} has no {path}; fill it in, or remove the row")
-        start_s, end_s, duration_s = (times.get(role, empty)[at] for role in ("start", "end", "duration"))
+        start_s, end_s, duration_s = (
+            times[role][at] if role in times else None for role in ("start", "end", "duration")
+        )
         if end_s is None and duration_s is not None:
             end_s = (start_s or 0.0) + duration_s
         uri = uri.removeprefix(prefix)

@@ -65,7 +65,7 @@ def clips_of_arrays(features: Mapping[str, Any], specs: Specs, *, others: Sequen
     ]
 
 
-def _rows(values: Any, name: str, spec: TensorSpec) -> list[np.ndarray | None]:
+def _rows(values: Any, name: str, spec: TensorSpec) -> Sequence[np.ndarray | None]:
     """Return the tensor of every clip, from an array or from a list with an array or None for each."""
     try:
         if isinstance(values, list | tuple):

@@ -2,16 +2,15 @@
 # Starts Ray on the nodes of a Slurm allocation, and runs one gblend job on it. It was tried with Slurm 22.05 on two
 # simulated nodes, and not on a real cluster.
 #
-#   sbatch jobs/cluster/slurm.sbatch train small-cpu --data /shared/data --out /shared/run --workers 4
+#   sbatch --mem 64G jobs/cluster/slurm.sbatch train small-cpu --data /shared/data --out /shared/run --workers 4
 #
 # `gblend`, `ray` and `python3` must be on PATH on all nodes, and all need the same ~/.ray/auth_token, which
 # `ray get-auth-token --generate` writes once. Flags of sbatch replace the sizes below: sbatch --nodes 4 --gpus-per-node 4
-# Give the memory with --mem. sbatch rejects --mem-per-cpu and --mem-per-gpu, unless you delete the line with --mem.
+# Give the memory with --mem, --mem-per-cpu or --mem-per-gpu. The file sets none, because Slurm rejects two of them.
 #SBATCH --job-name=gblend
 #SBATCH --nodes=2
 #SBATCH --ntasks-per-node=1
 #SBATCH --cpus-per-task=16
-#SBATCH --mem=64G
 #SBATCH --time=04:00:00
 #SBATCH --signal=B:USR1@120
 #SBATCH --requeue
