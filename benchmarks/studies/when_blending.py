@@ -52,9 +52,10 @@ CONTROLS = {
         settings={"blend.probe_end": "last", "blend.overfitting_floor": "none", "blend.shrinkage": 0.0},
     ),
     "accuracy": Variant(methods={"offline, by accuracy": "offline"}, settings={"blend.measure": "accuracy"}),
-    "reversed": Variant(methods={"reversed weights": "fixed"}, settings={"blend.fixed_weights": (0.1, 0.8, 0.1)}),
+    "fixed": Variant(methods={"fixed, 0.8 for video": "fixed"}, settings={"blend.fixed_weights": (0.1, 0.8, 0.1)}),
+    "reversed": Variant(methods={"fixed, 0.8 for audio": "fixed"}, settings={"blend.fixed_weights": (0.8, 0.1, 0.1)}),
 }
-"""Further variants, for weak audio."""
+"""Further variants, for weak audio. Weights follow the dataset's order of modalities: speech, video, fused."""
 
 
 def recipe(optimizer: str, rate: float) -> gb.TrainConfig:
@@ -120,7 +121,7 @@ def rows_text(rows: dict[str, dict[str, Any]]) -> str:
             paired(row["test"], equal["test"]),
             paired(row["test"], rows["video alone"]["test"]),
             paired(row["stack"], equal["stack"]) if row["stack"] else "",
-            " ".join(f"{weight:.2f}" for weight in row["weights"].values()),
+            " ".join(f"{head} {weight:.2f}" for head, weight in row["weights"].items()),
         ]
         for title, row in rows.items()
     ]

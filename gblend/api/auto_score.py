@@ -87,9 +87,13 @@ def cross_validate(data: RunData, config: TrainConfig, *, path: str, run: str, o
 
 
 def has_groups(index: ClipIndex) -> bool:
-    """Return whether most clips share their group. A few copies of files do not say where the others come from."""
+    """Return whether most clips share their group, or have one that was named. By default, it is their path.
+
+    A few copies of files do not say where the others come from.
+    """
     codes = index.groups.codes()
-    return bool((np.bincount(codes)[codes] > 1).mean() > 0.5)
+    is_named = np.array([group != uri for group, uri in zip(index.groups, index.uris, strict=True)])
+    return bool((is_named | (np.bincount(codes)[codes] > 1)).mean() > 0.5)
 
 
 def model_scores(unseen: UnseenClips, config: TrainConfig) -> tuple[ModelScore, ...]:

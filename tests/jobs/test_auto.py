@@ -168,6 +168,14 @@ def test_clips_that_share_a_source_get_a_warning_and_a_score_for_new_sources(cap
     assert "--groups" in caplog.text
 
 
+def test_named_groups_count_also_if_most_have_one_clip():
+    labels, groups = np.arange(120) % 2, [f"recording{min(at, 100)}" for at in range(120)]
+    features = labels[:, None] * 5 + np.random.default_rng(0).normal(size=(120, 4))
+    data = gblend.Dataset.from_arrays({"x": features}, labels, groups=groups, out="data")
+    (score,) = gblend.auto(data, out="made").scores
+    assert (score.groups, score.unlike) == (101, None)
+
+
 def test_two_files_in_each_class_are_refused_before_anything_is_decoded():
     for at in range(4):
         write_clip(Path(f"media/class{at % 2}/{at}.wav"), at % 2, at)
