@@ -59,8 +59,8 @@ class TensorSpec:
     """Checksum of the values of all clips. It tells whether two columns are the same. Empty if the dataset was made of
     files of tensors; ``shape`` then has the number of steps to which all tensors are stretched."""
     averaged: bool = False
-    """For tensors that are shortened to `MOST_STEPS`: whether their steps are averaged. Earlier releases interpolated
-    them, which their datasets and runs keep doing."""
+    """Whether a tensor with more steps is shortened by averaging. Earlier releases interpolated it, which their
+    datasets and runs keep doing. A dataset sets it if it has such tensors, and a run for those that it may predict."""
 
     def __post_init__(self) -> None:
         if not self.shape or min(self.shape) < 1:
@@ -82,11 +82,6 @@ class TensorSpec:
         12
         """
         return math.prod(self.shape)
-
-    @property
-    def averages_steps(self) -> bool:
-        """Whether a longer tensor is shortened by averaging, and not by interpolation."""
-        return self.averaged or self.shape[0] != MOST_STEPS
 
     def describe(self) -> dict[str, Any]:
         """Return the spec and the format version as plain JSON values."""

@@ -55,7 +55,7 @@ CONTROLS = {
     "fixed": Variant(methods={"fixed, 0.8 for video": "fixed"}, settings={"blend.fixed_weights": (0.1, 0.8, 0.1)}),
     "reversed": Variant(methods={"fixed, 0.8 for audio": "fixed"}, settings={"blend.fixed_weights": (0.8, 0.1, 0.1)}),
 }
-"""Further variants, for weak audio. Weights follow the dataset's order of modalities: speech, video, fused."""
+"""Further variants, for weak audio with SGD. The order of the weights is speech, video, fused."""
 
 
 def recipe(optimizer: str, rate: float) -> gb.TrainConfig:
@@ -163,7 +163,10 @@ def main() -> None:
             (folder, noise), out = LEVELS[level], args.out / level.replace(" ", "-")
             if not (file := out / f"{optimizer}.json").exists():
                 data, rows = digit_models.digit_dataset(args.digits / folder, noise=noise, out=out / "data"), {}
-                variants = {"main": Variant(methods=MAIN), **(CONTROLS if folder == "weak-audio" else {})}
+                variants = {
+                    "main": Variant(methods=MAIN),
+                    **(CONTROLS if (folder, optimizer) == ("weak-audio", "sgd") else {}),
+                }
                 for name, variant in variants.items():
                     rows |= measure(data, variant, optimizer, out / f"{optimizer}-{name}")
                 file.write_text(json.dumps(rows))

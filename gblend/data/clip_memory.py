@@ -175,7 +175,7 @@ class ClipMemory:
         def fill(tensors: np.ndarray) -> None:
             for shard in self._shards:
                 first = self._first_rows[shard.name]
-                self._read_shard(shard.name, name, tensors[first : first + shard.clips], average=spec.averages_steps)
+                self._read_shard(shard.name, name, tensors[first : first + shard.clips], average=spec.averaged)
 
         return self._memory.array(f"{name} {spec.shape} {spec.averaged}", (self.clips, *spec.shape), fill)
 

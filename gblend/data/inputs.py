@@ -107,7 +107,7 @@ def custom_input(values: Float32[np.ndarray, "*axes"] | None, spec: TensorSpec) 
     if values is None:
         return np.zeros((spec.channels, *spec.shape[:-1]), dtype=np.float32)
     if len(values) != spec.shape[0]:
-        values = stretch(values, spec.shape[0], average=spec.averages_steps)
+        values = stretch(values, spec.shape[0], average=spec.averaged)
     return custom_inputs(values[None], spec)[0]
 
 

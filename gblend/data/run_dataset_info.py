@@ -18,6 +18,7 @@ from gblend.schemas import DatasetInfo, FeatureSpec, Task, TensorSpec
 from gblend.schemas.heads import tasks_by_key
 from gblend.schemas.layout import CLIPS_FILE
 from gblend.schemas.task import tasks_from_json
+from gblend.schemas.tensor import MOST_STEPS
 from gblend.storage.dataset_files import read_dataset_info, read_shard_table
 from gblend.storage.files import Store
 
@@ -68,6 +69,23 @@ class RunDatasetInfo:
         lengths_s = [length_s for table in tables for length_s in table["duration_s"].to_pylist()]
         return replace(self, encoders=encoders, clip_s=statistics.median(lengths_s), longest_clip_s=max(lengths_s))
 
+    def with_averaging(self) -> "RunDatasetInfo":
+        """Let a new run average the steps of longer sequences than its dataset has. Its training does not change."""
+        columns = {
+            name: replace(spec, averaged=True)
+            if not spec.sha256 and len(spec.shape) > 1 and spec.shape[0] != MOST_STEPS
+            else spec
+            for name, spec in self.columns.items()
+        }
+        return replace(self, columns=columns)
+
+    def longest_uncut_s(self, modalities: Collection[str]) -> float:
+        """Return the length up to which a model of these modalities predicts a file as one clip.
+
+        Runs of earlier releases keep their predictions for files of up to about twice the training length.
+        """
+        return self.clip_lengths_s(modalities)[1] * (MUCH_LONGER if self.longest_clip_s else MUCH_LONGER**2)
+
     def clip_lengths_s(self, modalities: Collection[str]) -> tuple[float, float]:
         """Return the usual and the largest length of the clips whose embeddings a model of these modalities reads.
 
@@ -81,8 +99,7 @@ class RunDatasetInfo:
         ]
         if not sources or not (by_steps_s or self.clip_s):
             return math.inf, math.inf
-        known_s = self.longest_clip_s or (self.clip_s if by_steps_s else 2 * self.clip_s)
-        return self.clip_s or max(by_steps_s), max([known_s, *by_steps_s])
+        return self.clip_s or max(by_steps_s), max([self.longest_clip_s, self.clip_s, *by_steps_s])
 
     @property
     def not_in_videos(self) -> tuple[str, ...]:

@@ -55,10 +55,12 @@ def embed_windows(
     at_ends = [{name: each.at_crop(end) for name, each in encoders.items() if each.at_crop} for end in ENDS]
     at_ends = [cropping for cropping in at_ends if cropping and has_ends]
     usual_s, longest_s = inputs.clip_lengths_s(trained.model.modalities)
-    if duration_s <= MUCH_LONGER * longest_s:
+    if duration_s <= inputs.longest_uncut_s(trained.model.modalities):
         clip = clip_from_rows(rows, trained, frames=decoded.presence["frames"], encoders=encoders, text=text)
         sides = [_with_columns(clip, embed_clip(whole, None, cropping)) for cropping in at_ends]
-        return ClipWindows(clips=[clip, *sides], views=views, spec=inputs.features)
+        note = f"{LONG_CLIP}, and read in part; a run that is trained again cuts it into windows"
+        is_long = duration_s > MUCH_LONGER * longest_s
+        return ClipWindows(clips=[clip, *sides], views=views, spec=inputs.features, note=note if is_long else "")
 
     length_s = max(usual_s, 1 / inputs.features.rgb.fps)  # A window begins with a frame.
     needed = math.ceil(duration_s / length_s - 1e-3)

@@ -6,7 +6,6 @@ from collections.abc import Mapping
 from typing import Any
 
 from gblend.data.embedding_source import EmbeddingSource
-from gblend.data.run_dataset_info import MUCH_LONGER
 from gblend.embedding.stored_encoder import load_stored_encoder
 from gblend.errors import InputError
 from gblend.runs.trained_network import TrainedNetwork
@@ -20,19 +19,19 @@ LIBRARIES = ("timm", "torchaudio", "torchvision", "transformers")
 def describe_encoders(trained: TrainedNetwork) -> dict[str, dict[str, Any]]:
     """Return JSON values for every embedded modality of a model: the encoder, its settings, and the steps in words."""
     inputs, described = trained.inputs, {}
-    usual_s, longest_s = inputs.clip_lengths_s(trained.model.modalities)
+    usual_s = inputs.clip_lengths_s(trained.model.modalities)[0]
+    longest_s = inputs.longest_uncut_s(trained.model.modalities)
     for name in (name for name in trained.model.modalities if name in inputs.encoders):
         source, shape = inputs.encoders[name], inputs.columns[name].shape
         recipe = _recipe(source, inputs.features, name)
         steps = _steps(source, inputs.features, recipe)
         if len(shape) > 1:
-            steps.append(
-                f"Bring the n vectors to {shape[0]} steps: if n is smaller, interpolate linearly with aligned ends; "
-                f"if it is larger, step i is the mean of the vectors from floor(i n / {shape[0]}) to the next step's."
-            )
+            mean = f"; but if n is larger, step i is the mean of the vectors from floor(i n / {shape[0]}) to the next's"
+            how = f"interpolate linearly with aligned ends{mean if inputs.columns[name].averaged else ''}"
+            steps.append(f"Bring the n vectors to {shape[0]} steps: {how}.")
         if math.isfinite(longest_s) and not source.column:
             steps.append(
-                f"Cut a file of more than {MUCH_LONGER * longest_s:.3g} s into windows of {usual_s:.3g} s first, and "
+                f"Cut a file of more than {longest_s:.3g} s into windows of {usual_s:.3g} s first, and "
                 "average their probabilities."
             )
         steps.append("Do not standardize the result; the graph does.")

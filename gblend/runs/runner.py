@@ -95,7 +95,7 @@ class Runner:
 
     def __post_init__(self) -> None:
         if self.data.inputs is not None:
-            self.data = replace(self.data, inputs=self.data.inputs.with_encoders(self.data_path))
+            self.data = replace(self.data, inputs=self.data.inputs.with_encoders(self.data_path).with_averaging())
 
     def run(self, spec: RunSpec, directory: str, needed: Mapping[str, str] | None = None) -> RunResult:
         """Train one run and write its directory. A finished run is read back, and a stopped one is resumed.
