@@ -2,9 +2,9 @@
 
     python -m benchmarks.when_blending DIGITS --out DIR [--figure docs/when-blending.svg]
 
-DIGITS has the folders ``weak-audio`` and ``both`` (docs/results.md). Two levels between them add noise to ``both``.
-Every method takes the one of three learning rates that is best on val, over two seeds. Only that one trains with five
-seeds and is read on test. Models are scored by their fused head, as in the paper.
+DIGITS has the folders ``weak-audio`` and ``both`` (docs/results.md). For SGD, two levels between them add noise to
+``both``. Every method takes the one of three learning rates that is best on val, over two seeds. Only that one trains
+with five seeds and is read on test. Models are scored by their fused head, as in the paper.
 """
 
 import argparse
@@ -159,7 +159,7 @@ def main() -> None:
     logging.getLogger("gblend").setLevel(logging.ERROR)  # Weak audio and high rates do not learn, as intended.
     results: dict[str, dict[str, dict[str, Any]]] = {optimizer: {} for optimizer in args.optimizers}
     for optimizer in args.optimizers:
-        for level in args.levels:
+        for level in (level for level in args.levels if optimizer == "sgd" or not LEVELS[level][1]):
             (folder, noise), out = LEVELS[level], args.out / level.replace(" ", "-")
             if not (file := out / f"{optimizer}.json").exists():
                 data, rows = digit_models.digit_dataset(args.digits / folder, noise=noise, out=out / "data"), {}
