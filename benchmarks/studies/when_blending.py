@@ -25,8 +25,8 @@ from benchmarks.studies.paper_effect import paired
 
 LEVELS = {
     "weak audio": ("weak-audio", 0.0),
+    "noise 3.2": ("both", 3.2),
     "noise 1.6": ("both", 1.6),
-    "noise 0.8": ("both", 0.8),
     "useful audio": ("both", 0.0),
 }
 """The folder of each level, and the RMS of the added noise relative to that of a clip."""
