@@ -131,6 +131,7 @@ class DatasetInfo:
     def dumps(self) -> str:
         """Return the document as deterministic JSON."""
         values = {**asdict(self), "features": self.features.without_paths().to_json()}
+        values["columns"] = {name: spec.to_json() for name, spec in self.columns.items()}
         for name in ("columns", "partial_columns", "annotations", "index"):
             if not values[name]:
                 del values[name]

@@ -126,7 +126,6 @@ def test_the_same_call_keeps_all_work_and_follows_added_and_relabelled_files(mon
         gblend.auto("my clips", out="made", visual_encoder="timm:resnet18")
 
 
-@pytest.mark.guarantee("present-inputs")
 def test_other_files_with_the_same_names_and_old_times_give_their_own_model():
     for folder, flipped in (("first", 0), ("second", 1)):
         for split, label, at in CLIPS:

@@ -325,5 +325,5 @@ def test_features_with_more_steps_than_a_network_sees_get_a_note(tmp_path, caplo
     np.savez(tmp_path / "f/a.npz", long=np.ones((512, 2)), short=np.ones((256, 2)))
     with caplog.at_level(logging.WARNING, "gblend"):
         gblend.preprocess(table_of(tmp_path / "f", ["a.npz,,,train,x"]), out=tmp_path / "data")
-    (note,) = (text for text in caplog.messages if "interpolated" in text)
+    (note,) = (text for text in caplog.messages if "averaged" in text)
     assert note.startswith("note: long has up to 512 steps, and models see every clip averaged to 256")

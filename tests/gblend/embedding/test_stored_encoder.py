@@ -106,6 +106,7 @@ def cache(tmp_path, monkeypatch):
     return tmp_path / "cache"
 
 
+@pytest.mark.slow
 def test_a_run_keeps_its_revision_when_the_repository_gets_other_weights(cache, tmp_path):
     add_to_cache(cache, "lab/dinov2", write_dinov2(tmp_path / "dinov2"), OLD)
     run, file = photo_model(tmp_path, "transformers:lab/dinov2"), tmp_path / "media/red/1.png"

@@ -12,7 +12,7 @@ OTHER_MEANINGS = {
     "gblend/scoring/compared_by.py": {"equal"},
     "gblend/training/loss.py": {"equal"},
     "gblend/report/confusion_figure.py": {"equal"},  # The aspect ratio.
-    "pipelines/annotations/crema_d.py": {"ogm-ge"},  # The split of that paper.
+    "pipelines/sources/crema_d.py": {"ogm-ge"},  # The split of that paper.
     "gblend/embedding/sentence_model.py": {"linear"},  # A layer.
     "gblend/search/sampling.py": {"linear"},  # A scale.
     "jobs/demo.py": {*BUILT_IN, "uni:rgb", "uni:flow", "uni:logmel"},  # It names its methods, as a user would.
