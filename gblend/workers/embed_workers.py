@@ -6,6 +6,7 @@ yet, the first actor makes it start one.
 """
 
 from collections.abc import Callable, Generator, Sequence
+from contextlib import closing
 from dataclasses import replace
 from functools import cached_property
 from typing import Any, Literal, cast
@@ -84,10 +85,11 @@ def embed_on_cluster(
         ),
         device=device,
     )
-    for row in workers:
-        if row["error"] is not None:
-            raise InputError(row["error"])
-        yield row["shard"], ShardDone.loads(row["done"])
+    with closing(workers):  # An error's traceback would keep the actors, and their CPUs.
+        for row in workers:
+            if row["error"] is not None:
+                raise InputError(row["error"])
+            yield row["shard"], ShardDone.loads(row["done"])
 
 
 class EmbedShard:
