@@ -1,4 +1,4 @@
-"""Read the annotations of AudioSet, which have several labels per clip.
+"""Read the annotations of AudioSet, which are multi-label.
 
 The segment files begin with comment lines, the last of which holds the column names. Copies without comments are read
 too. A file that a spreadsheet or an incomplete download has damaged is refused as a whole, because the lost data does
@@ -147,7 +147,7 @@ def manifest(
     seed: int = 0,
     task: str = "event",
 ) -> BuiltManifest:
-    """Make a manifest from the segment files of AudioSet, which have several labels per clip.
+    """Make a manifest from the segment files of AudioSet, which are multi-label.
 
     Args:
         annotations: One or more segment files (eval_segments.csv, ...). Paths or fsspec URLs.

@@ -69,7 +69,7 @@ def manifest(
     """Make a manifest of MUSIC-21. Each clip is the start of a video of YouTube.
 
     Args:
-        annotations: MUSIC21_solo_videos.json; with MUSIC_duet_videos.json, clips have several labels.
+        annotations: MUSIC21_solo_videos.json; with MUSIC_duet_videos.json, the task is multi-label.
         flags: Paths. The videos are named after their YouTube id.
         seconds: Length of the clips.
         val: Share of each instrument for validation.

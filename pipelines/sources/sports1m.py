@@ -111,7 +111,7 @@ def manifest(
     seed: int = 0,
     task: str = "sport",
 ) -> BuiltManifest:
-    """Make a manifest from the partition files of Sports-1M. Clips are whole videos with several labels.
+    """Make a manifest from the partition files of Sports-1M. Clips are whole videos, and multi-label.
 
     Args:
         annotations: One or more partition files. Paths or fsspec URLs.
