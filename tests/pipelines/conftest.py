@@ -10,8 +10,9 @@ from tests.support.one_process import write_in_one_process
 from tests.support.small_jobs import write_videos
 
 
-@pytest.fixture(scope="session", autouse=True)
+@pytest.fixture(scope="module", autouse=True)
 def forked_decoders(fork_server: None) -> Iterator[None]:
+    """Only for the files of this folder: tests elsewhere count the real decoder processes."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(subprocess_pipe, "subprocess", FORKED)
         yield
