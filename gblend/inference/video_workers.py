@@ -9,6 +9,7 @@ import threading
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import closing
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
@@ -151,12 +152,13 @@ def _predict_on_cluster(
         device=predictor.model.device,
     )
     waiting, following = dict[int, VideoPrediction](), 0
-    for done, row in enumerate(results, start=1):
-        waiting[row["at"]] = pickle.loads(row["prediction"])
-        step(done, len(sources), "")
-        while following in waiting:
-            yield sources[following], waiting.pop(following)
-            following += 1
+    with closing(results):
+        for done, row in enumerate(results, start=1):
+            waiting[row["at"]] = pickle.loads(row["prediction"])
+            step(done, len(sources), "")
+            while following in waiting:
+                yield sources[following], waiting.pop(following)
+                following += 1
 
 
 class PredictVideo:
