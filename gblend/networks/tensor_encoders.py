@@ -55,11 +55,16 @@ class TemporalPooling(nn.Module):
         """Whether it pools at all. Single vectors are standardized when they are read."""
         return self._steps > 1
 
+    @property
+    def has_details(self) -> bool:
+        """Whether it returns more than means and standard deviations."""
+        return self.segments.shape[1] > 0
+
     def pool(self, x: Tensor) -> Tensor:
         """Return the values before their standardization."""
         mean = x.mean(dim=2, keepdim=True)
         sd = torch.linalg.vector_norm(x - mean, dim=2) / self._steps**0.5
-        if not self.segments.shape[1]:
+        if not self.has_details:
             return torch.cat([mean[:, :, 0], sd], dim=1)
         change = (x[:, :, 1:] - x[:, :, :-1]).abs().mean(dim=2)
         segments = (x @ self.segments).transpose(1, 2).flatten(1)
@@ -72,8 +77,10 @@ class TemporalPooling(nn.Module):
         self.scale.copy_(torch.where(sd > MIN_SD, 1 / sd, 1.0))
 
     def forward(self, x: Tensor) -> Tensor:
-        """Return (batch, output_dim)."""
-        return (self.pool(x) - self.mean) * self.scale if self.needs_fit else x.flatten(1)
+        """Return (batch, output_dim). In place of sequences, it also takes their results of `pool`."""
+        if not self.needs_fit:
+            return x.flatten(1)
+        return ((x if x.dim() == 2 else self.pool(x)) - self.mean) * self.scale
 
 
 class PooledMlp(nn.Module):

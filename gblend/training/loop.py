@@ -32,6 +32,7 @@ from gblend.schedule import learning_rate_at
 from gblend.schemas.heads import FUSED
 from gblend.training.hook_arguments import Epoch, StepPosition
 from gblend.training.loss import class_weights_by_task
+from gblend.training.pooled_inputs import pool_inputs
 from gblend.training.randomness import ALL_RANKS, preserve_random_state, seed_generators, seed_of
 from gblend.training.step import ActiveLearner, head_masks, parameters_outside, repeat_first_pass, train_step
 from gblend.training.step_hooks import overriding
@@ -121,7 +122,8 @@ def train_networks(
     class_weights = class_weights_by_task(config.loss, data.class_counts or {}, data.tasks, device)
     networks = [_share_gradients(learner, config) for learner in learners]
     modalities = tuple(m for m in data.modalities if any(m in learner.model.modalities for learner in learners))
-    clips = data.train.select_modalities(modalities)
+    pooled = pool_inputs(learners, data.train.select_modalities(modalities), device)
+    clips = data.train.select_modalities(tuple(m for m in modalities if m not in pooled.values))
     positions = range(len(data.train)) if part is None else part
     balanced = None if data.sampling_weights is None else data.sampling_weights[np.asarray(positions)]
     if config.sampling == "balanced" and balanced is None:
@@ -150,14 +152,14 @@ def train_networks(
             for learner, network, state in zip(learners, networks, states, strict=True)
         ]
         if is_resumed and distributed.world_size() > 1:
-            (batch,) = training_loader(clips, batches[:1], entropy)
+            (batch,) = map(pooled.add_to, training_loader(clips, batches[:1], entropy))
             batch = _to_network_inputs(batch, data, device)
             for active in active_learners:
                 repeat_first_pass(active, batch, config)
         is_resumed = False
 
         first_step = None if weights is None else train_state.step
-        for batch in training_loader(clips, batches[train_state.step :], entropy, first_step):
+        for batch in map(pooled.add_to, training_loader(clips, batches[train_state.step :], entropy, first_step)):
             masks = [head_masks(learner, batch, device) for learner in learners]
             batch = _to_network_inputs(batch, data, device)
             rate = rates[train_state.step]

@@ -1,0 +1,62 @@
+"""Sequences of embeddings that are pooled once, before the steps of a training.
+
+`TemporalPooling` has no parameters, and no augmentation changes its input. Yet on a CPU, copying and pooling the
+sequences of a batch takes as long as the rest of a step.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+import torch
+from torch import Tensor
+
+from gblend.data.batches import Batch
+from gblend.data.stored_clip_dataset import StoredClipDataset, WindowDataset
+from gblend.networks.model import BlendModel
+from gblend.networks.tensor_encoders import PooledMlp, TemporalPooling
+from gblend.training.feature_pass import read_features
+from gblend.training.train_state import Learner
+
+MAX_VALUES = 2**25
+"""Pooled values of a modality that a process keeps: 128 MiB, or 14,000 clips of 1,152 channels."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class PooledInputs:
+    """The results of `TemporalPooling.pool` for all training clips, by modality."""
+
+    values: dict[str, Tensor]
+    present: dict[str, Tensor]
+
+    def add_to(self, batch: Batch) -> Batch:
+        """Complete a batch that was read without these modalities."""
+        return replace(
+            batch,
+            arrays=batch.arrays | {name: values[batch.position] for name, values in self.values.items()},
+            present=batch.present | {name: present[batch.position] for name, present in self.present.items()},
+        )
+
+
+def pool_inputs(learners: Sequence[Learner], clips: WindowDataset, device: torch.device) -> PooledInputs:
+    """Pool the modalities for which that changes no bit of the training. Hooks may read the sequences of a batch."""
+    pooled = PooledInputs(values={}, present={})
+    if device.type != "cpu" or not isinstance(clips, StoredClipDataset) or any(each.hooks for each in learners):
+        return pooled
+    for name in clips.inputs_in_memory():
+        pooling = _pooling_of(name, learners)
+        if pooling is not None and len(clips) * pooling.output_dim <= MAX_VALUES:
+            batches = read_features(clips, range(len(clips)), [name])
+            pooled.values[name] = torch.cat([pooling.pool(batch.arrays[name]) for batch in batches])
+            pooled.present[name] = torch.tensor(clips.index.present[name])
+    return pooled
+
+
+def _pooling_of(modality: str, learners: Sequence[Learner]) -> TemporalPooling | None:
+    """Return the pooling with which every model begins to read a modality, if there is one."""
+    models = [part for each in learners for part in each.model.modules() if isinstance(part, BlendModel)]
+    encoders = [model.encoders[modality] for model in models if modality in model.encoders]
+    poolings = [encoder.pooling for encoder in encoders if type(encoder) is PooledMlp]
+    if not poolings or len(poolings) < len(encoders) or any(type(model) is not BlendModel for model in models):
+        return None
+    # The details need a matrix product, whose rounding may depend on the size of the batch.
+    return poolings[0] if poolings[0].needs_fit and not poolings[0].has_details else None
