@@ -1,0 +1,45 @@
+"""Sequences that are pooled once give the bits of pooling them in every step."""
+
+from dataclasses import replace
+
+import numpy as np
+import pytest
+import torch
+
+import gblend as gb
+from gblend.api.settings import resolve_config
+from gblend.data.run_data import load_run_data
+from gblend.networks.model import make_model
+from gblend.networks.tensor_encoders import TemporalPooling
+from gblend.training.loop import EpochRange, train
+from tests.support.feature_tables import CLASSES, noisy_vectors, write_features
+
+
+@pytest.mark.parametrize("others", [(), ("narrow", "vector")])
+def test_training_pools_every_clip_once_and_has_the_same_bits(others, tmp_path, monkeypatch):
+    rng = np.random.default_rng(0)
+    wide = noisy_vectors(300, seed=0)[:, None] + rng.normal(size=(len(CLASSES), 3, 300))
+    features = {"wide": [*wide], "narrow": wide[:, :, :4], "vector": wide[:, 0, :5]}
+    if others:
+        features["wide"][::7] = [None] * len(wide[::7])
+    path = write_features(tmp_path, {name: features[name] for name in ("wide", *others)}).path
+    config = resolve_config(replace(gb.recipes.features(), missing="zero"), data=path, out=str(tmp_path / "run"))
+    data, pool, pooled = load_run_data(path, config), TemporalPooling.pool, []
+
+    def counting_pool(self, x):
+        pooled.append(len(x) * (x.shape[1] == 300))
+        return pool(self, x)
+
+    def trained():
+        pooled.clear()
+        model = make_model(data.modalities, data.classes, config.model, seed=0, shapes=data.shapes)
+        weights = dict.fromkeys(model.head_names, 1.0)
+        train(model, data, config, weights=weights, position=EpochRange(start_epoch=0, epochs=1), seed=0)
+        return model.state_dict()
+
+    monkeypatch.setattr(TemporalPooling, "pool", counting_pool)
+    once = trained()
+    assert sum(pooled) == len(data.train)
+    monkeypatch.setattr("gblend.training.pooled_inputs.MAX_VALUES", 0)
+    torch.testing.assert_close(trained(), once, rtol=0, atol=0)
+    assert sum(pooled) > 10 * len(data.train)
