@@ -169,18 +169,32 @@ def begin_directory(out: str, trained: TrainedNetwork, views: Views) -> set[str]
             "delete it"
         )
     store.clear_unfinished("")
-    store.remove(SUCCESS_FILE)
     write_json(f"{out}/{SETTINGS_FILE}", settings)
     return parts
 
 
+def _require_same_files(out: str, parts: Iterable[str], files: set[str]) -> None:
+    """Refuse to replace the predictions of other files, if these are all that the directory has."""
+    example = None
+    for name in parts:
+        stored = _read_part(f"{out}/{name}", ["file", "error"])
+        predicted = stored["file"].filter(stored["error"].is_null()).to_pylist()
+        if not files.isdisjoint(predicted):
+            return
+        example = example or next(iter(predicted), None)
+    if example is not None:
+        raise InputError(
+            f"{out} has the predictions of other files, such as {example}; choose another --out, or delete it"
+        )
+
+
 def finish_directory(out: str, parts: Iterable[str]) -> None:
     """Remove all parts but these, and mark the directory as complete."""
-    _remove_parts(out, keeping=parts)
+    _remove_parts(out, parts)
     Store(out).put(SUCCESS_FILE, b"")
 
 
-def _remove_parts(out: str, *, keeping: Iterable[str]) -> None:
+def _remove_parts(out: str, keeping: Iterable[str]) -> None:
     store = Store(out)
     for name in {*filter(PART_NAME.fullmatch, store.entries())} - {*keeping}:
         store.remove(name)
@@ -198,7 +212,11 @@ def write_parts(
         plan_parts(sources, with_text=reads_text),
         begin_directory(writer.out, writer.model.trained, writer.views),
     )
-    kept = [part for part in parts if part.name in existing]
+    kept, store = [part for part in parts if part.name in existing], Store(writer.out)
+    if not kept:
+        _require_same_files(writer.out, existing, {source.name for source in sources})
+    was_complete = store.size(SUCCESS_FILE) is not None
+    store.remove(SUCCESS_FILE)
     with ThreadPoolExecutor(REQUESTS_IN_FLIGHT) as pool:
         stored = zip(kept, pool.map(lambda part: writer.read(part, ["reason"]), kept), strict=True)
         finished = {part.name: count_reasons(table) for part, table in stored if not writer.to_retry(part, table)}
@@ -215,10 +233,9 @@ def write_parts(
             failed.update(reasons)
             step_within(0)
     names = {part.name for part in parts}
-    if failed.total() == len(sources) and existing - names:  # A wrong path must not cost finished predictions.
-        reasons = ", ".join(sorted(failed))
-        _remove_parts(writer.out, keeping=existing)
-        raise JobError(f"none of the {len(sources)} clips could be predicted ({reasons}); {writer.out} keeps its rows")
+    if failed.total() == len(sources) and existing - names:  # A wrong root must not cost finished predictions.
+        (finish_directory if was_complete else _remove_parts)(writer.out, existing)
+        raise _all_failed(failed, writer.out)
     finish_directory(writer.out, names)
     return failed
 
@@ -227,16 +244,25 @@ def write_in_order(
     predictions: Iterator[Prediction], trained: TrainedNetwork, *, views: Views, out: str
 ) -> Counter[str]:
     """Write predictions that this process makes, and return the numbers of failed ones by reason. Nothing is kept."""
-    begin_directory(out, trained, views)
-    names, failed = list[str](), Counter[str]()
+    existing, names, failed = begin_directory(out, trained, views), list[str](), Counter[str]()
     while batch := list(islice(predictions, ROWS_OF_FEATURES)):
         first = len(names) * ROWS_OF_FEATURES
         table = prediction_table(batch, trained.inputs.by_key, rows=range(first, first + len(batch)))
+        failed.update(count_reasons(table))
+        if existing and not names:
+            if failed.total() == len(batch):
+                raise _all_failed(failed, out)
+            _require_same_files(out, existing, {each.file for each in batch})
+            Store(out).remove(SUCCESS_FILE)
         names.append(f"part-{len(names):05}-{0:016}.parquet")
         _write_part(Store(out), names[-1], table, {})
-        failed.update(count_reasons(table))
     finish_directory(out, names)
     return failed
+
+
+def _all_failed(failed: Counter[str], out: str) -> JobError:
+    reasons = ", ".join(sorted(failed))
+    return JobError(f"none of the {failed.total()} clips could be predicted ({reasons}); {out} keeps its rows")
 
 
 def read_parts(out: str) -> pa.Table:

@@ -99,14 +99,19 @@ def test_other_predictions_and_other_files_are_not_overwritten(run, media, tmp_p
         run.write_predictions(media, out=media)
 
 
-def test_a_wrong_path_costs_no_finished_row(run, media, tmp_path):
+def test_a_wrong_path_or_other_files_cost_no_finished_row(run, photos, tmp_path):
+    media = shutil.copytree(photos / "media/red", tmp_path / "red")
     written = run.write_predictions(media, out=tmp_path / "out")
-    before = written.to_arrow()
-    with pytest.raises(
-        gb.JobError, match=r"none of the 1 clips could be predicted \(missing-file\); .* keeps its rows"
-    ):
-        run.write_predictions(tmp_path / "medai", out=tmp_path / "out")
+    before, files = written.to_arrow(), sorted(media.iterdir())
+    for others in (tmp_path / "der", photos / "media/blue", [files[0].read_bytes()]):
+        with pytest.raises(gb.InputError, match=r"has the predictions of other files, such as .*red/\d\.png"):
+            run.write_predictions(others, out=tmp_path / "out")
+    shutil.rmtree(media)
+    for failing, reason in ((files, "missing-file"), ([b"<html></html>"], "unreadable")):
+        with pytest.raises(gb.JobError, match=rf"none of the .* could be predicted \({reason}\); .* keeps its rows"):
+            run.write_predictions(failing, out=tmp_path / "out")
     assert written.to_arrow() == before
+    assert (tmp_path / "out/_SUCCESS").exists()
 
 
 def fail_on_black(images):
