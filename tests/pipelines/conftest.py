@@ -1,13 +1,16 @@
 """Preprocessing of small videos in the test process, with forked decoders."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 import pytest
 
 from gblend.pipelines.decoding import subprocess_pipe
 from tests.support.forked_decoder import FORKED
 from tests.support.one_process import write_in_one_process
+from tests.support.paths import SHARED
 from tests.support.small_jobs import write_videos
+
+ANNOTATIONS = SHARED / "fixtures" / "annotations"
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -30,3 +33,11 @@ def videos(tmp_path_factory):
     root = tmp_path_factory.mktemp("videos")
     write_videos(root)
     return root
+
+
+@pytest.fixture(scope="session")
+def official() -> Callable[[str], str]:
+    """Return a function that reads an excerpt of an official annotation file, which the repository lacks."""
+    if not ANNOTATIONS.is_dir():
+        pytest.skip(f"no annotation fixtures at {ANNOTATIONS}")
+    return lambda name: (ANNOTATIONS / name).read_bytes().decode()
