@@ -31,7 +31,7 @@ from gblend.scoring.head_metrics import ACCURACY, BALANCED_ACCURACY
 STANDARD_ERRORS = 1.96
 """The 95 % noise in standard errors. With few seeds it is more, so a cheaper method is chosen a little more often."""
 
-MORE_DATA = "More clips help most, also in the test split, and then more epochs (--epochs)."
+MORE_DATA = "More clips help most, also in the test split, and then more epochs (`gblend train --epochs`)."
 """What to do if no model learned anything."""
 
 FEW_TESTED, FEW = "Test on more clips: `gblend manifest folder --test 0.3` puts 30 % into the test split.", 30
@@ -40,7 +40,7 @@ FEW_TESTED, FEW = "Test on more clips: `gblend manifest folder --test 0.3` puts 
 EACH_TASK = "The tables of the single tasks show which of them were learned."
 """What to look at first if no model is good at several tasks together."""
 
-RARE_CLASSES = "Some classes are rare: with --loss.class-weights balanced, they count as much as the others."
+RARE_CLASSES = "Some classes are rare: with `gblend train --loss.class-weights balanced`, all count the same."
 """What to do first if the models name the most frequent class for every clip."""
 
 RARE_CLASSES_FROM = 0.1
@@ -376,6 +376,11 @@ def _naive_loses(table: ComparisonTable) -> str:
     remedies = [f"the method {name}" for name in (Offline().name, Online().name) if table.row(name) is None]
     remedies += ["the predictor stack"] if table.joint_predictor == FUSED else []
     remedies += ["a learning rate that is tuned for each method"]
+    if -gap < table.known_noise:
+        return (
+            f"Naive joint training is {below}. If that holds with more {table.repeat}s and clips, try "
+            f"{join_words(remedies)} with `gblend compare`."
+        )
     return (
         f"Naive joint training is {below}, which is where Gradient-Blending can help; with `gblend compare`, try "
         f"{join_words(remedies)}."

@@ -89,7 +89,7 @@ def left_without(
     if not predicts_all:
         return (
             f"{capitalize(label_of_row(method))} {verb_form(method, 'predicts', 'predict')} only for clips that have "
-            f"all modalities; {'--missing zero' if has_solver else '--modality-dropout'} changes that."
+            f"all modalities; `gblend train {'--missing zero' if has_solver else '--modality-dropout'}` changes that."
         )
     if not left:
         return ""
@@ -100,5 +100,5 @@ def left_without(
     loss = spread(score.value for score in complete if score).mean - min(spread(of).mean for of in left.values())
     if loss < LARGE_LOSS or has_solver or method_of_row(method).is_ensemble or modality_dropout > 0:
         return sentence
-    hint = "If clips may lack one, try --modality-dropout 0.3, which cost nothing on complete clips of our data."
+    hint = "If clips may lack one, try `gblend train --modality-dropout 0.3`, which cost nothing on complete clips."
     return f"{sentence} {hint}"

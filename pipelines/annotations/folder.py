@@ -258,7 +258,7 @@ def find_levels(folders: Iterable[str]) -> Levels:
         _refuse_folders_in_single_class(in_class, "move them up" if level == 0 else "")
     if len(classes) > 1 and _are_kinds_of_media(classes):
         raise InputError(
-            f"the folders {shorten(classes)} are kinds of media and no classes; give --videos the one with the videos"
+            f"the folders {shorten(classes)} are kinds of media and no classes; name the one with the videos instead"
         )
     label = [path[0] if path else "" for path in paths]
     return Levels(label=label, split=split, notes=_folder_notes(in_class, classes))
@@ -300,7 +300,7 @@ def _refuse_folders_in_single_class(paths: Sequence[Sequence[str]], hint: str) -
     for level in range(max(map(len, paths))):
         names = {path[level] if len(path) > level else "" for path in paths}
         if len(names) > 1 and "" not in names:
-            hint = hint or f"give --videos the folder {'/'.join(way)} in it"
+            hint = hint or f"name the folder {'/'.join(way)} in it instead"
             raise InputError(
                 f"all files would have the class {way[0]!r}; if its folders {shorten(sorted(names))} are classes, "
                 f"{hint}; otherwise list the clips in a table: gblend manifest csv"
@@ -320,6 +320,6 @@ def _folder_notes(paths: Sequence[Sequence[str]], classes: Sequence[str]) -> tup
     if pairs != {(label, name) for label in classes for name in names}:
         return (f"folders below the classes ({shorten(names)}) have no meaning; {sources}",)
     return (
-        f"every class ({shorten(classes)}) holds the same folders ({shorten(names)}); if these are the classes, give "
-        f"--videos one folder above them; {sources}",
+        f"every class ({shorten(classes)}) holds the same folders ({shorten(names)}); if these are the classes, name "
+        f"one folder above them instead; {sources}",
     )

@@ -107,7 +107,7 @@ def draw_validation(
         labels, groups, val=share, test=0.0, seed=seed, known=earlier if "val" in earlier.values() else {}
     )
     split = pc.replace_with_mask(split, pa.array(in_train), pa.array(drawn, pa.string()))
-    note = f"{drawn.count('val')} of {len(drawn)} training clips are val, {DRAWN_VAL}; see --val"
+    note = f"{drawn.count('val')} of {len(drawn)} training clips are val, {DRAWN_VAL}; see --val of `gblend manifest`"
     table = table.set_column(table.schema.get_field_index("split"), "split", split)
     return replace(annotations, table=table, notes=(*annotations.notes, note))
 

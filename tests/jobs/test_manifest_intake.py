@@ -168,7 +168,7 @@ def test_audio_beside_a_video_is_no_clip_of_its_own(make):
 
 def test_a_root_above_the_right_one_is_an_error_that_names_the_right_one(make):
     assert (
-        "its folders cat, dog are classes, give --videos the folder UCF-101 in it"
+        "its folders cat, dog are classes, name the folder UCF-101 in it instead"
         in (make("folder_one_level_too_high")[0])
     )
 

@@ -330,3 +330,6 @@ def test_naive_training_below_the_best_unimodal_model_is_named_with_what_to_try(
     assert "0.100" in reason
     assert "the method online" in reason
     assert "the method offline" not in reason
+    (reason,) = [each for each in advise(replace(losing, seeds_95=0.2), None).reasons if each.startswith("Naive")]
+    assert "perhaps below the best unimodal model" in reason
+    assert "If that holds with more seeds" in reason

@@ -79,7 +79,9 @@ def test_what_is_left_without_a_modality_is_the_mean_over_seeds_by_the_main_pred
     ]
     table = comparison_table(runs)
     logged = "Without frames (rgb), equal weights reach 0.450 accuracy and without pose 0.300."
-    assert left_without(runs, table, "equal").startswith(f"{logged} If clips may lack one, try --modality-dropout 0.3")
+    assert left_without(runs, table, "equal").startswith(
+        f"{logged} If clips may lack one, try `gblend train --modality"
+    )
     near = [replace(run, without={"rgb": {"test": {"stack": score(0.55)}}}) for run in runs]
     assert left_without(near, table, "equal") == "Without frames (rgb), equal weights reach 0.550 accuracy."
     fused = [replace(run, predict_by="fused") for run in runs]

@@ -107,7 +107,7 @@ def test_folders_of_splits_are_recognised(paths, splits):
 @pytest.mark.parametrize(
     ("paths", "message"),
     [
-        (["a/b/dog/1.mp4", "a/b/cat/1.mp4"], "its folders cat, dog are classes, give --videos the folder a/b in it"),
+        (["a/b/dog/1.mp4", "a/b/cat/1.mp4"], "its folders cat, dog are classes, name the folder a/b in it instead"),
         (["train/v/dog/1.mp4", "val/v/cat/1.mp4"], "its folders cat, dog are classes, move them up"),
         (["AudioWAV/1.wav", "VideoFlash/1.flv"], "AudioWAV, VideoFlash are kinds of media and no classes"),
         (["dog/train/1.mp4", "dog/val/2.mp4", "cat/3.mp4"], "folders of splits .* below their class and others do not"),
