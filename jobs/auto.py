@@ -29,6 +29,7 @@ def auto(
     measure_by: Literal["auto", "accuracy", "balanced-accuracy", "f1"] = "auto",
     device: Literal["auto", "cpu", "cuda"] = "auto",
     max_error_rate: float = 0.05,
+    follow_links: bool = False,
 ) -> Result:
     """Embed labelled clips with pre-trained encoders, train OUT/model, and measure what to expect of it.
 
@@ -49,6 +50,7 @@ def auto(
         measure_by: Metric, if clips have one label.
         device: Device of the encoders.
         max_error_rate: The job stops if a larger fraction of the clips cannot be decoded.
+        follow_links: Follow links that lead out of the folder, or of --videos.
     """
     made = gblend.auto(
         source,
@@ -61,6 +63,7 @@ def auto(
         measure_by=measure_by,
         device=device,
         max_error_rate=max_error_rate,
+        follow_links=follow_links,
     )
     for score in made.scores:
         echo(f"\n{textwrap.fill(str(score), terminal_columns() or 120)}")

@@ -13,7 +13,8 @@ from gblend.data.choose_window import Crops
 from gblend.errors import InputError
 from gblend.jobs.cli import EventsFlag, MinDurationFlag, StrideFlag, main, prints_log, refuse_unused
 from gblend.jobs.terminal import Result, echo, terminal_columns
-from gblend.storage.files import is_directory
+from gblend.schemas.run import AUTO_FILE
+from gblend.storage.files import exists, is_directory
 from gblend.storage.paths import absolute, require_suffix
 
 COMPUTE = ComputeConfig()
@@ -133,6 +134,8 @@ def evaluate(
         cache_dir=cache_dir,
         cache_gib=cache_gib,
     )
+    if exists(f"{absolute(run)}/{AUTO_FILE}"):  # As a comparison, it would get a report without its model.
+        raise InputError(f"{run} is a directory of `gblend auto`; its model is --run {run.rstrip('/')}/model")
     if is_directory(f"{absolute(run)}/runs"):
         refuse_unused(evaluate, "for a comparison", missing=missing, without=without, out=out)
         if split == "train":

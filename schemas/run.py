@@ -28,6 +28,7 @@ from typing import Any, Literal
 
 from gblend.schemas.heads import FUSED, branches_of, head_name
 
+AUTO_FILE = "auto.json"
 CONFIG_FILE, RESULT_FILE, HOLDOUT_FILE = "config.json", "result.json", "holdout.json"
 INPUTS_FILE, DATA_FILE = "inputs.json", "data.json"
 HISTORY_FILE, WEIGHTS_FILE = "history.jsonl", "weights.jsonl"

@@ -5,6 +5,7 @@ import logging
 import os
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from hashlib import sha256
 from typing import Any, Literal, TypeVar, get_args
 
@@ -45,17 +46,18 @@ from gblend.results.text_format import capitalize
 from gblend.runs.finished_runs import read_run, run_names
 from gblend.runs.run_files import OtherRunsError
 from gblend.schemas.checks import require_one_of
-from gblend.schemas.run import CHECKPOINT_FILE, CONFIG_FILE, REPORT_FILE, RESULT_FILE
+from gblend.schemas.run import AUTO_FILE, CHECKPOINT_FILE, CONFIG_FILE, REPORT_FILE, RESULT_FILE
 from gblend.scoring.predictors import score_heads
 from gblend.storage.documents import read_object, to_json, write_json
 from gblend.storage.files import Store, delete, exists, is_directory, list_directory
 from gblend.storage.outputs import claim_output
 from gblend.storage.paths import PathLike, absolute
 from gblend.workers.cross_validation import all_clips
+from gblend.workers.local_worker import start_fork_server
 
 logger = logging.getLogger(__name__)
 
-SETTINGS_FILE, MODEL, FINAL, FOLDS, RUNS = "auto.json", "model", "final", "folds", "runs"
+MODEL, FINAL, FOLDS, RUNS = "model", "final", "folds", "runs"
 """What `auto` has in its directory, besides the dataset. ``final`` is the run that ``model`` is a copy of."""
 
 Trained = TypeVar("Trained")
@@ -93,6 +95,7 @@ def auto(
     measure_by: MeasureBy = "auto",
     device: Device = "auto",
     max_error_rate: float = MAX_ERROR_RATE,
+    follow_links: bool = False,
 ) -> AutoResult:
     """Embed labelled clips with pre-trained encoders, train a model on them, and measure what to expect of it.
 
@@ -111,6 +114,7 @@ def auto(
         measure_by: Metric, if clips have one label.
         device: Device of the encoders.
         max_error_rate: It is a `JobError` if a larger fraction of the clips cannot be decoded.
+        follow_links: Follow links that lead out of the folder, or of ``videos``.
     """
     require_one_of("device", device, get_args(Device))
     require_one_of("preset", preset or "fast", tuple(PRESETS))
@@ -131,9 +135,12 @@ def auto(
         if isinstance(source, Dataset):
             dataset, data, given, notes = source, source.path, given_split(source), []
         else:
-            manifest, given = list_clips(source, videos, groups=groups, out=out)
+            manifest, given = list_clips(source, videos, groups=groups, out=out, follow_links=follow_links)
+            start_fork_server()
             _update_settings(out, encoders={name: by.to_json() for name, by in encoders.items()})
-            dataset = embedded_dataset(manifest, encoders, out=out, device=device, max_error_rate=max_error_rate)
+            dataset = embedded_dataset(
+                manifest, encoders, out=out, device=device, max_error_rate=max_error_rate, follow_links=follow_links
+            )
             data, notes = f"{out}/{DATA}", _notes_on_files(manifest, dataset)
         used = {
             name: by.encoder for name, by in encoders.items() if name in dataset.modalities and dataset is not source
@@ -178,12 +185,20 @@ def _train(
         refit_on,
         *flags,
     )
-    run = _again_if_changed(lambda: fit(data, final, out=f"{root}/{FINAL}", method=method))
+    run = f"{root}/{FINAL}"
+    train_run = partial(_again_if_changed, lambda: fit(data, final, out=run, method=method))
     if given == "test" and "test" in clips.splits:
-        unseen = of_test_split(clips, run.path)
+        train_run()
+        unseen = of_test_split(clips, run)
     else:
         unseen = cross_validate(
-            clips, run.config, path=dataset.path, run=run.path, out=f"{root}/{FOLDS}", on_val=given == "val"
+            clips,
+            resolve_config(final, data=dataset.path, out=run),
+            path=dataset.path,
+            run=run,
+            train_run=train_run,
+            out=f"{root}/{FOLDS}",
+            on_val=given == "val",
         )
     scores = model_scores(unseen, final)
     model = _copy_run(run, f"{root}/{MODEL}", unseen, scores)
@@ -212,13 +227,13 @@ def _train(
 
 def _encoders(out: str, chosen: Preset, is_chosen: bool) -> Preset:
     """Return the encoders that the directory began with, or else the chosen ones."""
-    if not exists(f"{out}/{SETTINGS_FILE}"):
+    if not exists(f"{out}/{AUTO_FILE}"):
         # A call that was stopped in its first step has left only the manifest.
         others = [name for name in list_directory(out) if not name.startswith((".", "clips."))]
         if others or (exists(out) and not is_directory(out)):
             raise InputError(f"{out} exists, and `gblend auto` did not make it; choose a new directory for --out")
         return chosen
-    stored = read_object(f"{out}/{SETTINGS_FILE}").get("encoders", {})
+    stored = read_object(f"{out}/{AUTO_FILE}").get("encoders", {})
     started = {name: PresetEncoder.from_json(values) for name, values in stored.items()}
     if not started or (is_chosen and not exists(f"{out}/{DATA}")):  # The first choice may have been unavailable.
         return chosen
@@ -230,7 +245,7 @@ def _encoders(out: str, chosen: Preset, is_chosen: bool) -> Preset:
 
 def _update_settings(out: str, **values: Any) -> None:
     """Change values of ``auto.json``."""
-    path = f"{absolute(out)}/{SETTINGS_FILE}"
+    path = f"{absolute(out)}/{AUTO_FILE}"
     former = read_object(path) if exists(path) else {}
     write_json(path, {**former, **values})
 
@@ -252,7 +267,7 @@ def _discard_outdated(out: str, clips: RunData, config: TrainConfig, *, is_rewri
 
     Runs do not notice other bytes under the same ids. Release 0.2.0 stored no checksum; ``is_rewritten`` tells then.
     """
-    path, root = f"{absolute(out)}/{SETTINGS_FILE}", absolute(out)
+    path, root = f"{absolute(out)}/{AUTO_FILE}", absolute(out)
     identity = json.dumps([clips.fingerprint, clips.annotations, clips.checksums], sort_keys=True)
     now, former = sha256(identity.encode()).hexdigest(), read_object(path).get("clips") if exists(path) else None
     is_outdated = former != now if former else is_rewritten and bool(run_names(root))
@@ -290,10 +305,10 @@ def _again_if_changed(train: Callable[[], Trained]) -> Trained:
         return train()
 
 
-def _copy_run(run: Run, directory: str, unseen: UnseenClips, scores: Sequence[ModelScore]) -> Run:
+def _copy_run(run: str, directory: str, unseen: UnseenClips, scores: Sequence[ModelScore]) -> Run:
     """Copy a run with its score, unless the directory has it. That may have more by now, such as chosen thresholds."""
-    source, target = Store(run.path), Store(directory)
-    result = read_object(f"{run.path}/{RESULT_FILE}")
+    source, target = Store(run), Store(directory)
+    result = read_object(f"{run}/{RESULT_FILE}")
     result["scores"] = {"test": {head: to_json(score) for head, score in score_heads(unseen.outputs).items()}}
     result["notes"] = [*result["notes"], *map(str, scores)]
     is_same = all(target.read(name) == source.read(name) for name in (CHECKPOINT_FILE, CONFIG_FILE))

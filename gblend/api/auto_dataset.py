@@ -2,9 +2,12 @@
 
 import logging
 import os
+import re
 import shlex
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import asdict
+from functools import partial
 from typing import Any, Literal
 
 from gblend.api.arrays import DRAWN_COLUMN
@@ -41,22 +44,39 @@ GivenSplit = Literal["", "val", "test"]
 
 REDO = ("--on-change", "redo")
 
+MANIFEST_FLAGS = re.compile("--bad-rows|--shared-videos")
+
 
 def log_command(*words: str) -> None:
     """Log the command that a step stands for."""
     logger.info(f"$ {shlex.join(['gblend', *words])}")
 
 
-def list_clips(source: Any, videos: PathLike | None, *, groups: str, out: str) -> tuple[Manifest, GivenSplit]:
+@contextmanager
+def _step(*words: str) -> Iterator[None]:
+    """Log a command, and add it to an error that advises one of its flags which `auto` lacks."""
+    log_command(*words)
+    try:
+        yield
+    except InputError as error:
+        if not (flag := MANIFEST_FLAGS.search(str(error))):
+            raise
+        raise InputError(f"{error}; {flag[0]} is a flag of `{shlex.join(['gblend', *words])}`") from error
+
+
+def list_clips(
+    source: Any, videos: PathLike | None, *, groups: str, out: str, follow_links: bool
+) -> tuple[Manifest, GivenSplit]:
     """Return the manifest, and the split that the user has set aside for a score."""
     path, file = os.fspath(source) if isinstance(source, str | os.PathLike) else None, f"{out}/{MANIFEST_FILE}"
+    flags = ["--out", file, *(["--follow-links"] if follow_links else [])]
     if path is not None and not exists(absolute(path)):
         raise InputError(f"{path} does not exist; give a folder with a folder for each class, or a table of clips")
     if path is not None and is_directory(absolute(path)):
         if videos:
             raise InputError(f"--videos is for a table, and {path} is a folder; leave it out")
-        log_command("manifest", "folder", "--videos", path, "--out", file, *(["--groups", groups] if groups else []))
-        manifest = Manifest.from_folder(path, out=file, groups=groups or "names")
+        log_command("manifest", "folder", "--videos", path, *flags, *(["--groups", groups] if groups else []))
+        manifest = Manifest.from_folder(path, out=file, groups=groups or "names", follow_links=follow_links)
         folders = {f"{uri.rpartition('/')[0]}/" for uri in manifest.table["uri"].to_pylist()}
         is_drawn = find_levels(folders).split is None
     else:
@@ -67,12 +87,12 @@ def list_clips(source: Any, videos: PathLike | None, *, groups: str, out: str) -
                 "videos= must name the root directory of the media files, because the table is no file; for features "
                 "in memory, pass gblend.Dataset.from_arrays(...)"
             )
-        root, fractions = (
-            os.fspath(videos or os.path.dirname(path or "") or "."),
-            ["--val", f"{FRACTION}", "--test", f"{FRACTION}"],
-        )
-        log_command("manifest", "csv", "--annotations", path or "TABLE", "--videos", root, "--out", file, *fractions)
-        manifest = Manifest.from_table(source, videos=root, out=file, val=FRACTION, test=FRACTION)
+        root = os.fspath(videos or os.path.dirname(path or "") or ".")
+        words = ["manifest", "csv", "--annotations", path or "TABLE", "--videos", root, *flags]
+        with _step(*words, "--val", f"{FRACTION}", "--test", f"{FRACTION}"):
+            manifest = Manifest.from_table(
+                source, videos=root, out=file, val=FRACTION, test=FRACTION, follow_links=follow_links
+            )
         is_drawn = DRAWN_KEY in manifest.table.schema.metadata
     splits = set(manifest.table["split"].unique().to_pylist())
     if splits == {"train"}:
@@ -94,26 +114,32 @@ def _scored_split(splits: Collection[str]) -> GivenSplit:
     return "test" if "test" in splits else "val" if "val" in splits else ""
 
 
-def _require_same_collection(manifest: Manifest, data: str) -> None:
+def _require_same_collection(manifest: Manifest, data: str, *, follow_links: bool) -> None:
     """Refuse to replace a dataset that has none of the files, by path or by contents. ``out`` is then a mistake."""
     ledger = read_ledger(absolute(data))
     uris = manifest.table["uri"].to_pylist()
     if ledger is None or not {*uris}.isdisjoint(ledger["uri"].to_pylist()):
         return
-    digests = digest_media(manifest.videos, uris, follow_links=False)
+    digests = digest_media(manifest.videos, uris, follow_links=follow_links)
     if {*digests.values()}.isdisjoint(read_digests(Store(absolute(data))).values()):
         raise InputError(f"{data} was made of other files, and has none of these; choose another --out")
 
 
-def embedded_dataset(manifest: Manifest, preset: Preset, *, out: str, device: Device, max_error_rate: float) -> Dataset:
+def embedded_dataset(
+    manifest: Manifest, preset: Preset, *, out: str, device: Device, max_error_rate: float, follow_links: bool
+) -> Dataset:
     """Return the dataset with the embeddings of what its clips have. Files that have changed are read again."""
     data = f"{out}/{DATA}"
-    _require_same_collection(manifest, data)
+    _require_same_collection(manifest, data, follow_links=follow_links)
     places = ["--manifest", f"{out}/{MANIFEST_FILE}", "--videos", manifest.videos, "--out", data, *REDO]
     places += [] if max_error_rate == MAX_ERROR_RATE else ["--max-error-rate", f"{max_error_rate:g}"]
+    places += ["--follow-links"] if follow_links else []
+    write = partial(
+        preprocess, manifest, out=data, max_error_rate=max_error_rate, on_change="redo", follow_links=follow_links
+    )
     if is_table(manifest.videos) or are_media(manifest.table["uri"], TENSOR_EXTENSIONS).any():
         log_command("preprocess", *places)  # Features need no encoder.
-        return preprocess(manifest, out=data, max_error_rate=max_error_rate, on_change="redo")
+        return write()
     stored = _stored_features(manifest, preset)
     encoders = {name: by for name, by in preset.items() if by.reads in stored.modalities}
     for by in encoders.values():
@@ -129,14 +155,7 @@ def embedded_dataset(manifest: Manifest, preset: Preset, *, out: str, device: De
         )
     size = ["--rgb.fps", f"{stored.rgb.fps:g}", "--rgb.short-side-px", str(stored.rgb.short_side_px)]
     log_command("preprocess", *places, "--modalities", *stored.modalities, *size)
-    dataset = preprocess(
-        manifest,
-        out=data,
-        max_error_rate=max_error_rate,
-        modalities=stored.modalities,
-        rgb=stored.rgb,
-        on_change="redo",
-    )
+    dataset = write(modalities=stored.modalities, rgb=stored.rgb)
     present = dataset.counts["present"]
     for name, by in encoders.items():
         if not present.get(by.reads):

@@ -1,7 +1,7 @@
 """Predictions for clips that the model of `auto` has not seen, and the scores that follow from them."""
 
 import math
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import cast
 
@@ -54,10 +54,13 @@ def of_test_split(data: RunData, run: str) -> UnseenClips:
     return UnseenClips(index=cast(StoredClipDataset, data.splits["test"]).index, outputs=outputs, source="test")
 
 
-def cross_validate(data: RunData, config: TrainConfig, *, path: str, run: str, out: str, on_val: bool) -> UnseenClips:
-    """Predict every clip by a model of the other folds, with the temperature of the finished ``run``.
+def cross_validate(
+    data: RunData, config: TrainConfig, *, path: str, run: str, train_run: Callable[[], object], out: str, on_val: bool
+) -> UnseenClips:
+    """Predict every clip by a model of the other folds, with the temperature of ``run``.
 
-    With ``on_val``, the only fold is the split val, which the user has set apart.
+    ``train_run`` finishes that run. It uses one core, so the folds are trained at the same time. With ``on_val``, the
+    only fold is the split val, which the user has set apart.
     """
     clips = all_clips(data)
     labels, is_large = strata(clips.index), len(clips) >= ONE_SPLIT_CLIPS
@@ -72,7 +75,7 @@ def cross_validate(data: RunData, config: TrainConfig, *, path: str, run: str, o
         if on_val:
             masks = [clips.index.clip_ids.is_in(cast(StoredClipDataset, data.splits["val"]).index.clip_ids)]
         tasks.append([Fold(data=path, config=config, is_held_out=mask, groups=groups, out=out) for mask in masks])
-    predicted = iter(predict_folds([fold for folds in tasks for fold in folds]))
+    predicted = iter(predict_folds([fold for folds in tasks for fold in folds], meanwhile=train_run))
     temperatures = read_checkpoint(f"{run}/{CHECKPOINT_FILE}")[f"heads.{FUSED}.temperature"]
     results = []
     for groups, folds in zip(groupings, tasks, strict=True):

@@ -5,7 +5,7 @@ a name that depends on its clips, so a stopped job goes on with the other folds.
 """
 
 import io
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from hashlib import sha256
 
@@ -78,24 +78,36 @@ class Fold:
         write_bytes(self.directory, file.getvalue())
 
 
-def predict_folds(folds: Sequence[Fold]) -> list[Float[np.ndarray, "_clips classes"]]:
-    """Return the logits of the clips that each fold holds out."""
+def predict_folds(
+    folds: Sequence[Fold], *, meanwhile: Callable[[], object]
+) -> list[Float[np.ndarray, "_clips classes"]]:
+    """Return the logits of the clips that each fold holds out. This thread calls ``meanwhile`` as they are trained."""
     queue = RunQueue(fold for fold in folds if not exists(fold.directory))
-    if count := min(len(queue.tasks), max(1, int(count_cores()))):
-        workers, done = [LocalWorker(at, sharers=count, compute=ComputeConfig()) for at in range(count)], []
-        with progress("cross-validate", "folds", total=len(queue.tasks)) as bar:
-
-            def finish(index: int, _: object) -> None:
-                done.append(index)
-                bar.report(len(done) / len(queue.tasks), "")
-
-            try:
-                with at_work(workers, queue, finish=finish, fail=finish):
-                    queue.wait()
-                raise_failures(queue.tasks, queue.failures, queue.first_error)
-            except RuntimeError as error:
-                raise JobError(f"cross-validation failed: {error}") from error
+    if queue.tasks:
+        _train_folds(queue, meanwhile)
+    else:
+        meanwhile()
     return [_read_logits(fold.directory) for fold in folds]
+
+
+def _train_folds(queue: RunQueue, meanwhile: Callable[[], object]) -> None:
+    count = min(len(queue.tasks), max(1, int(count_cores())))
+    workers = [LocalWorker(at, sharers=count, compute=ComputeConfig()) for at in range(count)]
+    done, bar = list[int](), None
+
+    def finish(index: int, _: object) -> None:
+        done.append(index)
+        if bar is not None:  # Until then, `meanwhile` shows its own progress.
+            bar.report(len(done) / len(queue.tasks), "")
+
+    with at_work(workers, queue, finish=finish, fail=finish):
+        meanwhile()
+        try:
+            with progress("cross-validate", "folds", total=len(queue.tasks)) as bar:
+                queue.wait()
+            raise_failures(queue.tasks, queue.failures, queue.first_error)
+        except RuntimeError as error:
+            raise JobError(f"cross-validation failed: {error}") from error
 
 
 def _read_logits(path: str) -> np.ndarray:

@@ -43,6 +43,8 @@ PRELOAD = [__name__, "torch._dynamo"]
 STOP_TIMEOUT_S = 3.0
 """Time that a killed worker may take to end."""
 
+_hiding_main = threading.Lock()
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class TaskResult:
@@ -144,6 +146,14 @@ def fork_server() -> Any:
     return context
 
 
+def start_fork_server() -> None:
+    """Let the fork server import PyTorch on another core, before the first worker needs it."""
+    fork_server()  # It refuses the systems that lack the module.
+    from multiprocessing import forkserver
+
+    forkserver.ensure_running()
+
+
 def lost_reason(code: int | None, output: str) -> str:
     r"""Describe why a process ended.
 
@@ -170,12 +180,13 @@ def _without_main_module() -> Iterator[None]:
 
     So a user's script needs no ``if __name__ == "__main__"`` to train.
     """
-    main = sys.modules["__main__"]
-    sys.modules["__main__"] = ModuleType("__main__")
-    try:
-        yield
-    finally:
-        sys.modules["__main__"] = main
+    with _hiding_main:  # A second thread would take the substitute for the main module, and restore that.
+        main = sys.modules["__main__"]
+        sys.modules["__main__"] = ModuleType("__main__")
+        try:
+            yield
+        finally:
+            sys.modules["__main__"] = main
 
 
 def _serve(

@@ -153,6 +153,9 @@ def test_a_table_without_splits_is_cross_validated_and_all_of_it_trained_on(caps
     assert not any(text in page for text in ("Overfitting epoch by epoch", "Loss weights over training"))
     assert main(["evaluate", "--run", "made/model"]) == 0
     assert "also trained on test" in capsys.readouterr().err
+    assert main(["evaluate", "--run", "made"]) == 1
+    assert "its model is --run made/model" in capsys.readouterr().err
+    assert Path("made/report.html").read_text() == page
 
 
 def test_clips_that_share_a_source_get_a_warning_and_a_score_for_new_sources(caplog):
@@ -173,6 +176,25 @@ def test_named_groups_count_also_if_most_have_one_clip():
     data = gblend.Dataset.from_arrays({"x": features}, labels, groups=groups, out="data")
     (score,) = gblend.auto(data, out="made").scores
     assert (score.groups, score.unlike) == (101, None)
+
+
+def test_the_flag_that_is_advised_for_linked_class_folders_works(capsys):
+    write_tree(".png")
+    Path("my clips/train/class1").rename("elsewhere")
+    Path("my clips/train/class1").symlink_to(Path("elsewhere").absolute())
+    assert main(["auto", "my clips", "--out", "made"]) == 1
+    assert "add --follow-links" in capsys.readouterr().err
+    assert main(["auto", "my clips", "--out", "made", "--follow-links"]) == 0
+    assert len(gblend.Dataset("made/data")) == len(CLIPS)
+    assert gblend.load_run("made/model").scores == {"test": 1.0}
+
+
+def test_an_advised_flag_that_auto_lacks_comes_with_its_command(capsys):
+    write_clip(Path("a.png"), 0, 0)
+    Path("clips.csv").write_text("path,label,start\na.png,x,\nb.png,y,soon\n")
+    assert main(["auto", "clips.csv", "--out", "made"]) == 1
+    command = re.search(r"--bad-rows is a flag of `gblend (.*)`", capsys.readouterr().err)[1]
+    assert main([*shlex.split(command), "--bad-rows", "report"]) == 0
 
 
 def test_two_files_in_each_class_are_refused_before_anything_is_decoded():
