@@ -25,7 +25,7 @@ pytestmark = pytest.mark.slow
 DOCS = ROOT / "docs"
 
 ONE_CPU = "--workers 1 --gpus-per-worker 0 --cpus-per-worker 1 --loader-processes 0 --micro-batches 1 --precision fp32"
-"""Resources in place of those of the guides. None of these flags changes a gradient by more than rounding."""
+"""Resources in place of those of the guides. Of the training, they change only rounding and BatchNorm's batches."""
 
 ONE_STEP = (
     f"{ONE_CPU} --epochs 1 --input.frames 2 --input.crop-px 16 --input.scale-px 16 --input.jitter-px 16 20 "

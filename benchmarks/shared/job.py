@@ -22,7 +22,7 @@ def environment(address: str | None = None, *, root: str = ROOT) -> dict[str, st
 
     Every process of the job computes on one thread.
     """
-    variables = {name: value for name, value in os.environ.items() if name != "RAY_ADDRESS"}
+    variables = {name: value for name, value in os.environ.items() if not name.startswith(("RAY_ADDRESS", "RAY_AUTH"))}
     variables["OMP_NUM_THREADS"] = "1"
     variables["PYTHONPATH"] = os.pathsep.join(filter(None, [root, os.environ.get("PYTHONPATH")]))
     return variables if address is None else {**variables, **TOKEN, "RAY_ADDRESS": address}

@@ -1,5 +1,6 @@
 import json
 import os
+import re
 import select
 import socket
 import subprocess
@@ -116,8 +117,7 @@ with connect(num_cpus=1):
 @pytest.mark.slow
 def test_a_private_cluster_sends_no_request_and_its_workers_have_the_home_of_the_user(tmp_path):
     with socket.create_server(("127.0.0.1", 0)) as proxy:  # Any HTTP request would come here instead of leaving.
-        environment = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
-        environment.pop("RAY_ADDRESS", None)
+        environment = {name: value for name, value in os.environ.items() if not re.match(r"(?i)RAY_|.*_proxy$", name)}
         address = f"http://127.0.0.1:{proxy.getsockname()[1]}"
         environment |= {"http_proxy": address, "https_proxy": address, "HOME": str(tmp_path)}
         environment["RAY_USAGE_STATS_ENABLED"] = "1"

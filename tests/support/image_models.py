@@ -44,6 +44,7 @@ def write_image_models(root: Path) -> dict[str, Path]:
     )
     text = {"hidden_size": 8, "num_hidden_layers": 1, "num_attention_heads": 1, "intermediate_size": 8}
     clip = transformers.CLIPConfig(vision_config=SMALL, text_config={**text, "eos_token_id": 2, "bos_token_id": 1})
+    siglip = transformers.SiglipConfig(vision_config=SMALL, text_config={**text, "vocab_size": 9})
     deit = transformers.DeiTConfig(**SMALL)
     mae = transformers.ViTMAEConfig(**SMALL, decoder_hidden_size=8, decoder_num_hidden_layers=1)
     for name, model, processor in (
@@ -71,6 +72,7 @@ def write_image_models(root: Path) -> dict[str, Path]:
             transformers.ViTImageProcessor(size=EDGES),
         ),
         ("clip", transformers.CLIPModel(clip), transformers.CLIPImageProcessor(**CROP)),
+        ("siglip", transformers.SiglipModel(siglip), transformers.SiglipImageProcessor(size=EDGES)),
         (
             "headless",
             transformers.ViTModel(vit),

@@ -91,9 +91,10 @@ def test_a_model_without_a_classifier_gives_the_class_token_and_not_the_output_o
         torch.testing.assert_close(encoder(x), expected)
 
 
-def test_of_a_model_with_a_text_tower_the_images_are_encoded(folders):
-    model = transformers.CLIPModel.from_pretrained(folders["clip"]).eval()
-    encoder = encoder_of(f"transformers:{folders['clip']}").eval()
+@pytest.mark.parametrize("name", ["clip", "siglip"])
+def test_of_a_model_with_a_text_tower_the_images_are_encoded(folders, name):
+    model = transformers.AutoModel.from_pretrained(folders[name]).eval()
+    encoder = encoder_of(f"transformers:{folders[name]}").eval()
     x = rgb_input(images(1, 1, 32, 32))
     with torch.no_grad():
         expected = model.vision_model(pixel_values=encoder._prepare(x[:, :, 0])).pooler_output
