@@ -4,6 +4,7 @@
       run_clips.py                  opens the splits and holds V out of train, once for all processes of a machine
         split.py                    which clips a split has, with labels and modalities (clip_index.py reads them)
     batches.py                      which clips are a batch, in this epoch and on this worker
+      sampler.py                    the order of the clips, uniform or by weights
       shared_loader.py              makes the batch, in another process if there are loader processes
         stored_clip_dataset.py      goes through the clips of the batch:
           shard_reader.py           a `StoredClip` from a memory map, or the part that a window needs from a store

@@ -7,6 +7,7 @@ feature_prediction.py the same for arrays and tables of features
 prediction.py         the result; prediction_files.py has it as Arrow, CSV and text
 prediction_parts.py   many clips to Parquet files, also on a cluster
 clip_classifier.py    the model with its preprocessing, as a ``torch.nn.Module``; onnx_export.py writes it
+encoder_description.py how a program without gblend computes the embeddings that such a file reads
 
 Temporal event detection:
 

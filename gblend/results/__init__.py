@@ -11,5 +11,6 @@
       api/comparison.py          the page (`gblend.report`), with the curves and estimates of method_runs.py
     jobs/compare.py              prints the text, and the path of the page
 
-``text_format.py`` has the words and number formats of all of them.
+``text_format.py`` has the words and number formats of all of them. ``views.py`` replaces the scores of runs by those
+of `gblend evaluate`, and ``model_score.py`` has the score of `gblend.auto` with its interval.
 """

@@ -7,5 +7,6 @@
             schemas/run.py   `HeadScore` and the documents of a run, which hold the scores
               compared_by.py     chooses the score by which runs are compared
 
-``event_metrics.py`` scores events over time.
+``event_metrics.py`` scores events over time, ``temperature.py`` calibrates a model, and ``clip_scores.py`` makes the
+table of every clip's probabilities.
 """
