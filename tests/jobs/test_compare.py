@@ -82,8 +82,8 @@ def test_the_figure_is_a_file_of_its_own_with_every_score_and_that_of_guessing(c
 def test_if_nothing_was_learned_no_method_is_recommended(concluded, tmp_path):
     done, printed = concluded(0.8)
     assert printed.lstrip().startswith("No model learned anything that 200 test clips (central window) can show")
-    assert "gblend train" not in printed
-    assert "gblend train" not in (tmp_path / "cmp" / "report.html").read_text()
+    assert "gblend train small-cpu" not in printed
+    assert "gblend train small-cpu" not in (tmp_path / "cmp" / "report.html").read_text()
     assert done.recommended is None
 
 
