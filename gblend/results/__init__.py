@@ -4,10 +4,11 @@
       comparison.py              joins all that follows, for the terminal, ``table.json`` and the report
         comparison_table.py      fills the table (table.py) with scores, differences and cost of every method
           noise.py               which differences may be chance
-        advice.py                which method to use and why, in sentences
+        advice.py                which method to use, in sentences
+          reasons.py             why, and what else to try
         predictor_scores.py      scores of the same models by every predictor
         run_notes.py             what else readers must know about the runs
-      comparison.py              again, `Comparison.to_text`: the advice, then the tables (table_columns.py)
+      comparison.py              again, `ComparisonResult.to_text`: the advice, then the tables (table_columns.py)
       api/comparison.py          the page (`gblend.report`), with the curves and estimates of method_runs.py
     jobs/compare.py              prints the text, and the path of the page
 

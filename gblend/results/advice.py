@@ -12,15 +12,13 @@ from dataclasses import dataclass
 from gblend.estimation.estimate_weights import MIN_CLIPS
 from gblend.methods import Linear, Offline, Online, Tracked, label_of_row, method_of_row, modality_of_row
 from gblend.results.comparison_table import EQUAL, NAIVE
-from gblend.results.noise import LARGEST_DIFFERENCE
+from gblend.results.reasons import difference_text, explain_choice, noise_text
 from gblend.results.table import ComparisonTable, MethodRow
 from gblend.results.text_format import (
-    PREDICTOR_NAMES,
     capitalize,
     decimal,
     join_words,
     method_with_predictor,
-    seeds_text,
     verb_form,
 )
 from gblend.schemas.heads import FUSED
@@ -34,7 +32,7 @@ STANDARD_ERRORS = 1.96
 MORE_DATA = "More clips help most, also in the test split, and then more epochs (`gblend train --epochs`)."
 """What to do if no model learned anything."""
 
-FEW_TESTED, FEW = "Test on more clips: `gblend manifest folder --test 0.3` puts 30 % into the test split.", 30
+FEW_TESTED, FEW = "Test on more clips: for a folder, `gblend manifest folder --test 0.3` tests on 30 %.", 30
 """What to do first if fewer test clips than that cannot show what was learned."""
 
 EACH_TASK = "The tables of the single tasks show which of them were learned."
@@ -44,7 +42,8 @@ RARE_CLASSES = "Some classes are rare: with `gblend train --loss.class-weights b
 """What to do first if the models name the most frequent class for every clip."""
 
 RARE_CLASSES_FROM = 0.1
-"""Show the class-imbalance hint if majority-class accuracy exceeds the best balanced accuracy by this much."""
+"""Show the class-imbalance hint if the largest class is more frequent by this much than an average class, and than
+the best balanced accuracy."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -117,11 +116,11 @@ def advise(table: ComparisonTable, guess: Guess | None) -> Advice:
         method = best.method if len(table.rows) == 1 and not method_of_row(best.method).is_ensemble else None
         if len(scored) > 1 and not any(math.isfinite(row.val_score) for row in scored):
             explanation = "No model is recommended, because the choice is made on val, and no clip there has a label."
-    why = [] if method is None or chosen is None else [_why(table, chosen), _naive_loses(table), _blending(table)]
+    why = [] if method is None or chosen is None else explain_choice(table, chosen)
     return Advice(
         sentence=sentence,
         explanation=explanation,
-        reasons=tuple(filter(None, [*why, _noise(table)])),
+        reasons=tuple(filter(None, [*why, noise_text(table)])),
         method=method,
         scores=() if chosen is None else _shown_scores(table, chosen, method),
         guess=None if guess is None else guess.score,
@@ -143,14 +142,14 @@ def _nothing_learned(
         )
         return sentence, "To compare by that, repeat the command with --measure-by balanced-accuracy."
     helps = f"{FEW_TESTED} {MORE_DATA}" if table.clips < FEW and table.split == "test" else MORE_DATA
-    if found and guess.score - balanced[found] >= RARE_CLASSES_FROM:
+    if found and guess.score - max(balanced[found], guess.balanced_score) >= RARE_CLASSES_FROM:
         helps = f"{RARE_CLASSES} {MORE_DATA}"
     elif table.tasks:
         helps = f"{EACH_TASK} {helps}"
     reached, clips = decimal(table.score(best)), table.clips_text_of(best)
     if table.clips < FEW and table.score(best) >= 1:
         sentence = f"The best model is right on all {clips}, which are too few to rule out luck."
-        return sentence, helps
+        return sentence, FEW_TESTED
     if table.tasks:  # A prediction is right only if it is for all tasks, so one of them may well have been learned.
         sentence = (
             f"By {table.metric_label}, no model is clearly better than guessing ({decimal(guess.score)}): the best "
@@ -207,14 +206,6 @@ def _trained_epochs(table: ComparisonTable, row: MethodRow) -> float:
     return naive.branch_epochs if naive is not None and method.estimates_weights else row.branch_epochs
 
 
-def _plain_score(table: ComparisonTable, row: MethodRow) -> float:
-    """Return the score of a model by its fused or only head, the one predictor that every method has."""
-    fused = table.scores(row).get(FUSED)
-    # A fused head that was never trained is no prediction.
-    is_untrained = row.primary == STACK and table.joint_predictor == FUSED
-    return table.score(row) if fused is None or is_untrained else fused.mean
-
-
 def _best(rows: Sequence[MethodRow]) -> MethodRow | None:
     return max(rows, key=lambda row: (row.val_score, -row.branch_epochs), default=None)
 
@@ -231,13 +222,13 @@ def _recommendation(table: ComparisonTable, chosen: MethodRow, guess: Guess | No
         ("best single", single, modality_of_row(table.best_single or "")),
         (NAIVE, label_of_row(NAIVE), ""),
     )
-    margin = _plain_score(table, chosen) - table.score(chosen)
+    margin = table.plain_score(chosen) - table.score(chosen)
     compared = [
         (text, detail, difference.mean + margin, table.row(difference.against))
         for name, text, detail in baselines
         if (difference := chosen.differences.get(name)) is not None and math.isfinite(difference.mean)
     ]
-    parts = [_comparison(table, text, detail, difference) for text, detail, difference, _ in compared]
+    parts = [difference_text(table, text, detail, difference) for text, detail, difference, _ in compared]
     doubts = []
     control_epochs = max((row.branch_epochs for *_, row in compared if row is not None), default=math.inf)
     if chosen.borrowed_epochs and (epochs := _trained_epochs(table, chosen)) > control_epochs:
@@ -262,20 +253,6 @@ def _with_predictor(row: MethodRow) -> str:
     return label_of_row(row.method) if row.primary == FUSED else method_with_predictor(row.method, row.primary)
 
 
-def _comparison(table: ComparisonTable, text: str, detail: str, difference: float) -> str:
-    """Compare with a baseline: "clearly" if the difference is larger than noise, and "perhaps" if it may be chance.
-
-    Neither word is used if a part of the noise is unknown that may be larger than the difference.
-    """
-    amount = decimal(difference, signed=True)
-    if amount == "0.000":
-        return f"level with {text} ({detail})" if detail else f"level with {text}"
-    sure = "" if table.noise is None or table.clips_95 is None else "clearly "
-    if table.noise is not None and abs(difference) < table.noise:
-        sure = "perhaps "
-    return f"{sure}{'above' if difference > 0 else 'below'} {text} ({', '.join(filter(None, [detail, amount]))})"
-
-
 def _score_text(table: ComparisonTable, row: MethodRow) -> str:
     return f"{decimal(table.score(row))} {table.metric_label} on {table.clips_text_of(row)}"
 
@@ -297,7 +274,7 @@ def _shown_scores(table: ComparisonTable, chosen: MethodRow, method: str | None)
     blending = [name for name in (Offline().name, Online().name) if table.row(name)] or [Tracked().name]
     controls = [table.row(name) for name in (table.best_single or "", NAIVE, EQUAL, *blending, Linear().name)]
     rows = [row for row in controls if row is not None and clips_of(row) == clips_of(chosen)]
-    scores = [shown(row, label_of_row(row.method), _plain_score(table, row)) for row in rows]
+    scores = [shown(row, label_of_row(row.method), table.plain_score(row)) for row in rows]
     named = [row for row in table.rows if row not in rows and _is_named(row) and clips_of(row) == clips_of(chosen)]
     for row in (*named, chosen):
         if _with_predictor(row) not in [score.name for score in scores]:
@@ -335,93 +312,3 @@ def _explanations(table: ComparisonTable, chosen: MethodRow, guess: Guess | None
         named = "class" if len(table.scored_tasks) == 1 else "combination of classes"
         sentences.append(f"Guessing names the most frequent {named} for every clip.")
     return sentences
-
-
-def _why(table: ComparisonTable, chosen: MethodRow) -> str:
-    """Describe how the method was chosen, and which methods could not be compared."""
-    comparable = table.comparable
-    best = max(table.networks, key=lambda row: row.val_score)
-    text = "The choice was made on the validation clips, where no other model is better"
-    if (gap := best.val_score - chosen.val_score) > 0:
-        costs = f"{verb_form(best.method, 'costs', 'cost')} more"
-        if best.branch_epochs <= chosen.branch_epochs:
-            costs = f"{verb_form(best.method, 'needs', 'need')} more modalities"
-        text = (
-            f"On the validation clips, {label_of_row(best.method)} {verb_form(best.method, 'is', 'are')} "
-            f"{decimal(gap)} better, which may be chance, and {costs}"
-        )
-    left_out: dict[str, list[str]] = {}
-    for row in table.rows:
-        if row not in comparable:
-            is_scored = math.isfinite(row.val_score) and math.isfinite(table.score(row))
-            reason = "scored on fewer clips" if is_scored else f"a {table.repeat} has no score"
-            left_out.setdefault(reason, []).append(label_of_row(row.method))
-    not_compared = [f" Not compared, because {reason}: {join_words(names)}." for reason, names in left_out.items()]
-    return f"{text}.{''.join(not_compared)}"
-
-
-def _naive_loses(table: ComparisonTable) -> str:
-    """Report that naive training is below the best unimodal model, and name the remedies that were not compared.
-
-    It is the one case in which estimated weights have gained in our studies (docs/results.md).
-    """
-    naive = table.row(NAIVE)
-    difference = None if naive is None else naive.differences.get("best single")
-    if naive is None or difference is None:
-        return ""
-    gap = difference.mean + _plain_score(table, naive) - table.score(naive)
-    if not gap <= -0.001:
-        return ""
-    below = _comparison(table, "the best unimodal model", modality_of_row(table.best_single or ""), gap)
-    remedies = [f"the method {name}" for name in (Offline().name, Online().name) if table.row(name) is None]
-    remedies += ["the predictor stack"] if table.joint_predictor == FUSED else []
-    remedies += ["a learning rate that is tuned for each method"]
-    if -gap < table.known_noise:
-        return (
-            f"Naive joint training is {below}. If that holds with more {table.repeat}s and clips, try "
-            f"{join_words(remedies)} with `gblend compare`."
-        )
-    return (
-        f"Naive joint training is {below}, which is where Gradient-Blending can help; with `gblend compare`, try "
-        f"{join_words(remedies)}."
-    )
-
-
-def _blending(table: ComparisonTable) -> str:
-    """Report whether the loss weights that Gradient-Blending estimates were worth their cost."""
-    equal, parts, gains = table.row(EQUAL), [], []
-    for row in table.rows:
-        difference = row.differences.get(EQUAL) if method_of_row(row.method).estimates_weights else None
-        if equal is None or difference is None or not math.isfinite(difference.mean):
-            continue
-        times = decimal(row.branch_epochs / equal.branch_epochs, 1)
-        gains.append(difference.mean)
-        parts.append(f"{row.method} {decimal(difference.mean, signed=True)} for {times} times the epochs")
-    if not parts:
-        return ""
-    is_better = table.noise is not None and table.clips_95 is not None and max(gains) >= max(table.noise, 0.001)
-    beat = "beat" if is_better else "did not clearly beat"
-    by = "" if equal is None or equal.primary == FUSED else f", both with {PREDICTOR_NAMES[equal.primary]}"
-    return f"Gradient-Blending {beat} equal weights{by}: {join_words(parts)}."
-
-
-def _noise(table: ComparisonTable) -> str:
-    """Describe how large a difference between two methods must be to mean something."""
-    if table.clips == 0:
-        return ""
-    if table.noise is None:
-        text = f"One {table.repeat} does not show how much scores vary: train at least two"
-        if table.clips_95:
-            text += f"; {table.clips_text} alone may make two methods differ by {decimal(table.clips_95)}"
-        return f"{text}."
-    if len(table.rows) == 1 or decimal(table.noise) == "0.000":  # Nothing varies if all predictions are right.
-        return ""
-    seeds = seeds_text(table.min_seeds, table.repeat)
-    if table.noise >= LARGEST_DIFFERENCE:
-        return f"With {seeds}, scores vary too much to compare methods: train more {table.repeat}s."
-    text = f"With {seeds}, differences under {decimal(table.noise)} may be chance (95 %)"
-    if table.clips_95 is None:
-        text += f"; how much the choice of clips adds is unknown for {table.metric_label}"
-    if len(table.rows) > 2:
-        text += f". The highest score of {len(table.rows)} methods is partly luck: expect a lower one on new data"
-    return f"{text}."

@@ -13,6 +13,7 @@ from gblend.methods import method_of_row
 from gblend.results.noise import LARGEST_DIFFERENCE, Spread, total_noise
 from gblend.results.text_format import views_text
 from gblend.schemas.heads import FUSED
+from gblend.schemas.run import STACK
 from gblend.scoring.head_metrics import MEAN_OF_TASKS, metric_text
 from gblend.storage.documents import to_json
 
@@ -146,6 +147,13 @@ class ComparisonTable:
             return self.val_clips_95 if self.val_noise is None else self.val_noise
         clips = min((row.clips["val"] for row in self.networks), default=0)
         return min(1.96 * math.sqrt(0.5 / clips), LARGEST_DIFFERENCE) if clips else None
+
+    def plain_score(self, row: MethodRow) -> float:
+        """Return the score of a model by its fused or only head, the one predictor that every method has."""
+        fused = self.scores(row).get(FUSED)
+        # A fused head that was never trained is no prediction.
+        is_untrained = row.primary == STACK and self.joint_predictor == FUSED
+        return self.score(row) if fused is None or is_untrained else fused.mean
 
     def val_noise_between(self, first: MethodRow, second: MethodRow) -> float | None:
         """Return the noise between two methods on val. That of the clips is smaller if one is nearly always right."""

@@ -22,6 +22,8 @@ class Guess:
     """The best of as many guesses as there are methods scores higher in 1 of 40 cases at most, by luck."""
     balanced_limit: float = math.inf
     """Same for balanced accuracy, if methods are compared by accuracy; otherwise infinite."""
+    balanced_score: float = 0.0
+    """Balanced accuracy of any guess, 1 / classes, if methods are compared by accuracy; otherwise 0."""
 
 
 def guess(labels_by_fold: Sequence[Labels], metric: str, *, methods: int = 1) -> Guess:
@@ -40,6 +42,7 @@ def guess(labels_by_fold: Sequence[Labels], metric: str, *, methods: int = 1) ->
         score=fmean(score_of_guessing(labels, metric) for labels in labels_by_fold),
         limit=_lucky(labels_by_fold, metric, methods),
         balanced_limit=_lucky(labels_by_fold, "", methods) if metric == ACCURACY else math.inf,
+        balanced_score=fmean(score_of_guessing(each, "") for each in labels_by_fold) if metric == ACCURACY else 0.0,
     )
 
 

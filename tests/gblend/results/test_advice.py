@@ -3,12 +3,14 @@
 import math
 from dataclasses import replace
 
+import numpy as np
 import pytest
 
 from gblend.results.advice import advise
 from gblend.results.comparison_table import ComparisonTable, comparison_table
 from gblend.results.noise import Spread
 from gblend.schemas.run import HeadScore, RunResult
+from gblend.scoring import guessing
 from gblend.scoring.guessing import Guess
 from tests.support.synthetic import result, score
 
@@ -182,7 +184,7 @@ def test_one_seed_is_called_no_proof():
 
 def test_few_held_out_clips_are_named_if_the_recommended_network_depends_on_them():
     few = replace(table(), heldout_clips=9)
-    assert "held-out" not in advise(few, None).sentence
+    assert "holdout" not in advise(few, None).sentence
     stacked = replace(
         few,
         rows=tuple(
@@ -333,3 +335,53 @@ def test_naive_training_below_the_best_unimodal_model_is_named_with_what_to_try(
     (reason,) = [each for each in advise(replace(losing, seeds_95=0.2), None).reasons if each.startswith("Naive")]
     assert "perhaps below the best unimodal model" in reason
     assert "If that holds with more seeds" in reason
+
+
+def on_naive(*methods: str, seeds=(0, 1), **changes) -> str:
+    """Return the sentence on naive training, which is 0.2 below the unimodal model."""
+    results = [result("uni:rgb", seed, {"rgb": 0.7}) for seed in seeds]
+    results += [result(name, seed, {"fused": 0.5}) for name in ("naive", *methods) for seed in seeds]
+    reasons = advise(replace(comparison_table(results), **changes), None).reasons
+    return next(reason for reason in reasons if reason.startswith("Naive"))
+
+
+def test_only_methods_that_were_not_compared_are_advised():
+    assert "Gradient-Blending can help. Try `gblend compare` with the method equal, the method offline" in on_naive()
+    assert on_naive("equal", "offline", "online").endswith(
+        "0.200). Try `gblend compare` with --predict-by stack and other values of --optim.learning-rate."
+    )
+
+
+def test_a_gap_whose_noise_is_unknown_is_doubted():
+    assert "If that holds with more seeds" in on_naive(seeds=[0], clips_95=None)
+
+
+@pytest.mark.parametrize(
+    ("offline", "clips_95", "outcome"),
+    [
+        (0.3, 0.05, "lost to equal weights"),
+        (0.3, None, "is below equal weights by more than the noise of the seeds"),
+        (0.7, None, "is above equal weights by more than the noise of the seeds"),
+        (0.51, None, "did not clearly beat equal weights"),
+    ],
+)
+def test_a_large_difference_to_equal_weights_is_not_called_unclear(offline, clips_95, outcome):
+    scores = {"equal": 0.5, "offline": offline}
+    results = [result(name, seed, {"fused": value}) for name, value in scores.items() for seed in (0, 1)]
+    compared = replace(comparison_table(results), seeds_95=0.02, clips_95=clips_95)
+    assert advise(compared, None).reasons[1].startswith(f"Gradient-Blending {outcome}:")
+
+
+@pytest.mark.parametrize(("counts", "are_rare"), [((5, 5), False), ((9, 1), True)])
+def test_classes_are_rare_by_their_counts_and_not_by_a_bad_model(counts, are_rare):
+    bad = comparison_table([result("naive", 0, {"fused": 0.3})])
+    rows = [replace(row, others={"balanced_accuracy": Spread(values=(0.3,), mean=0.3, sd=None)}) for row in bad.rows]
+    advice = advise(replace(bad, rows=tuple(rows)), guessing.guess([np.repeat([0, 1], counts)], "accuracy"))
+    assert ("classes are rare" in advice.explanation) is are_rare
+
+
+def test_a_model_that_is_always_right_needs_more_test_clips_and_no_more_epochs():
+    perfect = replace(comparison_table([result("naive", 0, {"fused": 1.0})]), clips=4)
+    explanation = advise(perfect, guess(0.5, 1.0)).explanation
+    assert explanation.startswith("Test on more clips")
+    assert "epochs" not in explanation
