@@ -41,10 +41,10 @@ def compare(
         data: Dataset directory, written by `gblend preprocess`.
         out: Comparison directory. If there are several nodes, they must share this storage.
         methods: uni:<modality>, linear, naive, dropout, early-stop, pretrain, umt, ogm-ge, i2m2, equal, pretrain+equal,
-            mmpareto, detached, fixed, uncertainty, tracked, offline, online, ensemble, ensemble+naive, or your own as
-            module:Class. Default: each
-            single modality, naive, equal, offline, the method of the schedule, and both ensembles. Runs
-            that a method needs are added, and on features linear. online takes more than twice as long as equal.
+            linear+equal, mmpareto, detached, fixed, uncertainty, tracked, offline, online, ensemble, ensemble+naive, or
+            your own as module:Class. Default: the unimodal methods, naive, equal, offline, the method of the schedule,
+            and both ensembles. Runs that a method needs are added, and on features linear. online takes more than twice
+            as long as equal.
         seeds: Each method is trained once with each seed.
         folds: Column of the dataset with folds, for cross-validation. Each fold is the test split once, with a seed
             of its own; the next fold is val, and the others train. Clips without a fold are left out.

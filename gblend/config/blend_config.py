@@ -10,8 +10,8 @@ from gblend.schemas.checks import require, require_choices
 ROBUST: dict[str, Any] = {"probe_end": "best-v", "overfitting_floor": "standard-error", "shrinkage": "noise"}
 """Rules against noise, without a value to tune. With few clips in V, they give nearly equal weights.
 
-``probe_end="best-v"`` belongs to them because docs/method.md compares the three together. It hardly changes the weights
-on its own."""
+``probe_end="best-v"`` belongs to them because docs/results.md compares the three together. It hardly changes the
+weights on its own."""
 
 PAPER: dict[str, Any] = {"probe_end": "last", "overfitting_floor": "none", "shrinkage": 0.0}
 """The same settings with the values of the paper."""

@@ -58,7 +58,7 @@ class NotedClips:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class DatasetSummary:
+class DatasetCounts:
     """Counts and settings of a dataset."""
 
     path: str
@@ -84,14 +84,14 @@ class DatasetSummary:
         return not any(counts["failed"] + counts["skipped"] for counts in self.counts.values())
 
 
-def summarize_dataset(data: str, *, with_texts: bool = False) -> DatasetSummary:
+def summarize_dataset(data: str, *, with_texts: bool = False) -> DatasetCounts:
     """Summarise ``dataset.json`` and the ledger, if there is one. ``with_texts`` reads every shard for its texts."""
     info = read_dataset_info(data)
     specs = info.features.to_json()
     has_annotations = bool(info.annotations)  # They have the ledger too, in the state that dataset.json describes.
     ledger = ledger_of(read_annotations(data, info)) if has_annotations else read_ledger(data)
     order = [*SPLITS, *sorted(set(info.counts) - set(SPLITS))]
-    return DatasetSummary(
+    return DatasetCounts(
         path=data,
         tasks=info.tasks,
         counts={split: {s: info.counts[split].get(s, 0) for s in STATUSES} for split in order if split in info.counts},
@@ -159,7 +159,7 @@ MOST_UNEXPLAINED = 0.1
 """Features leak the label if they leave at most this share of the labels open that guessing gets wrong."""
 
 
-def noted_clips(summary: DatasetSummary) -> list[str]:
+def noted_clips(summary: DatasetCounts) -> list[str]:
     """Return what is damaged, repaired or left out, with the number of clips."""
     clips: Counter[str] = Counter()
     for noted in summary.noted:

@@ -121,7 +121,7 @@ def _choose_clips(
         blend = replace(blend, holdout_share=blend.holdout_share or BlendConfig().holdout_share)
         limit, is_heldout = blend.holdout_limit(len(pool)), choose_heldout(pool, blend)
         train, heldout = pool.take(~is_heldout), pool.take(is_heldout)
-    require_labels({"training": train, "held-out": heldout, **scored}, tasks)
+    require_labels({"training": train, "holdout": heldout, **scored}, tasks)
     probe_part = candidates = choose_probe_clips(train, blend.probe_fraction, seed=blend.holdout_seed)
     if limit:
         candidates = probe_part[sample_groups(np.arange(len(probe_part)), CANDIDATES * limit, seed=blend.holdout_seed)]

@@ -13,7 +13,7 @@ import numpy as np
 import pyarrow as pa
 
 from gblend.data.clip_index import ClipIndex, resolve_modalities
-from gblend.data.dataset_summary import DatasetSummary, MissingClips, leaked_labels, summarize_dataset
+from gblend.data.dataset_summary import DatasetCounts, MissingClips, leaked_labels, summarize_dataset
 from gblend.data.split import choose_clips, count_classes, left_out_notes, open_split
 from gblend.inspection.drift import Drift, class_drift, number_drift
 from gblend.inspection.media_statistics import MediaStatistics, measure_media, summary_statistics
@@ -89,7 +89,7 @@ class Storage:
 class Inventory:
     """Everything that `gblend inspect` reports about a dataset."""
 
-    summary: DatasetSummary
+    summary: DatasetCounts
     """Directory, tasks, feature settings, and reasons for missing clips."""
     splits: tuple[SplitCounts, ...]
     classes: tuple[ClassCounts, ...]
@@ -258,7 +258,7 @@ def _compare_splits(
     return drifts + [number_drift(name, pair, first[name], second[name]) for name in first if name in second]
 
 
-def _contradictions(info: DatasetInfo, summary: DatasetSummary, splits: tuple[SplitCounts, ...]) -> list[str]:
+def _contradictions(info: DatasetInfo, summary: DatasetCounts, splits: tuple[SplitCounts, ...]) -> list[str]:
     """Compare the counts of the shards, of ``dataset.json`` and of the ledger, which should be equal."""
     notes = []
     for split in splits:

@@ -13,7 +13,7 @@ from matplotlib.ticker import MaxNLocator
 
 from gblend.report.figures import PAIR_PX, all_heads
 from gblend.report.page import INK, MUTED, PAPER, Figure, head_ink, panel
-from gblend.results.method_runs import HeadEstimate, SuperEpoch, estimated_groups
+from gblend.results.method_runs import HeadEstimate, SuperEpochEstimate, estimated_groups
 from gblend.results.noise import Spread
 from gblend.results.text_format import head_order, join_words, ogr_text
 from gblend.runs.finished_runs import FinishedRun
@@ -91,7 +91,7 @@ def _ogr_bars(name: str, method: str, estimates: Sequence[HeadEstimate], heads: 
     return drawn.svg
 
 
-def _ogr_lines(name: str, method: str, periods: Sequence[SuperEpoch], heads: tuple[str, ...]) -> str:
+def _ogr_lines(name: str, method: str, periods: Sequence[SuperEpochEstimate], heads: tuple[str, ...]) -> str:
     estimates = [(period.epoch, estimate) for period in periods for estimate in period.heads]
     with panel(name, f"{method}: OGR at every estimate", heads=heads, size_px=PAIR_PX) as drawn:
         top = _ogr_top([estimate.ogr for _, estimate in estimates])
@@ -111,7 +111,7 @@ def _ogr_lines(name: str, method: str, periods: Sequence[SuperEpoch], heads: tup
     return drawn.svg
 
 
-def _plane(name: str, method: str, periods: Sequence[SuperEpoch], heads: tuple[str, ...]) -> str:
+def _plane(name: str, method: str, periods: Sequence[SuperEpochEstimate], heads: tuple[str, ...]) -> str:
     estimates = [estimate for period in periods for estimate in period.heads]
     label = f"{method}: overfitting O against generalization G with standard errors of {', '.join(heads)}"
     with panel(name, label, heads=heads, size_px=PAIR_PX) as drawn:

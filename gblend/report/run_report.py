@@ -5,7 +5,7 @@ from typing import Any
 
 from markupsafe import Markup
 
-from gblend.data.dataset_summary import DatasetSummary
+from gblend.data.dataset_summary import DatasetCounts
 from gblend.methods import label_of_row, method_of_row
 from gblend.report.class_figure import class_figure, load_gains
 from gblend.report.confusion_figure import confusion_figure, load_confusion
@@ -35,7 +35,7 @@ def write_report(
     title: str,
     samples: Sequence[SampleClip] = (),
     predictions: SamplePredictions | None = None,
-    dataset_summary: DatasetSummary | None = None,
+    dataset_summary: DatasetCounts | None = None,
     command: str = "",
     notes: Sequence[str] = (),
     next_steps: Sequence[str] = (),
@@ -113,7 +113,7 @@ def _column_groups(table: ComparisonTable) -> list[tuple[str, list[Column]]]:
     return [(title, of_group) for title, of_group in groups if of_group]
 
 
-def _figures(comparison: ComparisonResult, summary: DatasetSummary | None) -> dict[str, Section]:
+def _figures(comparison: ComparisonResult, summary: DatasetCounts | None) -> dict[str, Section]:
     runs, tables, main = comparison.runs, comparison.tables, comparison.table
     heads, wide = all_heads(runs), "panels wide"
     by_steps = [run for run in runs if not method_of_row(run.result.method).has_solver]  # Others have no epochs.
@@ -147,7 +147,7 @@ def _figures(comparison: ComparisonResult, summary: DatasetSummary | None) -> di
     }
 
 
-def _subtitle(comparison: ComparisonResult, summary: DatasetSummary | None) -> str:
+def _subtitle(comparison: ComparisonResult, summary: DatasetCounts | None) -> str:
     runs, table = comparison.runs, comparison.table
     methods, seeds = len(table.rows), sorted({run.result.seed for run in runs})
     epochs = sorted({run.result.epochs for run in runs})
@@ -181,7 +181,7 @@ def _sample_view(sample: SampleClip, index: int, predictions: SamplePredictions 
     }
 
 
-def _features(summary: DatasetSummary | None) -> list[tuple[str, str]]:
+def _features(summary: DatasetCounts | None) -> list[tuple[str, str]]:
     if summary is None:
         return []
     return [

@@ -163,7 +163,7 @@ class HeadEstimate:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class SuperEpoch:
+class SuperEpochEstimate:
     """The epochs for which one estimate of the loss weights holds, with that estimate."""
 
     epoch: int
@@ -180,13 +180,13 @@ class SuperEpoch:
     """Warnings that the weights may mean little. If there are several seeds, each begins with its seed."""
 
 
-def estimated_groups(runs: Sequence[FinishedRun]) -> list[tuple[RunGroup, tuple[SuperEpoch, ...]]]:
+def estimated_groups(runs: Sequence[FinishedRun]) -> list[tuple[RunGroup, tuple[SuperEpochEstimate, ...]]]:
     """Return the groups of `group_runs` whose loss weights were estimated, each with its estimates."""
     groups = ((group, estimated_super_epochs(group.runs, group.task)) for group in group_runs(runs))
     return [(group, periods) for group, periods in groups if periods]
 
 
-def estimated_super_epochs(runs: Sequence[FinishedRun], task: str = "") -> tuple[SuperEpoch, ...]:
+def estimated_super_epochs(runs: Sequence[FinishedRun], task: str = "") -> tuple[SuperEpochEstimate, ...]:
     """Return the estimates of one method for one task by epoch, each over the seeds that have one at this epoch."""
     starts = sorted({e.epoch for run in runs for e in run.estimates if task_key_of(e.heads[0]) == task})
     if not starts:
@@ -197,7 +197,7 @@ def estimated_super_epochs(runs: Sequence[FinishedRun], task: str = "") -> tuple
     )
 
 
-def _super_epoch(runs: Sequence[FinishedRun], task: str, start: int, end: int) -> SuperEpoch:
+def _super_epoch(runs: Sequence[FinishedRun], task: str, start: int, end: int) -> SuperEpochEstimate:
     estimates, warnings, seeds_by_reason = [], [], defaultdict(list)
     for run in runs:
         for estimate in run.estimates:
@@ -209,7 +209,7 @@ def _super_epoch(runs: Sequence[FinishedRun], task: str, start: int, end: int) -
                 warnings += [f"{of_seed}{warning}" for warning in estimate.warnings]
     unit = loss_unit(runs, task)
     branches = head_order(branch_of(head) for estimate in estimates for head in estimate.heads)
-    return SuperEpoch(
+    return SuperEpochEstimate(
         epoch=start,
         end_epoch=max(end, start),
         heads=tuple(_head_estimate(estimates, head_name(task, branch)) for branch in branches),

@@ -8,6 +8,9 @@
             data/stored_clip_dataset.py    reads a clip, chooses a window, and makes the input of the model
           training/step.py             forward pass, loss and update
 
+Meanwhile, ``checkpoints.py`` saves the state, ``loggers.py`` the curves, and ``progress.py`` tells the time left.
+``run_scores.py`` scores the result. ``run_files.py`` and ``dataset_location.py`` recognize a run and its dataset.
+
 ``finished_runs.py`` reads the records of a run back, and ``trained_network.py`` its model. ``evaluation.py`` scores
 that with several views, for ``evaluation_files.py``. ``learning_check.py`` warns of a run that does not learn.
 `gblend.estimation` has the way of a loss weight.

@@ -8,5 +8,5 @@
               compared_by.py     chooses the score by which runs are compared
 
 ``event_metrics.py`` scores events over time, ``temperature.py`` calibrates a model, and ``clip_scores.py`` makes the
-table of every clip's probabilities.
+table of every clip's probabilities. ``guessing.py`` has what a model must beat to have learned anything.
 """

@@ -35,7 +35,7 @@ from gblend.workers.placement import resources_of
 from gblend.workers.ray_storage import ray_storage
 from gblend.workers.ray_worker import RayWorker, count_sharers
 from gblend.workers.worker import Worker, WorkerProcess, WorkerTask, run_task, set_up_process
-from gblend.workers.worker_log import Listener, Presence, Progress, WorkerLog, error_reason, start_on_this_node
+from gblend.workers.worker_log import Listener, Presence, TaskProgress, WorkerLog, error_reason, start_on_this_node
 
 STOP_TIMEOUT_S = 30.0
 """Time that Ray Train has to end a group."""
@@ -174,7 +174,7 @@ def _work_on_tasks(settings: dict[str, Any]) -> None:
 
     def report(share: float, note: str) -> None:
         if is_first:
-            log.put(Progress(task=number, share=share, note=note))
+            log.put(TaskProgress(task=number, share=share, note=note))
 
     process = WorkerProcess(
         compute=compute,

@@ -17,7 +17,7 @@ from gblend.storage.outputs import find_unshared
 from gblend.workers.placement import count_fitting_workers, resources_of
 from gblend.workers.resources import OPEN_SETS, this_node
 from gblend.workers.worker import WorkerTask, process_here, run_task
-from gblend.workers.worker_log import Listener, Presence, Progress, WorkerLog, error_reason
+from gblend.workers.worker_log import Listener, Presence, TaskProgress, WorkerLog, error_reason
 
 
 class RayWorker:
@@ -92,7 +92,7 @@ class WorkerActor:
         self._process = process_here(
             compute,
             sharers=count_sharers(compute, here=1),
-            report=lambda share, note: log.put(Progress(task=self._task, share=share, note=note)),
+            report=lambda share, note: log.put(TaskProgress(task=self._task, share=share, note=note)),
         )
 
     def arrive(self) -> str | None:

@@ -108,7 +108,7 @@ class Presence:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Progress:
+class TaskProgress:
     """How far a task is."""
 
     task: int
@@ -147,7 +147,7 @@ class WorkerLog:
 
         threading.Thread(target=watch, daemon=True).start()
 
-    def put(self, message: str | Output | Presence | Progress) -> None:
+    def put(self, message: str | Output | Presence | TaskProgress) -> None:
         """Send a message. If the driver cannot be reached, write it to this worker's log."""
         try:
             self.queue.put(message)
@@ -193,7 +193,7 @@ class Listener:
         if isinstance(message, Presence):
             (self.workers.add if message.is_here else self.workers.discard)(message.worker)
             self.timer.restart()
-        elif isinstance(message, Progress):
+        elif isinstance(message, TaskProgress):
             self.reports.get(message.task, lambda *_: None)(message.share, message.note)
         elif isinstance(message, Output):
             message.show()

@@ -1,5 +1,6 @@
 """Manifests from every supported source. A public dataset has one file: it reads the annotations, and ends with the
 function of its subcommand. user_sources.py has those for a folder, a table and events; build.py what all of them share.
+listing.py finds the files below a video root.
 """
 
 from gblend.pipelines.sources import (

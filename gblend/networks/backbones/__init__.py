@@ -1,1 +1,1 @@
-"""Pre-trained models for images and videos, by name from the libraries timm, torchvision and transformers."""
+"""Pre-trained models for images, video and audio, by name from timm, torchvision, torchaudio and transformers."""

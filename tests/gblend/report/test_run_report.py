@@ -6,7 +6,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from gblend.data.dataset_summary import DatasetSummary, MissingClips
+from gblend.data.dataset_summary import DatasetCounts, MissingClips
 from gblend.report.page import settings
 from gblend.report.run_report import write_report
 from gblend.report.sample_clips import SampleClip
@@ -117,7 +117,7 @@ SAMPLES = (
     ),
     SampleClip(clip_id="clip2", split="test", label="noop", fps=8.0, mel_s=0.5, rgb=np.zeros((3, 16, 16, 3), np.uint8)),
 )
-SUMMARY = DatasetSummary(
+SUMMARY = DatasetCounts(
     path="/data",
     tasks=(Task(name="action", kind="single", classes=("noop", "fire")),),
     counts={"train": {"ok": 90, "failed": 7, "skipped": 3}, "test": {"ok": 41, "failed": 0, "skipped": 0}},

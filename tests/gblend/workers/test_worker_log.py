@@ -8,7 +8,7 @@ from ray.train import ControllerError, WorkerGroupError
 from ray.train.v2._internal.exceptions import WorkerHealthCheckFailedError
 
 from gblend.process.durations import LINE_EVERY_S
-from gblend.workers.worker_log import PROCESS_LOST, Listener, Presence, Progress, WorkerLog, error_reason
+from gblend.workers.worker_log import PROCESS_LOST, Listener, Presence, TaskProgress, WorkerLog, error_reason
 
 ARRIVED, LOST = (Presence(worker="a", is_here=is_here) for is_here in (True, False))
 
@@ -45,8 +45,8 @@ def test_lines_are_passed_on(listener, lines):
 def test_progress_of_a_task_is_passed_on_until_it_has_ended(listener, lines):
     reports: list[tuple[float, str]] = []
     with listener.expect(lambda *report: reports.append(report)) as number:
-        listener.hear(Progress(task=number, share=0.5, note="epoch 1"))
-    listener.hear(Progress(task=number, share=1.0, note="too late"))
+        listener.hear(TaskProgress(task=number, share=0.5, note="epoch 1"))
+    listener.hear(TaskProgress(task=number, share=1.0, note="too late"))
     assert (lines, reports) == ([], [(0.5, "epoch 1")])
 
 
