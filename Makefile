@@ -10,6 +10,9 @@ USER_EXTRAS := backbones,demo,huggingface,lance,lightning,mlflow,onnx,s3,tensorb
 
 venv: $(STAMP)
 
+# pip would compile on one core, and also the packages' own tests. Like pip, this skips files for other Python versions.
+COMPILE := import compileall, re; compileall.compile_dir("$(VENV)/lib", rx=re.compile("/tests/"), quiet=2, workers=0)
+
 # The demo and training need no development tools.
 $(STAMP): EXTRA := dev
 $(DEMO_STAMP): EXTRA := demo
@@ -17,8 +20,9 @@ $(STAMP) $(DEMO_STAMP): pyproject.toml constraints.txt
 	@$(PYTHON) -c 'import sys; sys.exit(0 if (3, 11) <= sys.version_info < (3, 14) else "the pinned packages exist for Python 3.11 to 3.13, this is " + sys.version.split()[0] + "; run make PYTHON=/path/to/python3.11")'
 	@echo 'installing the pinned packages into $(VENV): about 7 minutes, 8.3 GB'
 	$(PYTHON) -m venv $(VENV)
-	$(VENV)/bin/python -m pip install --quiet -c constraints.txt setuptools wheel
-	$(VENV)/bin/python -m pip install --quiet --no-build-isolation -c constraints.txt -e '.[$(EXTRA)]'
+	$(VENV)/bin/python -m pip install --quiet -c constraints.txt pip setuptools wheel
+	$(VENV)/bin/python -m pip install --quiet --no-compile --no-build-isolation -c constraints.txt -e '.[$(EXTRA)]'
+	$(VENV)/bin/python -W ignore -c '$(COMPILE)'
 	touch $@ $(DEMO_STAMP)
 
 demo: $(DEMO_STAMP)
