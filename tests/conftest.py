@@ -10,7 +10,7 @@ import subprocess
 import sys
 import uuid
 from collections.abc import Iterator
-from contextlib import nullcontext
+from contextlib import ExitStack, nullcontext
 from dataclasses import dataclass
 from multiprocessing.context import BaseContext
 from pathlib import Path
@@ -48,6 +48,9 @@ FORKED_IMPORTS = [
 
 EXPENSIVE = ("ray_session", "undisturbed", "job_server")
 """Fixtures of the session that cost so much that only one of two test processes makes each."""
+
+CLUSTERS = {"ray_session": ExitStack(), "job_server": ExitStack()}
+"""What ends the cluster of each fixture. Together, the two idle clusters would take a quarter of a core."""
 
 
 @functools.cache
@@ -113,6 +116,23 @@ def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
         if "ray_session" not in getattr(item, "fixturenames", ()):
             patch.setattr("gblend.process.machine_limits.sys", SimpleNamespace(modules={}))
         return (yield)
+
+
+@pytest.fixture(scope="session")
+def files_to_come(request: pytest.FixtureRequest) -> dict[str, set[Path]]:
+    """For each cluster, the test files that need it and have not finished in this process."""
+    items = request.session.items
+    return {name: {item.path for item in items if name in getattr(item, "fixturenames", ())} for name in CLUSTERS}
+
+
+@pytest.fixture(scope="module", autouse=True)
+def end_idle_clusters(request: pytest.FixtureRequest, files_to_come: dict[str, set[Path]]) -> Iterator[None]:
+    """End a cluster after the last file that needs it."""
+    yield
+    for name, files in files_to_come.items():
+        files.discard(request.path)
+        if not files:
+            CLUSTERS[name].close()
 
 
 @pytest.fixture(scope="session", autouse=True)
@@ -228,7 +248,9 @@ def ray_session(s3_socket: socket.socket, tmp_path_factory: pytest.TempPathFacto
 
     address = os.environ.pop("RAY_ADDRESS", None)
     forked = forked_workers(tmp_path_factory.mktemp("ray"), FORKED_IMPORTS) if can_fork() else nullcontext()
-    with forked, connect(num_cpus=2):
+    with CLUSTERS["ray_session"] as stack:
+        stack.enter_context(forked)
+        stack.enter_context(connect(num_cpus=2))
         yield
     if address is not None:
         os.environ["RAY_ADDRESS"] = address
@@ -239,8 +261,8 @@ def job_server(s3_socket: socket.socket) -> Iterator[Any]:
     """A cluster of two nodes to which jobs are submitted (`tests.support.job_server.JobServer`)."""
     from tests.support.job_server import cluster_of_two
 
-    with cluster_of_two() as server:
-        yield server
+    with CLUSTERS["job_server"] as stack:
+        yield stack.enter_context(cluster_of_two())
 
 
 @pytest.fixture(scope="session")

@@ -58,6 +58,12 @@ def in_empty_folder(tiny, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
+@pytest.fixture
+def short_epochs(monkeypatch):
+    """For tests of files, splits and messages. Tests of the model and its score train the whole recipe."""
+    monkeypatch.setattr("gblend.api.auto.features", lambda: replace(gblend.recipes.features(), min_epoch_steps=5))
+
+
 def write_clip(path: Path, label: int, at: int, *, is_silent: bool = False) -> Path:
     image = gray_level(40 + 150 * label + at, height=16, width=24)
     if path.suffix == ".png":
@@ -102,6 +108,7 @@ def test_videos_become_a_model_that_needs_nothing_else_and_the_logged_commands_d
     assert json.loads(capsys.readouterr().out)["class"] == "class1"
 
 
+@pytest.mark.usefixtures("short_epochs")
 def test_the_same_call_keeps_all_work_and_follows_added_and_relabelled_files(monkeypatch):
     write_tree(".png")
     first = gblend.auto("my clips", out="made", device="cpu")
@@ -126,6 +133,7 @@ def test_the_same_call_keeps_all_work_and_follows_added_and_relabelled_files(mon
         gblend.auto("my clips", out="made", visual_encoder="timm:resnet18")
 
 
+@pytest.mark.usefixtures("short_epochs")
 def test_other_files_with_the_same_names_and_old_times_give_their_own_model():
     for folder, flipped in (("first", 0), ("second", 1)):
         for split, label, at in CLIPS:
@@ -137,6 +145,7 @@ def test_other_files_with_the_same_names_and_old_times_give_their_own_model():
     assert [each.label for each in model.predict("second/test/class1")] == ["class1"] * 6
 
 
+@pytest.mark.usefixtures("short_epochs")
 def test_a_table_without_splits_is_cross_validated_and_all_of_it_trained_on(capsys):
     paths = [write_clip(Path(f"media/{at}.png"), label, at) for at, (_, label, _) in enumerate(CLIPS)]
     rows = [
@@ -170,6 +179,7 @@ def test_clips_that_share_a_source_get_a_warning_and_a_score_for_new_sources(cap
     assert "--groups" in caplog.text
 
 
+@pytest.mark.usefixtures("short_epochs")
 def test_named_groups_count_also_if_most_have_one_clip():
     labels, groups = np.arange(120) % 2, [f"recording{min(at, 100)}" for at in range(120)]
     features = labels[:, None] * 5 + np.random.default_rng(0).normal(size=(120, 4))
@@ -178,6 +188,7 @@ def test_named_groups_count_also_if_most_have_one_clip():
     assert (score.groups, score.unlike) == (101, None)
 
 
+@pytest.mark.usefixtures("short_epochs")
 def test_the_flag_that_is_advised_for_linked_class_folders_works(capsys):
     write_tree(".png")
     Path("my clips/train/class1").rename("elsewhere")
@@ -205,6 +216,7 @@ def test_two_files_in_each_class_are_refused_before_anything_is_decoded():
     assert not Path("made/data").exists()
 
 
+@pytest.mark.usefixtures("short_epochs")
 def test_audio_that_resampling_removes_and_a_class_of_images_are_named(caplog):
     for number, (split, label, _) in enumerate(CLIPS):
         path = Path("media", split, f"class{label}", f"{number}.wav")
@@ -218,6 +230,7 @@ def test_audio_that_resampling_removes_and_a_class_of_images_are_named(caplog):
         assert text in page
 
 
+@pytest.mark.usefixtures("short_epochs")
 def test_a_table_of_audio_files_needs_no_encoder_of_images(caplog):
     write_tree(".wav")
     paths = sorted(Path("my clips").rglob("*.wav"))
@@ -229,6 +242,7 @@ def test_a_table_of_audio_files_needs_no_encoder_of_images(caplog):
     assert made.command == "gblend predict --run made/model audio.wav"
 
 
+@pytest.mark.usefixtures("short_epochs")
 def test_a_table_of_features_needs_no_encoder_and_too_few_test_clips_still_give_a_model():
     rows = [{"id": str(i), "split": split, "label": f"c{y}", "x": [y, i / 99]} for i, (split, y, _) in enumerate(CLIPS)]
     pq.write_table(pa.Table.from_pylist([row for row in rows if row["split"] != "test"] + rows[-7:-5]), "x.parquet")
@@ -278,6 +292,7 @@ def test_the_python_example_of_the_readme_prints_a_prediction(capsys):
     assert capsys.readouterr().out.splitlines()[-1].startswith("class1 ")
 
 
+@pytest.mark.usefixtures("short_epochs")
 def test_a_table_without_val_gets_one_from_train():
     splits = ["train"] * 40 + ["test"] * 20
     rows = [{"id": f"c{at}", "split": s, "label": "ab"[at % 2], "x": [at % 2, 0.5]} for at, s in enumerate(splits)]
@@ -286,6 +301,7 @@ def test_a_table_without_val_gets_one_from_train():
     assert made.dataset.splits == {"train": 36, "val": 4, "test": 20}
 
 
+@pytest.mark.usefixtures("short_epochs")
 def test_a_given_val_is_scored_and_a_changed_table_keeps_the_runs_of_the_user():
     def write(clips, prefix="c"):
         splits = ["val"] * 20 + ["train"] * (clips - 20)

@@ -142,7 +142,7 @@ def test_a_download_may_take_longer_than_the_limit_for_decoding(root, store, mon
 
 
 def test_the_estimate_counts_a_download_once_for_all_clips_of_its_video(root, store, tmp_path):
-    store.take_counts(latency_s=0.5)
+    store.take_counts(latency_s=2.0)  # Much longer than a slow, busy machine takes to decode a clip.
     estimate, _ = dataset.preview(settings(root, tmp_path))
     assert estimate is not None
-    assert sum(estimate.work_s) / 2 < 16 * 1.0  # A download takes two requests, and there are 16 clips.
+    assert sum(estimate.work_s) / 2 < 16 * 4.0  # A download takes two requests, and there are 16 clips.

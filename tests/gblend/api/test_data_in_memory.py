@@ -35,7 +35,8 @@ def test_arrays_are_compared_in_two_statements(data, tmp_path):
 
 
 @pytest.mark.slow
-def test_auto_takes_the_dataset(data, tmp_path):
+def test_auto_takes_the_dataset(data, tmp_path, monkeypatch):
+    monkeypatch.setattr("gblend.api.auto.features", lambda: CONFIG)  # tests/jobs/test_auto.py trains the whole recipe.
     result = gb.auto(data, out=tmp_path)
     assert [(score.source, score.clips) for score in result.scores] == [("cross-validation", 240)]
     model = result.model
