@@ -5,6 +5,7 @@ it, so only a few files are distinct, and the others are hard links to them.
 """
 
 import os
+from collections.abc import Iterable
 from fractions import Fraction
 from pathlib import Path
 from typing import Any
@@ -33,26 +34,35 @@ def write_clips(
 def write_clip(path: Path, *, seed: int, seconds: float, height: int, width: int, fps: int) -> None:
     """Write one video: a scrolling textured background, three moving textured patches, and two tones with noise."""
     rng = np.random.default_rng(seed)
-    background = _texture(rng, 2 * height, 2 * width)
-    patches = [_texture(rng, height // 4, width // 4) for _ in range(3)]
+    background = texture(rng, 2 * height, 2 * width)
+    patches = [texture(rng, height // 4, width // 4) for _ in range(3)]
+    times_s = (i / fps for i in range(round(seconds * fps)))
+    images = (_frame_at(background, patches, time_s=time_s, height=height, width=width) for time_s in times_s)
+    write_video(path, images, _audio(rng, seconds), fps=fps, rate_hz=AUDIO_HZ)
+
+
+def write_video(path: Path, images: Iterable[np.ndarray], samples: np.ndarray, *, fps: int, rate_hz: int) -> None:
+    """Encode RGB frames, and mono audio from -1 to 1 for both stereo channels."""
     with av.open(str(path), "w", format="mp4") as container:
         options = {"preset": "veryfast", "crf": "23", "g": str(4 * fps)}
         video: Any = container.add_stream("libx264", rate=fps, options=options)
-        video.width, video.height, video.pix_fmt, video.thread_count = width, height, "yuv420p", 1
-        audio: Any = container.add_stream("aac", rate=AUDIO_HZ, layout="stereo", bit_rate=128_000)
-        for i in range(round(seconds * fps)):
-            image = _frame_at(background, patches, time_s=i / fps, height=height, width=width)
+        video.pix_fmt, video.thread_count = "yuv420p", 1
+        audio: Any = container.add_stream("aac", rate=rate_hz, layout="stereo", bit_rate=128_000)
+        for i, image in enumerate(images):
+            if i == 0:
+                video.height, video.width = image.shape[:2]
             frame = av.VideoFrame.from_ndarray(image, format="rgb24")
             frame.pts, frame.time_base = i, Fraction(1, fps)
             container.mux(video.encode(frame))
         container.mux(video.encode(None))
-        waveform = av.AudioFrame.from_ndarray(_audio(rng, seconds), format="s16", layout="stereo")
-        waveform.sample_rate, waveform.pts, waveform.time_base = AUDIO_HZ, 0, Fraction(1, AUDIO_HZ)
+        interleaved = np.repeat((samples.clip(-1, 1) * 32_767).astype(np.int16), 2)[None]
+        waveform = av.AudioFrame.from_ndarray(interleaved, format="s16", layout="stereo")
+        waveform.sample_rate, waveform.pts, waveform.time_base = rate_hz, 0, Fraction(1, rate_hz)
         container.mux(audio.encode(waveform))
         container.mux(audio.encode(None))
 
 
-def _texture(rng: np.random.Generator, height: int, width: int) -> np.ndarray:
+def texture(rng: np.random.Generator, height: int, width: int) -> np.ndarray:
     """Return noise at two scales, smooth enough for a video encoder and rough enough for optical flow."""
     coarse = cv2.resize(rng.integers(0, 256, (height // 16 + 2, width // 16 + 2, 3), np.uint8), (width, height))
     fine = cv2.resize(rng.integers(0, 256, (height // 3 + 2, width // 3 + 2, 3), np.uint8), (width, height))
@@ -76,5 +86,4 @@ def _frame_at(
 def _audio(rng: np.random.Generator, seconds: float) -> np.ndarray:
     time_s = np.arange(round(seconds * AUDIO_HZ)) / AUDIO_HZ
     tones = 0.2 * np.sin(2 * np.pi * 440 * time_s) + 0.1 * np.sin(2 * np.pi * 1_313 * time_s)
-    mixed = tones + rng.normal(0, 0.02, len(time_s))
-    return np.repeat((mixed * 32_767).astype(np.int16), 2)[None]
+    return tones + rng.normal(0, 0.02, len(time_s))

@@ -1,16 +1,17 @@
 """Asks when Gradient-Blending helps: spoken and written digits, with audio from nearly useless to useful.
 
-    python -m benchmarks.when_blending DIGITS --out DIR [--figure docs/when-blending.svg]
+    python -m benchmarks.when_blending DIGITS --out DIR [--three-rates] [--figure docs/when-blending.svg]
 
-DIGITS has the folders ``weak-audio`` and ``both`` (docs/results.md). For SGD, two levels between them add noise to
-``both``. Every method takes the one of three learning rates that is best on val, over two seeds. Only that one trains
-with five seeds and is read on test. Models are scored by their fused head, as in the paper.
+DIGITS has the folders ``weak-audio`` and ``both``, as `benchmarks.studies.digit_clips` writes them. For SGD, two levels
+between them add noise to ``both``. Every method takes the learning rate that is best on val, over two seeds. Only that
+one trains with five seeds and is read on test. Models are scored by their fused head, as in the paper.
 """
 
 import argparse
 import json
 import logging
 import statistics
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -31,7 +32,7 @@ LEVELS = {
 }
 """The folder of each level, and the RMS of the added noise relative to that of a clip."""
 
-RATES = {"sgd": (0.04, 0.08, 0.16), "adamw": (0.003, 0.008, 0.02)}
+RATES = {"sgd": (0.01, 0.02, 0.04, 0.08, 0.16, 0.32, 0.64), "adamw": (0.0004, 0.001, 0.003, 0.008, 0.02, 0.05, 0.12)}
 TUNING_SEEDS, SEEDS = 2, 5
 
 
@@ -77,26 +78,44 @@ def recipe(optimizer: str, rate: float) -> gb.TrainConfig:
     ).with_settings(settings)
 
 
-def measure(data: gb.Dataset, variant: Variant, optimizer: str, out: Path) -> dict[str, dict[str, Any]]:
+def untried_rates(rates: Sequence[float], scores: Mapping[float, float]) -> list[float]:
+    """Return the learning rates to try next: the three in the middle, and then the neighbors of the best one.
+
+    Loss weights scale the gradients. So a method whose best rate lies outside a fixed grid would lose for that alone.
+
+    >>> untried_rates([1, 2, 4, 8, 16], {}), untried_rates([1, 2, 4, 8, 16], {2: 0.5, 4: 0.6, 8: 0.7})
+    ([2, 4, 8], [16])
+    """
+    best = rates.index(max(scores, key=scores.__getitem__)) if scores else len(rates) // 2
+    return [rate for rate in rates[max(0, best - 1) : best + 2] if rate not in scores]
+
+
+def measure(
+    data: gb.Dataset, variant: Variant, optimizer: str, rates: Sequence[float], out: Path
+) -> dict[str, dict[str, Any]]:
     """Return for each row its learning rate, and for every seed its test accuracies and its last loss weights."""
 
-    def train(rate: float, methods: list[str], seeds: int) -> list[gb.Run]:
-        config = recipe(optimizer, rate).with_settings(variant.settings)
+    def train(wanted: Sequence[tuple[str, float]], seeds: int) -> Iterator[tuple[str, float, list[gb.Run]]]:
         compute = gb.ComputeConfig(in_process=True, checkpoint_every=0)
-        comparison = gb.compare(data, config, methods=methods, seeds=range(seeds), out=out / str(rate), compute=compute)
-        return sorted((run for run in comparison.runs if run.seed < seeds), key=lambda run: run.seed)
+        for rate in sorted({rate for _, rate in wanted}):
+            config = recipe(optimizer, rate).with_settings(variant.settings)
+            methods, folder = [method for method, its_rate in wanted if its_rate == rate], out / str(rate)
+            try:
+                runs = gb.compare(data, config, methods=methods, seeds=range(seeds), out=folder, compute=compute).runs
+            except gb.JobError as error:
+                if "lower --optim.learning-rate" not in str(error):
+                    raise
+                runs = []  # All have diverged, so this rate scores 0.
+            for method in methods:
+                yield method, rate, sorted((run for run in runs if run.method == method), key=lambda run: run.seed)
 
-    methods = list(variant.methods.values())
-    tuning = {rate: train(rate, methods, TUNING_SEEDS) for rate in RATES[optimizer]}
-    chosen = {
-        method: max(tuning, key=lambda rate: sum(run.scores["val"] for run in tuning[rate] if run.method == method))
-        for method in methods
-    }
-    runs = {rate: train(rate, [m for m in methods if chosen[m] == rate], SEEDS) for rate in {*chosen.values()}}
-    return {
-        title: {"rate": chosen[method], **_results([run for run in runs[chosen[method]] if run.method == method])}
-        for title, method in variant.methods.items()
-    }
+    val: dict[str, dict[float, float]] = {method: {} for method in variant.methods.values()}
+    while wanted := [(method, rate) for method in val for rate in untried_rates(rates, val[method])]:
+        for method, rate, runs in train(wanted, TUNING_SEEDS):
+            val[method][rate] = sum(run.scores.get("val", 0.0) for run in runs) / TUNING_SEEDS
+    chosen = [(method, max(scores, key=scores.__getitem__)) for method, scores in val.items()]
+    rows = {method: {"rate": rate, "val": val[method], **_results(runs)} for method, rate, runs in train(chosen, SEEDS)}
+    return {title: rows[method] for title, method in variant.methods.items()}
 
 
 def _results(runs: list[gb.Run]) -> dict[str, Any]:
@@ -116,7 +135,7 @@ def rows_text(rows: dict[str, dict[str, Any]]) -> str:
     cells = [
         [
             title,
-            f"{row['rate']:g}",
+            f"{row['rate']:g}, of {len(row['val'])}",
             f"{statistics.mean(row['test']):.3f}",
             paired(row["test"], equal["test"]),
             paired(row["test"], rows["video alone"]["test"]),
@@ -153,22 +172,24 @@ def main() -> None:
     parser.add_argument("--out", type=Path, required=True, help="directory that keeps datasets and runs")
     parser.add_argument("--levels", nargs="+", default=list(LEVELS), choices=LEVELS)
     parser.add_argument("--optimizers", nargs="+", default=list(RATES), choices=RATES)
+    parser.add_argument("--three-rates", action="store_true", help="try only the three learning rates in the middle")
     parser.add_argument("--figure", type=Path, help="image file to write")
     args = parser.parse_args()
     torch.set_num_threads(1)
     logging.getLogger("gblend").setLevel(logging.ERROR)  # Weak audio and high rates do not learn, as intended.
     results: dict[str, dict[str, dict[str, Any]]] = {optimizer: {} for optimizer in args.optimizers}
     for optimizer in args.optimizers:
+        rates = RATES[optimizer][2:-2] if args.three_rates else RATES[optimizer]
         for level in (level for level in args.levels if optimizer == "sgd" or not LEVELS[level][1]):
             (folder, noise), out = LEVELS[level], args.out / level.replace(" ", "-")
-            if not (file := out / f"{optimizer}.json").exists():
+            if not (file := out / f"{optimizer}-{len(rates)}-rates.json").exists():
                 data, rows = digit_models.digit_dataset(args.digits / folder, noise=noise, out=out / "data"), {}
                 variants = {
                     "main": Variant(methods=MAIN),
                     **(CONTROLS if (folder, optimizer) == ("weak-audio", "sgd") else {}),
                 }
                 for name, variant in variants.items():
-                    rows |= measure(data, variant, optimizer, out / f"{optimizer}-{name}")
+                    rows |= measure(data, variant, optimizer, rates, out / f"{optimizer}-{name}")
                 file.write_text(json.dumps(rows))
             results[optimizer][level] = json.loads(file.read_text())
             print(f"{level}, {optimizer}\n{rows_text(results[optimizer][level])}\n", flush=True)
