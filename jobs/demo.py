@@ -57,7 +57,7 @@ def demo(
     """
     root = Path(out).resolve()
     plans = plan_clips(GAMES, clips_per_class=CLIPS_PER_CLASS, seed=seed)
-    echo(f"four steps, with two seeds about 6 minutes on two cores: {', '.join(STEPS)}; the last takes most of it")
+    echo(f"four steps, with two seeds 6 to 15 minutes on two cores: {', '.join(STEPS)}; the last takes most of it")
     playing = f"playing {', '.join(GAMES)}: {len(plans)} clips of 2 s with audio"
     with claim_output(str(root)):
         with stage(1, playing), progress("play", "clips", total=len(plans)) as shown:
