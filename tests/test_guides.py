@@ -146,7 +146,8 @@ def test_a_guide_leads_from_the_download_to_the_report(download, tmp_path, capsy
         assert len(submission["results"]) == 2
 
 
-CLIPS = {"train": 3000, "val": 600, "test": 600}
+TRAINING_CLIPS = {"kinetics": 3000, "audioset": 3000, "epic-kitchens": 5000}
+"""The fused head of the nouns gets a loss weight of about 0.05, and so needs more steps."""
 
 
 def four_hundred_classes(rng, clips):
@@ -177,7 +178,7 @@ def verbs_and_nouns(rng, clips):
 )
 def test_the_training_command_of_a_guide_learns_a_task_of_its_shape(guide, labels_of, blending, tmp_path, capsys):
     """Loss, sampling, batch size, optimizer and schedule are the guide's. Guessing scores below 0.02."""
-    rng, splits = np.random.default_rng(0), np.repeat(list(CLIPS), list(CLIPS.values()))
+    rng, splits = np.random.default_rng(0), np.repeat(["train", "val", "test"], [TRAINING_CLIPS[guide], 600, 600])
     labels, truth = labels_of(rng, len(splits))
     features = {
         name: truth @ rng.normal(size=(truth.shape[1], 64)) + noise * rng.normal(size=(len(splits), 64))
