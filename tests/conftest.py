@@ -49,8 +49,8 @@ FORKED_IMPORTS = [
 EXPENSIVE = ("ray_session", "undisturbed", "job_server")
 """Fixtures of the session that cost so much that only one of two test processes makes each."""
 
-CLUSTERS = {"ray_session": ExitStack(), "job_server": ExitStack()}
-"""What ends the cluster of each fixture. Together, the two idle clusters would take a quarter of a core."""
+JOB_SERVER = ExitStack()
+"""Ends the cluster of `job_server`, which takes a seventh of a core while it is idle."""
 
 
 @functools.cache
@@ -119,20 +119,18 @@ def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
 
 
 @pytest.fixture(scope="session")
-def files_to_come(request: pytest.FixtureRequest) -> dict[str, set[Path]]:
-    """For each cluster, the test files that need it and have not finished in this process."""
-    items = request.session.items
-    return {name: {item.path for item in items if name in getattr(item, "fixturenames", ())} for name in CLUSTERS}
+def submitting_files(request: pytest.FixtureRequest) -> set[Path]:
+    """The test files that need `job_server` and have not finished in this process."""
+    return {item.path for item in request.session.items if "job_server" in getattr(item, "fixturenames", ())}
 
 
 @pytest.fixture(scope="module", autouse=True)
-def end_idle_clusters(request: pytest.FixtureRequest, files_to_come: dict[str, set[Path]]) -> Iterator[None]:
-    """End a cluster after the last file that needs it."""
+def end_idle_job_server(request: pytest.FixtureRequest, submitting_files: set[Path]) -> Iterator[None]:
+    """End that cluster after its last file. That of `ray_session` stays, or a leftover handle could start a new one."""
     yield
-    for name, files in files_to_come.items():
-        files.discard(request.path)
-        if not files:
-            CLUSTERS[name].close()
+    submitting_files.discard(request.path)
+    if not submitting_files:
+        JOB_SERVER.close()
 
 
 @pytest.fixture(scope="session", autouse=True)
@@ -248,9 +246,7 @@ def ray_session(s3_socket: socket.socket, tmp_path_factory: pytest.TempPathFacto
 
     address = os.environ.pop("RAY_ADDRESS", None)
     forked = forked_workers(tmp_path_factory.mktemp("ray"), FORKED_IMPORTS) if can_fork() else nullcontext()
-    with CLUSTERS["ray_session"] as stack:
-        stack.enter_context(forked)
-        stack.enter_context(connect(num_cpus=2))
+    with forked, connect(num_cpus=2):
         yield
     if address is not None:
         os.environ["RAY_ADDRESS"] = address
@@ -261,7 +257,7 @@ def job_server(s3_socket: socket.socket) -> Iterator[Any]:
     """A cluster of two nodes to which jobs are submitted (`tests.support.job_server.JobServer`)."""
     from tests.support.job_server import cluster_of_two
 
-    with CLUSTERS["job_server"] as stack:
+    with JOB_SERVER as stack:
         yield stack.enter_context(cluster_of_two())
 
 
