@@ -34,12 +34,13 @@ with connect():
     finally:
         # Ray sends the steps to the dashboard in the background: those of a job that ends at once can be lost.
         steps, deadline = [], time.monotonic() + 60
-        while not steps and time.monotonic() < deadline:
+        while "write_shard" not in str(steps) and time.monotonic() < deadline:
             time.sleep(0.2)
             request = urllib.request.Request(dashboard + ray.get_runtime_context().get_job_id())
             request.add_header("Authorization", f"Bearer {os.environ['RAY_AUTH_TOKEN']}")
             with urllib.request.urlopen(request, timeout=60) as response:
-                steps = [step["name"] for each in json.load(response)["datasets"] for step in each["operators"]]
+                # A step has this key from its registration on, but "name" only after the first update of its metrics.
+                steps = [step["operator"] for each in json.load(response)["datasets"] for step in each["operators"]]
         print("steps:", json.dumps(steps))
 """
 """Prints the working directory and where `schemas` comes from, of the driver and of a task on each of two nodes. Then
