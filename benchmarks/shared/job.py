@@ -9,6 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from gblend.workers.private_access import new_token_environment
+from gblend.workers.session import NO_USAGE_STATS
 
 ROOT = str(Path(__file__).resolve().parents[2])
 """Root of the checkout. Jobs run here, so benchmarks measure this code from any working directory."""
@@ -25,7 +26,7 @@ def environment(address: str | None = None, *, root: str = ROOT) -> dict[str, st
     variables = {name: value for name, value in os.environ.items() if not name.startswith(("RAY_ADDRESS", "RAY_AUTH"))}
     variables["OMP_NUM_THREADS"] = "1"
     variables["PYTHONPATH"] = os.pathsep.join(filter(None, [root, os.environ.get("PYTHONPATH")]))
-    return variables if address is None else {**variables, **TOKEN, "RAY_ADDRESS": address}
+    return variables if address is None else {**variables, **TOKEN, **NO_USAGE_STATS, "RAY_ADDRESS": address}
 
 
 def make_manifest(names: Sequence[str], *, videos: Path, out: Path) -> Path:

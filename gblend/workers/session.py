@@ -41,6 +41,9 @@ ONE_MACHINE_SETTINGS = {
 }
 """Environment variables of a cluster that shares one machine with other programs, unless the user has set them."""
 
+NO_USAGE_STATS = {"RAY_USAGE_STATS_ENABLED": "0"}
+"""A driver needs this as well as the head: for these statistics, Ray Data polls a Prometheus server on port 9090."""
+
 SCRATCH_PREFIX = "gb-"
 """Prefix of the directories of private clusters."""
 
@@ -71,7 +74,10 @@ def connect(*, num_cpus: int | None = None) -> Iterator[None]:
     levels: dict[str, int] = dict.fromkeys(("ray.data", "ray.train", "ray.tune"), logging.WARNING)
     variables = {ACCELERATOR_OVERRIDE: os.environ.get(ACCELERATOR_OVERRIDE, "0")}
     levels["ray.data._internal.progress"] = logging.ERROR
-    access = nullcontext() if os.environ.get("RAY_ADDRESS") else private_access()
+    access = nullcontext()
+    if not os.environ.get("RAY_ADDRESS"):
+        access = private_access()
+        variables |= NO_USAGE_STATS
     with environment_variables(variables), log_levels(levels), access:
         with keep_sigterm_handler():  # That of Ray would exit before the workers have saved.
             scratch = _start(num_cpus)
@@ -146,7 +152,7 @@ def offline_head_environment(directory: str | os.PathLike[str]) -> dict[str, str
     home.mkdir()
     (home / CLUSTER_CONFIG_FILE).write_text("{}")
     # Python looks for the packages of `pip install --user` in the home directory.
-    return {"HOME": str(home), "PYTHONUSERBASE": site.getuserbase(), "RAY_USAGE_STATS_ENABLED": "0"}
+    return {"HOME": str(home), "PYTHONUSERBASE": site.getuserbase(), **NO_USAGE_STATS}
 
 
 def _sets_threads() -> bool:

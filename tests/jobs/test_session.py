@@ -107,6 +107,7 @@ from gblend.workers.session import connect
 
 with connect(num_cpus=1):
     print(ray.get(ray.remote(lambda: os.path.expanduser("~")).remote()))
+    ray.data.range(1).take_all()  # For its usage statistics, the driver would query a Prometheus server.
     log = pathlib.Path(ray._private.worker._global_node.get_logs_dir_path(), "dashboard.log")
     while "Usage reporting is" not in (text := log.read_text()):  # The requests come before this line.
         time.sleep(0.1)

@@ -94,8 +94,7 @@ def growing_cluster() -> Iterator[GrowingCluster]:
         "RAY_enable_autoscaler_v2": "1",
         "RAY_CLOUD_INSTANCE_ID": HEAD_ID,
         "RAY_OVERRIDE_NODE_ID_FOR_TESTING": HEAD_ID,
-        # Otherwise, a machine that predictions late because the cores are busy counts as lost, and another one is
-        # added.
+        # Otherwise, a machine that responds late because the cores are busy counts as lost, and another one is added.
         "RAY_health_check_failure_threshold": "1000",
     }
     command = [RAY, "start", "--head", "--block", "--node-ip-address=127.0.0.1", f"--port={port}", "--num-cpus=0"]

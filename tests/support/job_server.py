@@ -68,9 +68,15 @@ def responds(url: str, token: str) -> bool:
 @contextmanager
 def cluster_of_two() -> Iterator[JobServer]:
     """Two nodes of one core each."""
-    with tempfile.TemporaryDirectory(prefix="gb-", dir="/tmp", ignore_cleanup_errors=True) as scratch:
+    with (
+        tempfile.TemporaryDirectory(prefix="gb-", dir="/tmp", ignore_cleanup_errors=True) as scratch,
+        socket.socket() as no_prometheus,
+    ):
         environment = {k: v for k, v in os.environ.items() if k != "RAY_ADDRESS"}
         environment |= new_token_environment() | ONE_MACHINE_SETTINGS | offline_head_environment(scratch)
+        # The dashboard would query whatever listens on port 9090. This port refuses, as on a host without Prometheus.
+        no_prometheus.bind(("127.0.0.1", 0))
+        environment["RAY_PROMETHEUS_HOST"] = f"http://127.0.0.1:{no_prometheus.getsockname()[1]}"
         dashboard, port = free_port(), free_port()
         nodes: list[subprocess.Popen] = []
 
