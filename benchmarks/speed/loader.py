@@ -51,7 +51,7 @@ from gblend.workers.ray_loader import feed_from_ray
 from gblend.workers.session import connect
 from tests.support.shards import Clip, write_dataset
 
-MIN_RATIO = 0.90
+MIN_RATIO = 0.95
 """Lower limit for the samples per CPU second, relative to the plain loop."""
 
 FPS, SECONDS, HEIGHT, WIDTH = 10.0, 10, 128, 170

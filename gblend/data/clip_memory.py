@@ -108,7 +108,7 @@ def _decode(at: int, images: ImageReader, modality: Literal["rgb", "flow"], size
         return image
     if modality == "rgb":
         return resize(image, size)
-    return np.stack([resize(component, size) for component in image])
+    return np.concatenate([resize(image[0], size), resize(image[1], size)])
 
 
 BLOCK_VALUES = 2**22
@@ -144,10 +144,15 @@ class ClipMemory:
         """Return bytes that follow from the dataset and their name, which one process of this machine makes."""
         return self._memory.buffer(name, make)
 
+    def may_keep(self, config: InputConfig, modalities: Sequence[str]) -> bool:
+        """Whether `share` may keep the images or the audio of any of these modalities."""
+        keys = (f"{name} {decoded_form(name, config)}" for name in modalities if name in (*IMAGES, "waveform"))
+        return self._memory.limit_bytes != 0 and any(
+            key not in self._decoded or not self._decoded[key].is_too_large for key in keys
+        )
+
     def share(self, clip: int, config: InputConfig, modality: str, count: int, size: int) -> SharedRow:
         """Return what keeps the decoded images or the audio of a clip: ``count`` rows of ``size`` bytes."""
-        if self._memory.limit_bytes == 0:
-            return make_row
         key = f"{modality} {decoded_form(modality, config)}"
         if key not in self._decoded:
             self._decoded[key] = SharedRows(self._memory, key, clips=self.clips)

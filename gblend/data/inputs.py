@@ -4,9 +4,9 @@ Frames stay uint8 and flow stays quantised until they are on the device, so that
 converts whole batches to floats.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any, Literal, TypeVar
 
 import cv2
 import numpy as np
@@ -49,10 +49,8 @@ def cut_window(
             arrays[modality] = _cut_logmel(clip, window, config, spec)
         elif modality == "waveform":
             arrays[modality] = cut_audio(clip, window, config, spec)[None]
-        elif modality == "rgb":
-            arrays[modality] = _cut_rgb(clip, window, config, spec)
         else:
-            arrays[modality] = _cut_flow(clip, window, config, spec)
+            arrays[modality] = _cut_images(clip, "rgb" if modality == "rgb" else "flow", window, config, spec)
     return arrays
 
 
@@ -210,29 +208,34 @@ def _cut_logmel(clip: StoredClip, window: Window, config: InputConfig, spec: Fea
     )
 
 
-def _cut_rgb(clip: StoredClip, window: Window, config: InputConfig, spec: FeatureSpec) -> np.ndarray:
-    crops = np.zeros((config.frames, config.crop_px, config.crop_px, 3), dtype=np.uint8)
-    for image, crop in zip(_window_images(ImageReader(clip, "rgb", spec), window, config), crops, strict=False):
-        _cut_into(crop, image, window, config)
-    return crops
-
-
-def _cut_flow(clip: StoredClip, window: Window, config: InputConfig, spec: FeatureSpec) -> np.ndarray:
-    crops = np.zeros((config.frames, 2, config.crop_px, config.crop_px), dtype=np.uint8)
-    for image, crop in zip(_window_images(ImageReader(clip, "flow", spec), window, config), crops, strict=False):
-        for component, target in zip(image, crop, strict=True):
-            _cut_into(target, component, window, config)
-    if clip.flow is not None and window.mirrored:
+def _cut_images(
+    clip: StoredClip, modality: Literal["rgb", "flow"], window: Window, config: InputConfig, spec: FeatureSpec
+) -> np.ndarray:
+    """Return the crops of a window's frames or flow fields."""
+    side, is_flow, images = config.crop_px, modality == "flow", ImageReader(clip, modality, spec)
+    shape = (config.frames, 2, side, side) if is_flow else (config.frames, side, side, 3)
+    if not len(images):
+        return np.zeros(shape, dtype=np.uint8)
+    indices = frame_indices(window.start_frame, stored=len(images), frames=config.frames, step=config.frame_step)
+    # All images are decoded first: taking turns with resizing would drive each routine out of the CPU's caches.
+    decoded = {at: images[at] for at in dict.fromkeys(indices.tolist())}
+    planes = [decoded[at] for at in indices.tolist()]
+    if is_flow:
+        planes = [field[component] for field in planes for component in (0, 1)]
+    size = scaled_size(clip.height, clip.width, config, window)
+    top, left = round(window.top * (size[0] - side)), round(window.left * (size[1] - side))
+    is_scaled, area = size != (clip.height, clip.width), np.s_[top : top + side, left : left + side]
+    crops = np.empty(shape, dtype=np.uint8)
+    for plane, target in zip(planes, crops.reshape(-1, side, side) if is_flow else crops, strict=True):
+        crop = (resize(plane, size) if is_scaled else plane)[area]
+        if window.mirrored:
+            cv2.flip(crop, 1, target)  # Several times faster than copying a reversed view.
+        else:
+            target[:] = crop
+    if is_flow and window.mirrored:
         # Mirroring reverses the sign of horizontal displacements, so level u becomes 255 - u.
         np.subtract(255, crops[:, 0], out=crops[:, 0])
     return crops
-
-
-def _window_images(images: ImageReader, window: Window, config: InputConfig) -> Iterator[np.ndarray]:
-    """Yield the images of a window; none if the clip has none."""
-    if len(images):
-        indices = frame_indices(window.start_frame, stored=len(images), frames=config.frames, step=config.frame_step)
-        yield from (images[i] for i in indices.tolist())
 
 
 def _short_side_px(stored_px: int, config: InputConfig, window: Window | None) -> int:
@@ -255,16 +258,3 @@ def resize(image: np.ndarray, size: tuple[int, int]) -> np.ndarray:
     """Resize a frame to this height and width."""
     is_smaller = min(size) < min(image.shape[:2])
     return cv2.resize(image, size[::-1], interpolation=cv2.INTER_AREA if is_smaller else cv2.INTER_LINEAR)
-
-
-def _cut_into(target: np.ndarray, image: np.ndarray, window: Window, config: InputConfig) -> None:
-    """Write the window's crop of a frame with any number of channels to ``target``."""
-    height, width = scaled_size(image.shape[0], image.shape[1], config, window)
-    scaled = image if image.shape[:2] == (height, width) else resize(image, (height, width))
-    top = round(window.top * (height - config.crop_px))
-    left = round(window.left * (width - config.crop_px))
-    crop = scaled[top : top + config.crop_px, left : left + config.crop_px]
-    if window.mirrored:
-        cv2.flip(crop, 1, target)  # Several times faster than copying a reversed view.
-    else:
-        target[:] = crop

@@ -282,19 +282,25 @@ class StoredClipDataset(Dataset):
         number = window_index[0] // self.views.count
         if self._last is None or self._last[0] != (number, modalities) or (part and part is not self._last[1]):
             clip = part or self.read(number, modalities)
-            share = None
-            # Several views of a clip are cut at once, so that other processes have no use for its images.
-            if self._memory is not None and self._numbers is not None and self.views.count == 1:
-                share = partial(self._memory.share, int(self._numbers[number]), self._config)
-            self._last = (number, modalities), clip, decode_once(clip, modalities, self._config, self._spec, share)
+            self._last = (number, modalities), clip, self._decode_once(clip, number, modalities)
         _, clip, decoded = self._last
         window = self._window(clip, window_index)
+        spec = self._spec if decoded is clip else self._raw_spec
         return {
-            "arrays": cut_window(decoded, window, self._config, self._raw_spec, modalities, columns=self.columns),
+            "arrays": cut_window(decoded, window, self._config, spec, modalities, columns=self.columns),
             # The file decides, not the index: a clip of one frame has a frame, but no flow.
             "present": {name: clip.has(name) for name in modalities},
             "enlarged": enlargement(window, self._spec, self._config),
         }
+
+    def _decode_once(self, clip: StoredClip, number: int, modalities: tuple[str, ...]) -> StoredClip:
+        """Return a clip that keeps its decoded images for other windows, or the clip itself if nothing would."""
+        if self.views.count > 1:  # They are cut at once, so that other processes have no use for the images.
+            return decode_once(clip, modalities, self._config, self._spec)
+        if self._memory is None or self._numbers is None or not self._memory.may_keep(self._config, modalities):
+            return clip
+        share = partial(self._memory.share, int(self._numbers[number]), self._config)
+        return decode_once(clip, modalities, self._config, self._spec, share)
 
     def labels(self, number: int) -> dict[str, Any]:
         """Return the labels of a clip per task key, as training takes them."""

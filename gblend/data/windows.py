@@ -84,7 +84,7 @@ def _rows(
     stored = len(logmel)
     if stored == 0:
         return np.full((len(indices), logmel.shape[1]), silence, dtype=np.float32)
-    rows = logmel[np.clip(indices, 0, stored - 1)].astype(np.float32)
+    rows = logmel.take(indices, axis=0, mode="clip").astype(np.float32)
     rows[(indices < 0) | (indices >= stored)] = silence
     return rows
 

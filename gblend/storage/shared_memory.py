@@ -140,6 +140,8 @@ class SharedRows:
         self._memory, self._name, self._clips = memory, name, clips
         self._file: int | None = None
         self._pid = 0
+        self.is_too_large = False
+        """Whether the dataset was found to have no room, so that no row is kept."""
 
     def __getstate__(self) -> dict:
         return {**self.__dict__, "_file": None}
@@ -157,6 +159,7 @@ class SharedRows:
         file = self._file
         start = _read_start(file, clip) or _read_start(file, -1) or self._begin(file, clip, count * (1 + size))
         if start == NO_ROOM:
+            self.is_too_large = _read_start(file, -1) == NO_ROOM
             return make_row
         complete = os.pread(file, count, start)
 
