@@ -3,6 +3,9 @@
 import difflib
 import inspect
 import logging
+import sys
+from collections.abc import Iterator
+from types import CodeType
 
 from gblend.errors import InputError
 
@@ -17,6 +20,8 @@ CALLBACK_PREFIXES = ("before_", "after_", "on_")
 def check_overrides(code: object, base: type) -> None:
     """Raise `InputError` for a misspelt method of ``base``, and warn of others that are named like callbacks.
 
+    A method whose name the custom code itself uses is a helper, and may have any name.
+
     >>> class Base:
     ...     def after_backward(self): ...
     >>> class Mine(Base):
@@ -29,10 +34,33 @@ def check_overrides(code: object, base: type) -> None:
     known = [name for name, value in vars(base).items() if inspect.isfunction(value) and not name.startswith("_")]
     classes = [each for each in type(code).__mro__ if each is not base and issubclass(each, base)]
     defined = {name for each in classes for name, value in vars(each).items() if inspect.isfunction(value)}
-    for name in sorted(name for name in defined if not name.startswith("_") and not hasattr(base, name)):
+    used = {name for each in classes for part in _definitions_beside(each) for name in names_used(part)}
+    for name in sorted(name for name in defined - used if not name.startswith("_") and not hasattr(base, name)):
         problem = f"gblend never calls {type(code).__name__}.{name}"
         meant = difflib.get_close_matches(name, [each for each in known if each not in defined], 1, MISSPELT_FROM)
         if meant:
             raise InputError(f"{problem}; rename it to {meant[0]}")
         if name.startswith(CALLBACK_PREFIXES):
             logger.warning(f"warning: {problem}; the methods of {base.__name__} are {', '.join(known)}")
+
+
+def names_used(code: object) -> Iterator[str]:
+    """Yield the attributes and globals that a function uses, or the methods of a class."""
+    if isinstance(code, CodeType):
+        yield from code.co_names
+        parts = code.co_consts
+    elif isinstance(code, type):
+        parts = [value for value in vars(code).values() if not isinstance(value, type)]
+    elif isinstance(code, property):
+        parts = [code.fget]
+    else:
+        parts = [getattr(inspect.unwrap(code), "__code__", None)] if callable(code) else []
+    for part in parts:
+        yield from names_used(part)
+
+
+def _definitions_beside(custom: type) -> list[object]:
+    """Return a class, and the classes and functions of its module."""
+    values = getattr(sys.modules.get(custom.__module__), "__dict__", {}).values()
+    definitions = [each for each in values if inspect.isclass(each) or inspect.isfunction(each)]
+    return [custom, *(each for each in definitions if each.__module__ == custom.__module__)]

@@ -200,7 +200,8 @@ def embed_dataset(config: EmbedConfig, *, step: Step, embed_shards: EmbedShards 
     kept = {shard for shard, document in done.items() if embedder.is_done(shard, document)}
     _remove_other(dataset, embedder.source, config, kept=kept)
     dataset.complete(embedder, embed_shards, kept=kept, step=step)
-    spec = join_tensor_specs({shard: replace(d, specs={name: d.specs[name]}) for shard, d in done.items()})[name]
+    of_name = {shard: replace(document, specs={name: document.specs[name]}) for shard, document in done.items()}
+    spec = join_tensor_specs(of_name, dataset.info.columns)[name]
     present = dataset.publish(name, spec)
     return EmbedSummary(
         channels=spec.channels,

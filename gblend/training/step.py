@@ -100,7 +100,8 @@ def train_step(
             _values=learner.values,
         )
         for hook in learner.hooks:
-            hook.before_step(step)
+            if overriding([hook], "before_step"):
+                hook.before_step(step)
             hook.before_forward(learner.model, batch)
         _accumulate_gradients(active, step, masks, counts, config=config, class_weights=class_weights)
         _update(active, batch, config)

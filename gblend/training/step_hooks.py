@@ -1,10 +1,13 @@
 """Step hooks: what a method changes in the training. Its methods are called in the order below."""
 
+import inspect
 from collections.abc import Iterable, Mapping
+from functools import cache
 
 import torch
 from torch import Tensor
 
+from gblend.config.overrides import names_used
 from gblend.data.batches import Batch
 from gblend.networks.model import BlendModel
 from gblend.training.hook_arguments import Epoch, ForwardPass, Step
@@ -57,6 +60,29 @@ class StepHook:
         """Change the gradients, after the last backward pass. ``noise`` is in the same state on every worker."""
 
 
+FIRST_CALLBACKS = ("before_forward", "loss_weights", "before_backward", "after_backward")
+LATER_CALLBACKS = ("before_epoch", "before_step", "before_fusion", "after_forward")
+"""Release 0.2.0 lacked these, so its hooks may have helpers with the same names."""
+
+
 def overriding(hooks: Iterable[StepHook], name: str) -> list[StepHook]:
     """Return the hooks that override a method."""
-    return [hook for hook in hooks if getattr(getattr(hook, name), "__func__", None) is not getattr(StepHook, name)]
+    return [
+        hook
+        for hook in hooks
+        if getattr(getattr(hook, name), "__func__", None) is not getattr(StepHook, name)
+        and not _is_helper(type(hook), name)
+    ]
+
+
+@cache
+def _is_helper(hook: type, name: str) -> bool:
+    """Whether a hook calls this method itself, where it cannot have the argument that gblend would pass."""
+    method = inspect.getattr_static(hook, name)
+    if name not in LATER_CALLBACKS or not inspect.isfunction(method):
+        return False
+    try:
+        inspect.signature(method).bind("self", "argument")
+    except TypeError:
+        return any(name in names_used(each) for each in hook.__mro__)
+    return any(name in names_used(getattr(hook, callback)) for callback in FIRST_CALLBACKS)

@@ -7,9 +7,9 @@ import warnings
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager, redirect_stderr, redirect_stdout
 from dataclasses import dataclass
-from typing import Literal
+from typing import Any, Literal
 
-from gblend.process.logs import handle_log
+from gblend.process.logs import LOGGER, handle_log
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -21,11 +21,13 @@ class Logged:
     text: str
     filename: str
     line: int
+    is_handled: bool = False
+    """Whether custom code has configured logging in the worker, so that Python's last resort need not print it."""
 
     def show(self) -> None:
         """Pass it to the handlers of the logger with the same name."""
         logger = logging.getLogger(self.name)
-        if logger.isEnabledFor(self.level):
+        if logger.isEnabledFor(self.level) and (logger.hasHandlers() or not self.is_handled):
             logger.handle(logger.makeRecord(self.name, self.level, self.filename, self.line, self.text, (), None))
 
 
@@ -52,11 +54,15 @@ class Printed:
     stream: Literal["stdout", "stderr"]
 
     def show(self) -> None:
-        """Write them to the same stream."""
-        print(self.text, file=getattr(sys, self.stream), flush=True)
+        """Write them to the same stream. With ``--quiet``, standard output is for the result alone."""
+        is_quiet = LOGGER.level >= logging.ERROR
+        print(self.text, file=sys.stderr if is_quiet else getattr(sys, self.stream), flush=True)
 
 
 Output = Logged | Warned | Printed
+
+_custom_handlers: list[logging.Handler] = []
+"""Handlers that custom code has given the root logger. They outlive a task, because a module is imported once."""
 
 
 def log_levels() -> dict[str, int]:
@@ -74,21 +80,27 @@ def forward_output(send: Callable[[Output], object], levels: Mapping[str, int]) 
         built_in = next(each for each in category.__mro__ if each.__module__ == "builtins")
         send(Warned(text=str(message), category=built_in, filename=filename, line=line))
 
+    root, handler = logging.root, _SendingHandler(send)
     for name, level in levels.items():
-        logging.getLogger(name).setLevel(level)
-    handler, former = _SendingHandler(send), (logging.root.handlers, warnings.showwarning)
-    logging.root.handlers, warnings.showwarning = [handler], send_warning
+        if name or not _custom_handlers:
+            logging.getLogger(name).setLevel(level)
+    # The handler is above the root logger, because `logging.basicConfig` does nothing if the root logger has one.
+    driver = logging.Logger("driver")
+    driver.addHandler(handler)
+    former = root.handlers, root.parent, warnings.showwarning
+    root.handlers, root.parent, warnings.showwarning = _custom_handlers, driver, send_warning
     try:
         with (
             handle_log(handler.handle),
-            closing(_SendingStream(send, "stdout")) as stdout,
-            closing(_SendingStream(send, "stderr")) as stderr,
-            redirect_stdout(stdout),
-            redirect_stderr(stderr),
+            redirect_stdout(_text_stream(stdout := _SendingBuffer(send, "stdout"))),
+            redirect_stderr(_text_stream(stderr := _SendingBuffer(send, "stderr"))),
+            closing(stdout),
+            closing(stderr),
         ):
             yield
     finally:
-        logging.root.handlers, warnings.showwarning = former
+        _custom_handlers[:] = root.handlers
+        root.handlers, root.parent, warnings.showwarning = former
 
 
 class _SendingHandler(logging.Handler):
@@ -99,25 +111,43 @@ class _SendingHandler(logging.Handler):
         self._send = send
 
     def emit(self, record: logging.LogRecord) -> None:
-        text = self.format(record)
+        try:
+            text = self.format(record)
+        except Exception:  # Like all handlers, this one reports a faulty log call on standard error, and goes on.
+            self.handleError(record)
+            return
+        is_handled = bool(logging.root.handlers) and record.name.partition(".")[0] != LOGGER.name
         self._send(
-            Logged(name=record.name, level=record.levelno, text=text, filename=record.pathname, line=record.lineno)
+            Logged(
+                name=record.name,
+                level=record.levelno,
+                text=text,
+                filename=record.pathname,
+                line=record.lineno,
+                is_handled=is_handled,
+            )
         )
 
 
-class _SendingStream(io.StringIO):
+def _text_stream(buffer: Any) -> io.TextIOWrapper:
+    return io.TextIOWrapper(buffer, encoding="utf-8", errors="backslashreplace", write_through=True)
+
+
+class _SendingBuffer(io.BufferedIOBase):
     """Sends whole lines, so that those of several workers do not mix. Libraries may keep it beyond its task."""
 
     def __init__(self, send: Callable[[Output], object], stream: Literal["stdout", "stderr"]) -> None:
-        super().__init__()
-        self._send, self._rest = send, ""
+        self.name, self._send, self._rest = f"<{stream}>", send, b""
         self._stream: Literal["stdout", "stderr"] = stream
 
-    def write(self, text: str, /) -> int:
-        lines, newline, self._rest = (self._rest + text).rpartition("\n")
+    def writable(self) -> bool:
+        return True
+
+    def write(self, data: Any, /) -> int:
+        lines, newline, self._rest = (self._rest + bytes(data)).rpartition(b"\n")
         if newline:
-            self._send(Printed(text=lines, stream=self._stream))
-        return len(text)
+            self._send(Printed(text=lines.decode(errors="backslashreplace"), stream=self._stream))
+        return len(data)
 
     def fileno(self) -> int:
         """Return the descriptor of the worker's own log, for child processes and `faulthandler`."""
@@ -125,4 +155,4 @@ class _SendingStream(io.StringIO):
 
     def close(self) -> None:
         if self._rest:
-            self.write("\n")
+            self.write(b"\n")

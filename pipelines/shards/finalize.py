@@ -116,12 +116,16 @@ def finalize_dataset(dataset_plan: DatasetPlan, tally: Tally, *, wall_s: float) 
     ledger = _join_ledgers(dataset_plan, tally)
     counts = _count_clips(dataset_plan, tally, ledger)
     done = {name: shard.done for name, shard in tally.finished.items()}
-    of_files = join_tensor_specs(_without_unfinished(done, dataset_plan.info))
+    stored = {} if dataset_plan.info is None else dataset_plan.info.columns
+    of_files = join_tensor_specs(_without_unfinished(done, dataset_plan.info), stored)
     for name, steps in shortened_tensors(done, of_files).items():
-        logger.warning(
-            f"note: {name} has up to {steps} steps, and models see every clip averaged to {MOST_STEPS}; to keep "
-            "all steps, cut the clips shorter, or join neighbouring steps into one with more channels"
+        shortened = (
+            f"averaged to {MOST_STEPS}; to keep all steps, cut the clips shorter, or join neighbouring steps into one "
+            "with more channels"
+            if of_files[name].averaged
+            else f"sampled at {MOST_STEPS}, as when this dataset was made; to average all steps, use another --out"
         )
+        logger.warning(f"note: {name} has up to {steps} steps, and models see every clip {shortened}")
     added, incomplete = unchanged_columns(done, dataset_plan.info)
     done = add_missing_files(store, done, {**of_files, **added})
     columns = {**of_files, **kept_columns(store, done)}

@@ -4,6 +4,7 @@ They come from files of tensors or a table, of which a whole dataset is made, or
 """
 
 import math
+from collections.abc import Mapping
 from dataclasses import asdict, replace
 from typing import Any
 
@@ -165,10 +166,11 @@ def _first_change(column: TensorColumn, cells: Any) -> int | None:
     return int(np.argmax(differs)) if differs.any() else None
 
 
-def join_tensor_specs(done: dict[str, ShardDone]) -> dict[str, TensorSpec]:
+def join_tensor_specs(done: dict[str, ShardDone], stored: Mapping[str, TensorSpec]) -> dict[str, TensorSpec]:
     """Return the modalities of a dataset of tensors. Their statistics are over the shards planned for train.
 
-    Tensors whose shape in each step differs between shards are a `ValueError`.
+    Tensors whose shape in each step differs between shards are a `ValueError`. A modality that is ``stored`` with the
+    same statistics keeps its way to shorten sequences, because runs know their dataset by it.
     """
     columns: dict[str, TensorSpec] = {}
     names = {name for document in done.values() for name, spec in document.specs.items() if "tensors" in spec}
@@ -193,7 +195,8 @@ def join_tensor_specs(done: dict[str, ShardDone]) -> dict[str, TensorSpec]:
         shape = tuple(form["tensors"]["shape"])
         shape = shape if form["tensors"]["time"] == "none" else (steps, *shape)
         is_shortened = len(shape) > 1 and steps == MOST_STEPS
-        columns[name] = TensorSpec(shape=shape, mean=mean, sd=sd, sha256="", averaged=is_shortened)
+        sampled = TensorSpec(shape=shape, mean=mean, sd=sd, sha256="")
+        columns[name] = sampled if stored.get(name) == sampled else replace(sampled, averaged=is_shortened)
     return columns
 
 

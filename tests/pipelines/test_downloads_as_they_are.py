@@ -1,5 +1,6 @@
 """Downloads with audio in files of its own, made of links, in archives, or on a web server."""
 
+import json
 import logging
 import os
 import shutil
@@ -9,6 +10,7 @@ import tarfile
 import threading
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 
 import numpy as np
 import pyarrow as pa
@@ -26,6 +28,7 @@ from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.write_shard import write_shard
 from gblend.schemas import FeatureSpec, RgbSpec
 from gblend.storage.flac import from_flac
+from tests.support.feature_tables import noisy_vectors, write_features
 from tests.support.media import steady, tone, write_media
 
 RGB = RgbSpec(fps=5.0, short_side_px=16)
@@ -327,3 +330,16 @@ def test_features_with_more_steps_than_a_network_sees_get_a_note(tmp_path, caplo
         gblend.preprocess(table_of(tmp_path / "f", ["a.npz,,,train,x"]), out=tmp_path / "data")
     (note,) = (text for text in caplog.messages if "averaged" in text)
     assert note.startswith("note: long has up to 512 steps, and models see every clip averaged to 256")
+
+
+def test_a_run_on_sequences_that_release_0_2_0_sampled_survives_a_repeated_preprocess(tmp_path):
+    features = {"pulse": noisy_vectors(300, seed=0)[:, :, None]}
+    description = Path(write_features(tmp_path, features), "dataset.json")
+    stored = json.loads(description.read_text())
+    assert stored["columns"]["pulse"].pop("averaged")
+    description.write_text(json.dumps(stored))
+    config = gblend.recipes.features().with_settings({"epochs": 1})
+    scores = gblend.fit(tmp_path / "data", config, out=tmp_path / "run").scores
+    table = tmp_path / "table.parquet"
+    data = gblend.preprocess(gblend.Manifest.from_table(table, videos=table), out=tmp_path / "data")
+    assert gblend.fit(data, config, out=tmp_path / "run").scores == scores

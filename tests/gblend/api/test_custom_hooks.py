@@ -13,6 +13,7 @@ import pytest
 import torch
 
 import gblend as gb
+from gblend.jobs.cli import main
 from tests.support.feature_tables import CLASSES, noisy_vectors, write_features
 from tests.support.trained_runs import assert_same_parameters, history_of, parameters
 
@@ -255,3 +256,35 @@ def test_a_callback_of_another_library_gets_a_warning(data, lab, caplog):
     method = lab("class Hook(gb.StepHook):\n    def on_epoch_end(self): ...\n")
     gb.fit(data, CONFIG, out="run", method=method, compute=HERE)
     assert "gblend never calls Hook.on_epoch_end" in caplog.text
+
+
+def test_a_worker_has_real_streams_and_logging_and_quiet_prints_only_the_path(data, lab, tmp_path, capsys):
+    method = lab("""
+        import logging, sys
+        class Hook(gb.StepHook):
+            def __init__(self):
+                sys.stdout.buffer.write("café\\n".encode(sys.stdout.encoding))
+                logging.getLogger("mine").warning("no placeholder", 1)
+                logging.basicConfig(filename="mine.log", level=logging.INFO)
+                logging.getLogger("mine").info("into the file")
+        """)
+    assert main(f"train features --data {data.path} --out run --method {method} --epochs 1 --quiet".split()) == 0
+    printed = capsys.readouterr()
+    assert printed.out == f"{tmp_path}/run\n"
+    assert "café\n--- Logging error ---" in printed.err
+    assert (tmp_path / "mine.log").read_text() == "INFO:mine:into the file\n"
+
+
+def test_helpers_may_have_the_names_of_later_callbacks_or_nearly_those_of_others(data, lab):
+    hook = """
+        calls = []
+        class Hook(gb.StepHook):
+            def before_forward(self, model, batch):
+                self.before_epoch()
+                self.before_step("mine")
+            def before_epoch(self): calls.append("mine")
+            def before_step(self, whose): calls.append(whose)
+        """
+    method = METHOD.replace("[Hook()]", "[Hook()] * self.loss_weight()") + "    def loss_weight(self): return 1\n"
+    gb.fit(data, CONFIG, out="run", method=lab(hook, method=method), compute=HERE)
+    assert sys.modules["my_lab"].calls == ["mine"] * 2 * 12

@@ -1,6 +1,7 @@
 """Training losses agree with PyTorch's, and learned weights reach their analytical optimum."""
 
 import itertools
+import math
 import sys
 from dataclasses import replace
 
@@ -8,9 +9,11 @@ import pytest
 import torch
 import torch.nn.functional as F
 
+import gblend
 from gblend.config import LossConfig
 from gblend.schemas import Task
 from gblend.training.loss import LearnedWeights, blended_loss, class_weights_of, clip_losses
+from tests.support.paths import ROOT
 
 CPU = torch.device("cpu")
 ABC = Task(name="action", kind="single", classes=("a", "b", "c"))
@@ -137,3 +140,18 @@ def test_settings_of_cross_entropy_are_refused_with_a_custom_loss(setting):
 def test_a_custom_loss_must_have_the_form_module_callable():
     with pytest.raises(ValueError, match=r"loss\.callable must be module:callable, got 'margin'"):
         LossConfig(callable="margin")
+
+
+def test_the_changelog_tells_own_loops_how_to_keep_the_multi_label_loss_of_0_2_0():
+    batch = (
+        {"fused": torch.zeros(4, 527)},
+        torch.zeros(4, 527),
+        {"fused": torch.ones(4) > 0},
+        {"fused": 1},
+        {"fused": 4},
+    )
+    assert gblend.blended_loss(*batch).item() == pytest.approx(527 * math.log(2), rel=1e-4)
+    assert gblend.blended_loss(*batch, loss=gblend.LossConfig(multi_label="mean")).item() == pytest.approx(
+        math.log(2), rel=1e-4
+    )
+    assert 'loss=gblend.LossConfig(multi_label="mean")' in (ROOT / "CHANGELOG.md").read_text()
