@@ -1,50 +1,28 @@
-import json
 from pathlib import Path
 
 import pytest
 
 from benchmarks.faults.hostile import LARGEST_WORKER_BYTES, no_strace, offences, run_hostile, trace_hostile
-
-READABLE = {
-    "broken/bitflips_40.mp4",
-    "broken/header_says_10h.mp4",
-    "broken/mdat_cut_half.mp4",
-    "broken/mkv_named.mp4",
-    "broken/neighbour.ts",
-    "broken/zero_hole.mp4",
-}
-"""Damaged or misnamed files that are not beyond reading."""
+from tests.support.odd_media import write_corpus
 
 pytestmark = pytest.mark.slow
 
 
-@pytest.fixture
-def names(media_fixtures):
-    return sorted(json.loads((media_fixtures / "expected.json").read_text())["files"])
-
-
-def test_all_files_go_through_one_job_with_a_reason_for_each_broken_one(media_fixtures, names, tmp_path):
-    made = run_hostile(media_fixtures / "videos", names, tmp_path)
+def test_all_files_go_through_one_job_with_a_reason_for_each_broken_one(tmp_path):
+    reasons = write_corpus(tmp_path / "videos")
+    made = run_hostile(tmp_path / "videos", sorted(reasons), tmp_path)
     assert made.unexplained == ()
-    assert sum(made.status.values()) == len(names)
-    # One is odd, a container without streams; of the damaged ones some hold what can be decoded.
-    other = {name: why for name, why in made.failed.items() if why != "open unreadable"}
-    assert other == {
-        "broken/declared_16384.avi": "video no-frames",
-        "broken/huge_16000.mp4": "open too-large",
-        "broken/no_samples.mp4": "video no-frames",
-        "odd/pymediainfo_mpeg4.mp4": "open no-streams",
-    }
-    readable = {name for name in names if name.startswith("broken/")} - set(made.failed)
-    assert readable == READABLE
+    assert sum(made.status.values()) == len(reasons)
+    assert {name: why.split()[1] for name, why in made.failed.items()} == {k: v for k, v in reasons.items() if v}
     assert made.peak_process_bytes <= LARGEST_WORKER_BYTES
 
 
-def test_no_file_makes_the_job_open_another(media_fixtures, names, tmp_path):
+def test_no_file_makes_the_job_open_another(tmp_path):
     if no_strace():
         pytest.skip(no_strace())
-    suspects = [name for name in names if not name.startswith("good/")]
-    assert trace_hostile(media_fixtures / "videos", suspects, tmp_path) == []
+    suspects = [name for name in write_corpus(tmp_path / "videos") if name.startswith("broken/")]
+    (tmp_path / "out").mkdir()
+    assert trace_hostile(tmp_path / "videos", suspects, tmp_path / "out") == []
 
 
 def test_a_trace_that_follows_a_playlist_is_an_offence():

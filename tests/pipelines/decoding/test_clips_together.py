@@ -14,6 +14,7 @@ from gblend.pipelines.decoding.errors import DecodeError
 from gblend.pipelines.decoding.media_file import MediaFile
 from gblend.schemas.features import RgbSpec
 from tests.support.media import gray_level, steady, tone, write_media
+from tests.support.odd_media import ODD, write_odd
 from tests.support.paths import SHARED
 
 pytestmark = pytest.mark.slow
@@ -130,6 +131,13 @@ def test_audio_decoded_alone_is_as_long_as_with_the_video(long_clip):
     assert result.outcome.video is None
     assert result.outcome.duration_s == whole.duration_s
     np.testing.assert_array_equal(result.outcome.audio.samples, whole.audio.samples)
+
+
+@pytest.mark.parametrize("name", ODD)
+def test_odd_formats_give_the_same_clips_together_and_alone(tmp_path, name):
+    path, spans = write_odd(tmp_path / name, ODD[name]), [(0.0, 0.4), (0.3, 1.1), (1.25, 1.9), (4.6, 5.0)]
+    for span, together in zip(spans, decode_together(path, spans), strict=True):
+        require_same(together, decode_alone(path, span))
 
 
 def fixture_files():

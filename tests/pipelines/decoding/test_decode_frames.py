@@ -15,6 +15,7 @@ from gblend.pipelines.decoding.local_media import resolve
 from gblend.pipelines.decoding.media_file import MediaFile
 from gblend.schemas.features import RgbSpec
 from tests.support.media import gray_level, steady, tone, write_media
+from tests.support.odd_media import ODD, SECONDS, TONE_HZ, level_at, write_odd
 from tests.support.paths import SHARED
 
 EXACT = RgbSpec(fps=10.0, fixed_size_px=(48, 64))
@@ -267,6 +268,21 @@ def test_audio_of_other_systems_is_read(tmp_path, kind):
 
 def decode_that_fails():
     raise av.error.InvalidDataError(1, "damaged")
+
+
+@pytest.mark.parametrize(("name", "form"), ODD.items(), ids=ODD)
+def test_odd_formats_give_the_frames_and_the_tone_that_were_encoded(tmp_path, name, form):
+    clip = decode(write_odd(tmp_path / name, form), rgb=RgbSpec(fps=2.0, short_side_px=32))
+    assert (clip.video is not None, clip.audio is not None) == (bool(form.video), bool(form.audio))
+    delay_s = 0.12  # Some containers do not record the delay of two B-frames and of an audio encoder.
+    assert clip.duration_s == pytest.approx(SECONDS, abs=delay_s)
+    if form.video:
+        expected = [level_at(int(at / 2 * form.fps) / form.fps) for at in range(4)]
+        assert [frame.mean() for frame in clip.video.frames[:4]] == pytest.approx(
+            expected, abs=level_at(delay_s) - level_at(0)
+        )
+    if form.audio:
+        assert np.abs(np.fft.rfft(clip.audio.samples[8_000:24_000])).argmax() == TONE_HZ
 
 
 OUTSIDE = {f"broken/evil_{name}" for name in ("hls.mp4", "hls.m3u8", "sdp.mp4", "concat_absolute.mp4")}

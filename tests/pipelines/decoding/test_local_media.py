@@ -6,6 +6,7 @@ from contextlib import contextmanager
 import pytest
 
 from gblend.pipelines.annotations import list_files
+from gblend.pipelines.decoding.clip_types import ClipFailure
 from gblend.pipelines.decoding.errors import (
     MissingFileError,
     NotAFileError,
@@ -76,12 +77,13 @@ def test_a_folder_without_permission_is_unavailable_not_missing(tmp_path):
     try:
         with (
             unprivileged(),
-            pytest.raises(UnavailableError, match=r"'closed/a\.mp4' cannot be read: Permission denied"),
+            pytest.raises(UnavailableError, match=r"'closed/a\.mp4' cannot be read: Permission denied") as raised,
             local_media(str(tmp_path), "closed/a.mp4"),
         ):
             pass
     finally:
         (tmp_path / "closed").chmod(0o700)
+    assert ClipFailure.from_error(raised.value).reason == "unavailable"
 
 
 @pytest.mark.parametrize(
