@@ -76,4 +76,4 @@ def auto(
 
 
 if __name__ == "__main__":
-    sys.exit(main(["auto", *sys.argv[1:]]))
+    sys.exit(main(job="auto"))

@@ -30,6 +30,7 @@ from tyro.conf import Positional
 from gblend import __version__
 from gblend.aliases import old_names
 from gblend.errors import GblendError, InputError, JobError
+from gblend.jobs.early_start import start_workers_early
 from gblend.jobs.help import common_flags, unwrap_arguments
 from gblend.jobs.hints import did_you_mean, refuse_misspelt_methods, refuse_unknown_subcommand, shorten_complaint
 from gblend.jobs.terminal import (
@@ -41,6 +42,7 @@ from gblend.jobs.terminal import (
     show,
     using_output_options,
 )
+from gblend.process.collector import collect_rarely
 from gblend.process.invocation import invoked_as
 from gblend.process.termination import STATUS, Terminated, stop_on_sigterm
 
@@ -145,11 +147,16 @@ def run(job: Job, argv: Sequence[str] | None = None, *, prog: str | None = None,
     return 0
 
 
-def main(argv: Sequence[str] | None = None) -> int:
-    """Run ``gblend JOB ...``; ``python -m gblend JOB ...`` is the same."""
+def main(argv: Sequence[str] | None = None, *, job: str = "") -> int:
+    """Run ``gblend JOB ...``; ``python -m gblend JOB ...`` is the same. With ``job``, the arguments do not name one.
+
+    Without ``argv``, the command is the whole process, and tunes its garbage collector.
+    """
+    if argv is None:
+        collect_rarely()
     accept_any_text()
     try:
-        return _main(argv)
+        return _main([*filter(None, [job]), *(sys.argv[1:] if argv is None else argv)])
     except BrokenPipeError:
         if has_lost_reader():
             return 0
@@ -158,8 +165,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         has_lost_reader()  # Python would report what is still in the buffer.
 
 
-def _main(argv: Sequence[str] | None) -> int:
-    given = list(sys.argv[1:] if argv is None else argv)
+def _main(given: list[str]) -> int:
     output_options, arguments = split_output_flags(given)
     if not arguments or arguments[0] in ("-h", "--help"):
         print(_overview())
@@ -252,8 +258,11 @@ def _with_output_flags(job: Callable[..., object], begin: Callable[[], object]) 
         "output_options", inspect.Parameter.KEYWORD_ONLY, default=OutputOptions(), annotation=OutputFlags
     )
 
-    def call(*given: object, output_options: OutputOptions, **named: object) -> object:
+    def call(*given: object, output_options: OutputOptions, **named: Any) -> object:
         begin()
+        if "config" in named:
+            start_workers_early(plain.__name__, named)
+            refuse_misspelt_methods(named.get("methods") or [named.get("method")])  # It imports PyTorch.
         return job(*given, **named)
 
     plain: Any = inspect.unwrap(job.func if isinstance(job, functools.partial) else job)
@@ -287,7 +296,6 @@ def _with_recipe(
 
     rest, taken = arguments[1:], inspect.signature(job).parameters
     config = recipes[name]() if name in recipes else load_recipe(name)
-    refuse_misspelt_methods(rest)
     if "schedule" in taken and (schedule := _value_of("--schedule", rest)):
         from gblend.search.trial_config import read_schedule
 

@@ -31,4 +31,4 @@ def column(*, data: str, name: str, values: str, on_change: Literal["refuse", "r
 
 
 if __name__ == "__main__":
-    sys.exit(main(["column", *sys.argv[1:]]))
+    sys.exit(main(job="column"))

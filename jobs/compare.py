@@ -67,4 +67,4 @@ def compare(
 
 
 if __name__ == "__main__":
-    sys.exit(main(["compare", *sys.argv[1:]]))
+    sys.exit(main(job="compare"))

@@ -122,4 +122,4 @@ def stage(number: int, title: str) -> Iterator[None]:
 
 
 if __name__ == "__main__":
-    sys.exit(main(["demo", *sys.argv[1:]]))
+    sys.exit(main(job="demo"))

@@ -81,4 +81,4 @@ def embed(
 
 
 if __name__ == "__main__":
-    sys.exit(main(["embed", *sys.argv[1:]]))
+    sys.exit(main(job="embed"))

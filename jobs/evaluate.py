@@ -152,4 +152,4 @@ def evaluate(
 
 
 if __name__ == "__main__":
-    sys.exit(main(["evaluate", *sys.argv[1:]]))
+    sys.exit(main(job="evaluate"))

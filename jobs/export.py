@@ -86,4 +86,4 @@ def _lance(*, data: str, out: str, modalities: tuple[str, ...] = ()) -> Result:
 export = {"onnx": _onnx, "webdataset": _webdataset, "huggingface": _huggingface, "lance": _lance}
 
 if __name__ == "__main__":
-    sys.exit(main(["export", *sys.argv[1:]]))
+    sys.exit(main(job="export"))

@@ -1,7 +1,6 @@
 """Hints for misspelt flags, methods and subcommands, in one line each."""
 
 import difflib
-import itertools
 import re
 import sys
 from collections.abc import Iterable, Mapping, Sequence
@@ -26,13 +25,9 @@ def refuse_unknown_subcommand(job: Mapping[str, object], arguments: list[str]) -
         raise SystemExit(2)
 
 
-def refuse_misspelt_methods(arguments: Sequence[str]) -> None:
+def refuse_misspelt_methods(names: Sequence[str | None]) -> None:
     """Exit with a hint if a method has nearly the name of another one. The job itself checks all names."""
-    given = itertools.takewhile(
-        lambda word: not word.startswith("-"),
-        itertools.islice(itertools.dropwhile(lambda word: word not in ("--method", "--methods"), arguments), 1, None),
-    )
-    for name in given:
+    for name in filter(None, names):
         from gblend.methods.names import misspelling_hint  # Not at the top, so that `--help` responds at once.
 
         if hint := misspelling_hint(name):

@@ -43,4 +43,4 @@ def inspect(
 
 
 if __name__ == "__main__":
-    sys.exit(main(["inspect", *sys.argv[1:]]))
+    sys.exit(main(job="inspect"))

@@ -50,4 +50,4 @@ manifest = {name: _subcommand(name, source) for name, source in SOURCES.items()}
 
 
 if __name__ == "__main__":
-    sys.exit(main(["manifest", *sys.argv[1:]]))
+    sys.exit(main(job="manifest"))

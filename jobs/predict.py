@@ -158,4 +158,4 @@ def _require_flags_for_files(*, page: str, format: str, out: str) -> None:
 
 
 if __name__ == "__main__":
-    sys.exit(main(["predict", *sys.argv[1:]]))
+    sys.exit(main(job="predict"))

@@ -97,4 +97,4 @@ def _preview(config: PreprocessConfig) -> Result:
 
 
 if __name__ == "__main__":
-    sys.exit(main(["preprocess", *sys.argv[1:]]))
+    sys.exit(main(job="preprocess"))

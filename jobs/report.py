@@ -58,4 +58,4 @@ def report(
 
 
 if __name__ == "__main__":
-    sys.exit(main(["report", *sys.argv[1:]]))
+    sys.exit(main(job="report"))

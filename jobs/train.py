@@ -60,4 +60,4 @@ def schedule_below_flags(path: str, config: TrainConfig, recipe: TrainConfig | N
 
 
 if __name__ == "__main__":
-    sys.exit(main(["train", *sys.argv[1:]]))
+    sys.exit(main(job="train"))

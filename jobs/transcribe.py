@@ -46,4 +46,4 @@ def transcribe(
 
 
 if __name__ == "__main__":
-    sys.exit(main(["transcribe", *sys.argv[1:]]))
+    sys.exit(main(job="transcribe"))

@@ -74,4 +74,4 @@ def tune(
 
 
 if __name__ == "__main__":
-    sys.exit(main(["tune", *sys.argv[1:]]))
+    sys.exit(main(job="tune"))

@@ -35,10 +35,12 @@ os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
 FIXTURES = SHARED / "fixtures"
 
 FORKED_IMPORTS = [
+    "gblend.process.fork_server_setup",
     "gblend.workers.local_worker",
     "gblend.data.shared_loader",
     "gblend.embedding.embed_dataset",
     "gblend.pipelines.decoding.subprocess_main",
+    "pandas",
     "pytest",
     "s3fs",
     "torch._dynamo",
@@ -98,12 +100,15 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Iterator[None]:
     """Look for no garbage while tests are collected, and never among their modules, which takes a second each time."""
+    from gblend.process.collector import collect_rarely
+
     gc.disable()
     try:
         return (yield)
     finally:
         gc.freeze()
         gc.enable()
+        collect_rarely()
 
 
 @pytest.hookimpl(wrapper=True)
@@ -111,10 +116,18 @@ def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
     """Let jobs of tests that do not ask for the cluster work on this machine alone, as where nobody has started one.
 
     Else they would take longer, and other ways through the code, after a test that has started it in this process.
+    This also applies the marks ``report`` and ``in_process``, to the test and to the fixtures that it is first to use.
     """
     with pytest.MonkeyPatch.context() as patch:
         if "ray_session" not in getattr(item, "fixturenames", ()):
             patch.setattr("gblend.process.machine_limits.sys", SimpleNamespace(modules={}))
+        if not item.get_closest_marker("report"):
+            for module in ("training", "comparison"):
+                patch.setattr(f"gblend.api.{module}.update_report", lambda *_, **__: None)
+        if item.get_closest_marker("in_process"):
+            from gblend.workers import train_runs
+
+            patch.setattr(train_runs, "train_here", lambda *work, report: train_runs.train_in_process(*work))
         return (yield)
 
 

@@ -96,6 +96,7 @@ MODULES = {
 
 NAMES = {
     "gblend": {"Position": "EpochRange"},
+    "gblend.api.predictions": {"Detections": "gblend.api.detections.Detections"},
     "gblend.data.inputs": {
         "choose_window": "gblend.data.choose_window.choose_window",
         "sound_mask": "gblend.data.choose_window.window_audio_mask",

@@ -35,6 +35,7 @@ from gblend.inspection.ultrasound import ultrasound_note
 from gblend.methods import RunSpec
 from gblend.methods.average import Average
 from gblend.methods.planning import default_methods
+from gblend.process.fork_server import start_fork_server
 from gblend.process.machine_limits import is_on_cluster
 from gblend.recipes import features
 from gblend.report.commands import use_command
@@ -53,7 +54,6 @@ from gblend.storage.files import Store, delete, exists, is_directory, list_direc
 from gblend.storage.outputs import claim_output
 from gblend.storage.paths import PathLike, absolute
 from gblend.workers.cross_validation import all_clips
-from gblend.workers.local_worker import start_fork_server
 
 logger = logging.getLogger(__name__)
 

@@ -13,9 +13,8 @@ from gblend.api.tabular import Tabular
 from gblend.config import ComputeConfig
 from gblend.data.choose_window import Crops, Views
 from gblend.errors import InputError
-from gblend.report.comparison_report import CLIPS_PER_SPLIT, TITLE, report_on
-from gblend.report.page import standalone
-from gblend.report.score_figures import advice_figure
+from gblend.report.defaults import CLIPS_PER_SPLIT, TITLE
+from gblend.report.freshness import update_report
 from gblend.results.comparison import ComparisonResult, compare_runs
 from gblend.results.run_notes import name_by_settings
 from gblend.results.table_columns import table_cells
@@ -128,7 +127,10 @@ class Comparison(Tabular):
         write_json(f"{out}/{TABLE_FILE}", self.to_json())
         if figure := self._figure():
             write_text(f"{out}/{FIGURE_FILE}", figure)
-        self.write_report(f"{out}/{REPORT_FILE}")
+        if self._data:
+            update_report(self._result, out=f"{out}/{REPORT_FILE}", data=self._data, next_steps=self._next_steps)
+        else:
+            self.write_report(f"{out}/{REPORT_FILE}")
 
     def write_report(
         self, out: PathLike, *, title: str = TITLE, data: PathLike = "", clips_per_split: int = CLIPS_PER_SPLIT
@@ -141,6 +143,8 @@ class Comparison(Tabular):
             data: Dataset for the sample clips and the data section. Default: that of the runs.
             clips_per_split: Number of sample clips per split.
         """
+        from gblend.report.comparison_report import report_on
+
         require_suffix(os.fspath(out), ".html", ".htm", holds="an HTML page")
         require_writable_file(absolute(out))
         return report_on(
@@ -154,6 +158,9 @@ class Comparison(Tabular):
         )
 
     def _figure(self) -> str:
+        from gblend.report.page import standalone
+        from gblend.report.score_figures import advice_figure
+
         advice = self._result.advice
         return standalone(advice_figure(advice, self._result.table)) if advice.scores else ""
 

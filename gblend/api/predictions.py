@@ -1,19 +1,17 @@
-"""Lists of predictions and of detected events, which convert to tables."""
+"""Lists of predictions, which convert to tables."""
 
-import os
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 
 import pyarrow as pa
 
+from gblend.aliases import old_names
 from gblend.api.tabular import Tabular, TabularList
-from gblend.inference.event_detection import Detection
-from gblend.inference.event_writer import EventWriter
 from gblend.inference.prediction import Prediction
 from gblend.inference.prediction_files import NUMBER, TEXT, clip_columns
 from gblend.inference.prediction_parts import read_parts
-from gblend.pipelines.annotations.events.videos import LABEL_STUDIO_RATE
-from gblend.storage.paths import PathLike
+
+__getattr__ = old_names(__name__)
 
 
 class Predictions(TabularList[Prediction]):
@@ -39,26 +37,3 @@ class PredictionFiles(Tabular):
     def to_arrow(self) -> pa.Table:
         """Read all rows, in the order of the clips."""
         return read_parts(self.path)
-
-
-class Detections(TabularList[Detection]):
-    """A `Detection` for each video."""
-
-    def to_arrow(self) -> pa.Table:
-        """Return a row for each event."""
-        schema = pa.schema({"file": TEXT, "start_s": NUMBER, "end_s": NUMBER, "label": TEXT, "probability": NUMBER})
-        return pa.Table.from_pylist([asdict(event) for each in self for event in each.events], schema)
-
-    def save(self, out: PathLike, *, format: str = "auto", frame_rate: float = LABEL_STUDIO_RATE) -> None:
-        """Write the events as ``gblend predict --out`` does.
-
-        Args:
-            out: A file; for subtitles or Audacity labels of several videos, a folder.
-            format: csv, jsonl, srt, vtt, audacity or label-studio. Default: by the suffix of ``out``.
-            frame_rate: Frames per second that Label Studio counts.
-        """
-        writer = EventWriter(os.fspath(out), format, videos=len(self), frame_rate=frame_rate)
-        for detection in self:
-            if detection.error is None:
-                writer.add(detection)
-        writer.close()

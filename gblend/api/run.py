@@ -4,7 +4,7 @@ import logging
 import os
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import fields, replace
-from typing import IO, Any, Literal, Self
+from typing import IO, TYPE_CHECKING, Any, Literal, Self
 
 import pyarrow as pa
 import torch
@@ -12,22 +12,16 @@ import torch
 from gblend.api.evaluation import Evaluation, evaluate_and_save
 from gblend.api.prediction_inputs import open_inputs
 from gblend.api.prediction_jobs import predict_inputs, write_predictions
-from gblend.api.predictions import Detections, PredictionFiles, Predictions
+from gblend.api.predictions import PredictionFiles, Predictions
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.data.choose_window import Crops, Views
 from gblend.errors import InputError, JobError
 from gblend.inference.clip_classifier import ClipClassifier, load_network
 from gblend.inference.computing import computing
-from gblend.inference.curves import window_s
-from gblend.inference.event_detection import Detection, detect_events
-from gblend.inference.event_evaluation import EventEvaluation, evaluate_events
 from gblend.inference.file_prediction import decode_job
-from gblend.inference.find_events import rules_for
 from gblend.inference.loaded_model import LoadedModel
-from gblend.inference.onnx_export import describe, export_onnx
 from gblend.inference.prediction import Prediction
 from gblend.inference.sources import find_sources
-from gblend.inference.video_workers import VideoPredictor
 from gblend.methods import method_of_row
 from gblend.pipelines.decoding.clip_types import DecodeJob, DecodeLimits
 from gblend.process.machine_limits import is_on_cluster
@@ -45,6 +39,11 @@ from gblend.storage.outputs import choose_output, require_writable_file
 from gblend.storage.paths import PathLike, absolute, require_suffix
 from gblend.workers.evaluate_run import EvaluationTask
 from gblend.workers.train_runs import result_text
+
+if TYPE_CHECKING:  # Event detection and ONNX are imported where they are used, so that other jobs start sooner.
+    import gblend.api.detections
+    import gblend.inference.event_detection
+    import gblend.inference.event_evaluation
 
 logger = logging.getLogger(__name__)
 
@@ -223,11 +222,13 @@ class Run:
         inputs = open_inputs(files, model.trained, videos=videos, limits=limits, follow_links=follow_links)
         return write_predictions(inputs, model, job, windows, out=absolute(out))
 
-    def detect_events(self, files: Files, **options: Any) -> Detections:
+    def detect_events(self, files: Files, **options: Any) -> "gblend.api.detections.Detections":
         """Find when the classes happen in videos. A video that fails is logged, and has an ``error``.
 
         ``options`` are those of `iter_detections`. It is a `JobError` if no video can be predicted.
         """
+        from gblend.api.detections import Detections
+
         return Detections(_with_logged_errors(self.iter_detections(files, **options)))
 
     def iter_detections(
@@ -244,7 +245,7 @@ class Run:
         limits: DecodeLimits = LIMITS,
         raft_weights: PathLike | None = None,
         follow_links: bool = False,
-    ) -> Iterator[Detection]:
+    ) -> Iterator["gblend.inference.event_detection.Detection"]:
         """Slide a window over each video, and yield its events. On a cluster, videos are predicted in parallel.
 
         Args:
@@ -261,6 +262,11 @@ class Run:
             raft_weights: As for `iter_predictions`.
             follow_links: As for `iter_predictions`.
         """
+        from gblend.inference.curves import window_s
+        from gblend.inference.event_detection import detect_events
+        from gblend.inference.find_events import rules_for
+        from gblend.inference.video_workers import VideoPredictor
+
         require(0 < stride_s < float("inf"), "stride_s", "a positive number of seconds", stride_s)
         require_suffix(os.fspath(page or ""), ".html", ".htm", holds="a page")
         if page:
@@ -290,7 +296,7 @@ class Run:
         device: Literal["cpu", "cuda"] = "cpu",
         out: PathLike | None = None,
         follow_links: bool = False,
-    ) -> EventEvaluation:
+    ) -> "gblend.inference.event_evaluation.EventEvaluation":
         """Detect events in the annotated videos of a split, and score them by average precision.
 
         Without ``threshold``, ``smooth`` and ``min_duration_s`` (`iter_detections`), all three are chosen on the videos
@@ -309,6 +315,8 @@ class Run:
             out: JSON file to write. Default: in ``evaluation/`` of the run directory.
             follow_links: Follow links that lead out of ``videos``.
         """
+        from gblend.inference.event_evaluation import evaluate_events
+
         require_suffix(os.fspath(out or ""), ".json", holds="JSON")
         require_useful(self._finished)
         return evaluate_events(
@@ -335,6 +343,8 @@ class Run:
 
         It needs the extra ``onnx``. The file of a run on embeddings lacks the encoders; its metadata describe them.
         """
+        from gblend.inference.onnx_export import describe, export_onnx
+
         require_writable_file(absolute(out))
         model = self.load_model()
         description = describe(model)

@@ -33,7 +33,7 @@ from gblend.methods.planning import (
 )
 from gblend.recipes import RECIPES, Recipe, recipe_of
 from gblend.report.commands import next_commands
-from gblend.report.comparison_report import report_on
+from gblend.report.freshness import import_figures, update_report
 from gblend.results.comparison import compare_runs
 from gblend.results.run_notes import divergence, has_diverged, require_useful
 from gblend.results.text_format import join_words
@@ -98,18 +98,24 @@ def fit(
             logger.warning(f"note: {name} makes no gradient steps, so it does not use {join_words(ignored)}")
         if not exists(f"{out}/{CONFIG_FILE}"):
             warn_of_late_changes(config, schedule)
-        train_plans([plan], compute, storage=out)
+        _train([plan], compute, out)
         finished = read_run(out, config.predict_by, config.measure_by)
         if not plan.pending:  # Otherwise the workers have logged it.
             keep_choices(finished, config.measure_by)
             logger.info(result_text(finished.result))
         comparison = compare_runs([finished])
-        report_on(comparison, out=f"{out}/{REPORT_FILE}", title=f"{name} on {data}", data=data, next_steps=[])
+        update_report(comparison, out=f"{out}/{REPORT_FILE}", title=f"{name} on {data}", data=data, next_steps=[])
     require_useful(finished)
     for note in comparison.notes:
         if not plan.pending or note not in plan.notes:
             logger.warning(note)
     return Run(finished)
+
+
+def _train(plans: Sequence[Plan], compute: ComputeConfig, out: str) -> None:
+    if any(plan.pending for plan in plans):
+        import_figures()
+    train_plans(plans, compute, storage=out)
 
 
 def _as_seed(seed: Any, name: str) -> int:
@@ -185,7 +191,7 @@ def compare(
         if not run_names(out):
             warn_of_late_changes(config, schedule)
         logger.info(f"comparing {_planned(plans, names, seeds=seeds, folds=folds)}")
-        train_plans(plans, compute, storage=out)
+        _train(plans, compute, out)
         runs = [read_run(run.directory, config.predict_by, config.measure_by) for plan in plans for run in plan.runs]
         comparison = Comparison(compare_runs(runs), path=out, data=data, commands=commands)
         comparison.save(out)

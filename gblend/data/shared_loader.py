@@ -4,9 +4,7 @@ All datasets of a worker share one pool, because only one is read at a time and 
 request names what to read, and it alone decides the result. So neither the number of processes nor their order changes
 a bit.
 
-The processes come from a fork server, a clean process that imports everything once. A plain fork would copy a Ray
-worker with its threads and any lock that a thread holds at that moment. A spawned process would have to import PyTorch
-again. Every process ends when its parent does, even if the parent is killed.
+The processes come from `gblend.process.fork_server`. Each ends when its parent does, even if the parent is killed.
 
 The process that makes a batch also pickles it and moves its tensors to shared memory, because it can still report an
 error. The queue between the processes would pickle the batch in a thread that drops it on an error, for example if
@@ -37,7 +35,7 @@ from gblend.data.shard_reader import INDEX_BYTES
 from gblend.data.stored_clip_dataset import BatchIndex, StoredClipDataset, WindowDataset
 from gblend.errors import InputError
 from gblend.process.durations import bytes_text
-from gblend.process.system import prepare_child_processes
+from gblend.process.fork_server import fork_server
 from gblend.process.termination import defer_sigterm, is_sigterm_deferred
 from gblend.schemas import feature_file
 from gblend.storage.range_file import RangeFile
@@ -225,16 +223,13 @@ class SharedLoader:
             prefetch.close()
 
     def _start(self) -> DataLoader:
-        prepare_child_processes("--loader-processes")
-        context = multiprocessing.get_context("forkserver")
-        context.set_forkserver_preload(["__main__", __name__])
         return DataLoader(
             cast(Dataset, self._source),
             sampler=self._requests,
             batch_size=None,  # PyTorch then passes on what it does not know, such as a `PickledBatch`.
             num_workers=self._settings.processes,
             persistent_workers=True,
-            multiprocessing_context=context,
+            multiprocessing_context=fork_server("--loader-processes", ["__main__", __name__]),
             worker_init_fn=partial(_initialise_process, defers_sigterm=is_sigterm_deferred()),
             pin_memory=self._settings.device.type == "cuda",
             # Without a generator, a DataLoader draws its base seed from PyTorch's global one.

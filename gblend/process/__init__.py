@@ -4,6 +4,8 @@ logs.py              the logger of gblend
 progress.py          bars and lines of progress; durations.py measures speed and time left
 invocation.py        the command that has called the library
 termination.py       SIGTERM
+collector.py         the garbage collector of gblend's own processes
+fork_server.py       the process from which workers are forked; fork_server_setup.py runs in it
 global_state.py      temporary changes of variables, log levels and threads
 system.py            what depends on the operating system: locks, processes, cores and memory
 machine_limits.py    what this process may use of them, and what a cluster can add

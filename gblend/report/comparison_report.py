@@ -9,6 +9,7 @@ from gblend.data.dataset_summary import summarize_dataset
 from gblend.errors import InputError
 from gblend.process.invocation import current_invocation
 from gblend.report.commands import next_commands, train_commands
+from gblend.report.defaults import CLIPS_PER_SPLIT, TITLE
 from gblend.report.model_report import ModelReport
 from gblend.report.run_report import write_report
 from gblend.report.sample_clips import load_predictions, load_samples, predicting_run
@@ -18,12 +19,6 @@ from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.run_files import ANNOTATIONS, ANNOTATIONS_FILE, MEASURE_BY, METHOD_CODE, PREDICT_BY
 from gblend.schemas.run import OUTPUTS_FILE
 from gblend.storage.files import exists
-
-TITLE = "Gradient-Blending report"
-
-
-CLIPS_PER_SPLIT = 2
-"""Number of sample clips per split."""
 
 
 def report_on(
@@ -36,11 +31,12 @@ def report_on(
     notes: Sequence[str] = (),
     next_steps: Sequence[str] | None = None,
     model: ModelReport | None = None,
+    checksum: str = "",
 ) -> str:
     """Find the data, sample clips and commands of a comparison, write its page, and return the path.
 
     `gblend.Comparison.write_report` explains most arguments. ``next_steps`` are the commands to continue with. None
-    takes those of the recommended run.
+    takes those of the recommended run. ``checksum`` is for `gblend.report.freshness`.
     """
     runs = comparison.runs
     samples, predictions, summary, notes = (), None, None, [*notes, *comparison.notes, *_difference_notes(runs)]
@@ -79,6 +75,7 @@ def report_on(
         notes=notes,
         next_steps=next_steps,
         model=model,
+        checksum=checksum,
     )
 
 

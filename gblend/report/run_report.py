@@ -40,6 +40,7 @@ def write_report(
     notes: Sequence[str] = (),
     next_steps: Sequence[str] = (),
     model: ModelReport | None = None,
+    checksum: str = "",
 ) -> str:
     """Write the report to a path or fsspec URL, and return this path.
 
@@ -78,6 +79,7 @@ def write_report(
             if comparison.views
         ],
         model=model,
+        checksum=checksum,
         figures={key: each for key, each in _figures(comparison, dataset_summary).items() if each.panels or not model},
         estimates=estimated_groups(runs),
         samples=[_sample_view(sample, index, predictions) for index, sample in enumerate(samples)],

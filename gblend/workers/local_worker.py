@@ -1,8 +1,7 @@
 """Workers on this machine: processes that need no Ray.
 
-They are forked from a fork server, a clean process that has imported PyTorch once. So a worker starts in a tenth of a
-second instead of four. A group of Ray Train would start five new processes for every worker and import PyTorch in
-three of them. A plain fork of this process would copy its threads, and any lock that one of them holds.
+They come from `gblend.process.fork_server`, so a worker starts in a tenth of a second instead of four. A group of Ray
+Train would start five new processes for every worker and import PyTorch in three of them.
 
 What Python code prints, warns and logs reaches the driver. Other output goes to a file, whose last line is shown if the
 process is lost.
@@ -27,8 +26,8 @@ from typing import Any
 from gblend.config import ComputeConfig
 from gblend.data.shared_loader import Failure, end_with_parent
 from gblend.process.durations import Report
+from gblend.process.fork_server import fork_server
 from gblend.process.machine_limits import visible_gpus
-from gblend.process.system import prepare_child_processes
 from gblend.process.termination import defer_sigterm, is_stop_requested
 from gblend.workers.placement import workers_per_gpu
 from gblend.workers.worker import WorkerTask, error_text, process_here, run_task
@@ -36,9 +35,6 @@ from gblend.workers.worker_output import Output, forward_output, log_levels
 
 logger = logging.getLogger(__name__)
 
-
-PRELOAD = [__name__, "torch._dynamo"]
-"""Modules that the fork server imports. The first optimizer of a process would import the second."""
 
 STOP_TIMEOUT_S = 3.0
 """Time that a killed worker may take to end."""
@@ -136,22 +132,6 @@ class LocalWorker:
         self._process.join()
         code, self._process, self._connection = self._process.exitcode, None, None
         return lost_reason(code, Path(self._output.name).read_text(errors="replace"))
-
-
-def fork_server() -> Any:
-    """Return the context that starts processes from the fork server. Only its first use in a process starts it."""
-    prepare_child_processes("training")
-    context = multiprocessing.get_context("forkserver")
-    context.set_forkserver_preload(PRELOAD)
-    return context
-
-
-def start_fork_server() -> None:
-    """Let the fork server import PyTorch on another core, before the first worker needs it."""
-    fork_server()  # It refuses the systems that lack the module.
-    from multiprocessing import forkserver
-
-    forkserver.ensure_running()
 
 
 def lost_reason(code: int | None, output: str) -> str:

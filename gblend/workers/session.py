@@ -44,6 +44,9 @@ ONE_MACHINE_SETTINGS = {
 NO_USAGE_STATS = {"RAY_USAGE_STATS_ENABLED": "0"}
 """A driver needs this as well as the head: for these statistics, Ray Data polls a Prometheus server on port 9090."""
 
+WORKER_SETUP = {"worker_process_setup_hook": "gblend.process.collector.collect_rarely"}
+"""What the processes of a private cluster call before they import PyTorch. On other clusters, the hook is the user's."""
+
 SCRATCH_PREFIX = "gb-"
 """Prefix of the directories of private clusters."""
 
@@ -115,7 +118,7 @@ def _start(num_cpus: int | None) -> Scratch | None:
                 address="local",
                 include_dashboard=False,
                 num_cpus=count_cores() if num_cpus is None else num_cpus,
-                runtime_env={"env_vars": of_workers},
+                runtime_env={"env_vars": of_workers, **WORKER_SETUP},
                 _temp_dir=scratch.path,
                 # Without a dashboard nobody reads metrics, and their thread has crashed a driver of Ray 2.60.
                 _system_config={"enable_metrics_collection": False},

@@ -4,6 +4,7 @@ It is the only process that opens media files. `gblend.pipelines.decoding.subpro
 death. `gblend.pipelines.decoding.subprocess_pipe` describes the messages.
 """
 
+import gc
 import importlib.metadata
 import json
 import math
@@ -120,6 +121,7 @@ def library_versions() -> dict[str, str]:
 
 
 if __name__ == "__main__":
+    gc.freeze()  # Collections stay frequent, because cycles may hold frames, but skip what the imports have made.
     try:
         main()
     except BrokenPipeError:

@@ -22,6 +22,8 @@ from gblend.schemas.features import FlowSpec, RgbSpec
 from tests.support.interrupted_runs import assert_same_files
 from tests.support.media import gray_level, steady, tone, write_media
 
+pytestmark = pytest.mark.report
+
 LABELS = ("low", "middle", "high")
 METHODS = (
     "uni:rgb",

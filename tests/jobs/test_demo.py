@@ -12,6 +12,8 @@ from gblend.jobs.demo import next_steps
 from gblend.jobs.terminal import Result
 from gblend.storage.dataset_files import read_dataset_info
 
+pytestmark = pytest.mark.report
+
 
 @dataclass(frozen=True, kw_only=True)
 class Made:

@@ -20,6 +20,8 @@ from gblend.schemas.features import RgbSpec
 from gblend.storage.dataset_files import read_dataset_info
 from tests.support.media import ordinary_clip
 
+pytestmark = pytest.mark.report
+
 CONFIG = TrainConfig(
     name="test",
     epochs=1,

@@ -5,6 +5,7 @@ workers need. The server forks itself, and the new process runs the program of R
 environment that the node has given. Both processes live equally long, so that the node can end the worker.
 """
 
+import gc
 import importlib
 import json
 import os
@@ -92,8 +93,11 @@ def order(name: str, *arguments: str) -> None:
 def serve(descriptor: str, *modules: str) -> None:
     """Fork a worker for each order, and kill it when the process that has ordered it ends."""
     sys.path[0] = str(Path(__file__).parents[2])
+    gc.disable()
     for name in (*IMPORTED_BY_RAY, *modules):
         importlib.import_module(name)
+    gc.freeze()
+    gc.enable()
     assert "ray" not in sys.modules, "when it is imported, it reads the environment, which each worker has for itself"
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     server = socket.socket(fileno=int(descriptor))
