@@ -28,17 +28,17 @@ $(STAMP) $(DEMO_STAMP): pyproject.toml constraints.txt
 demo: $(DEMO_STAMP)
 	$(VENV)/bin/gblend demo --out demo-out
 
-# Every test is in exactly one of these two.
+# Every test is in exactly one of these two. TESTS selects a part of the slow ones.
 test: venv
 	$(MAKE) --jobs=2 --output-sync=target --no-print-directory types docs lint
 	$(VENV)/bin/python -m pytest -n 2 -m 'guarantee or not slow'
 
 test-slow: venv
-	$(VENV)/bin/python -m pytest -n 2 -m 'slow and not guarantee'
+	$(VENV)/bin/python -m pytest -n 2 -m 'slow and not guarantee' $(TESTS)
 
-# Programs written against earlier releases, and data stored with them, must work with this one.
+# Programs written against earlier releases, and data stored with them, must work with this one. `make test` includes this.
 compat: venv
-	@if [ -d ../shared/compat ]; then ../shared/compat/check.sh .; else echo 'make compat: skipped, there is no ../shared/compat'; fi
+	$(VENV)/bin/python -m pytest tests/releases
 
 # The README's commands with other versions than the pinned ones, each in a new environment of up to 9 GB.
 INSTALL = $(BOUNDS_VENV)/bin/uv pip install --quiet --python $(BOUNDS_VENV)/bin/python

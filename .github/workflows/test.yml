@@ -15,7 +15,15 @@ concurrency:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 45
+    strategy:
+      fail-fast: false
+      matrix:
+        part:
+          - test
+          - test-slow TESTS=tests/gblend
+          - test-slow TESTS=tests/jobs
+          - test-slow TESTS='--ignore=tests/gblend --ignore=tests/jobs'
     steps:
       - uses: actions/checkout@v5
         with:
@@ -27,7 +35,6 @@ jobs:
         run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet
       - name: Install the speech synthesizer for the tests of transcripts
         run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends espeak-ng
-      - run: make test
+      - run: make ${{ matrix.part }}
         env:
           PIP_NO_CACHE_DIR: "1"
-      - run: make test-slow

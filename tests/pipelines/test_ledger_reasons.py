@@ -51,5 +51,5 @@ def test_every_reason_reaches_the_ledger(tmp_path):
     data = gb.preprocess(
         clips, out=tmp_path / "data", modalities=["rgb", "logmel"], rgb=rgb, limits=limits, max_error_rate=1
     )
-    assert {row["uri"]: row["reason"] for row in data.ledger.to_pylist()} == expected
+    assert {row["uri"]: row["reason"] for row in data.ledger().to_pylist()} == expected
     assert {*expected.values(), *CAUSED_ELSEWHERE} == {None, *REASONS}

@@ -1,0 +1,106 @@
+"""Programs for earlier releases keep working, and what these releases stored opens. See `add_release.py`."""
+
+import functools
+import json
+import shutil
+from pathlib import Path
+
+import numpy as np
+import pytest
+from torch.optim.optimizer import register_optimizer_step_post_hook
+
+import gblend as gb
+from gblend.jobs.cli import main
+from tests.releases import interface
+from tests.support.paths import ROOT
+
+ARCHIVES = sorted(Path(__file__).parent.glob("*.tar.xz"))
+FORMATS = {"dbc30e1": 3, "e8f47f1": 4, "dc86350": 5, "4c9789b": 6, "867e47f": 5}
+CHANGED_DEFAULTS = json.loads((ROOT / "tests/changed_defaults.json").read_text())
+
+flags_today = functools.cache(interface.flags)
+
+
+def read(path):
+    return json.loads(Path(path).read_text())
+
+
+@pytest.fixture(params=FORMATS)
+def release(request, tmp_path, monkeypatch):
+    """Unpack the files of a release into the current directory, and return its description."""
+    shutil.unpack_archive(Path(__file__).with_name(f"{request.param}.tar.xz"), tmp_path)
+    monkeypatch.chdir(tmp_path)
+    assert read("data/dataset.json")["format_version"] == FORMATS[request.param]
+    return read("release.json")
+
+
+def is_declared(name, release):
+    """A reason that the release gave itself does not cover a later change."""
+    return CHANGED_DEFAULTS.get(name) not in (None, release["changed_defaults"].get(name))
+
+
+def test_every_archive_is_tested_and_all_are_small():
+    assert {path.name.partition(".")[0] for path in ARCHIVES} == FORMATS.keys()
+    assert sum(path.stat().st_size for path in ARCHIVES) < 3e6
+
+
+def test_documented_names_take_the_same_arguments(release):
+    assert len(release["names"]) > 300
+    broken = []
+    for path, before in release["names"].items():
+        try:
+            now = interface.parameters(interface.resolve(path))
+        except (ImportError, AttributeError):
+            broken.append(f"{path} is gone")
+            continue
+        broken += [f"{path} needs {name}" for name in now.keys() - before if now[name]["default"] == interface.REQUIRED]
+        for name, was in before.items():
+            may_change = name == "format_version" or is_declared(f"{path}.{name}", release)
+            if name not in now or was["position"] not in (None, now[name]["position"]):
+                broken.append(f"{path} has lost or moved {name}")
+            elif was["default"] not in (interface.REQUIRED, now[name]["default"]) and not may_change:
+                broken.append(f"{path} has {name}={now[name]['default']}, and had {was['default']}")
+    assert broken == []
+
+
+def test_flags_remain_with_their_defaults(release):
+    assert len(release["flags"]["train small-cpu"]) > 80
+    broken = []
+    for command, before in release["flags"].items():
+        now = flags_today(command)
+        broken += [f"{command} needs {flag}" for flag in now.keys() - before if now[flag] == interface.REQUIRED]
+        for flag, default in before.items():
+            may_change = default == interface.REQUIRED or is_declared(f"gblend {command.split()[0]} {flag}", release)
+            if flag not in now or not (now[flag] == default or may_change):
+                broken.append(f"{command} {flag} is {now.get(flag, 'gone')}, and was {default}")
+    assert broken == []
+
+
+@pytest.mark.report
+def test_preprocess_keeps_the_dataset_and_train_the_finished_run(release):
+    kept = [*Path("data").glob("*/*/*.arrow"), Path("finished/checkpoint.pt")]
+    before = [path.stat().st_mtime_ns for path in kept]
+    assert main(release["preprocess"].split()) == 0
+    assert main([*release["train"].split(), "--out", "finished"]) == 0
+    assert [path.stat().st_mtime_ns for path in kept] == before
+    assert "<svg" in Path("finished/report.html").read_text()
+
+
+def test_a_finished_run_repeats_its_losses_and_classifies_videos(release):
+    stored = read("finished/result.json")["scores"]["test"]
+    with gb.load_run("finished") as run:
+        run.evaluate("data", views=1, out="scores.json")
+        predictions = run.predict("videos/test", data="data")
+    now = read("scores.json")["heads"]
+    losses = [[scores[head]["loss_nats"] for head in ("rgb", "flow", "logmel", "fused")] for scores in (now, stored)]
+    np.testing.assert_allclose(*losses, atol=1e-3)  # Processors round float32 differently, by about 1e-6 in each layer.
+    assert [each.label for each in predictions] == ["high", "high", "low", "low"]
+
+
+def test_a_stopped_run_trains_only_its_remaining_epochs(release):
+    steps = []
+    with register_optimizer_step_post_hook(lambda *_: steps.append(1)):
+        assert main([*release["train"].split(), "--out", "stopped", "--in-process"]) == 0
+    assert 0 < len(steps) <= 6 * 2  # At least 6 of 12 epochs were saved, each of two steps.
+    assert len(Path("stopped/history.jsonl").read_text().splitlines()) == 13
+    assert gb.load_run("stopped").scores == gb.load_run("finished").scores == {"val": 1.0, "test": 1.0}
