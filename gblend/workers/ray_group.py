@@ -31,6 +31,7 @@ from gblend.runs.run_files import RAY_PREFIX
 from gblend.storage.files import delete
 from gblend.storage.outputs import find_unshared
 from gblend.workers.group_relay import GroupRelay
+from gblend.workers.loopback_group import torch_config
 from gblend.workers.placement import resources_of
 from gblend.workers.ray_storage import ray_storage
 from gblend.workers.ray_worker import RayWorker, count_sharers
@@ -123,6 +124,7 @@ class RayGroup:
         trainer = GroupTrainer(
             _work_on_tasks,
             train_loop_config={"name": self._name, "compute": compute, "relay": relay, "log": log},
+            torch_config=torch_config(has_gpus=compute.gpus_per_worker > 0),
             scaling_config=ray.train.ScalingConfig(
                 num_workers=compute.world_size
                 if compute.min_workers is None

@@ -45,7 +45,7 @@ NO_USAGE_STATS = {"RAY_USAGE_STATS_ENABLED": "0"}
 """A driver needs this as well as the head: for these statistics, Ray Data polls a Prometheus server on port 9090."""
 
 WORKER_SETUP = {"worker_process_setup_hook": "gblend.process.collector.collect_rarely"}
-"""What the processes of a private cluster call before they import PyTorch. On other clusters, the hook is the user's."""
+"""What the processes of a private cluster call before they import PyTorch. Elsewhere, the hook is the user's."""
 
 SCRATCH_PREFIX = "gb-"
 """Prefix of the directories of private clusters."""
@@ -111,6 +111,8 @@ def _start(num_cpus: int | None) -> Scratch | None:
         # Ray puts sockets below this directory, and a socket path may have 107 bytes.
         scratch = make_scratch(SCRATCH_PREFIX, root=short_temporary_directory())
         environment |= offline_head_environment(scratch.path) | LOOPBACK_ENVIRONMENT
+        # Ray makes its directory writable for everybody, so it lies in one that only the user can enter.
+        directory = os.path.join(scratch.path, "r")
         # Workers need the user's credentials and cached models.
         of_workers = {"HOME": os.path.expanduser("~")}
         with _connection_errors("cannot start a private Ray cluster"), environment_variables(environment):
@@ -119,12 +121,13 @@ def _start(num_cpus: int | None) -> Scratch | None:
                 include_dashboard=False,
                 num_cpus=count_cores() if num_cpus is None else num_cpus,
                 runtime_env={"env_vars": of_workers, **WORKER_SETUP},
-                _temp_dir=scratch.path,
+                _temp_dir=directory,
                 # Without a dashboard nobody reads metrics, and their thread has crashed a driver of Ray 2.60.
                 _system_config={"enable_metrics_collection": False},
                 **_memory_of_allocation(),
                 **quiet,
             )
+        os.chmod(directory, 0o700)
     return scratch
 
 

@@ -214,7 +214,8 @@ class RunsReport:
     def fail(self, index: int, reason: str) -> None:
         """Explain why a run has failed."""
         with self._lock:
-            logger.warning(f"{self.runs[index].title} failed: {reason}")
+            if len(self.runs) > 1:  # Otherwise the error follows at once.
+                logger.warning(f"{self.runs[index].title} failed: {reason}")
             self._end(index)
 
     def _end(self, index: int) -> None:

@@ -52,9 +52,9 @@ spec:
             containers:
               - name: ray-worker
                 image: REGISTRY/gblend:cpu
-                resources:  # The disk holds videos from a bucket; the 16 longest of EPIC-KITCHENS have up to 260 GB.
-                  requests: {cpu: "16", memory: 32Gi, ephemeral-storage: 300Gi}
-                  limits: {cpu: "16", memory: 32Gi, ephemeral-storage: 300Gi}
+                resources:  # Data in a bucket need a volume at /tmp (docs/clusters.md).
+                  requests: {cpu: "16", memory: 32Gi, ephemeral-storage: 4Gi}
+                  limits: {cpu: "16", memory: 32Gi}
                 volumeMounts:
                   - {name: shared, mountPath: /shared}
             volumes:

@@ -58,9 +58,9 @@ spec:
             containers:
               - name: ray-worker
                 image: REGISTRY/gblend:gpu
-                resources:  # The disk is the cache of a dataset in a bucket (--cache-gib).
-                  requests: {cpu: "44", memory: 128Gi, ephemeral-storage: 120Gi, nvidia.com/gpu: 4}
-                  limits: {cpu: "44", memory: 128Gi, ephemeral-storage: 120Gi, nvidia.com/gpu: 4}
+                resources:  # Data in a bucket need a volume at /tmp (docs/clusters.md).
+                  requests: {cpu: "44", memory: 128Gi, ephemeral-storage: 4Gi, nvidia.com/gpu: 4}
+                  limits: {cpu: "44", memory: 128Gi, nvidia.com/gpu: 4}
                 volumeMounts:
                   - {name: shared, mountPath: /shared}
             volumes:

@@ -25,6 +25,7 @@ for _ in range(int(sys.argv[1])):
             with contextlib.suppress(psutil.NoSuchProcess):  # Ray ends idle workers.
                 cluster["hosts"] += [each.laddr.ip for each in process.net_connections() if each.status == "LISTEN"]
                 cluster["commands"].append(" ".join(process.cmdline()))
+        cluster["mode"] = os.stat(os.path.dirname(ray._private.worker._global_node.get_temp_dir_path())).st_mode
         print(json.dumps(cluster), flush=True)
         sys.stdin.readline()
 token_now = ray._raylet.AuthenticationTokenLoader.instance().has_token(ignore_auth_mode=True)
@@ -66,6 +67,7 @@ def test_a_private_cluster_listens_on_loopback_and_refuses_clients_without_its_t
     with start_job(tmp_path, 1, **({"RAY_AUTH_MODE": mode} if mode else {})) as job:
         cluster = json.loads(job.stdout.readline())
         assert {*map(is_loopback, cluster["hosts"])} == {True}
+        assert cluster["mode"] & 0o777 == 0o700
         assert status_of_client(cluster["address"], cluster["token"]) == "OK"
         assert status_of_client(cluster["address"], None) == "UNAUTHENTICATED"
         assert not any(cluster["token"] in command for command in cluster["commands"])

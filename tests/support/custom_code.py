@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 
 import numpy as np
+import psutil
 import torch
 
 import gblend as gb
@@ -79,3 +80,12 @@ class ReadsWrongKey(gb.StepHook):
 class WrongKey(gb.Method):
     def step_hooks(self, model, config, runs):
         return [ReadsWrongKey()]
+
+
+class OnlyLoopback(gb.Method):
+    """Fails if its worker listens on another interface."""
+
+    def step_hooks(self, model, config, runs):
+        hosts = {each.laddr.ip for each in psutil.Process().net_connections() if each.status == "LISTEN"}
+        assert {host.removeprefix("::ffff:") for host in hosts} == {"127.0.0.1"}, hosts
+        return []

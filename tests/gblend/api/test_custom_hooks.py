@@ -87,6 +87,12 @@ def test_so_it_does_on_ray(workers, data, ray_session, tmp_path):
     assert 'batch.labels["label"]' in "".join(traceback.format_exception(raised.value))
 
 
+def test_workers_of_a_private_cluster_listen_on_loopback_alone(data, ray_session, tmp_path):
+    compute = gb.ComputeConfig(workers=2, restarts=0)
+    run = gb.fit(data, CONFIG, out=tmp_path, method="tests.support.custom_code:OnlyLoopback", compute=compute)
+    assert run.scores["test"] > 0.45
+
+
 def test_prints_warnings_and_logs_reach_the_caller_with_their_levels(data, lab, capsys, caplog):
     method = lab("""
         import logging, warnings

@@ -1,0 +1,54 @@
+"""PyTorch's process group on a cluster that listens on loopback alone, such as the private one.
+
+Ray Train 2.60 and 2.61 always let workers meet at a ``TCPStore``, which listens on all interfaces and asks for no
+token. These workers share a machine, so they meet at a file.
+"""
+
+import os
+import socket
+import uuid
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import Any
+
+import ray
+import ray.train
+import torch.distributed as dist
+from ray.train.torch import TorchConfig
+
+from gblend.storage.scratch import process_scratch
+
+_RayBackend: Any = TorchConfig().backend_cls
+
+
+def torch_config(*, has_gpus: bool) -> TorchConfig:
+    """Return how the workers of a group on the connected cluster find each other."""
+    if any(node["NodeManagerAddress"] != "127.0.0.1" for node in ray.nodes()):
+        return TorchConfig()
+    return _LoopbackConfig(backend="nccl" if has_gpus else "gloo", directory=process_scratch())
+
+
+@dataclass
+class _LoopbackConfig(TorchConfig):
+    directory: str = ""
+
+    @property
+    def backend_cls(self) -> Any:
+        return _LoopbackBackend
+
+
+class _LoopbackBackend(_RayBackend):
+    def on_start(self, worker_group: Any, backend_config: _LoopbackConfig) -> None:
+        path = os.path.join(backend_config.directory, f"group-{uuid.uuid4().hex}")  # A restart needs a new file.
+        worker_group.execute(_join, backend=backend_config.backend, path=path, timeout_s=backend_config.timeout_s)
+
+
+def _join(*, backend: str, path: str, timeout_s: int) -> None:
+    context = ray.train.get_context()
+    rank, size = context.get_world_rank(), context.get_world_size()
+    # Ray sets these for libraries that read them.
+    os.environ.update(RANK=str(rank), WORLD_SIZE=str(size), LOCAL_RANK=str(context.get_local_rank()))
+    for name in ("GLOO_SOCKET_IFNAME", "NCCL_SOCKET_IFNAME"):
+        os.environ.setdefault(name, socket.if_indextoname(1))  # The first interface is loopback.
+    store = dist.FileStore(path, size)
+    dist.init_process_group(backend, store=store, rank=rank, world_size=size, timeout=timedelta(seconds=timeout_s))
