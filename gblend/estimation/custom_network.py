@@ -131,11 +131,11 @@ def measure_samples(
                 has_label = ~label.isnan().flatten(1).any(dim=1) if label.ndim > 1 else ~label.isnan()
                 if loss is clip_losses or not label.is_floating_point():
                     has_label &= labelled(label)
-                losses = torch.zeros(len(label), dtype=torch.float64, device=values.device)
+                losses = torch.zeros(len(label), dtype=torch.float64)  # On the CPU: Apple's MPS has no float64.
                 if has_label.any():
-                    losses[has_label] = _losses_of(values[has_label], label[has_label], loss).double()
+                    losses[has_label.cpu()] = _losses_of(values[has_label], label[has_label], loss).cpu().double()
                 parts_by_head.setdefault(head, []).append(
-                    (losses.cpu().numpy(), has_label.cpu().numpy(), label.cpu().numpy())
+                    (losses.numpy(), has_label.cpu().numpy(), label.cpu().numpy())
                 )
     if not parts_by_head:
         raise InputError("there is no batch to measure; batches must be there each time they are iterated over")

@@ -123,7 +123,8 @@ class ClipClassifier(nn.Module):
         missing = [name for name in self.modalities if name not in inputs]
         if missing:
             raise InputError(f"the model reads {', '.join(self.modalities)}, and inputs have no {missing[0]}")
-        inputs = {name: _as_tensor(inputs[name]) for name in self.modalities}
+        device = next(self.parameters()).device
+        inputs = {name: _as_tensor(inputs[name], device) for name in self.modalities}
         some = inputs[self.modalities[0]]
         if present is None:
             present = {name: torch.ones(len(some), dtype=torch.bool) for name in self.modalities}
@@ -176,8 +177,9 @@ class ClipClassifier(nn.Module):
                 standard[name] = values.float().transpose(1, 2)
             elif name in self.trained.inputs.columns:
                 spec = self.trained.inputs.columns[name]
-                mean, sd = (torch.tensor(x, dtype=torch.float64, device=values.device) for x in (spec.mean, spec.sd))
-                standard[name] = ((values - mean) / sd).float().movedim(-1, 1)
+                exact = values.cpu() if values.is_mps else values  # Apple's MPS has no float64.
+                mean, sd = (torch.tensor(x, dtype=torch.float64, device=exact.device) for x in (spec.mean, spec.sd))
+                standard[name] = ((exact - mean) / sd).float().to(values.device).movedim(-1, 1)
             elif name == "waveform":
                 standard[name] = values.float().unsqueeze(1)
             else:
@@ -193,8 +195,8 @@ def _keep_refitted_head(classifier: nn.Module, state: dict[str, Any], prefix: st
             state.setdefault(prefix + name, values)
 
 
-def _as_tensor(values: Tensor | np.ndarray) -> Tensor:
-    return values if isinstance(values, Tensor) else torch.tensor(values, dtype=torch.float32)
+def _as_tensor(values: Tensor | np.ndarray, device: torch.device) -> Tensor:
+    return values if isinstance(values, Tensor) else torch.tensor(values, dtype=torch.float32, device=device)
 
 
 def load_network(run: str | os.PathLike[str]) -> ClipClassifier:

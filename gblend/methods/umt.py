@@ -54,7 +54,7 @@ class Teachers(StepHook):
     def before_step(self, step: Step) -> None:
         """Count the clips that have each modality."""
         counts = torch.stack([step.batch.present[name].sum() for name in self._encoders]).float()
-        totals = distributed.all_reduce_sum(counts.to(step.batch.position.device)).clamp(min=1.0)
+        totals = distributed.all_reduce_sum(counts.to(step.batch.position.device, non_blocking=True)).clamp(min=1.0)
         self._counts = dict(zip(self._encoders, (totals / distributed.world_size()).unbind(), strict=True))
 
     def after_forward(self, forward: ForwardPass) -> Tensor | float:

@@ -12,9 +12,10 @@ from gblend.storage.files import read_bytes, write_bytes
 
 
 def save_checkpoint(module: nn.Module, path: str) -> None:
-    """Write the parameters and buffers of a module."""
-    stored = io.BytesIO()
-    torch.save(module.state_dict(), stored)
+    """Write the parameters and buffers of a module, so that they also load on a machine without a GPU."""
+    stored, state = io.BytesIO(), module.state_dict()
+    state.update({name: values.cpu() for name, values in state.items() if isinstance(values, Tensor)})
+    torch.save(state, stored)
     write_bytes(path, stored.getvalue())
 
 

@@ -45,13 +45,13 @@ def first_rank_without(condition: bool, *, device: torch.device) -> int | None:
     return int(ranks[0]) if len(ranks) else None
 
 
-def broadcast_int(number: int, *, device: torch.device) -> int:
-    """Return the number of worker 0 on every worker."""
-    return int(all_reduce_sum(torch.tensor(number if rank() == 0 else 0, dtype=torch.int64, device=device)))
+def broadcast_int(number: int, *, device: torch.device, source: int = 0) -> int:
+    """Return the number of one worker on every worker."""
+    return int(all_reduce_sum(torch.tensor(number if rank() == source else 0, dtype=torch.int64, device=device)))
 
 
-def broadcast_object(values: Any, *, device: torch.device) -> Any:
-    """Return the value of worker 0 on every worker.
+def broadcast_object(values: Any, *, device: torch.device, source: int = 0) -> Any:
+    """Return the value of one worker on every worker.
 
     It may consist of tensors, numbers, text, lists and dictionaries. The values of the other workers are ignored.
     """
@@ -59,18 +59,22 @@ def broadcast_object(values: Any, *, device: torch.device) -> Any:
         return values
     buffer = io.BytesIO()
     torch.save(values, buffer)
-    size = broadcast_int(buffer.tell(), device=device)
+    size = broadcast_int(buffer.tell(), device=device, source=source)
     data = torch.zeros(size, dtype=torch.uint8)
-    if rank() == 0:
+    if rank() == source:
         data = torch.frombuffer(bytearray(buffer.getvalue()), dtype=torch.uint8)
     received = all_reduce_sum(data.to(device)).cpu()
     return torch.load(io.BytesIO(received.numpy().tobytes()), weights_only=True)
 
 
 def barrier() -> None:
-    """Wait until every worker has called this function."""
+    """Wait until every worker has called this function.
+
+    NCCL's own barrier guesses the GPU from the rank, and hangs if nodes have different numbers of workers.
+    """
     if world_size() > 1:
-        dist.barrier()
+        is_nccl = "nccl" in dist.get_backend()
+        all_true(True, device=torch.device("cuda", torch.cuda.current_device()) if is_nccl else torch.device("cpu"))
 
 
 def wrap_ddp(model: nn.Module, *, unused: bool) -> nn.Module:

@@ -122,12 +122,12 @@ def measure(
                 filled[index, 1, batch.indices] = ((log_probs.argmax(dim=1) == label) & valid).double()
                 filled[index, 3, batch.indices] = (_in_top(log_probs, label, 5) & valid).double()
     values = distributed.all_reduce_sum(filled).cpu().numpy()
-    labels = {key: outputs.labels(key, device) for key in multilabel}
+    labels = {key: outputs.labels(key) for key in multilabel}
     losses = {}
     for index, head in enumerate(heads):
         loss, correct, counted, top5 = values[index, 0], values[index, 1] > 0, values[index, 2] > 0, values[index, 3]
         if task_key_of(head) in multilabel:
-            log_probs, label = outputs.log_probs(head, device), labels[task_key_of(head)]
+            log_probs, label = outputs.log_probs(head), labels[task_key_of(head)]
             ranking, clip_rankings = _rank_together(log_probs[counted], label[counted], device)
             correct = np.zeros(len(chosen))
             correct[counted] = clip_rankings
@@ -169,9 +169,9 @@ def measure_outputs(
     return {
         key: HeadOutputs(
             heads=model.branches,
-            log_probs=np.stack([gathered.log_probs(head, device) for head in heads]),
+            log_probs=np.stack([gathered.log_probs(head) for head in heads]),
             counted=np.stack([counted_by_head[head] for head in heads]),
-            labels=gathered.labels(key, device),
+            labels=gathered.labels(key),
             positions=np.array(chosen, dtype=np.int64),
         )
         for key, heads in heads_by_task(model.head_names).items()
@@ -206,7 +206,7 @@ def measure_features(model: BlendModel, data: WindowDataset, *, spec: FeatureSpe
             for name, values in getattr(batch, part).items():
                 if name not in tensors:
                     tensors[name] = torch.zeros(len(data), *values.shape[1:], device=device)
-                tensors[name][batch.indices] = values.to(device, torch.float32)
+                tensors[name][batch.indices] = values.to(device, torch.float32, non_blocking=True)
     # Worker 0 has clips, and another one may have none.
     shapes = {part: {name: list(values.shape) for name, values in tensors.items()} for part, tensors in filled.items()}
     for part, of_part in distributed.broadcast_object(shapes, device=device).items():
@@ -275,7 +275,7 @@ def _forward_clips(
                 logits = model(inputs, present, None, partial(_keep_features, features))
             labels = {name: moved.labels[task_key_of(name)] for name in logits}
             yield _MeasuredBatch(
-                indices=torch.tensor([index_of[p] for p in batch.position.tolist()], device=device),
+                indices=torch.tensor([index_of[p] for p in batch.position.tolist()]).to(device, non_blocking=True),
                 labels=moved.labels,
                 present=present,
                 features=features,
@@ -284,7 +284,7 @@ def _forward_clips(
                     name: log_probs_of(values, multilabel=labels[name].dim() == 2) for name, values in logits.items()
                 },
                 counted={
-                    name: head_mask(name, present, missing=missing).to(device)
+                    name: head_mask(name, present, missing=missing).to(device, non_blocking=True)
                     & (labelled(label) | (unlabelled == "predict"))
                     for name, label in labels.items()
                 },
@@ -325,7 +325,10 @@ def _clips_at_once(encoder: nn.Module) -> int:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class _GatheredOutputs:
-    """Log-probabilities and labels of all clips. Each worker fills in its own clips, on the CPU; the others are 0."""
+    """Log-probabilities and labels of all clips. Each worker fills in its own clips; the others are 0.
+
+    They stay on the model's device until the end, because a copy to the CPU would wait for every batch.
+    """
 
     filled_log_probs: dict[str, Tensor]  # by head, float32 (clips, classes)
     filled_labels: dict[str, Tensor]  # by task key, int64 (clips) or multi-label int8 (clips, classes)
@@ -333,35 +336,35 @@ class _GatheredOutputs:
     @classmethod
     def empty(cls, model: BlendModel, tasks: Mapping[str, Task], clips: int) -> "_GatheredOutputs":
         """Allocate the values for some tasks. This comes before the first batch, because a worker may have no clip."""
+        zeros = partial(torch.zeros, device=next(model.parameters()).device)
         return cls(
             filled_log_probs={
-                head: torch.zeros(clips, model.classes[task_key_of(head)])
+                head: zeros(clips, model.classes[task_key_of(head)])
                 for head in model.head_names
                 if task_key_of(head) in tasks
             },
             filled_labels={
-                key: torch.zeros(clips, dtype=torch.int64)
+                key: zeros(clips, dtype=torch.int64)
                 if task.kind == "single"
-                else torch.zeros(clips, len(task.classes), dtype=torch.int8)
+                else zeros(clips, len(task.classes), dtype=torch.int8)
                 for key, task in tasks.items()
             },
         )
 
     def add(self, batch: _MeasuredBatch) -> None:
         """Fill in the clips of a batch. Log-probabilities are 0 where the clip does not count for the head."""
-        indices = batch.indices.cpu()
         for head, values in self.filled_log_probs.items():
-            values[indices] = torch.where(batch.counted[head][:, None], batch.log_probs[head], 0.0).cpu()
+            values[batch.indices] = torch.where(batch.counted[head][:, None], batch.log_probs[head], 0.0)
         for key, values in self.filled_labels.items():
-            values[indices] = batch.labels[key].cpu().to(values.dtype)
+            values[batch.indices] = batch.labels[key].to(values.dtype)
 
-    def log_probs(self, head: str, device: torch.device) -> Float[np.ndarray, "clips classes"]:
+    def log_probs(self, head: str) -> Float[np.ndarray, "clips classes"]:
         """Gather the log-probabilities of a head from all workers."""
-        return distributed.all_reduce_sum(self.filled_log_probs[head].to(device)).cpu().numpy()
+        return distributed.all_reduce_sum(self.filled_log_probs[head]).cpu().numpy()
 
-    def labels(self, key: str, device: torch.device) -> np.ndarray:
+    def labels(self, key: str) -> np.ndarray:
         """Gather the labels of a task from all workers: class of each clip (-1: none), or bool (clips, classes)."""
-        labels = distributed.all_reduce_sum(self.filled_labels[key].to(device)).cpu().numpy()
+        labels = distributed.all_reduce_sum(self.filled_labels[key]).cpu().numpy()
         return labels > 0 if labels.ndim == 2 else labels
 
 

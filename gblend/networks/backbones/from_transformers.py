@@ -103,7 +103,8 @@ def load_model(
     """
     config = from_pretrained(import_transformers().AutoConfig, name, CONFIG, **settings)
     options = {"config": config, "dtype": torch.float32, "use_safetensors": True, "output_loading_info": True}
-    network, report = from_pretrained(class_for(config), name, WEIGHTS, *needs, **options)
+    # On CUDA, transformers would otherwise download kernels, which are code, from the hub.
+    network, report = from_pretrained(class_for(config), name, WEIGHTS, *needs, use_kernels=False, **options)
     return network, report["missing_keys"]
 
 
