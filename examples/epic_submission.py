@@ -3,7 +3,7 @@
     python examples/epic_submission.py RUN/evaluation/test-10xcentre.clips.parquet ANNOTATIONS submission.zip
 
 For val, which has labels, it prints the challenge's top-1 accuracies: overall, for unseen participants and for tail
-classes. Format and metrics are those of https://github.com/epic-kitchens/C1-Action-Recognition.
+classes, and the overall top-5. Format and metrics are those of https://github.com/epic-kitchens/C1-Action-Recognition.
 """
 
 import json
@@ -14,8 +14,8 @@ from pathlib import Path
 import numpy as np
 import pandas as pd
 
-SUPERVISION = {"sls_pt": 0, "sls_tl": 3, "sls_td": 3}
-"""No pre-training, labelled segments, the training split. Set ``sls_pt`` to 2 if you start from Kinetics."""
+SUPERVISION = {"sls_pt": 2, "sls_tl": 3, "sls_td": 3}
+"""Pre-training on Kinetics, labelled segments, the training split. Set ``sls_pt`` to 0 if you train from scratch."""
 
 
 def write_submission(clips: pd.DataFrame, out: Path) -> None:
@@ -29,6 +29,14 @@ def write_submission(clips: pd.DataFrame, out: Path) -> None:
         archive.writestr("test.json", json.dumps(submission))
 
 
+def in_top_five(clip: dict) -> dict[str, bool]:
+    """Return whether the labels are among the five most likely. An action's score is that of verb times noun."""
+    scores = {task: clip[f"{task}/log_probs"] for task in ("verb", "noun")}
+    of_label = {task: values[int(clip[f"{task}/label"])] for task, values in scores.items()}
+    scores["action"], of_label["action"] = np.add.outer(*scores.values()), of_label["verb"] + of_label["noun"]
+    return {task: (values >= of_label[task]).sum() <= 5 for task, values in scores.items()}
+
+
 def accuracies(clips: pd.DataFrame, annotations: Path) -> pd.DataFrame:
     """Return the accuracy by subset and task. An action is in the tail if its verb or its noun is."""
     correct, tail = pd.DataFrame(), pd.DataFrame()
@@ -39,6 +47,7 @@ def accuracies(clips: pd.DataFrame, annotations: Path) -> pd.DataFrame:
     unseen = pd.read_csv(annotations / "EPIC_100_unseen_participant_ids_validation.csv")["participant_id"]
     is_unseen = clips["clip_id"].str.partition("_")[0].isin(unseen)
     subsets = {"overall": correct, "unseen": correct.loc[is_unseen], "tail": correct.astype(float).where(tail)}
+    subsets["overall, top-5"] = pd.DataFrame([in_top_five(clip) for clip in clips.to_dict("records")])
     return pd.DataFrame({name: subset.mean() for name, subset in subsets.items()}).T
 
 

@@ -1,7 +1,7 @@
 """Recipes: functions that return a named configuration. A variant calls another recipe and changes some settings."""
 
 from collections.abc import Callable
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from gblend.config import BlendConfig, InputConfig, ModelConfig, OptimConfig, TrainConfig
 from gblend.config.blend_config import ROBUST
@@ -62,7 +62,8 @@ def paper_r3d50() -> TrainConfig:
     """Train as in the paper's ablations on Kinetics: R3D-50 and ResNet-50, 16 frames of 224 px, SGD, 45 epochs.
 
     Learning rate, weight decay, warm-up and milestones follow the code that the authors released, because the paper
-    does not state them. A clip takes about 3 GiB of memory in each 3D trunk, so few clips fit on a GPU.
+    does not state them. A clip takes about 3 GiB of memory in each 3D trunk, so few clips fit on a GPU. An epoch is one
+    window of each clip; docs/guides/kinetics.md has the flags for the authors' epoch of five.
     """
     return TrainConfig(
         name="paper-r3d50",
@@ -98,6 +99,40 @@ def paper_r3d50() -> TrainConfig:
     )
 
 
+def ogm_resnet18() -> TrainConfig:
+    """Train as the code of OGM-GE does on CREMA-D: two ResNet-18 from scratch, a linear head, SGD, 100 epochs.
+
+    A clip is one frame, and its audio repeated to 3 s. docs/guides/crema-d.md lists the differences.
+    """
+    return TrainConfig(
+        name="ogm-resnet18",
+        modalities=("rgb", "logmel"),
+        epochs=100,
+        batch_size=64,
+        input=InputConfig(
+            frames=1,
+            frame_sampling="segments",
+            scale_px=224,
+            crop_px=224,
+            crop="resized",
+            flip="horizontal",
+            mel_frames=300,
+            mel_alignment="clip",
+        ),
+        model=ModelConfig(
+            visual_block="r2d",
+            visual_depth=18,
+            visual_width=64,
+            audio_stem="imagenet",
+            audio_depth=18,
+            audio_width=64,
+            fused_layers=0,
+        ),
+        optim=OptimConfig(name="sgd", learning_rate=1e-3, weight_decay=1e-4, schedule="step", milestones=(70,)),
+        blend=BlendConfig(holdout_share=0.0, refit_epochs=0, ogm_alpha=0.8),
+    )
+
+
 MIN_STEPS, MAX_BATCH = 200, 128
 """Limits for larger batches of `features`: steps that all clips of the dataset make, and clips per step. Accuracy was
 not measured with more clips per step."""
@@ -122,6 +157,7 @@ RECIPES: dict[str, Callable[[], TrainConfig]] = {
     "small-cpu": small_cpu,
     "features": features,
     "paper-r3d50": paper_r3d50,
+    "ogm-resnet18": ogm_resnet18,
     "demo": demo,
 }
 """Recipes by their names on the command line."""
@@ -142,6 +178,25 @@ def load_recipe(recipe: Recipe) -> TrainConfig:
     if not isinstance(config, TrainConfig):
         raise InputError(f"a recipe must be a gblend.TrainConfig or return one, got {type(config).__name__}")
     return config
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class WithFlags:
+    """A recipe that flags have changed. Unlike the recipe's own settings, a flag that no method reads is an error."""
+
+    recipe: TrainConfig
+    config: TrainConfig
+
+    def __call__(self) -> TrainConfig:
+        """Return the settings with the flags."""
+        return self.config
+
+
+def defaults_of(recipe: Recipe) -> TrainConfig | None:
+    """Return a recipe without the user's changes. None for a configuration, which does not tell them apart."""
+    if isinstance(recipe, WithFlags):
+        return recipe.recipe
+    return None if isinstance(recipe, TrainConfig) else load_recipe(recipe)
 
 
 def recipe_of(config: TrainConfig) -> TrainConfig:

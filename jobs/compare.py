@@ -13,6 +13,7 @@ from gblend.jobs.shell import gblend_here
 from gblend.jobs.terminal import Result, echo, terminal_columns
 from gblend.jobs.train import schedule_below_flags
 from gblend.process.invocation import invoked_as
+from gblend.recipes import WithFlags
 
 COMPUTE = ComputeConfig()
 SEEDS = (0, 1, 2)
@@ -44,7 +45,7 @@ def compare(
             linear+equal, mmpareto, detached, fixed, uncertainty, tracked, offline, online, ensemble, ensemble+naive, or
             your own as module:Class. Default: the unimodal methods, naive, equal, offline, the method of the schedule,
             and both ensembles. Runs that a method needs are added, and on features linear. online takes more than twice
-            as long as equal.
+            as long as equal. A method may have settings of its own, as in 'ogm-ge(alpha=0.8,learning_rate=0.01)'.
         seeds: Each method is trained once with each seed.
         folds: Column of the dataset with folds, for cross-validation. Each fold is the test split once, with a seed
             of its own; the next fold is val, and the others train. Clips without a fold are left out.
@@ -54,9 +55,10 @@ def compare(
         recipe: The configuration without flags.
     """
     below_flags = schedule_below_flags(schedule, config, recipe)
+    given = config if recipe is None else WithFlags(recipe=recipe, config=config)
     with invoked_as(example_file=video or ""):
         comparison = gblend.compare(
-            data, config, out=out, methods=methods, seeds=seeds, folds=folds, schedule=below_flags, compute=compute
+            data, given, out=out, methods=methods, seeds=seeds, folds=folds, schedule=below_flags, compute=compute
         )
     echo(f"\n{comparison.to_text(columns=terminal_columns(), program=gblend_here())}")
     best = comparison.recommended

@@ -12,6 +12,7 @@ from gblend.config.settings import settings_to_repeat
 from gblend.jobs.cli import Flat, Unchanged, main, prints_log
 from gblend.jobs.shell import as_typed_here
 from gblend.jobs.terminal import Result, echo
+from gblend.recipes import WithFlags
 
 COMPUTE = ComputeConfig()
 
@@ -46,7 +47,8 @@ def train(
         recipe: The configuration without flags.
     """
     below_flags = schedule_below_flags(schedule, config, recipe)
-    run = gblend.fit(data, config, out=out, method=method, seed=seed, schedule=below_flags, compute=compute)
+    given = config if recipe is None else WithFlags(recipe=recipe, config=config)
+    run = gblend.fit(data, given, out=out, method=method, seed=seed, schedule=below_flags, compute=compute)
     if command := run.use_command(directory=out, data=data):
         echo(f"to use it: {as_typed_here(command)}")
     return Result(path=run.path, data={"report": f"{run.path}/report.html", **run.to_json()})

@@ -238,6 +238,8 @@ class RunResult:
     """Fold that is the test split, as "COLUMN=VALUE"; empty if the dataset decides the splits."""
     notes: tuple[str, ...] = ()
     """What users should know about the run, in sentences: which clips were left out, and if it has not learned."""
+    environments: tuple[dict[str, str], ...] = ()
+    """Versions and devices that trained it. Empty for an ensemble, and in 0.3.0 and earlier releases."""
 
     @property
     def primary(self) -> str:
@@ -299,6 +301,7 @@ def run_result(values: dict[str, Any]) -> RunResult:
             **values,
             "heads": tuple(values["heads"]),
             "earlier_workers": tuple(values.get("earlier_workers", ())),
+            "environments": tuple(values.get("environments", ())),
             "notes": tuple(values.get("notes", ())),
             "scores": _read_splits(values["scores"]),
             "predictions": predictions,

@@ -62,3 +62,12 @@ def test_a_missing_segment_is_named(example, tmp_path):
     pd.read_parquet(tmp_path / "val.parquet").iloc[1:].to_parquet(tmp_path / "part.parquet")
     with pytest.raises(SystemExit, match="1 segments have no prediction, such as P01_01_0"):
         example["main"](tmp_path / "part.parquet", tmp_path, tmp_path / "out.zip")
+
+
+def test_an_action_can_miss_the_top_five_although_verb_and_noun_are_among_them(example):
+    scores = {f"{task}/log_probs": np.log([0.4, 0.3, 0.2, 0.05, 0.03, 0.02]) for task in ("verb", "noun")}
+    hits = [
+        example["in_top_five"](scores | {"verb/label": verb, "noun/label": noun})
+        for verb, noun in ((1, 1), (2, 2), (5, 4))
+    ]
+    assert [list(each.values()) for each in hits] == [[True, True, True], [True, True, False], [False, True, False]]

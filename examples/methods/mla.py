@@ -4,6 +4,9 @@
 
 The modalities take turns to train their encoder and one shared head, whose gradient is projected away from the
 features of earlier turns. A prediction weighs each modality by the entropy of its own prediction.
+
+This follows the paper, because the authors' code never applies its projection. As the projection only shrinks, the
+projected gradient gets its former length back. docs/method.md lists all differences.
 """
 
 import torch
@@ -55,6 +58,7 @@ class Turns(gb.StepHook, torch.nn.Module):
         self.mean = forward.batch_mean(forward.features[self.turn])
 
     def after_backward(self, model, batch, noise):
-        self.head.weight.grad = self.head.weight.grad @ self.projection
+        projected = self.head.weight.grad @ self.projection
+        self.head.weight.grad = projected * (self.head.weight.grad.norm() / projected.norm().clamp(min=1e-30))
         direction = self.projection @ self.mean  # An update of recursive least squares.
         self.projection -= torch.outer(direction, direction) / (1 + self.mean @ direction)

@@ -20,6 +20,8 @@ class Opm(gb.Method):
     base: float = 0.5
     gain: float = 0.5
     warmup_epochs: int = 5
+    batch_fraction: float = 0.7
+    """Fraction of the batches in which anything is dropped."""
     label, heads = "OPM", "fused"
 
     def check(self, config, modalities, tasks):
@@ -42,12 +44,13 @@ class DropLeading(gb.StepHook):
         scores = forward.batch_mean(alone[torch.arange(len(alone)), :, forward.label]).clamp(min=1e-12)
         ratios = ((scores[:, None] / scores).sum(dim=1) - 1) / (len(scores) - 1)  # Mean over the other modalities.
         rates = torch.where(ratios > 1, self.method.base * (1 + self.method.gain * torch.tanh(ratios - 1)), 0.0)
+        forward.step.record({f"drop_rate/{name}": rate for name, rate in zip(features, rates, strict=True)})
+        rates *= torch.rand((), generator=forward.step.generator, device=rates.device) < self.method.batch_fraction
         # As in dropout, the remaining features are scaled by the expected fraction that remains.
         dims = scores.new_tensor([values[0].numel() for values in features.values()])
         remaining = 1 - (dims * rates).sum() / dims.sum()
         changed = {}
         for (name, values), rate in zip(features.items(), rates, strict=True):
-            forward.step.record({f"drop_rate/{name}": rate})
             kept = (forward.rand() >= rate).view(-1, *[1] * (values.dim() - 1))
             changed[name] = values * kept / remaining
         return changed

@@ -20,6 +20,7 @@ class Pmr(gb.Method):
 
     alpha: float = 1.0
     momentum: float = 0.2
+    last_epoch: int = 100
     label, heads = "PMR", "fused"
 
     def check(self, config, modalities, tasks):
@@ -38,6 +39,8 @@ class Prototypes(gb.StepHook, torch.nn.Module):
             self.register_buffer(f"of_{name}", None)
 
     def before_epoch(self, epoch):
+        if epoch.number > self.method.last_epoch:
+            return
         clips = epoch.outputs("train")
         members = F.one_hot(clips.label, clips.logits["fused"].shape[1]).float()
         for name, features in clips.features.items():
@@ -46,6 +49,8 @@ class Prototypes(gb.StepHook, torch.nn.Module):
             setattr(self, f"of_{name}", means if former is None else means.lerp(former, self.method.momentum))
 
     def after_forward(self, forward):
+        if forward.step.epoch > self.method.last_epoch:
+            return 0.0
         losses, scores = {}, {}
         for name, features in forward.features.items():
             logits = -torch.cdist(features.flatten(1).float(), getattr(self, f"of_{name}"))

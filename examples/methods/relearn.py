@@ -1,16 +1,17 @@
-"""Diagnosing and Re-learning (Wei et al., ECCV 2024).
+"""Diagnosing and Re-learning (Wei et al., ECCV 2024). It needs scikit-learn.
 
-    gblend compare features --data DATA --out OUT --methods equal 'examples.methods.relearn:Relearn(every=5)'
+    gblend compare features --data DATA --out OUT --methods naive 'examples.methods.relearn:Relearn(every=5)'
 
 An encoder whose features separate the classes much better on training clips than on holdout clips has overfitted. From
 time to time, every encoder moves back towards its initial parameters, the further the larger this gap is.
 """
 
 import copy
+import math
 from dataclasses import dataclass
 
 import torch
-import torch.nn.functional as F
+from sklearn import cluster, metrics, preprocessing
 
 import gblend as gb
 
@@ -22,7 +23,7 @@ class Relearn(gb.Method):
     every: int = 20
     times: int = 3
     gain: float = 3.0
-    label = "Diagnosing and Re-learning"
+    label, heads = "Diagnosing and Re-learning", "fused"
 
     def check(self, config, modalities, tasks):
         if [task.kind for task in tasks.values()] != ["single"] or self.every >= config.epochs:
@@ -42,18 +43,16 @@ class Reinitialize(gb.StepHook):
             return
         train, heldout = epoch.outputs("train"), epoch.outputs("heldout")
         for name, encoder in epoch.model.encoders.items():
-            gap = abs(purity(train, name, epoch.generator) - purity(heldout, name, epoch.generator))
-            strength = torch.tanh(self.method.gain * gap)
+            gap = abs(purity(train, name) - purity(heldout, name))
+            strength = math.tanh(self.method.gain * gap)
             epoch.record({f"strength/{name}": strength})
             for parameter, start in zip(encoder.parameters(), self.initial[name].parameters(), strict=True):
                 parameter.data.lerp_(start.data, strength)
 
 
-def purity(clips, modality, generator):
+def purity(clips, modality):
     """Return the fraction of clips that have the most frequent label of their k-means cluster."""
-    features, labels = clips.features[modality].flatten(1), F.one_hot(clips.label).float()
-    centers = features[torch.randperm(len(features), generator=generator)[: labels.shape[1]]]
-    for _ in range(30):
-        members = F.one_hot(torch.cdist(features, centers).argmin(dim=1), len(centers)).float().T
-        centers = (members @ features + 1e-9 * centers) / (members.sum(dim=1, keepdim=True) + 1e-9)
-    return (members @ labels).max(dim=1).values.sum() / len(labels)
+    features, labels = clips.features[modality].flatten(1).cpu().numpy(), clips.label.cpu().numpy()
+    scaled = preprocessing.minmax_scale(features, (-1, 1))
+    clusters = cluster.KMeans(len(set(labels)), random_state=0).fit_predict(scaled)
+    return metrics.cluster.contingency_matrix(labels, clusters).max(axis=0).sum() / len(labels)

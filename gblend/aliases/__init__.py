@@ -124,11 +124,11 @@ NAMES = {
     "gblend.training.step_hooks": {
         "LearnedWeights": "gblend.methods.uncertainty.LearnedWeights",
         "MMPareto": "gblend.methods.mmpareto.MMPareto",
-        "OgmGe": "gblend.methods.ogm_ge.OgmGe",
+        "OgmGe": "gblend.methods.former_ogm_ge.FormerOgmGe",
         "Remedy": "StepHook",
         "Teachers": "gblend.methods.umt.Teachers",
-        "label_scores": "gblend.methods.ogm_ge.label_scores",
-        "modulation_factors": "gblend.methods.ogm_ge.modulation_factors",
+        "label_scores": "gblend.methods.former_ogm_ge.label_scores",
+        "modulation_factors": "gblend.methods.former_ogm_ge.modulation_factors",
     },
 }
 """By new module path: new name by old name. A new name with dots is in another module."""

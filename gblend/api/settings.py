@@ -5,15 +5,19 @@ Each of these replaces the ones before it. Work that has started keeps the setti
 
 import logging
 import os
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
 from gblend.config import ComputeConfig, TrainConfig
+from gblend.config.custom_code import parse_keywords
 from gblend.config.settings import flatten_settings, settings_to_repeat
 from gblend.config.train_config import Auto
 from gblend.config.versions import HOLDOUT_LIMIT, VERSION_KEY, former_defaults, upgrade_settings
+from gblend.data.clip_index import resolve_modalities
 from gblend.errors import InputError
-from gblend.recipes import RECIPES, Recipe, features, for_dataset, load_recipe, recipe_of
+from gblend.methods.planning import needing_holdout
+from gblend.recipes import RECIPES, Recipe, WithFlags, features, for_dataset, load_recipe, recipe_of
 from gblend.schedule import last_estimate, late_changes
 from gblend.schemas.run import CONFIG_FILE
 from gblend.search.trial_config import SEARCH_FILE, TrialConfig, read_schedule
@@ -38,7 +42,7 @@ def load_schedule(schedule: Schedule | None) -> TrialConfig | None:
 def load_tuned_recipe(recipe: Recipe, schedule: TrialConfig | None) -> TrainConfig:
     """Load a recipe. By name or as a function, it has no changes of the user, so a schedule replaces any setting."""
     config = load_recipe(recipe)
-    return config if schedule is None or isinstance(recipe, TrainConfig) else schedule.config(config)
+    return config if schedule is None or isinstance(recipe, TrainConfig | WithFlags) else schedule.config(config)
 
 
 def resolve_config(config: TrainConfig, *, data: str, out: str, schedule: TrialConfig | None = None) -> TrainConfig:
@@ -71,6 +75,22 @@ def resolve_config(config: TrainConfig, *, data: str, out: str, schedule: TrialC
     return config
 
 
+def resolve_training_clips(config: TrainConfig, methods: Sequence[str], *, data: str, out: str) -> TrainConfig:
+    """Let runs without val and without a holdout share train on all clips, if none of their methods needs V.
+
+    All methods of a comparison get the same clips, and work that has started keeps its clips.
+    """
+    info = read_dataset_info(data)
+    if config.blend.holdout_share or config.blend.train_on == "all" or config.fold or "val" in info.splits:
+        return config
+    if started := _started_settings(out, has_multi_label=False):
+        return config.with_settings({"blend.train_on": started.get("blend.train_on", "rest")})
+    if needing := needing_holdout(methods, resolve_modalities(info, config.modalities), config):
+        logger.info(f"holdout clips are needed by {', '.join(needing)}")
+        return config
+    return config.with_settings({"blend.train_on": "all"})
+
+
 def _with_former_defaults(config: TrainConfig, started: dict[str, Any], *, has_multi_label: bool) -> TrainConfig:
     """Return the settings with the values that work has started with, in place of defaults that have changed since.
 
@@ -91,8 +111,11 @@ def _started_settings(out: str, *, has_multi_label: bool) -> dict[str, Any]:
     runs = (f"{folder}/{name}/{CONFIG_FILE}" for folder in folders for name in list_directory(folder))
     files = filter(exists, (f"{base}/{CONFIG_FILE}", f"{base}/{SEARCH_FILE}", *runs))
     started = [flatten_settings(upgrade_settings(read_object(file), has_multi_label=has_multi_label)) for file in files]
-    # A later version may have added runs.
-    return min(started, key=lambda settings: settings[VERSION_KEY], default={})
+    # A later version may have added runs, and a method with arguments may have settings of its own.
+    first = min(started, key=lambda settings: (settings[VERSION_KEY], "(" in settings.get("method", "")), default={})
+    _, has_arguments, arguments = first.get("method", "").partition("(")
+    own = parse_keywords(arguments) if has_arguments else {}
+    return {name: value for name, value in first.items() if name not in own}
 
 
 def resolve_compute(compute: ComputeConfig | None, data: str) -> ComputeConfig:

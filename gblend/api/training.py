@@ -15,6 +15,7 @@ from gblend.api.settings import (
     load_tuned_recipe,
     resolve_compute,
     resolve_config,
+    resolve_training_clips,
     warn_of_late_changes,
 )
 from gblend.config import ComputeConfig, TrainConfig
@@ -31,7 +32,7 @@ from gblend.methods.planning import (
     repeated_methods,
     with_controls,
 )
-from gblend.recipes import RECIPES, Recipe, recipe_of
+from gblend.recipes import RECIPES, Recipe, defaults_of, recipe_of
 from gblend.report.commands import next_commands
 from gblend.report.freshness import import_figures, update_report
 from gblend.results.comparison import compare_runs
@@ -81,9 +82,10 @@ def fit(
     data, out, schedule = absolute(data), absolute(out), load_schedule(schedule)
     seed = _as_seed(seed, "seed")
     compute = resolve_compute(compute, data)
-    given = load_tuned_recipe(config, schedule)
+    recipe, given = defaults_of(config), load_tuned_recipe(config, schedule)
     config = resolve_config(given, data=data, out=out, schedule=schedule)
     name = method_name(method) if method else _default_method(data, out, config, schedule)
+    config = resolve_training_clips(config, [name], data=data, out=out)
     require_no_live_comparison(out)
     with claim_output(out):
         plan = make_plan(
@@ -92,6 +94,7 @@ def fit(
             [name],
             [seed],
             compute=compute,
+            recipe=recipe,
             directory_of=lambda run: out if run.method == name else f"{out}/probes/{run.name}",
         )
         if ignored := ignored_by_solver(name, given, recipe_of(given)):
@@ -161,7 +164,7 @@ def compare(
         out: Comparison directory, for ``report.html``, ``table.json`` and ``runs/``. All nodes must share this storage.
         methods: Names, such as ``"offline"``, and custom methods. Runs that they build on are added, and on feature
             vectors ``linear``. Default: the unimodal methods, ``naive``, ``equal``, ``offline``, the ensembles, and the
-            method of the schedule.
+            method of the schedule. A name may have settings of its own: ``"naive(learning_rate=0.01)"``.
         seeds: Each method is trained once with each seed.
         folds: Column of the dataset with folds, for cross-validation instead of seeds. Each fold is the test split
             once; the next fold is val, and the others train.
@@ -174,14 +177,21 @@ def compare(
     commands = partial(next_commands, **as_given, compute=compute or ComputeConfig())
     data, out, schedule, seeds = absolute(data), absolute(out), load_schedule(schedule), _as_seeds(seeds)
     compute = resolve_compute(compute, data)
+    recipe = defaults_of(config)
     config = resolve_config(load_tuned_recipe(config, schedule), data=data, out=out, schedule=schedule)
     if config.blend.refit_splits:
         raise InputError("a comparison chooses on val, so no run may train on it; use --blend.refit-on with `train`")
     names = _choose_methods(
         [methods] if isinstance(methods, str | type | Method) else methods, data, out, config, schedule
     )
+    config = config if folds else resolve_training_clips(config, names, data=data, out=out)
     plan_fold = partial(
-        make_plan, data, methods=names, compute=compute, directory_of=lambda run: f"{out}/runs/{run.name}"
+        make_plan,
+        data,
+        methods=names,
+        compute=compute,
+        recipe=recipe,
+        directory_of=lambda run: f"{out}/runs/{run.name}",
     )
     each_fold = _fold_configs(data, config, folds, seeds) if folds else [(config, seeds)]
     with claim_output(out):

@@ -23,7 +23,10 @@ class BlendConfig:
 
     holdout_share: float = 0.2
     """Share of the training clips that are held out as V. No run trains on them, whatever its method.
-    With 0, runs train on all training clips, and V is the split val; without one, it is a share of 0.2."""
+    With 0, runs train on all training clips, and V is the split val. Without val, see ``train_on``."""
+    train_on: Literal["rest", "all"] = "rest"
+    """Training clips if ``holdout_share`` is 0 and there is no val: the ``rest`` after V, a share of 0.2, or ``all``.
+    ``train`` and ``compare`` choose ``all`` by themselves, unless one of their methods needs holdout clips."""
     holdout_max_clips: int = 20_000
     """Limit on the size of V and of T', which are measured after every epoch; the other clips are trained on.
     Whole groups may exceed it a little. 0: no limit. The paper's V on Kinetics has about 19,000 clips."""
@@ -85,6 +88,12 @@ class BlendConfig:
     """Epochs to train a new fused head on the frozen encoders after a run of all heads. 0 turns this off."""
     ogm_alpha: float = 0.5
     """Strength alpha of ``ogm-ge``, which multiplies the gradient of the leading modality by 1 - tanh(alpha ratio)."""
+    ogm_last_epoch: int = 50
+    """Last epoch in which ``ogm-ge`` modulates, counted from 0 as in the authors' code."""
+    ogm_noise: float = 1.0
+    """Noise of ``ogm-ge``, in standard deviations of a gradient. 0 is the paper's OGM."""
+    rivals: Literal["published", "former"] = "published"
+    """``former`` is for runs of ``ogm-ge`` and ``mmpareto`` that 0.3.0 or an earlier release has started."""
     refit_on: Literal["none", "val", "val+test"] = "none"
     """Splits that ``linear+equal`` adds to train for its second fit. The run has no score on them."""
     pareto_gain: float = 1.5
@@ -114,6 +123,12 @@ class BlendConfig:
         require(self.refit_epochs >= 0, "blend.refit_epochs", "at least 0", self.refit_epochs)
         for name in ("ogm_alpha", "pareto_gain", "teacher_strength"):
             require(0.0 < getattr(self, name) < math.inf, f"blend.{name}", "positive", getattr(self, name))
+        for name in ("ogm_last_epoch", "ogm_noise"):
+            require(0 <= getattr(self, name) < math.inf, f"blend.{name}", "at least 0", getattr(self, name))
+        if self.train_on == "all":
+            require(self.holdout_share == 0.0, "blend.holdout_share", "0 with blend.train_on all", self.holdout_share)
+        if self.rivals == "former" and (self.ogm_last_epoch, self.ogm_noise) != (50, 1.0):
+            raise InputError("blend.ogm_last_epoch and ogm_noise need blend.rivals published; choose another --out")
         require_choices(self, "blend.")
 
     def holdout_limit(self, clips: int) -> int:

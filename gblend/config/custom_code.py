@@ -7,9 +7,10 @@ a run can be resumed and loaded by any later process that has the module.
 import ast
 import importlib
 import inspect
+import re
 import sys
 import sysconfig
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import MISSING, fields, is_dataclass
 from pathlib import Path
 from typing import Any, TypeVar
@@ -129,14 +130,38 @@ def import_instance(setting: str, name: str, base: type[Base]) -> Base:
     if not (inspect.isclass(value) and issubclass(value, base)):
         raise InputError(f"{setting}: {path} must be a subclass of gblend.{base.__name__}")
     try:
-        return value(**_keywords(arguments) if parenthesis else {})
+        return value(**parse_keywords(arguments) if parenthesis else {})
     except (SyntaxError, TypeError, ValueError) as error:
         raise InputError(f"{setting}: cannot create {name}: {error}; the form is module:Class(field=0.5)") from error
 
 
-def _keywords(arguments: str) -> dict[str, Any]:
-    """Parse keyword arguments with literal values, up to and including the closing parenthesis."""
+def parse_keywords(arguments: str) -> dict[str, Any]:
+    """Parse keyword arguments with literal values, up to and including the closing parenthesis. Names may have dots.
+
+    >>> parse_keywords("optim.name='a.b=c', rate=0.5)")
+    {'optim.name': 'a.b=c', 'rate': 0.5}
+    """
+    dot = "\N{MIDDLE DOT}"  # Python allows it in names.
+    text_or_name = r"""('(?:\\.|[^'\\])*'|"(?:\\.|[^"\\])*")|[\w.]+\s*="""
+    arguments = re.sub(text_or_name, lambda match: match[1] or match[0].replace(".", dot), arguments)
     call = ast.parse(f"create({arguments}", mode="eval").body
     if not isinstance(call, ast.Call) or not isinstance(call.func, ast.Name) or call.args:
         raise ValueError("its arguments need names")
-    return {str(keyword.arg): ast.literal_eval(keyword.value) for keyword in call.keywords}
+    try:
+        return {str(keyword.arg).replace(dot, "."): ast.literal_eval(keyword.value) for keyword in call.keywords}
+    except ValueError:
+        raise ValueError("its values must be literals, and text needs quotes") from None
+
+
+def format_call(path: str, keywords: Mapping[str, Any]) -> str:
+    """Return a name with arguments that `parse_keywords` reads."""
+    arguments = ",".join(f"{key}={_literal(value, f'{path}: {key}')}" for key, value in keywords.items())
+    return f"{path}({arguments})" if arguments else path
+
+
+def accepted_keywords(setting: str, path: str, keywords: Iterable[str]) -> list[str]:
+    """Return the keywords that the class ``module:name`` takes."""
+    value = import_object(setting, path)
+    parameters = inspect.signature(value).parameters if inspect.isclass(value) else {}
+    takes_any = any(each.kind is each.VAR_KEYWORD for each in parameters.values())
+    return [key for key in keywords if key in parameters or (takes_any and key.isidentifier())]

@@ -118,8 +118,9 @@ class EncodersConfig:
 class ModelConfig:
     """Encoders, fusion and fused head."""
 
-    visual_block: Literal["r3d", "r2plus1d", "ip_csn", "ir_csn", "mc3"] = "r3d"
-    """Type of 3D convolutions in the encoders of frames and flow; see ``gblend.networks.resnet3d``."""
+    visual_block: Literal["r3d", "r2plus1d", "ip_csn", "ir_csn", "mc3", "r2d"] = "r3d"
+    """Type of 3D convolutions in the encoders of frames and flow; see ``gblend.networks.resnet3d``.
+    ``r2d`` is the 2D ResNet of ImageNet on each frame, with the mean over the frames."""
     visual_depth: Literal[18, 34, 50, 101, 152] | None = None
     """Depth of the encoders of frames and flow, with the published number of blocks per stage.
     Depths 18 and 34 have basic blocks, the others bottlenecks."""

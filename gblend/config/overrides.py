@@ -34,7 +34,7 @@ def check_overrides(code: object, base: type) -> None:
     known = [name for name, value in vars(base).items() if inspect.isfunction(value) and not name.startswith("_")]
     classes = [each for each in type(code).__mro__ if each is not base and issubclass(each, base)]
     defined = {name for each in classes for name, value in vars(each).items() if inspect.isfunction(value)}
-    used = {name for each in classes for part in _definitions_beside(each) for name in names_used(part)}
+    used = names_in_custom_code(code, base)
     for name in sorted(name for name in defined - used if not name.startswith("_") and not hasattr(base, name)):
         problem = f"gblend never calls {type(code).__name__}.{name}"
         meant = difflib.get_close_matches(name, [each for each in known if each not in defined], 1, MISSPELT_FROM)
@@ -44,8 +44,18 @@ def check_overrides(code: object, base: type) -> None:
             logger.warning(f"warning: {problem}; the methods of {base.__name__} are {', '.join(known)}")
 
 
+def names_in_custom_code(code: object, base: type) -> set[str]:
+    """Return `names_used` of the modules that define a custom subclass of ``base``."""
+    classes = [
+        each for each in type(code).__mro__ if issubclass(each, base) and not each.__module__.startswith("gblend.")
+    ]
+    return {name for each in classes for part in _definitions_beside(each) for name in names_used(part)}
+
+
 def names_used(code: object) -> Iterator[str]:
-    """Yield the attributes and globals that a function uses, or the methods of a class."""
+    """Yield the attributes, globals and string constants that a function uses, or the methods of a class."""
+    if isinstance(code, str):
+        yield code
     if isinstance(code, CodeType):
         yield from code.co_names
         parts = code.co_consts

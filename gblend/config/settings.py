@@ -87,7 +87,7 @@ def settings_to_repeat(before: TrainConfig, now: TrainConfig) -> dict[str, Any]:
     >>> settings_to_repeat(TrainConfig(name="doc"), TrainConfig(name="doc", epochs=3))
     {'epochs': 3}
     """
-    values = {name: setting_of(now, name) for name in _setting_names(now)}
+    values = {name: setting_of(now, name) for name in setting_names(now)}
     return {name: value for name, value in values.items() if _differ(value, setting_of(before, name))}
 
 
@@ -117,6 +117,11 @@ LATER_SETTINGS = (
     "model.tensor_dropout",
     "model.fused_layers",
     "sampling",
+    "input.frame_sampling",
+    "input.crop",
+    "blend.train_on",
+    "blend.ogm_last_epoch",
+    "blend.ogm_noise",
 )
 """Settings that were added after names of directories had been made from hashes of all settings."""
 
@@ -125,6 +130,7 @@ def settings_to_hash(config: TrainConfig) -> dict[str, Any]:
     """Return the nested settings without those of `LATER_SETTINGS` that have their defaults, so that hashes stay."""
     settings = config.to_json()
     del settings["loss"]["multi_label"]  # All runs in a directory have the same value, which was "mean" before it.
+    del settings["blend"]["rivals"]  # Likewise.
     for name in LATER_SETTINGS:
         if setting_of(config, name) == setting_of(TrainConfig(name=""), name):
             section, _, field = name.rpartition(".")
@@ -195,7 +201,7 @@ def setting_differences(before: Settings, now: Settings, *, places: tuple[str, s
 
 def _checked(part: Any, name: str, prefix: str = "") -> str:
     """Return ``name`` if it is a setting of ``part``. Otherwise, raise an error that suggests a similar name."""
-    known = _setting_names(part)
+    known = setting_names(part)
     if name not in known:
         close = difflib.get_close_matches(name, known, n=1)
         hint = f"; did you mean {prefix}{close[0]}?" if close else ""
@@ -203,12 +209,12 @@ def _checked(part: Any, name: str, prefix: str = "") -> str:
     return name
 
 
-def _setting_names(config: Any, prefix: str = "") -> list[str]:
+def setting_names(config: Any, prefix: str = "") -> list[str]:
     """Return the dotted names of all settings."""
     names = []
     for field in fields(config):
         value = getattr(config, field.name)
-        names += _setting_names(value, f"{prefix}{field.name}.") if is_dataclass(value) else [f"{prefix}{field.name}"]
+        names += setting_names(value, f"{prefix}{field.name}.") if is_dataclass(value) else [f"{prefix}{field.name}"]
     return names
 
 

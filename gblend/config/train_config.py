@@ -39,17 +39,23 @@ class InputConfig:
     """Number of frames in a window, and of flow fields."""
     frame_step: int = 1
     """Distance between the frames of a window, in stored frames."""
+    frame_sampling: Literal["consecutive", "segments"] = "consecutive"
+    """``segments`` divides the clip into ``frames`` equal segments, and takes one frame from each.
+    That is a random one in training, with a crop of its own if crops are ``resized``, and else the central one."""
     scale_px: int | None = None
     """Resize frames to this length of the short side before cropping. None keeps the stored size."""
     jitter_px: tuple[int, ...] = ()
     """Resize the short side of training windows to one of these lengths, at random. Empty uses ``scale_px``."""
     crop_px: int = 40
     """Side of the square crop. It is at a random place in training and central in measurements."""
+    crop: Literal["square", "resized"] = "square"
+    """Crop in training. ``resized`` is torchvision's RandomResizedCrop: 8 to 100 % of the frame's area."""
     mel_frames: int = 100
     """Number of log-mel frames in a window."""
-    mel_alignment: Literal["stretch", "exact"] = "stretch"
+    mel_alignment: Literal["stretch", "exact", "clip"] = "stretch"
     """``stretch`` resizes the log-mel of the visual window to ``mel_frames``, as in the authors' code.
-    ``exact`` takes ``mel_frames`` stored frames from the start of the window."""
+    ``exact`` takes ``mel_frames`` stored frames from the start of the window.
+    ``clip`` takes them from the start of the clip, and repeats the audio of a shorter one."""
     flip: Literal["none", "horizontal"] = "none"
     """``horizontal`` mirrors half of the training windows. Do not use it if classes depend on left and right."""
     time_masks: tuple[int, int] = (0, 0)
@@ -73,6 +79,21 @@ class InputConfig:
                 f"input.time_masks ({self.time_masks[1]}) must not be wider than input.mel_frames ({self.mel_frames})"
             )
         require_choices(self, "input.")
+        if self.frame_sampling == "segments":
+            require(self.frame_step == 1, "input.frame_step", "1 with frames from segments", self.frame_step)
+            require(
+                self.mel_alignment == "clip",
+                "input.mel_alignment",
+                "clip with frames from segments",
+                self.mel_alignment,
+            )
+        if self.crop == "resized":
+            require(not self.jitter_px, "input.jitter_px", "empty with resized crops", list(self.jitter_px))
+
+    @property
+    def has_one_scale(self) -> bool:
+        """Whether all windows resize a frame to the same size."""
+        return not self.jitter_px and self.crop == "square"
 
     @classmethod
     def from_json(cls, values: Mapping[str, Any]) -> "InputConfig":

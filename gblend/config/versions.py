@@ -5,6 +5,7 @@
     1   releases before 0.2.0
     2   0.2.0: the recipe ``features`` has other models, and V has a limit
     3   the loss of a multi-label task is a sum over classes
+    4   ``ogm-ge`` and ``mmpareto`` follow their authors' code
 
 When a default changes what is trained, raise `VERSION` and add the former value to `former_defaults`.
 """
@@ -14,11 +15,12 @@ from typing import Any
 from gblend.config.settings import Settings, flatten_settings, nest_settings
 from gblend.errors import InputError
 
-VERSION = 3
+VERSION = 4
 
 VERSION_KEY = "settings_version"
 
 MULTI_LABEL_LOSS, HOLDOUT_LIMIT = "loss.multi_label", "blend.holdout_max_clips"
+RIVALS = "blend.rivals"
 
 FEATURES_OF_VERSION_1 = {
     "min_epoch_steps": 0,
@@ -53,13 +55,15 @@ def former_defaults(version: int, *, recipe: str, has_multi_label: bool) -> dict
     """Return the settings, by dotted name, that a recipe had in a version and no longer has.
 
     >>> former_defaults(2, recipe="small-cpu", has_multi_label=True)
-    {'loss.multi_label': 'mean'}
+    {'loss.multi_label': 'mean', 'blend.rivals': 'former'}
     """
     former: dict[str, Any] = {}
     if version < 2:
         former |= {HOLDOUT_LIMIT: 0, **(FEATURES_OF_VERSION_1 if recipe == "features" else {})}
     if version < 3 and has_multi_label:
         former[MULTI_LABEL_LOSS] = "mean"
+    if version < 4:
+        former[RIVALS] = "former"
     return former
 
 
@@ -67,7 +71,7 @@ def upgrade_settings(stored: Settings, *, has_multi_label: bool) -> dict[str, An
     """Return stored settings, nested, with their version and all that it implied. Other settings have their defaults.
 
     >>> upgrade_settings({"name": "doc", "blend": {"probe_pass": "spread"}}, has_multi_label=False)
-    {'name': 'doc', 'blend': {'holdout_max_clips': 0}, 'settings_version': 1}
+    {'name': 'doc', 'blend': {'holdout_max_clips': 0, 'rivals': 'former'}, 'settings_version': 1}
     """
     version, upgraded = version_of(stored), nest_settings(stored)
     flat = flatten_settings(stored)

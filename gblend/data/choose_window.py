@@ -19,16 +19,17 @@ ends are rounded down, so every mask is narrower than the maximum width.
 """
 
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Literal
 
 import numpy as np
-from jaxtyping import Bool, Float, Float32
+from jaxtyping import Bool, Float, Float32, Int
 
 from gblend.aliases import old_names
 from gblend.config import InputConfig
+from gblend.data.resized_crop import Box, draw_box
 from gblend.data.stored_clip import StoredClip
-from gblend.data.windows import audio_mask, frame_indices, mel_positions, start_count
+from gblend.data.windows import audio_mask, frame_indices, mel_positions, segment_indices, start_count
 from gblend.schemas import FeatureSpec
 from gblend.schemas.checks import require, require_choices
 from gblend.schemas.features import key_frame_before
@@ -60,6 +61,10 @@ class Window:
     """Masks over the frames of the log-mel."""
     band_masks: tuple[Mask, ...] = ()
     """Masks over the mel bands of the log-mel."""
+    offsets: tuple[float, ...] = ()
+    """Position of each frame in its segment of the clip, from 0 to 1. Empty: frames begin at ``start_frame``."""
+    boxes: tuple[Box, ...] = ()
+    """Resized crop of each frame. Empty: all have the square crop at ``top`` and ``left``."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -144,9 +149,14 @@ def choose_window(
     Every setting changes only its own part of the window. For this, all random numbers are drawn whether they are used
     or not, and masks, whose number varies, have random generators of their own.
     """
-    starts = count_starts(clip, config, spec)
+    by_segments = config.frame_sampling == "segments"
+    starts = 1 if by_segments else count_starts(clip, config, spec)
     if rng is None:
-        return views.windows(starts=starts, height=clip.height, width=clip.width)[view]
+        window = views.windows(starts=starts, height=clip.height, width=clip.width)[view]
+        if not by_segments:
+            return window
+        offset = (view * views.windows_in_time // views.count + 0.5) / views.windows_in_time
+        return replace(window, offsets=(offset,) * config.frames)
     start, top, left, coin, side = int(rng.integers(starts)), *rng.random(4).tolist()
     masks: dict[str, tuple[Mask, ...]] = {}
     if config.time_masks[0] or config.band_masks[0]:
@@ -159,8 +169,24 @@ def choose_window(
         left=left,
         mirrored=config.flip == "horizontal" and coin < 0.5,
         short_side_px=config.jitter_px[int(side * len(config.jitter_px))] if config.jitter_px else None,
+        offsets=tuple(rng.random(config.frames).tolist()) if by_segments else (),
+        boxes=_draw_boxes(clip, config, rng) if config.crop == "resized" else (),
         **masks,
     )
+
+
+def _draw_boxes(clip: StoredClip, config: InputConfig, rng: np.random.Generator) -> tuple[Box, ...]:
+    """Return a crop for each frame. Consecutive frames share one, which keeps their motion."""
+    count, may_flip = config.frames if config.frame_sampling == "segments" else 1, config.flip == "horizontal"
+    boxes = tuple(draw_box(rng, height=clip.height, width=clip.width, may_flip=may_flip) for _ in range(count))
+    return boxes * (config.frames // count)
+
+
+def window_frames(window: Window, config: InputConfig, *, stored: int) -> Int[np.ndarray, " frames"]:
+    """Return the indices of a window's frames among the stored ones."""
+    if window.offsets:
+        return segment_indices(window.offsets, stored=stored)
+    return frame_indices(window.start_frame, stored=stored, frames=config.frames, step=config.frame_step)
 
 
 def count_starts(clip: StoredClip, config: InputConfig, spec: FeatureSpec) -> int:
@@ -179,8 +205,12 @@ def count_starts(clip: StoredClip, config: InputConfig, spec: FeatureSpec) -> in
     return 1 + max(0, int(last_s * spec.rgb.fps + 1e-6))
 
 
-def window_mel_positions(window: Window, config: InputConfig, spec: FeatureSpec) -> Float[np.ndarray, " mel_frames"]:
+def window_mel_positions(
+    window: Window, config: InputConfig, spec: FeatureSpec, *, stored: int
+) -> Float[np.ndarray, " mel_frames"]:
     """Return the positions of a window's log-mel frames in the stored frames of the clip."""
+    if config.mel_alignment == "clip":
+        return np.arange(config.mel_frames, dtype=np.float64) % max(1, stored)
     return mel_positions(
         start_s=window.start_frame / spec.rgb.fps,
         window_s=config.frames * config.frame_step / spec.rgb.fps,
@@ -205,14 +235,15 @@ def window_parts(
     parts = {}
     for name, images in (("rgb", clip.rgb), ("flow", clip.flow)):
         if images is not None and name in modalities:
-            steps = {"stored": len(images), "frames": config.frames, "step": config.frame_step}
-            indices = np.concatenate([frame_indices(window.start_frame, **steps) for window in windows])
+            indices = np.concatenate([window_frames(window, config, stored=len(images)) for window in windows])
             first = int(indices.min())
             if name == "rgb" and spec.rgb.codec == "h264":
                 first = key_frame_before(first)
             parts[name] = range(first, indices.max() + 1)
     if clip.logmel is not None and "logmel" in modalities:
-        positions = np.concatenate([window_mel_positions(window, config, spec) for window in windows])
+        positions = np.concatenate(
+            [window_mel_positions(window, config, spec, stored=len(clip.logmel)) for window in windows]
+        )
         # A position is interpolated between its frame and the next.
         parts["logmel"] = range(len(clip.logmel))[int(positions.min()) : int(positions.max()) + 2]
     return parts
@@ -225,7 +256,7 @@ def window_audio_mask(
     if clip.logmel is None:
         return np.zeros(config.mel_frames, dtype=bool)
     return audio_mask(
-        window_mel_positions(window, config, spec),
+        window_mel_positions(window, config, spec, stored=len(clip.logmel)),
         hop_s=spec.logmel.hop_s,
         first_centre_s=spec.logmel.first_centre_s,
         audio_start_s=clip.audio_start_s,
@@ -247,7 +278,7 @@ def count_samples(config: InputConfig, spec: FeatureSpec) -> int:
 
 def audio_length_s(config: InputConfig, spec: FeatureSpec) -> float:
     """Return the length of the audio in a window."""
-    if config.mel_alignment == "exact":
+    if config.mel_alignment != "stretch":
         return config.mel_frames * spec.logmel.hop_s
     return config.frames * config.frame_step / spec.rgb.fps
 
@@ -259,6 +290,8 @@ def cut_audio(
     samples = np.zeros(count_samples(config, spec), dtype=np.float32)
     if clip.waveform is not None:
         levels = read_levels(memoryview(clip.waveform)) if clip.levels is None else clip.levels
+        if config.mel_alignment == "clip":
+            return to_waveform(np.resize(levels, len(samples)))
         first = round(window.start_frame / spec.rgb.fps * spec.waveform.sample_rate_hz)
         audio = to_waveform(levels[first : first + len(samples)])
         samples[: len(audio)] = audio

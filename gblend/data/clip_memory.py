@@ -89,12 +89,12 @@ class _DecodedImages(Sequence[Encoded]):
 
 def decoded_form(modality: str, config: InputConfig) -> str:
     """Return what the decoded form of a modality depends on. Runs with the same form can share it."""
-    return "stored" if config.jitter_px or modality == "waveform" else f"{config.scale_px} {config.crop_px}"
+    return "stored" if not config.has_one_scale or modality == "waveform" else f"{config.scale_px} {config.crop_px}"
 
 
 def _size(clip: StoredClip, config: InputConfig) -> tuple[int, int]:
     """Return the height and width of decoded frames: those of windows, or the stored size if windows differ."""
-    is_stored_size = clip.height == 0 or config.jitter_px  # A height of 0 means no frame.
+    is_stored_size = clip.height == 0 or not config.has_one_scale  # A height of 0 means no frame.
     return (clip.height, clip.width) if is_stored_size else scaled_size(clip.height, clip.width, config, None)
 
 

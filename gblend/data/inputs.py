@@ -15,10 +15,11 @@ from jaxtyping import Float, Float32
 from torch import Tensor
 
 from gblend.config import InputConfig
-from gblend.data.choose_window import Window, apply_masks, cut_audio, window_mel_positions
+from gblend.data.choose_window import Window, apply_masks, cut_audio, window_frames, window_mel_positions
 from gblend.data.image_reader import ImageReader
+from gblend.data.resized_crop import Box
 from gblend.data.stored_clip import StoredClip
-from gblend.data.windows import frame_indices, mel_window
+from gblend.data.windows import mel_window
 from gblend.errors import InputError
 from gblend.schemas import FeatureSpec, TensorSpec
 from gblend.storage.channel_statistics import RGB_MEAN, RGB_STD
@@ -66,6 +67,8 @@ def require_size(spec: FeatureSpec, config: InputConfig, modalities: Sequence[st
             f"stored frames have a short side of {stored_px} px, the recipe wants {wanted_px}; preprocess with "
             f"--rgb.short-side-px {wanted_px}, or lower --input.scale-px and --input.crop-px"
         )
+    if "flow" in modalities and config.crop == "resized":
+        raise InputError("input.crop resized would distort the displacements of flow; use --input.crop square")
     if "logmel" in modalities and config.band_masks[1] > spec.logmel.mels:
         raise InputError(
             f"input.band_masks ({config.band_masks[1]}) must not be wider than the {spec.logmel.mels} mel bands that "
@@ -195,7 +198,9 @@ def flow_to_pixels(levels: Levels, bound_px: float, *, enlarged: Any = 1.0) -> L
 def _cut_logmel(clip: StoredClip, window: Window, config: InputConfig, spec: FeatureSpec) -> np.ndarray:
     if clip.logmel is None:
         return np.zeros((config.mel_frames, spec.logmel.mels), dtype=np.float32)
-    logmel = mel_window(clip.logmel, window_mel_positions(window, config, spec), silence=spec.logmel.silence)
+    logmel = mel_window(
+        clip.logmel, window_mel_positions(window, config, spec, stored=len(clip.logmel)), silence=spec.logmel.silence
+    )
     if not (window.time_masks or window.band_masks):
         return logmel
     return apply_masks(
@@ -216,10 +221,12 @@ def _cut_images(
     shape = (config.frames, 2, side, side) if is_flow else (config.frames, side, side, 3)
     if not len(images):
         return np.zeros(shape, dtype=np.uint8)
-    indices = frame_indices(window.start_frame, stored=len(images), frames=config.frames, step=config.frame_step)
+    indices = window_frames(window, config, stored=len(images))
     # All images are decoded first: taking turns with resizing would drive each routine out of the CPU's caches.
     decoded = {at: images[at] for at in dict.fromkeys(indices.tolist())}
     planes = [decoded[at] for at in indices.tolist()]
+    if window.boxes:
+        return np.stack([_resized_crop(plane, box, side) for plane, box in zip(planes, window.boxes, strict=True)])
     if is_flow:
         planes = [field[component] for field in planes for component in (0, 1)]
     size = scaled_size(clip.height, clip.width, config, window)
@@ -236,6 +243,11 @@ def _cut_images(
         # Mirroring reverses the sign of horizontal displacements, so level u becomes 255 - u.
         np.subtract(255, crops[:, 0], out=crops[:, 0])
     return crops
+
+
+def _resized_crop(frame: np.ndarray, box: Box, side_px: int) -> np.ndarray:
+    crop = resize(frame[box.rows, box.columns], (side_px, side_px))
+    return cv2.flip(crop, 1) if box.mirrored else crop
 
 
 def _short_side_px(stored_px: int, config: InputConfig, window: Window | None) -> int:

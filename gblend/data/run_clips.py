@@ -55,6 +55,7 @@ class RunClips:
     excluded: dict[str, int]
     unlabelled: dict[str, int]
     notes: list[str]
+    trains_on_heldout: bool
     class_counts: dict[str, list[int]]
 
     def to_arrow(self) -> pa.Buffer:
@@ -85,7 +86,7 @@ def open_run_clips(
     """Choose the clips of a run, unless another process has. ``shards`` are those that ``dataset.json`` names."""
     blend = config.blend
     decisive = [info.annotations, config.modalities, config.missing, config.fold, blend.probe_fraction]
-    decisive += [blend.holdout_share, blend.holdout_seed, blend.holdout_max_clips]
+    decisive += [blend.holdout_share, blend.holdout_seed, blend.holdout_max_clips, blend.train_on]
     choose = partial(_choose_clips, reader, memory, info, config, shards)
     clips = RunClips.from_arrow(memory.buffer(f"run clips {json.dumps(decisive)}", lambda: choose().to_arrow()))
     pa.default_memory_pool().release_unused()  # Arrow would keep the memory of the annotations for its next table.
@@ -112,15 +113,17 @@ def _choose_clips(
     scored = {name: split.clips for name, split in opened.items() if name != "train" and len(split.clips)}
     for name, clips in scored.items():
         require_disjoint(pool, clips, name, fold=config.fold)
-    if blend.holdout_share == 0.0 and _has_labels(scored.get("val")):
+    has_val = _has_labels(scored.get("val"))
+    trains_on_heldout = blend.train_on == "all" and not has_val
+    if blend.holdout_share == 0.0 and has_val:
         train, heldout = pool, scored["val"]
         limit = blend.holdout_max_clips if len(heldout) > blend.holdout_max_clips else 0
         if limit:
             heldout = heldout.take(sample_groups(np.arange(len(heldout)), limit, seed=blend.holdout_seed))
     else:
-        blend = replace(blend, holdout_share=blend.holdout_share or BlendConfig().holdout_share)
+        blend = replace(blend, holdout_share=blend.holdout_share or BlendConfig().holdout_share, train_on="rest")
         limit, is_heldout = blend.holdout_limit(len(pool)), choose_heldout(pool, blend)
-        train, heldout = pool.take(~is_heldout), pool.take(is_heldout)
+        train, heldout = pool if trains_on_heldout else pool.take(~is_heldout), pool.take(is_heldout)
     require_labels({"training": train, "holdout": heldout, **scored}, tasks)
     probe_part = candidates = choose_probe_clips(train, blend.probe_fraction, seed=blend.holdout_seed)
     if limit:
@@ -130,6 +133,13 @@ def _choose_clips(
     empty = [] if config.modalities else [name for name in info.modalities if name not in modalities]
     standardised = standardise(info, opened["train"].stored, reader, memory, shards=shards)
     columns = dict(RunDatasetInfo.of(standardised, modalities).columns)
+    notes = [*run_notes(opened, tasks, class_counts, empty=empty), *_fold_notes(reader, info, config.fold)]
+    if trains_on_heldout:
+        notes.append(
+            "There is no val, and no clip is held out: holdout losses, best-head and stack use training clips."
+        )
+    elif config.blend.holdout_share == 0.0 and not has_val:
+        notes.append(f"There is no val, so {len(heldout)} of the {len(pool)} training clips are held out.")
     return RunClips(
         indexes={"train": train, "heldout": heldout, **scored},
         train_slice=train_slice.tolist(),
@@ -141,7 +151,8 @@ def _choose_clips(
         ),
         excluded={name: split.count("missing") for name, split in opened.items()},
         unlabelled={name: split.count("unlabelled") for name, split in opened.items()},
-        notes=[*run_notes(opened, tasks, class_counts, empty=empty), *_fold_notes(reader, info, config.fold)],
+        notes=notes,
+        trains_on_heldout=trains_on_heldout,
         class_counts=class_counts,
     )
 

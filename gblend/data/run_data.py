@@ -48,6 +48,8 @@ class RunData:
     """How the arrays of the windows are stored (`gblend.data.inputs.window_spec`)."""
     shapes: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
     """Per custom modality, the shape of one clip's input, channels first."""
+    trains_on_heldout: bool = False
+    """Whether V is a part of T (``blend.train_on``), so that it shows only whether the model learns."""
     heldout_ids: tuple[str, ...] = ()
     """Ids of the clips in V."""
     groups: Mapping[str, Sequence[str]] = field(default_factory=dict)
@@ -136,6 +138,7 @@ def load_run_data(data: str, config: TrainConfig, feeding: LoaderSettings | None
         spec=window_spec(info.features, config.input),
         heldout_ids=tuple(heldout.clip_ids),
         groups={"heldout": tuple(heldout.groups), "train": [train.groups[i] for i in clips.train_slice]},
+        trains_on_heldout=clips.trains_on_heldout,
         shapes=inputs.shapes,
         fingerprint=clips.fingerprint,
         checksums=files.modality_checksums(info, modalities),
@@ -160,6 +163,13 @@ def join_clips(parts: Sequence[WindowDataset]) -> StoredClipDataset:
     index = ClipIndex.from_arrow(table.to_batches()[0])
     _, first = np.unique(index.clip_ids.codes(), return_index=True)
     return stored[0].with_index(index.take(np.sort(first)))
+
+
+def without_heldout(data: RunData) -> RunData:
+    """Return the data without V among the training clips."""
+    train, heldout = cast(StoredClipDataset, data.train), set(data.heldout_ids)
+    rest = train.with_index(train.index.take(np.array([clip not in heldout for clip in train.index.clip_ids])))
+    return replace(with_training_clips(data, rest), trains_on_heldout=False)
 
 
 def with_training_clips(data: RunData, clips: WindowDataset) -> RunData:

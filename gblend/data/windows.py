@@ -10,6 +10,7 @@ repeated, and the log-mel continues with the value that its recipe stores for di
 starts late or ends early is also stored as silence there; `audio_mask` tells such padding from audio.
 """
 
+from collections.abc import Sequence
 from typing import Literal
 
 import numpy as np
@@ -34,6 +35,16 @@ def frame_indices(start: int, *, stored: int, frames: int, step: int) -> Int[np.
     [1, 3, 5, 5]
     """
     return np.minimum(start + step * np.arange(frames), stored - 1)
+
+
+def segment_indices(offsets: Sequence[float], *, stored: int) -> Int[np.ndarray, " frames"]:
+    """Return one frame from each of as many equal segments as there are offsets, which lie in [0, 1).
+
+    >>> segment_indices([0.0, 0.5, 0.99], stored=12).tolist(), segment_indices([0.5] * 3, stored=2).tolist()
+    ([0, 6, 11], [0, 1, 1])
+    """
+    positions = (np.arange(len(offsets)) + offsets) * stored / len(offsets)
+    return np.minimum(positions.astype(np.int64), stored - 1)
 
 
 def mel_positions(

@@ -150,7 +150,9 @@ def window_s(trained: TrainedNetwork) -> float:
             "happens; use a run without it (--modalities)"
         )
     lengths_s = [config.frames * config.frame_step / features.rgb.fps]
-    if {"logmel", "waveform"} & set(trained.model.modalities):
+    if config.mel_alignment == "clip":
+        lengths_s.append(audio_length_s(config, features))
+    elif {"logmel", "waveform"} & set(trained.model.modalities):
         # The model's frames are in the middle of the window, and its audio may last longer than they do.
         lengths_s.append(2 * audio_length_s(config, features) - lengths_s[0])
     has_options = any(source.options.to_json() for source in inputs.encoders.values())

@@ -217,6 +217,8 @@ def count_frames(length_s: float, fps: float) -> int:
 
 def frames_read(length_s: float, config: InputConfig, fps: float) -> range:
     """Return which frames the model reads of a window of this length, counted from its first."""
+    if config.frame_sampling == "segments":
+        return range(count_frames(length_s, fps))
     starts = start_count(count_frames(length_s, fps), frames=config.frames, step=config.frame_step)
     (central,) = CENTRAL.windows(starts=starts, height=0, width=0)
     return range(central.start_frame, central.start_frame + config.frames * config.frame_step, config.frame_step)

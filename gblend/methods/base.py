@@ -6,13 +6,14 @@ from typing import Any, ClassVar, Literal
 
 from gblend.config import TrainConfig
 from gblend.config.custom_code import name_of
+from gblend.config.overrides import names_in_custom_code
 from gblend.data.run_data import RunData
 from gblend.estimation.weight_estimator import WeightEstimator
 from gblend.networks.checkpoint import read_checkpoint
 from gblend.networks.model import BlendModel
 from gblend.schemas import Task
 from gblend.schemas.heads import FUSED, branches_of
-from gblend.schemas.run import CHECKPOINT_FILE, EpochRecord
+from gblend.schemas.run import BEST_HEAD, CHECKPOINT_FILE, STACK, EpochRecord
 from gblend.training.step_hooks import StepHook
 
 FORWARD_PASS = 1 / 3
@@ -76,6 +77,8 @@ class Method:
     """Number of modalities that it needs."""
     encoder_copies: ClassVar[int] = 1
     """How often its model contains every encoder, for the estimate of its memory."""
+    has_former_variant: ClassVar[bool] = False
+    """Whether ``blend.rivals`` changes it."""
     _built_in_name: ClassVar[str] = ""
 
     def __init_subclass__(cls, name: str = "", **options: Any) -> None:
@@ -157,6 +160,15 @@ class Method:
     def starts_from_unimodal(self, config: TrainConfig) -> bool:
         """Return whether encoders and heads start from those of the unimodal runs."""
         return self.heads == "all" and config.blend.start == "uni"
+
+    def needs_holdout(self, config: TrainConfig) -> bool:
+        """Return whether it decides anything by holdout clips, so that its runs may not train on them.
+
+        A custom method does by default if its module reads ``heldout``.
+        """
+        joins_heads = self.heads in ("all", "none") and config.predict_by in (BEST_HEAD, STACK)
+        decides = self.estimates_weights or self.keeps_best_epoch or self.has_solver
+        return joins_heads or decides or "heldout" in names_in_custom_code(self, Method)
 
     def reads(self, setting: str) -> bool:
         """Return whether it reads a field of `BlendConfig` that only some methods read."""

@@ -10,7 +10,7 @@ import torch
 from torch import Tensor, nn
 
 from gblend.config import LossConfig, ModelConfig, TrainConfig
-from gblend.data.run_data import RunData
+from gblend.data.run_data import RunData, without_heldout
 from gblend.data.stored_clip_dataset import WindowDataset
 from gblend.errors import InputError
 from gblend.methods.base import Method
@@ -95,7 +95,14 @@ class Linear(Method, name="linear"):
 
     def solve(self, model: BlendModel, data: RunData, config: TrainConfig) -> None:
         """Fit every task, and write the best fit into its rows of the fused head."""
-        choose_fits(model, data, config, val=data.splits.get("val", data.heldout))
+        choosing = without_heldout(data) if data.trains_on_heldout else data
+        chosen = choose_fits(model, choosing, config, val=data.splits.get("val", data.heldout))
+        if choosing is not data:
+            fit_again(model, data, config, chosen)
+
+    def needs_holdout(self, config: TrainConfig) -> bool:
+        """It leaves V out by itself while it chooses its hyperparameters."""
+        return False
 
     def memory_bytes(self, data: RunData) -> int:
         """Return the size of the pooled features of train and val, and of one copy."""

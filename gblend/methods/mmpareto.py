@@ -16,15 +16,20 @@ from gblend.training.step_hooks import StepHook
 
 
 class MMParetoMethod(Method, name="mmpareto"):
-    """Train all heads with equal weights, and join the two gradients of every encoder by `MMPareto`."""
+    """Train the sum of the losses of all heads, and join the two gradients of every encoder by `MMPareto`."""
 
     label = "MMPareto"
     description = f"{JOINT}, and learns in directions that help both the joint prediction and that of each modality"
     settings = ("pareto_gain",)
+    has_former_variant = True
+
+    def configure(self, config: TrainConfig) -> TrainConfig:
+        """Give every head the weight 1, as the authors do."""
+        return config if config.blend.rivals == "former" else config.with_settings({"blend.scale": "heads"})
 
     def step_hooks(self, model: BlendModel, config: TrainConfig, runs: Mapping[str, str]) -> Sequence[StepHook]:
         """Return the hook that replaces the gradients."""
-        return [MMPareto(gain=config.blend.pareto_gain)]
+        return [MMPareto(gain=config.blend.pareto_gain, by_tensor=config.blend.rivals == "published")]
 
     def step_time(self, modalities: int) -> float:
         """Add a second backward pass."""
@@ -35,12 +40,13 @@ class MMPareto(StepHook):
     """MMPareto: one direction for each encoder that serves two losses (Wei and Hu, ICML 2024).
 
     All heads are trained. Each encoder gets a gradient g from the loss of the fused head and a gradient u from the loss
-    of its own head. They are vectors over all of its parameters. `pareto_gradient` joins them. Heads keep the gradients
-    of their own losses. Adam cancels the gain, because it divides a gradient by its usual size.
+    of its own head. They are vectors over all of its parameters. `pareto_gradients` joins them, or without
+    ``by_tensor`` `pareto_gradient`. Heads keep the gradients of their own losses. Adam cancels the gain, because it
+    divides a gradient by its usual size.
     """
 
-    def __init__(self, *, gain: float) -> None:
-        self._gain = gain
+    def __init__(self, *, gain: float, by_tensor: bool = True) -> None:
+        self._gain, self._by_tensor = gain, by_tensor
         self._parameters: dict[str, list[nn.Parameter]] = {}
         self._fused: dict[str, list[Tensor]] = {}  # g by modality, a tensor per parameter
 
@@ -73,9 +79,12 @@ class MMPareto(StepHook):
                 continue
             fused = distributed.all_reduce_sum(_flat(self._fused[name])) / distributed.world_size()
             both = _flat([torch.zeros_like(p) if p.grad is None else p.grad for p in parameters])
-            joined = pareto_gradient(fused, both - fused, gain=self._gain)
             sizes = [parameter.numel() for parameter in parameters]
-            for parameter, gradient in zip(parameters, joined.split(sizes), strict=True):
+            if self._by_tensor:
+                joined = pareto_gradients(fused, both - fused, sizes, gain=self._gain)
+            else:
+                joined = pareto_gradient(fused, both - fused, gain=self._gain).split(sizes)
+            for parameter, gradient in zip(parameters, joined, strict=True):
                 # Fused optimizers need gradients in the memory format of the parameters.
                 parameter.grad = torch.empty_like(parameter).copy_(gradient.view_as(parameter))
 
@@ -98,12 +107,29 @@ def pareto_gradient(fused: Tensor, own: Tensor, *, gain: float) -> Tensor:
     >>> pareto_gradient(g, -g, gain=1.5)
     tensor([0., 0.])
     """
-    distance = (fused - own).square().sum()
-    share = torch.where(fused @ own > 0, 0.5, (own - fused) @ own / distance.clamp(min=torch.finfo(own.dtype).tiny))
-    direction = 2 * share * fused + 2 * (1 - share) * own
+    direction = _direction(fused, own)
     length = direction.norm()
     # Opposite gradients of equal length have no common direction.
     return torch.where(length > 1e-6 * fused.norm(), gain * (fused + own).norm() / length, 0.0) * direction
+
+
+def pareto_gradients(fused: Tensor, own: Tensor, sizes: list[int], *, gain: float) -> list[Tensor]:
+    """As `pareto_gradient`, but as in the authors' code: each tensor of d is rescaled by itself, and only upwards.
+
+    >>> pareto_gradients(torch.tensor([1.0, 0.0]), torch.tensor([-1.0, 2.0]), [1, 1], gain=1.5)
+    [tensor([1.5000]), tensor([3.])]
+    """
+    gradients = []
+    for direction, both in zip(_direction(fused, own).split(sizes), (fused + own).split(sizes), strict=True):
+        length = direction.norm()
+        gradients.append(gain * torch.where(length > 0, both.norm() / length, 1.0).clamp(min=1.0) * direction)
+    return gradients
+
+
+def _direction(fused: Tensor, own: Tensor) -> Tensor:
+    distance = (fused - own).square().sum()
+    share = torch.where(fused @ own > 0, 0.5, (own - fused) @ own / distance.clamp(min=torch.finfo(own.dtype).tiny))
+    return 2 * share * fused + 2 * (1 - share) * own
 
 
 def _flat(tensors: Sequence[Tensor]) -> Tensor:

@@ -15,6 +15,7 @@ from gblend.methods.i2m2 import I2m2
 from gblend.methods.linear import Linear
 from gblend.methods.mmpareto import MMParetoMethod
 from gblend.methods.ogm_ge import OgmGeMethod
+from gblend.methods.own_settings import is_custom, join_settings, split_settings
 from gblend.methods.umt import Umt
 from gblend.methods.uncertainty import Uncertainty
 from gblend.schemas.features import STORED_MODALITIES
@@ -63,7 +64,7 @@ class RunSpec:
 
     @property
     def name(self) -> str:
-        """Name of the run directory. A checksum keeps the variants of a custom method apart.
+        """Name of the run directory. A checksum keeps the variants of a method apart.
 
         >>> RunSpec(method="uni:rgb", seed=3).name, RunSpec(method="lab:Mix(rate=0.5)", seed=0).name
         ('uni-rgb-s3', 'lab-Mix-...-s0')
@@ -73,17 +74,13 @@ class RunSpec:
         return f"{re.sub('[:+]', '-', name)}{variant}-s{self.seed}"
 
 
-def is_custom(name: str) -> bool:
-    """Return whether a name is that of a custom method."""
-    return ":" in name and not name.startswith(UNIMODAL_PREFIX)
-
-
 def find_method(name: str) -> Method:
     """Return the method of this name. A custom one is imported.
 
     >>> find_method("gblend-online").name, find_method("uni:rgb").is_unimodal
     ('online', True)
     """
+    name, _ = split_settings(name)
     if name.startswith(UNIMODAL_PREFIX):
         return Unimodal(name.removeprefix(UNIMODAL_PREFIX))
     if is_custom(name):
@@ -101,6 +98,7 @@ def misspelling_hint(name: str) -> str:
     >>> misspelling_hint("onlin"), misspelling_hint("online")
     ("did you mean 'online'?", '')
     """
+    name = name.partition("(")[0]
     if name in BUILT_IN or name in SYNONYMS or ":" in name:
         return ""
     if name.lower() in ("gradient-blending", "g-blend", "gblend"):
@@ -112,9 +110,11 @@ def misspelling_hint(name: str) -> str:
 def method_name(method: MethodLike) -> str:
     """Return the one name under which runs of a method are stored."""
     if isinstance(method, str):
+        method, settings = split_settings(method)
         found = find_method(method)
         # The fields of a dataclass get one spelling. Any other custom method keeps the name that it was imported by.
-        return method if is_custom(method) and not ("(" in method and is_dataclass(found)) else found.name
+        keeps_name = is_custom(method) and not ("(" in method and is_dataclass(found))
+        return join_settings(method if keeps_name else found.name, settings)
     if isinstance(method, type) and issubclass(method, Method):
         return method._built_in_name or name_of(method, setting="method")
     if not isinstance(method, Method):
@@ -148,8 +148,20 @@ def name_in_row(row: str) -> str:
     return row.partition(" (")[0]
 
 
+def find_row(method: str, rows: Iterable[str]) -> str:
+    """Return the row that stands for a method: that with its name, or else the only one with settings of its own.
+
+    >>> find_row("naive", ["equal", "naive(epochs=3)"]), find_row("naive", ["naive", "naive(epochs=3)"])
+    ('naive(epochs=3)', 'naive')
+    """
+    variants = {row for row in rows if row.partition("(")[0] == method}
+    return variants.pop() if len(variants) == 1 else method
+
+
 def modality_of_row(row: str) -> str:
     """Return the modality of a row of a unimodal method; empty for other rows."""
+    name = name_in_row(row)
+    row = name.partition("(")[0] + row.removeprefix(name)
     return row.removeprefix(UNIMODAL_PREFIX) if row.startswith(UNIMODAL_PREFIX) else ""
 
 
@@ -161,7 +173,7 @@ def label_of_row(row: str) -> str:
     """
     name = name_in_row(row)
     if modality := modality_of_row(name):
-        return f"{modality} alone{row.removeprefix(name)}"
+        return f"{modality} alone{row.removeprefix(name.partition('(')[0])}"
     label = method_of_row(row).label
     return f"{label}{row.removeprefix(name.partition('(')[0])}" if label else row
 
@@ -185,6 +197,8 @@ def method_order(rows: Iterable[str]) -> tuple[str, ...]:
     ranks = {name: rank for rank, name in enumerate([*known, UNIMODAL_PREFIX, *BUILT_IN])}
 
     def rank(row: str) -> tuple[int, str]:
-        return ranks.get(name_in_row(row), ranks[UNIMODAL_PREFIX] if modality_of_row(row) else len(ranks)), row
+        return ranks.get(
+            name_in_row(row).partition("(")[0], ranks[UNIMODAL_PREFIX] if modality_of_row(row) else len(ranks)
+        ), row
 
     return tuple(sorted(set(rows), key=rank))

@@ -1,18 +1,20 @@
 """OGM-GE: on-the-fly gradient modulation with generalization enhancement (Peng et al., CVPR 2022)."""
 
-import math
 from collections.abc import Mapping, Sequence
 
 import torch
+from torch import Tensor
 
 from gblend.config import TrainConfig
 from gblend.data.batches import Batch
 from gblend.errors import InputError
 from gblend.methods.base import JOINT, Method
+from gblend.methods.former_ogm_ge import FormerOgmGe
 from gblend.networks import distributed
-from gblend.networks.model import BlendModel, eager, eval_mode
+from gblend.networks.model import BlendModel
 from gblend.schemas import Task
 from gblend.schemas.heads import FUSED, head_name
+from gblend.training.hook_arguments import ForwardPass, Step
 from gblend.training.step_hooks import StepHook
 
 
@@ -22,7 +24,8 @@ class OgmGeMethod(Method, name="ogm-ge"):
     label = "OGM-GE"
     description = f"{JOINT}, and training slows down the modality that is ahead"
     heads = "fused"
-    settings = ("ogm_alpha",)
+    settings = ("ogm_alpha", "ogm_last_epoch", "ogm_noise")
+    has_former_variant = True
 
     def check(self, config: TrainConfig, modalities: Sequence[str], tasks: Mapping[str, Task]) -> None:
         """Reject multi-label tasks, which have no probability of the label."""
@@ -34,79 +37,74 @@ class OgmGeMethod(Method, name="ogm-ge"):
 
     def step_hooks(self, model: BlendModel, config: TrainConfig, runs: Mapping[str, str]) -> Sequence[StepHook]:
         """Return the hook that modulates the gradients."""
-        return [OgmGe(alpha=config.blend.ogm_alpha)]
+        blend = config.blend
+        if blend.rivals == "former":
+            return [FormerOgmGe(alpha=blend.ogm_alpha)]
+        return [OgmGe(alpha=blend.ogm_alpha, last_epoch=blend.ogm_last_epoch, noise=blend.ogm_noise)]
 
 
 class OgmGe(StepHook):
-    """OGM-GE: on-the-fly gradient modulation with generalization enhancement (Peng et al., CVPR 2022).
+    """Multiplies the gradient of the leading encoder by `gradient_factors`, and adds noise to those of all encoders.
 
-    The method trains the fused head alone and slows the encoder of a modality that is ahead of the others: its gradient
-    is multiplied by the factor of `modulation_factors`. Gaussian noise with the standard deviation of each gradient
-    tensor is added to every encoder.
+    For two ResNets and a linear head, this is the authors' code. Other models extend it:
 
-    This implementation differs from the paper in three points:
-
-    - The paper splits a *linear* fused classifier by modality. Here the fused head has hidden layers, which cannot be
-      split. So the score of a modality comes from a forward pass in which the clip has only this modality, and the
-      other features are zero. For a linear head, this gives the score of the paper, except that each modality gets the
-      whole bias instead of a part.
-    - All parameters of an encoder are modulated. The authors' code modulates only the kernels of 2D convolutions.
-    - With several tasks, the scores of the tasks are added. Multi-label tasks have no such score and are refused.
+    - The authors modulate the kernels of convolutions. Here, those are all parameters with several axes.
+    - With several tasks, their scores are added. Only clips with the modality and a label count.
     """
 
-    def __init__(self, *, alpha: float) -> None:
-        self._alpha = alpha
+    def __init__(self, *, alpha: float, last_epoch: int = 50, noise: float = 1.0) -> None:
+        self._alpha, self._last_epoch, self._noise = alpha, last_epoch, noise
+        self._sums: list[Tensor] = []
+
+    def before_step(self, step: Step) -> None:
+        """Forget the scores of the last batch."""
+        self._sums = []
+
+    def after_forward(self, forward: ForwardPass) -> Tensor | float:
+        """Score every modality by the features of this pass. The loss stays as it is."""
+        if forward.step.epoch <= self._last_epoch:
+            self._sums.append(score_sums(forward.step.model, forward.features, forward.batch))
+        return 0.0
 
     @torch.no_grad()
     def after_backward(self, model: BlendModel, batch: Batch, noise: torch.Generator) -> None:
         """Modulate the gradients of the encoders."""
-        factors = modulation_factors(label_scores(model, batch), self._alpha)
-        for name, encoder in model.encoders.items():
-            for parameter in encoder.parameters():
-                if parameter.grad is not None:
-                    spread = parameter.grad.std(correction=0)
-                    values = torch.randn(parameter.grad.shape, generator=noise, device=parameter.grad.device)
-                    parameter.grad.mul_(factors[name]).add_(values * spread)
+        if not self._sums:
+            return
+        totals, counts = distributed.all_reduce_sum(torch.stack(self._sums).sum(dim=0)).unbind(dim=2)
+        factors = gradient_factors((totals / counts.clamp(min=1)).sum(dim=1), self._alpha)
+        for encoder, factor in zip(model.encoders.values(), factors, strict=True):
+            for gradient in (each.grad for each in encoder.parameters() if each.grad is not None and each.dim() > 1):
+                spread = gradient.std(correction=int(gradient.numel() > 1)) + 1e-8
+                values = torch.randn(gradient.shape, generator=noise, device=gradient.device)
+                gradient.mul_(factor).add_(values * spread, alpha=self._noise)
 
 
 @torch.no_grad()
-def label_scores(model: BlendModel, batch: Batch) -> dict[str, float]:
-    """Compute the mean probability of the label from each modality alone, over the clips of all workers.
+def score_sums(model: BlendModel, features: Mapping[str, Tensor], batch: Batch) -> Tensor:
+    """Return the summed probability of the label from each modality alone, and its clips: (modalities, tasks, 2).
 
-    Only clips with the modality and a label count; without any, the score is 0. The passes are in eval mode, so dropout
-    is off and BatchNorm's statistics stay unchanged.
+    A modality's logits are those of the fused head with zeros for the other features, and an equal part of the bias.
     """
-    present = {name: batch.present[name] for name in model.modalities}
+    features = {name: values.float() for name, values in features.items()}
+    other_bias = model.fused_logits(features, ()) * (1 - 1 / len(features))
     sums = []
     for name in model.modalities:
-        alone = {other: mask if other == name else torch.zeros_like(mask) for other, mask in present.items()}
-        with eager(model), eval_mode(model):
-            logits = model(batch.arrays, alone)
+        logits = model.split_by_task({FUSED: model.fused_logits(features, [name]) - other_bias})
         for key, label in batch.labels.items():
-            mask = present[name].to(label.device) & (label >= 0)
-            probability = logits[head_name(key, FUSED)].float().softmax(dim=1).gather(1, label.clamp(min=0)[:, None])
+            mask = batch.present[name].to(label.device, non_blocking=True) & (label >= 0)
+            probability = logits[head_name(key, FUSED)].softmax(dim=1).gather(1, label.clamp(min=0)[:, None])
             sums.append(torch.stack([(probability[:, 0] * mask).sum(), mask.sum().float()]))
-    totals = distributed.all_reduce_sum(torch.stack(sums)).reshape(len(model.modalities), len(batch.labels), 2)
-    return {
-        name: sum(total / max(count, 1.0) for total, count in tasks)
-        for name, tasks in zip(model.modalities, totals.tolist(), strict=True)
-    }
+    return torch.stack(sums).view(len(features), len(batch.labels), 2)
 
 
-def modulation_factors(scores: Mapping[str, float], alpha: float) -> dict[str, float]:
-    """Compute the factor of each modality's gradient from the scores of the modalities.
+def gradient_factors(scores: Tensor, alpha: float) -> Tensor:
+    """Return 1 - tanh(alpha ratio) for the modalities with a ratio above 1, and 1 for the others (Eq. 10).
 
-    It is 1 - tanh(alpha ratio) if ratio > 1, else 1 (Eq. 10). The ratio is that of the score to the mean score of the
-    other modalities, of which the paper has one.
+    The ratio is that of a score to the mean score of the other modalities, of which the paper has one.
 
-    >>> {name: round(k, 3) for name, k in modulation_factors({"rgb": 0.6, "logmel": 0.3}, alpha=0.5).items()}
-    {'rgb': 0.238, 'logmel': 1.0}
+    >>> gradient_factors(torch.tensor([0.6, 0.3]), alpha=0.5), gradient_factors(torch.zeros(2), alpha=0.5)
+    (tensor([0.2384, 1.0000]), tensor([1., 1.]))
     """
-    factors = {}
-    for name, score in scores.items():
-        others = [other for key, other in scores.items() if key != name]
-        mean = sum(others) / len(others)
-        ahead = score > mean  # False for equal scores, also if all are 0.
-        ratio = score / mean if mean > 0 else float("inf")
-        factors[name] = 1.0 - math.tanh(alpha * ratio) if ahead else 1.0
-    return factors
+    others = (scores.sum() - scores) / (len(scores) - 1)
+    return torch.where(scores > others, 1 - torch.tanh(alpha * scores / others), 1.0)

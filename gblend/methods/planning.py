@@ -13,6 +13,8 @@ from gblend.methods.baselines import Dropout, Ensemble, EnsembleWithNaive, Equal
 from gblend.methods.gradient_blending import Offline, Online
 from gblend.methods.linear import Linear, reads_features
 from gblend.methods.names import BUILT_IN, RunSpec, all_methods, find_method, is_custom, method_of_row
+from gblend.methods.own_settings import CLIP_SETTINGS, DATA_SETTINGS, join_settings, split_settings, with_own_settings
+from gblend.recipes import RECIPES
 from gblend.schemas import Task
 
 METHOD_SETTINGS = tuple(
@@ -25,10 +27,6 @@ RECIPE_VALUES = {item.name: (item.default, ROBUST.get(item.name)) for item in fi
 
 FORMER_DEFAULTS = (PretrainEqual(), Online())
 """Default methods of earlier releases. A comparison that has started with them keeps them."""
-
-CLIP_SETTINGS = ("modalities", "fold", "annotations_file", "missing", "input.", "blend.holdout_")
-DATA_SETTINGS = (*CLIP_SETTINGS, "sampling", "modality_dropout", "blend.probe_fraction")
-"""Starts of the names of the settings that decide the clips and windows of a run."""
 
 SOLVER_SETTINGS = (*CLIP_SETTINGS, "loss.class_weights", "measure_by", "predict_by")
 """Starts of the names of the settings that matter to a method without gradient steps."""
@@ -86,14 +84,20 @@ def repeated_methods(methods: Sequence[str], modalities: Sequence[str], config: 
 
 
 def check_methods(
-    methods: Sequence[str], modalities: tuple[str, ...], config: TrainConfig, tasks: Mapping[str, Task] = ONE_TASK
+    methods: Sequence[str],
+    modalities: tuple[str, ...],
+    config: TrainConfig,
+    tasks: Mapping[str, Task] = ONE_TASK,
+    *,
+    recipe: TrainConfig | None = None,
 ) -> None:
     """Raise `InputError` if a method is not possible, or if no chosen method reads a setting.
 
     An unread setting is rejected because two rows of a comparison would otherwise be the same training under two names.
     One method that reads it is enough, because a comparison has one configuration for all its methods. Without
-    ``tasks`` (by task key, `gblend.schemas.heads`), clips have one label.
+    ``tasks`` (by task key, `gblend.schemas.heads`), clips have one label. What ``recipe`` sets need not be read.
     """
+    given, methods = methods, [split_settings(name)[0] for name in methods]
     allowed = all_methods(modalities)
     unusable = () if reads_features(modalities, config) else (Linear().name,)
     if len(modalities) == 1:
@@ -108,27 +112,40 @@ def check_methods(
         if name not in allowed and not is_custom(name):
             usable = ", ".join(each for each in allowed if each not in unusable)
             raise InputError(f"unknown method {name!r}; allowed here: {usable}")
-    for name, readers in unread_settings(methods, config).items():
-        raise InputError(f"{name} is read by {', '.join(readers)} only, not by {', '.join(methods)}; leave it out")
-    if config.modality_dropout > 0 and not has_fused_head(methods):
+    _require_read(methods, config, recipe)
+    if config.modality_dropout not in (0, recipe and recipe.modality_dropout) and not has_fused_head(methods):
         raise InputError(f"modality_dropout is for the fused head, which {', '.join(methods)} lack; leave it out")
     is_multilabel = any(task.kind == "multi" for task in tasks.values())
     metrics = ("auto",) if is_multilabel else ("auto", "accuracy") if len(tasks) > 1 else None
     if metrics and config.measure_by not in metrics:
         raise InputError(f"measure_by {config.measure_by} needs a single task with one label per clip; leave it out")
-    check_later(config)
-    for epoch in (0, *change_epochs(config)):
-        config_at(config, epoch).blend.check_heads(len(modalities) + 1)
-    for name in methods:
-        method = find_method(name)
+    for name in given:
+        method, own = find_method(name), with_own_settings(name, config)
+        _require_read([name], own, config)
+        if ignored := ignored_by_solver(name, own, config):
+            raise InputError(f"method {name} makes no gradient steps, so it does not use {ignored[0]}; leave it out")
+        check_later(own)
+        for epoch in (0, *change_epochs(own)):
+            config_at(own, epoch).blend.check_heads(len(modalities) + 1)
         check_overrides(method, Method)
         try:
-            method.check(config, modalities, tasks)
+            method.check(own, modalities, tasks)
         except ValueError as error:  # What `Method.check` is documented to raise.
             if type(error) is not ValueError:
                 raise
             raise InputError(f"method {name}: {error}") from error
-        _check_interface(name, method, config)
+        _check_interface(name, method, own)
+
+
+def _require_read(methods: Sequence[str], config: TrainConfig, recipe: TrainConfig | None) -> None:
+    for name, readers in unread_settings(methods, config, recipe).items():
+        raise InputError(f"{name} is read by {', '.join(readers)} only, not by {', '.join(methods)}; leave it out")
+
+
+def needing_holdout(methods: Sequence[str], modalities: Sequence[str], config: TrainConfig) -> list[str]:
+    """Return those of the methods, and of the ones that they build on, that decide anything by holdout clips."""
+    runs = with_needed_runs([RunSpec(method=name, seed=0) for name in methods], modalities, config)
+    return [run.method for run in runs if find_method(run.method).needs_holdout(config)]
 
 
 def _check_interface(name: str, method: Method, shared: TrainConfig) -> None:
@@ -167,15 +184,19 @@ def has_fused_head(methods: Sequence[str]) -> bool:
     )
 
 
-def unread_settings(methods: Sequence[str], config: TrainConfig) -> dict[str, tuple[str, ...]]:
+def unread_settings(
+    methods: Sequence[str], config: TrainConfig, recipe: TrainConfig | None = None
+) -> dict[str, tuple[str, ...]]:
     """Return the settings that the user has set and none of the methods reads, each with the built-in ones that do.
 
     >>> config = TrainConfig(name="doc", blend=BlendConfig(staleness=1), later=("1 blend.smoothing 0.5",))
     >>> unread_settings(["equal"], config)
     {'blend.staleness': ('online',), 'blend.smoothing': ('tracked', 'online')}
     """
-    set_names = [name for name in METHOD_SETTINGS if getattr(config.blend, name) not in RECIPE_VALUES[name]]
-    is_scheduled = {f"blend.{name}": False for name in set_names} | {each.name: True for each in changes_of(config)}
+    recipe = recipe or (RECIPES[config.name]() if config.name in RECIPES else TrainConfig(name=config.name))
+    defaults = {name: (*RECIPE_VALUES[name], getattr(recipe.blend, name)) for name in METHOD_SETTINGS}
+    is_scheduled = {f"blend.{name}": False for name in defaults if getattr(config.blend, name) not in defaults[name]}
+    is_scheduled |= {each.name: True for each in changes_of(config) if each not in changes_of(recipe)}
 
     def reads(method: Method, name: str) -> bool:
         if not name.startswith("blend."):
@@ -196,8 +217,12 @@ def needed_runs(run: RunSpec, modalities: Sequence[str], config: TrainConfig) ->
     >>> {branch: run.method for branch, run in needed.items()}
     {'rgb': 'uni:rgb', 'logmel': 'uni:logmel', 'fused': 'naive'}
     """
-    prerequisites = find_method(run.method).prerequisites(modalities, config)
-    return {key: RunSpec(method=method.name, seed=run.seed) for key, method in prerequisites.items()}
+    prerequisites = find_method(run.method).prerequisites(modalities, with_own_settings(run.method, config))
+    # Probes and teachers need the model and the optimizer of the run that builds on them.
+    own = {
+        name: value for name, value in split_settings(run.method)[1].items() if not name.startswith(("blend.", "later"))
+    }
+    return {key: RunSpec(method=join_settings(each.name, own), seed=run.seed) for key, each in prerequisites.items()}
 
 
 def with_needed_runs(runs: Sequence[RunSpec], modalities: Sequence[str], config: TrainConfig) -> list[RunSpec]:

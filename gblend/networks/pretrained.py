@@ -48,6 +48,9 @@ def load_pretrained(trunk: Trunk, path: str, *, modality: str = "rgb") -> None:
         _trunk_name(name): value for name, value in state.items() if not name.startswith(CLASSIFIER)
     }
     expected = trunk.state_dict()
+    for name in weights.keys() & expected.keys():
+        if weights[name].dim() == 4 and expected[name].dim() == 5 and expected[name].shape[2] == 1:
+            weights[name] = weights[name].unsqueeze(2)  # The kernel of an image model, for ``r2d``.
     first = "stem.0.weight"
     if first in weights and first in expected:
         weights[first] = adapt_channels(weights[first], expected[first].shape[1])

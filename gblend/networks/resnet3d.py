@@ -1,7 +1,8 @@
-"""The visual trunks: 3D residual networks with five kinds of convolution, from tiny ones for tests to depth 152.
+"""The visual trunks: 3D residual networks with six kinds of convolution, from tiny ones for tests to depth 152.
 
     r3d        3x3x3 convolutions
     mc3        3x3x3 in the stem and the first stage, 1x3x3 after it
+    r2d        1x3x3, with the stem of ImageNet models and no stride in time: a 2D ResNet on each frame
     r2plus1d   1x3x3 then 3x1x1, with as many channels between them as give the number of parameters of one 3x3x3
                (Tran et al., CVPR 2018, section 3.5)
     ir_csn     depthwise 3x3x3: channels interact only in the pointwise convolutions of the bottleneck
@@ -79,7 +80,7 @@ def matched_width(inputs: int, outputs: int) -> int:
 def _stage_stride(config: ModelConfig, stage: int) -> Size:
     if stage == 0:
         return (1, 1, 1)
-    return (1, 2, 2) if config.visual_block == "mc3" else (2, 2, 2)
+    return (1, 2, 2) if config.visual_block in ("mc3", "r2d") else (2, 2, 2)
 
 
 def _stem(config: ModelConfig, in_channels: int) -> tuple[nn.Sequential, Size]:
@@ -91,9 +92,9 @@ def _stem(config: ModelConfig, in_channels: int) -> tuple[nn.Sequential, Size]:
         first = _conv(in_channels, middle, (1, 7, 7), (1, 2, 2))
         layers = [first, nn.BatchNorm3d(middle), nn.ReLU(inplace=True), _conv(middle, width, (3, 1, 1))]
     else:
-        layers = [_conv(in_channels, width, (3, 7, 7), (1, 2, 2))]
+        layers = [_conv(in_channels, width, (1 if config.visual_block == "r2d" else 3, 7, 7), (1, 2, 2))]
     layers += [nn.BatchNorm3d(width), nn.ReLU(inplace=True)]
-    if config.visual_block in ("ip_csn", "ir_csn"):
+    if config.visual_block in ("ip_csn", "ir_csn", "r2d"):
         return nn.Sequential(*layers, nn.MaxPool3d((1, 3, 3), (1, 2, 2), (0, 1, 1))), (1, 4, 4)
     return nn.Sequential(*layers), (1, 2, 2)
 
@@ -134,7 +135,7 @@ def _spatial(kind: str, inputs: int, outputs: int, stride: Size, *, middle: int)
     """Return what replaces a 3x3x3 convolution. ``middle`` is the number of channels between the parts of r2plus1d."""
     if kind == "r3d":
         return _conv(inputs, outputs, (3, 3, 3), stride)
-    if kind == "mc3":
+    if kind in ("mc3", "r2d"):
         return _conv(inputs, outputs, (1, 3, 3), stride)
     if kind == "ir_csn":
         return _conv(inputs, outputs, (3, 3, 3), stride, groups=inputs)

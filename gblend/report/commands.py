@@ -8,7 +8,7 @@ from typing import Any
 
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.settings import changed_settings, parse_change, to_flags, with_defaults, with_settings
-from gblend.config.versions import VERSION_KEY
+from gblend.config.versions import RIVALS, VERSION_KEY
 from gblend.data.clip_index import resolve_modalities
 from gblend.data.split import open_split, strata
 from gblend.estimation.estimate_weights import MIN_CLIPS
@@ -78,6 +78,9 @@ def changed_flags(config: Mapping[str, Any], methods: Sequence[str] = ()) -> lis
 def _read_by(methods: Sequence[str], changed: dict[str, Any], config: Mapping[str, Any]) -> dict[str, Any]:
     """Return the changed settings of a run, by dotted name, without those that none of the methods reads."""
     unread = {f"blend.{name}" for name in METHOD_SETTINGS if not any(method_of_row(m).reads(name) for m in methods)}
+    unread.add("blend.train_on")  # The command decides that by its methods.
+    if not any(method_of_row(method).has_former_variant for method in methods):
+        unread.add(RIVALS)
     if not has_fused_head(methods):
         unread.add("modality_dropout")
     lengths = {f"blend.{name}": config["blend"][name] for name in ("first_epochs", "next_epochs")}

@@ -50,7 +50,7 @@ def loss_figure(runs: Sequence[FinishedRun]) -> Figure:
     heads = all_heads(runs)
     curves = [(group, of_group) for group in group_runs(runs) if (of_group := loss_curves(group.runs, group.task))]
     if not curves:
-        return Figure(missing="No run has recorded its losses.")
+        return Figure(missing="No run has recorded its losses on holdout clips.")
     limits = {
         task: _loss_limits([curve for group, of_group in curves if group.task == task for curve in of_group.values()])
         for task in {group.task for group, _ in curves}

@@ -14,7 +14,7 @@ from gblend.report.figures import all_heads, loss_figure, weights_figure
 from gblend.report.flow_colour import flow_image, flow_scale_px, flow_wheel
 from gblend.report.model_report import ModelReport
 from gblend.report.ogr_figure import ogr_figure
-from gblend.report.page import Section, figure_section, setting_texts, settings, versions, write_page
+from gblend.report.page import Section, figure_section, setting_texts, settings, write_page
 from gblend.report.sample_clips import SampleClip, SamplePredictions, animation, logmel_svg, right_counts
 from gblend.report.score_figures import accuracy_figure, advice_caption, advice_figure
 from gblend.results.advice import best_joint_method, best_method
@@ -23,6 +23,8 @@ from gblend.results.method_runs import estimated_groups
 from gblend.results.table import ComparisonTable
 from gblend.results.table_columns import Column, comparison_columns, predictor_columns, same_seeds, views_columns
 from gblend.results.text_format import PREDICTOR_MEANINGS, PREDICTOR_NAMES, decimal, ogr_text, seeds_text
+from gblend.runs.environment import UNRECORDED, distinct
+from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.trained_network import stored_inputs
 from gblend.schemas.heads import tasks_by_key
 from gblend.scoring.head_metrics import ACCURACY, TOP5, metric_text
@@ -91,11 +93,22 @@ def write_report(
         features=_features(dataset_summary),
         runs=runs,
         settings=settings([run.config for run in runs]),
-        versions={**versions(), **(dataset_summary.versions if dataset_summary else {})},
+        environments=_environments(runs),
+        versions=dataset_summary.versions if dataset_summary else {},
         command=command,
         decimal=decimal,
         ogr_text=ogr_text,
     )
+
+
+def _environments(runs: Sequence[FinishedRun]) -> list[tuple[str, dict[str, str]]]:
+    """Return each set of versions and device, with the runs that it has trained."""
+    trained = {run.name: run.result.environments or (UNRECORDED,) for run in runs if run.history}
+    described = []
+    for environment in distinct([each for of_run in trained.values() for each in of_run]):
+        names = [name for name, of_run in trained.items() if environment in of_run]
+        described.append(("all runs" if len(names) == len(trained) else ", ".join(names), environment))
+    return described
 
 
 def _column_groups(table: ComparisonTable) -> list[tuple[str, list[Column]]]:
@@ -118,7 +131,10 @@ def _column_groups(table: ComparisonTable) -> list[tuple[str, list[Column]]]:
 def _figures(comparison: ComparisonResult, summary: DatasetCounts | None) -> dict[str, Section]:
     runs, tables, main = comparison.runs, comparison.tables, comparison.table
     heads, wide = all_heads(runs), "panels wide"
-    by_steps = [run for run in runs if not method_of_row(run.result.method).has_solver]  # Others have no epochs.
+    with_holdout = [run for run in runs if run.result.heldout_clips]
+    by_steps = [
+        run for run in with_holdout if not method_of_row(run.result.method).has_solver
+    ]  # Others have no epochs.
     # The classes of the dataset may have changed since the runs, or between them.
     method = best_method(main)
     shown = [run.directory for run in runs if run.directory and run.result.method == method]
@@ -132,7 +148,7 @@ def _figures(comparison: ComparisonResult, summary: DatasetCounts | None) -> dic
     scores = "Accuracy" if main.metric == ACCURACY else "Scores" if len(tables) > 1 else metric_text(main.metric)
     return {
         "accuracy": figure_section(scores, *map(accuracy_figure, tables), legend=main.heads, layout=wide),
-        "losses": figure_section("How each head overfits", loss_figure(runs), legend=heads),
+        "losses": figure_section("How each head overfits", loss_figure(with_holdout), legend=heads),
         "epochs": figure_section("Overfitting epoch by epoch", epoch_figure(by_steps), legend=heads, layout=wide),
         "ogr": figure_section("Overfitting against generalization", ogr_figure(runs), legend=heads, layout=wide),
         "weights": figure_section("Loss weights over training", weights_figure(runs), legend=heads),

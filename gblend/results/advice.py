@@ -285,7 +285,9 @@ def _shown_scores(table: ComparisonTable, chosen: MethodRow, method: str | None)
 def _is_named(row: MethodRow) -> bool:
     """Return whether a method is neither a default one nor one that others build on."""
     method = method_of_row(row.method)
-    return not (method.is_unimodal or method.is_ensemble or row.method in (NAIVE, EQUAL, Tracked().name))
+    return not (
+        method.is_unimodal or method.is_ensemble or row.method.partition("(")[0] in (NAIVE, EQUAL, Tracked().name)
+    )
 
 
 def _on_fewer_clips(table: ComparisonTable) -> MethodRow | None:

@@ -13,6 +13,7 @@ from dataclasses import replace
 
 from gblend.errors import InputError
 from gblend.methods import Equal, Naive, method_of_row, method_order, modality_of_row
+from gblend.methods.names import find_row
 from gblend.results.noise import Spread, clip_noise, seed_noise, spread, total_noise
 from gblend.results.table import ComparisonTable, Difference, MethodRow
 from gblend.results.text_format import head_order
@@ -52,7 +53,7 @@ def comparison_table(results: Sequence[RunResult], task: str = "", *, also_again
     runs = _by_method(results)
     split = "test" if any("test" in result.scores for result in results) else "val"
     best_single = _best_single_modality(runs, split)
-    baselines = {name: name for name in (NAIVE, EQUAL, also_against) if name}
+    baselines = {name: find_row(name, runs) for name in (NAIVE, EQUAL, also_against) if name}
     if best_single:
         baselines["best single"] = best_single
     rows = tuple(_method_row(method, runs, baselines, split) for method in method_order(runs))

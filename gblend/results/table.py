@@ -10,6 +10,7 @@ from typing import Any, Literal
 
 from gblend.data.choose_window import Views
 from gblend.methods import method_of_row
+from gblend.methods.names import find_row
 from gblend.results.noise import LARGEST_DIFFERENCE, Spread, total_noise
 from gblend.results.text_format import views_text
 from gblend.schemas.heads import FUSED
@@ -210,6 +211,7 @@ class ComparisonTable:
 
     def row(self, method: str) -> MethodRow | None:
         """Return the row of a method, or None."""
+        method = find_row(method, (row.method for row in self.rows))
         return next((row for row in self.rows if row.method == method), None)
 
     def scores(self, row: MethodRow) -> dict[str, Spread]:

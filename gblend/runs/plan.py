@@ -1,9 +1,11 @@
 """Planning a list of runs: everything that can be checked and counted before a cluster is needed."""
 
+import logging
 import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
+from itertools import product
 from typing import Literal
 
 import torch
@@ -21,6 +23,8 @@ from gblend.data.stored_clip import StoredClip
 from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.errors import InputError
 from gblend.methods import RunSpec, check_methods, find_method, needed_runs, with_needed_runs
+from gblend.methods.own_settings import with_own_settings
+from gblend.methods.planning import needing_holdout
 from gblend.networks.model import make_model
 from gblend.networks.prepare import prepare_for_training, require_audio_rate
 from gblend.runs.checkpoints import require_workers, saved_by
@@ -32,6 +36,8 @@ from gblend.schemas.run import CONFIG_FILE, STATE_DIRECTORY
 from gblend.storage.documents import read_object
 from gblend.storage.files import delete
 from gblend.training.loss import class_weights_by_task
+
+logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -101,11 +107,12 @@ def make_plan(
     directory_of: Callable[[RunSpec], str],
     later_methods: Sequence[str] = (),
     test: Literal["scored", "hidden"] = "scored",
+    recipe: TrainConfig | None = None,
 ) -> Plan:
     """Check data, settings and run directories, and put the runs in order.
 
-    ``later_methods`` are methods of other runs that will build on these. Settings that only they read are accepted. All
-    run directories with other settings are named in one `OtherRunsError`.
+    ``later_methods`` are methods of other runs that will build on these. Settings that only they read are accepted, and
+    so are those of ``recipe``. All run directories with other settings are named in one `OtherRunsError`.
     """
     if not methods or not seeds:
         raise InputError(f"at least one method and one seed are needed, got {list(methods)} and {list(seeds)}")
@@ -116,35 +123,44 @@ def make_plan(
         if not compute.in_process:
             require_importable(name, setting=setting, remedy=f"{MOVE_TO_MODULE}, or set ComputeConfig(in_process=True)")
     loaded = load_run_data(data, config, LoaderSettings(memory_bytes=compute.memory_bytes))
-    if config.patience > 0 and "val" not in loaded.splits:
+    configs = {name: with_own_settings(name, config) for name in methods}
+    if any(each.patience for each in configs.values()) and "val" not in loaded.splits:
         raise InputError(
             f"patience needs clips of the split val to score every epoch on, and {data} has none with a label; hold "
             "some training clips out as val in the manifest, or leave patience out"
         )
     modalities = loaded.modalities
-    check_methods([*methods, *later_methods], modalities, config, loaded.tasks)
+    check_methods([*methods, *later_methods], modalities, config, loaded.tasks, recipe=recipe)
+    needing = ["a search"] if test == "hidden" else needing_holdout(methods, modalities, config)
+    if loaded.trains_on_heldout and needing:
+        raise InputError(
+            f"{needing[0]} needs holdout clips, and the runs here train on all clips (blend.train_on); choose another "
+            "--out, with --blend.holdout-share 0.2"
+        )
     class_weights_by_task(config.loss, loaded.class_counts or {}, loaded.tasks, torch.device("cpu"))
     specs = with_needed_runs([RunSpec(method=m, seed=seed) for seed in seeds for m in methods], modalities, config)
     runs = join_refusals(partial(_plan_run, spec, data, config, loaded, directory_of) for spec in specs)
     compute = _with_workers_so_far(compute, runs)
     # Dividing one epoch into batches shows whether there are enough clips for every worker.
-    for clips in (loaded.train, loaded.probe_part or loaded.train):
+    sizes = {(each.batch_size, each.micro_batches) for each in configs.values()}
+    for clips, (batch_size, micro_batches) in product((loaded.train, loaded.probe_part or loaded.train), sizes):
         training_batches(
             len(clips),
-            batch_size=config.batch_size,
+            batch_size=batch_size,
             entropy=(0,),
             rank=0,
             world=compute.world_size,
-            micro_batches=config.micro_batches,
+            micro_batches=micro_batches,
         )
     unfinished = [run.spec.method for run in runs if not run.is_finished]
+    variants = {repr(own): own for own in (with_own_settings(name, config) for name in unfinished)}
     return Plan(
         data=data,
         # Labels may be corrected while the runs are trained, and all of them need the same ones.
         config=replace(config, annotations_file=loaded.annotations_file),
         runs=tuple(runs),
         workers=compute.world_size,
-        memory_bytes=_check_network(loaded, config, compute, unfinished) if unfinished else 0,
+        memory_bytes=max((_check_network(loaded, own, compute, unfinished) for own in variants.values()), default=0),
         clips_bytes=loaded.train.memory_bytes() if isinstance(loaded.train, StoredClipDataset) else 0,
         test=test,
         splits=tuple(loaded.splits),
@@ -156,7 +172,7 @@ def _plan_run(
     spec: RunSpec, data: str, config: TrainConfig, loaded: RunData, directory_of: Callable[[RunSpec], str]
 ) -> PlannedRun:
     """Look how far a run is, and what it will cost."""
-    directory = directory_of(spec)
+    directory, config = directory_of(spec), with_own_settings(spec.method, config)
     settings, checkpoints = run_settings(spec, config, loaded, data), f"{directory}/{STATE_DIRECTORY}"
     result = finished_run(directory, settings, loaded.checksums)
     if result is None:
@@ -164,7 +180,10 @@ def _plan_run(
     else:
         trained_by = None if find_method(spec.method).is_ensemble else result.workers
         delete(checkpoints)  # A job that was killed after the result was written may have left them.
-        if read_location(directory, read_object(f"{directory}/{CONFIG_FILE}")).path != data:
+        stored = read_object(f"{directory}/{CONFIG_FILE}")
+        if (first := stored.get("micro_batches", 1)) < config.micro_batches:
+            logger.warning(f"note: the finished run {directory} is kept, although it began with micro_batches {first}")
+        if read_location(directory, stored).path != data:
             write_location(directory, DatasetLocation(path=data, checksums=loaded.checksums))
     work = {
         "modalities": len(loaded.modalities),

@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 from gblend.config import TrainConfig
 from gblend.config.code_checksum import checksum_of_code, checksum_of_imports
 from gblend.config.settings import flatten_settings, setting_differences, with_defaults
-from gblend.config.versions import MULTI_LABEL_LOSS, VERSION, VERSION_KEY, upgrade_settings, version_of
+from gblend.config.versions import MULTI_LABEL_LOSS, RIVALS, VERSION, VERSION_KEY, upgrade_settings, version_of
 from gblend.data.run_data import RunData
 from gblend.errors import InputError
 from gblend.methods import RunSpec, find_method, is_custom
@@ -95,15 +95,15 @@ def settings_to_keep(directory: str, settings: dict[str, Any]) -> dict[str, Any]
     return {**stored, **{name: settings[name] for name in (PREDICT_BY, MEASURE_BY)}}
 
 
-def with_loss_of(settings: Mapping[str, Any], config: TrainConfig) -> TrainConfig:
-    """Return a configuration with the multi-label loss of `settings_to_keep`, which a run keeps to its end."""
+def with_kept_settings(settings: Mapping[str, Any], config: TrainConfig) -> TrainConfig:
+    """Return a configuration with the `unchosen_settings` of `settings_to_keep`, which a run keeps to its end."""
     kept = flatten_settings(upgrade_settings(settings, has_multi_label=True))
-    return config.with_settings({MULTI_LABEL_LOSS: kept[MULTI_LABEL_LOSS]})
+    return config.with_settings({name: kept[name] for name in unchosen_settings(settings)})
 
 
 def unchosen_settings(stored: Mapping[str, Any]) -> tuple[str, ...]:
     """Return the settings that the version of stored work did not offer. The work keeps them, whatever is asked now."""
-    return (MULTI_LABEL_LOSS,) if version_of(stored) < 3 else ()
+    return tuple(name for name, since in ((MULTI_LABEL_LOSS, 3), (RIVALS, 4)) if version_of(stored) < since)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -175,6 +175,8 @@ def finished_run(
     for flat in (before, now):
         for name in ("data", "data_fingerprint", *ignored, *unchosen_settings(written)):
             flat.pop(name, None)
+    if now.get("micro_batches", 0) > before["micro_batches"]:  # So work can continue after a GPU was out of memory.
+        now["micro_batches"] = before["micro_batches"]
     if METHOD_CODE in now and before.get(METHOD_CODE) == now[METHOD_CODE].partition("+")[0]:
         before[METHOD_CODE] = now[METHOD_CODE]
     data_change, hint = describe_data_change(directory, written, settings, checksums or {})

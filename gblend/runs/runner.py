@@ -3,6 +3,7 @@
 Starting a stopped run again in the same directory resumes it from its newest saved state.
 """
 
+import copy
 import json
 import logging
 import time
@@ -19,12 +20,15 @@ from gblend.data.run_data import RunData
 from gblend.errors import InputError
 from gblend.estimation.probes import SubmitProbes
 from gblend.methods import RunSpec, find_method, needed_runs
+from gblend.methods.own_settings import with_own_settings
 from gblend.networks import distributed
 from gblend.networks.checkpoint import save_checkpoint
 from gblend.process.durations import Report
 from gblend.process.logs import redirect_log
 from gblend.runs.checkpoints import CheckpointManager
 from gblend.runs.dataset_location import DatasetLocation, write_location
+from gblend.runs.environment import describe_environments
+from gblend.runs.gpu_memory import using_gpu_memory
 from gblend.runs.loggers import open_log
 from gblend.runs.make_learner import make_learner
 from gblend.runs.progress import ProgressReporter
@@ -34,7 +38,7 @@ from gblend.runs.run_files import (
     read_result,
     run_settings,
     settings_to_keep,
-    with_loss_of,
+    with_kept_settings,
 )
 from gblend.runs.run_scores import RunScores, join_runs, score_run
 from gblend.runs.trainer import Trainer
@@ -110,8 +114,10 @@ class Runner:
             InputError: The directory holds a run with other settings. Or it holds a stopped run that another number of
                 workers started, and ``compute.min_workers`` does not allow a change.
         """
-        with redirect_log(self.say):
-            return self._run(spec, directory, needed or {})
+        own = copy.copy(self)
+        own.config = with_own_settings(spec.method, self.config)
+        with redirect_log(self.say), using_gpu_memory(self.device, own.config, clips=len(self.data.train)):
+            return own._run(spec, directory, needed or {})
 
     def _run(self, spec: RunSpec, directory: str, needed: Mapping[str, str]) -> RunResult:
         settings = run_settings(spec, self.config, self.data, self.data_path)
@@ -143,8 +149,9 @@ class Runner:
         if method.is_ensemble:
             scores = join_runs(needed, self.data.tasks, metric) if distributed.rank() == 0 else None
         else:
-            trainer = self._trainer(spec, with_loss_of(settings, self.config), needed, checkpoints, started_s)
-            self._train(trainer, checkpoints, directory, settings)
+            trainer = self._trainer(spec, with_kept_settings(settings, self.config), needed, checkpoints, started_s)
+            with closing(trainer):
+                self._train(trainer, checkpoints, directory, settings)
             scores = score_run(
                 trainer.model,
                 replace(self.data, splits={k: v for k, v in self.data.splits.items() if k not in self._refitted(spec)}),
@@ -157,6 +164,9 @@ class Runner:
         result, text = None, ""
         if scores is not None:
             result = as_compared(self._result(spec, scores, trainer, needed, started_s), settings)
+            if trainer is not None and self.config.micro_batches > (first := settings.get("micro_batches", 1)):
+                note = f"{spec.name} began with micro_batches {first}, and continued with {self.config.micro_batches}."
+                result = replace(result, notes=(*result.notes, note))
             _write_run(directory, self.data, scores, trainer, result)
             text = json.dumps(asdict(result))
         checkpoints.delete()
@@ -193,6 +203,7 @@ class Runner:
             submit_probes=self.elsewhere,
             after_epoch=self.after_epoch,
             started_s=started_s,
+            environments=describe_environments(self.device),
         )
 
     def _train(
@@ -251,7 +262,7 @@ class Runner:
             predictions=scores.predictions,
             without=scores.without,
             train_clips=len(self.data.train) + sum(len(self.data.splits[name]) for name in self._refitted(spec)),
-            heldout_clips=len(self.data.heldout),
+            heldout_clips=0 if self.data.trains_on_heldout else len(self.data.heldout),
             excluded_clips=dict(self.data.excluded or {}),
             unlabelled_clips={split: count for split, count in (self.data.unlabelled or {}).items() if count},
             untrained_classes={
@@ -268,6 +279,7 @@ class Runner:
             kept_epoch=None if trainer is None else trainer.kept_epoch,
             refit_epochs=self.config.blend.refit_epochs if refitted else 0,
             fold=self.config.fold,
+            environments=() if trainer is None else tuple(trainer.environments),
             notes=(*self.data.notes, *filter(None, [warning])),
         )
 
@@ -283,7 +295,7 @@ def _history_line(record: EpochRecord) -> dict[str, Any]:
 
 def _write_run(directory: str, data: RunData, scores: RunScores, trainer: Trainer | None, result: RunResult) -> None:
     """Write all files but settings and records, which exist. ``result.json`` comes last and marks a finished run."""
-    write_json(f"{directory}/{HOLDOUT_FILE}", list(data.heldout_ids))
+    write_json(f"{directory}/{HOLDOUT_FILE}", [] if data.trains_on_heldout else list(data.heldout_ids))
     if data.inputs is not None:
         write_json(f"{directory}/{INPUTS_FILE}", data.inputs.to_json())
     by_task = {key: {split: tasks[key] for split, tasks in scores.outputs.items()} for key in data.tasks}

@@ -27,6 +27,7 @@ from gblend.networks import distributed
 from gblend.networks.model import BlendModel
 from gblend.process.termination import RunStoppedError, is_stop_requested
 from gblend.runs.checkpoints import CheckpointManager
+from gblend.runs.environment import UNRECORDED, distinct
 from gblend.runs.learning_check import LearningCheck, first_judged_epoch
 from gblend.runs.progress import ProgressReporter, RunStatus
 from gblend.runs.run_scores import best_epoch, score_heldout, score_split
@@ -92,6 +93,8 @@ class Trainer:
     """Records of the same moments."""
     workers: list[int] = field(default_factory=lambda: [distributed.world_size()])
     """Sizes of the worker groups that trained the run, in order."""
+    environments: list[dict[str, str]] = field(default_factory=list)
+    """Versions and devices that trained it, in order."""
     kept_epoch: int | None = None
     """Best epoch so far, if the run keeps the best one (``patience`` or ``early-stop``)."""
     kept_parameters: dict[str, Tensor] = field(default_factory=dict)
@@ -141,6 +144,11 @@ class Trainer:
             else:
                 self._refit()
         self._return_to_kept_epoch()
+
+    def close(self) -> None:
+        """Drop the callbacks that refer to this trainer. Their cycles would keep the model on its GPU."""
+        self.after_record = self.after_epoch = None
+        self.estimator.announce = self.estimator.after_step = self.estimator.after_epoch = lambda *_: None
 
     def score_main_predictor(self, split: str) -> HeadScore:
         """Score the current model on one split as runs are compared; with several tasks, on all of them together."""
@@ -236,6 +244,7 @@ class Trainer:
             "history": self.history,
             "weights": self.weights,
             "workers": self.workers,
+            "environments": self.environments,
             "kept_epoch": self.kept_epoch,
             "seconds": time.monotonic() - self.started_s,
         }
@@ -255,6 +264,7 @@ class Trainer:
         self.history = [epoch_record(values) for values in records["history"]]
         self.weights = records["weights"] or None  # Earlier releases saved none if they are learned.
         self.workers = [*records["workers"], *(size for size in self.workers if size != records["workers"][-1])]
+        self.environments = distinct([*records.get("environments", [UNRECORDED]), *self.environments])
         self.kept_epoch, self.kept_parameters = records["kept_epoch"], state["kept"]
         self.started_s -= records["seconds"]
         self.snapshots, self._snapshot_states = [], []

@@ -14,9 +14,9 @@ from typing import Any
 
 from gblend.config import BlendConfig, TrainConfig
 from gblend.config.settings import LATER_SETTINGS, with_settings
-from gblend.config.versions import HOLDOUT_LIMIT, VERSION, VERSION_KEY, former_defaults, version_of
+from gblend.config.versions import HOLDOUT_LIMIT, RIVALS, VERSION, VERSION_KEY, former_defaults, version_of
 from gblend.errors import InputError
-from gblend.methods import MethodLike, find_method, method_name
+from gblend.methods import MethodLike, find_method, method_name, method_of_row
 from gblend.scoring.head_metrics import MEAN_OF_TASKS
 from gblend.storage.documents import read_object, write_json
 from gblend.storage.files import exists, read_bytes
@@ -116,6 +116,8 @@ def read_schedule(path: str) -> TrialConfig:
             has_multi_label=not {"mAP", MEAN_OF_TASKS}.isdisjoint(about.get("val", ())),
         )
         former.pop(HOLDOUT_LIMIT, None)  # The size of V is a choice of clips.
+        if not method_of_row(schedule.method).has_former_variant:
+            former.pop(RIVALS, None)
         return replace(schedule, settings={**former, **schedule.settings})
     except (KeyError, TypeError, AttributeError) as error:
         raise InputError(

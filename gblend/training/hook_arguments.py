@@ -54,6 +54,8 @@ class Epoch:
         """
         if clips not in ("train", "heldout"):
             raise InputError(f"Epoch.outputs: clips must be train or heldout, got {clips!r}")
+        if clips == "heldout" and self.data.trains_on_heldout:
+            raise InputError("Epoch.outputs: this run holds no clips out; let Method.needs_holdout return True")
         return measure_features(self.model, getattr(self.data, clips), spec=self.data.spec)
 
     def set_sample_weights(self, weights: Tensor | ArrayLike) -> None:

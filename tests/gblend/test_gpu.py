@@ -186,3 +186,21 @@ def test_a_loaded_network_predicts_as_on_the_cpu_wherever_the_masks_are(cuda, tm
         for present in (batch["present"], masks):
             predictions = {name: values.cpu() for name, values in network(inputs, present).items()}
             torch.testing.assert_close(predictions, expected, rtol=0, atol=1e-3, equal_nan=True)
+
+
+def test_a_checkpoint_loads_without_a_gpu_and_the_result_names_the_gpu(on_the_gpu, cuda):
+    assert {values.device.type for values in torch.load(on_the_gpu / "checkpoint.pt").values()} == {"cpu"}
+    assert read_run(str(on_the_gpu)).result.environments[0]["device"] == torch.cuda.get_device_name(cuda)
+
+
+def test_a_measurement_does_not_wait_for_its_batches(cuda):
+    network, waits = make_model(MODALITIES, len(CLASSES), tiny_config().model, seed=0).to(cuda), []
+    torch.cuda.set_sync_debug_mode("warn")
+    try:
+        for data in (tiny_data(heldout=4), tiny_data(heldout=100)):
+            with pytest.warns(UserWarning, match="synchronizing") as warned:
+                measure(network, data.heldout, spec=data.spec)
+            waits.append(len(warned))
+    finally:
+        torch.cuda.set_sync_debug_mode("default")
+    assert waits[1] <= waits[0]

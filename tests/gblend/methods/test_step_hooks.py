@@ -12,8 +12,9 @@ from torch import nn
 from gblend.config import EncodersConfig, OptimConfig
 from gblend.data.batches import Batch, training_loader
 from gblend.data.inputs import to_inputs
+from gblend.methods.former_ogm_ge import FormerOgmGe, label_scores, modulation_factors
 from gblend.methods.mmpareto import MMPareto, pareto_gradient
-from gblend.methods.ogm_ge import OgmGe, label_scores, modulation_factors
+from gblend.methods.ogm_ge import OgmGe
 from gblend.methods.umt import Teachers, feature_distance
 from gblend.networks.model import make_model
 from gblend.schemas.heads import FUSED
@@ -65,7 +66,7 @@ def test_encoders_get_the_gradient_of_mmpareto_and_heads_their_own(micro_batches
     model = network()
     if micro_batches > 1:  # The statistics of a batch depend on its size.
         model = without_batch_norm(model)
-    plain, pareto = one_step(model, config=config), one_step(model, MMPareto(gain=1.5), config=config)
+    plain, pareto = one_step(model, config=config), one_step(model, MMPareto(gain=1.5, by_tensor=False), config=config)
     fused = one_step(model.branch(FUSED), config=config)
     for modality in MODALITIES:
         names = [name for name in plain if name.startswith(f"encoders.{modality}.")]
@@ -197,7 +198,7 @@ def test_encoders_get_their_factor_and_noise_of_the_gradients_spread_and_the_hea
         parameter.grad = torch.randn(parameter.shape, generator=torch.Generator().manual_seed(1))
     before = {name: parameter.grad.clone() for name, parameter in model.named_parameters()}
     factors = modulation_factors(label_scores(model, data), alpha=0.5)
-    OgmGe(alpha=0.5).after_backward(model, data, torch.Generator().manual_seed(2))
+    FormerOgmGe(alpha=0.5).after_backward(model, data, torch.Generator().manual_seed(2))
     assert sorted(factors.values())[0] < 1.0
     for name, parameter in model.named_parameters():
         kind, modality, *_ = name.split(".")
@@ -215,7 +216,7 @@ def test_the_same_generator_gives_the_same_noise():
         model = network()
         for parameter in model.parameters():
             parameter.grad = torch.ones_like(parameter).cumsum(0)
-        OgmGe(alpha=0.5).after_backward(model, batch(), torch.Generator().manual_seed(2))
+        FormerOgmGe(alpha=0.5).after_backward(model, batch(), torch.Generator().manual_seed(2))
         gradients.append([parameter.grad for parameter in model.parameters()])
     assert all(torch.equal(one, other) for one, other in zip(*gradients, strict=True))
 
@@ -242,3 +243,50 @@ def test_mmpareto_trains_a_compiled_model_also_after_another_method_has_compiled
     expected = one_step(model, MMPareto(gain=1.5))
     one_step(model, compiled=True)
     torch.testing.assert_close(one_step(model, MMPareto(gain=1.5), compiled=True), expected)
+
+
+def test_mmpareto_rescales_each_tensor_and_only_upwards():
+    model = network()
+    both, fused, pareto = one_step(model), one_step(model.branch(FUSED)), one_step(model, MMPareto(gain=1.5))
+    conflicts = 0
+    for modality in MODALITIES:
+        names = [name for name in both if name.startswith(f"encoders.{modality}.")]
+        g, total = (torch.cat([values[name].flatten() for name in names]) for values in (fused, both))
+        u = total - g
+        conflicts += g @ u < 0
+        alpha = 0.5 if g @ u > 0 else (u - g) @ u / (g - u).square().sum()
+        for name in names:
+            direction = 2 * alpha * fused[name] + 2 * (1 - alpha) * (both[name] - fused[name])
+            expected = 1.5 * direction * max(1, both[name].norm() / direction.norm())
+            torch.testing.assert_close(pareto[name], expected, atol=1e-4, rtol=1e-2)
+    assert conflicts
+
+
+@pytest.mark.parametrize("micro_batches", [1, 2])
+def test_ogm_scores_the_training_pass_with_half_of_the_bias_and_modulates_kernels(micro_batches):
+    config = CONFIG.with_settings({"micro_batches": micro_batches, "model.fused_layers": 0})
+    model = make_model(("rgb", "logmel"), len(CLASSES), config.model, seed=0).branch(FUSED)
+    weight, bias = (each.detach() for each in model.heads[FUSED].parameters())
+    scores, passes = dict.fromkeys(model.modalities, 0.0), []
+
+    class Scores(StepHook):
+        def after_forward(self, forward):
+            for (name, features), columns in zip(forward.features.items(), weight.chunk(2, dim=1), strict=True):
+                probabilities = (features.detach() @ columns.T + bias / 2).softmax(dim=1)
+                scores[name] += float(probabilities.gather(1, forward.label[:, None]).sum())
+
+    plain = one_step(model, Scores(), config=config)
+    model.encoders["rgb"].register_forward_hook(lambda module, *_: passes.append(module.training))
+    modulated = one_step(model, OgmGe(alpha=0.8, noise=0.0), config=config)
+    assert passes == [True] * micro_batches
+    behind, ahead = sorted(scores, key=scores.get)
+    noisy, factor = (
+        one_step(model, OgmGe(alpha=0.8), config=config),
+        1 - math.tanh(0.8 * scores[ahead] / scores[behind]),
+    )
+    for name, gradient in plain.items():
+        is_slowed = name.startswith(f"encoders.{ahead}.") and gradient.dim() > 1
+        torch.testing.assert_close(modulated[name], gradient * (factor if is_slowed else 1))
+        if gradient.numel() > 200:  # The standard deviation of 200 values has a standard error of 5 %.
+            assert (noisy[name] - modulated[name]).std() == pytest.approx(gradient.std(), rel=0.25)
+    torch.testing.assert_close(one_step(model, OgmGe(alpha=0.8, last_epoch=-1), config=config), plain)

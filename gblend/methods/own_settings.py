@@ -1,0 +1,99 @@
+"""Settings of one method of a comparison, which are part of its name: ``naive(optim.learning_rate=0.01)``."""
+
+import re
+from collections.abc import Mapping
+from typing import Any
+
+from gblend.config import TrainConfig
+from gblend.config.custom_code import accepted_keywords, format_call, parse_keywords
+from gblend.config.settings import setting_names
+from gblend.errors import InputError
+from gblend.methods.base import UNIMODAL_PREFIX
+
+CLIP_SETTINGS = ("modalities", "fold", "annotations_file", "missing", "input.", "blend.holdout_", "blend.train_on")
+DATA_SETTINGS = (*CLIP_SETTINGS, "sampling", "modality_dropout", "blend.probe_fraction")
+"""Starts of the names of the settings that decide the clips and windows of a run."""
+
+SHARED_SETTINGS = (
+    *DATA_SETTINGS,
+    "name",
+    "predict_by",
+    "measure_by",
+    "loss.class_weights",
+    "blend.refit_on",
+    "blend.probes",
+)
+"""Those that all methods of a comparison share, because they decide its clips, its scores or its workers."""
+
+SETTINGS = setting_names(TrainConfig(name=""))
+
+
+def is_custom(name: str) -> bool:
+    """Return whether a name is that of a custom method."""
+    return ":" in name.partition("(")[0] and not name.startswith(UNIMODAL_PREFIX)
+
+
+def split_settings(name: str) -> tuple[str, dict[str, Any]]:
+    """Return the name of a method without its settings, and these by dotted name.
+
+    The end of a setting's name is enough if no other has it. A custom method keeps the arguments of its class.
+
+    >>> split_settings("ogm-ge(alpha=0.8, optim.name='sgd')")
+    ('ogm-ge', {'blend.ogm_alpha': 0.8, 'optim.name': 'sgd'})
+    """
+    path, parenthesis, text = name.partition("(")
+    if not parenthesis:
+        return name, {}
+    try:
+        given = parse_keywords(text)
+    except (SyntaxError, ValueError) as error:
+        if is_custom(name):
+            return name, {}  # Creating it reports the error.
+        raise InputError(f"cannot read method {name}: {error}; the form is {path}(learning_rate=0.01)") from None
+    arguments = {}
+    if is_custom(name):
+        accepted = accepted_keywords("method", path, given)
+        arguments = {key: value for key, value in given.items() if key in accepted or not _matches(key)}
+        if len(arguments) == len(given):
+            return name, {}
+    settings = {_setting(key, name): value for key, value in given.items() if key not in arguments}
+    return format_call(path, arguments), settings
+
+
+def join_settings(name: str, settings: Mapping[str, Any]) -> str:
+    """Return the name of a method with settings.
+
+    >>> join_settings("lab:Mix(rate=1)", {"epochs": 3})
+    'lab:Mix(rate=1,epochs=3)'
+    """
+    if not settings:
+        return name
+    path, parenthesis, text = name.partition("(")
+    return format_call(path, {**(parse_keywords(text) if parenthesis else {}), **dict(sorted(settings.items()))})
+
+
+def with_own_settings(name: str, config: TrainConfig) -> TrainConfig:
+    """Return the configuration of a method, given the one that a comparison shares."""
+    _, settings = split_settings(name)
+    try:
+        return config.with_settings(settings) if settings else config
+    except InputError as error:
+        raise InputError(f"method {name}: {error}") from None
+    except TypeError as error:
+        raise InputError(f"method {name}: a value has the wrong type ({error}); see `gblend train --help`") from None
+
+
+def _matches(key: str) -> list[str]:
+    """Return the settings that a key may mean: by their whole name, their last part, or their last words."""
+    patterns = (re.escape(key), rf".*\.{re.escape(key)}", rf".*_{re.escape(key)}")
+    return next(filter(None, ([name for name in SETTINGS if re.fullmatch(each, name)] for each in patterns)), [])
+
+
+def _setting(key: str, method: str) -> str:
+    matches = _matches(key)
+    if len(matches) != 1:
+        hint = f"write one of {', '.join(matches)}" if matches else "`gblend train --help` lists them"
+        raise InputError(f"method {method}: {key} names {'several settings' if matches else 'no setting'}; {hint}")
+    if matches[0].startswith(SHARED_SETTINGS):
+        raise InputError(f"method {method}: all methods share {matches[0]}; set it by its flag or in the recipe")
+    return matches[0]
