@@ -30,6 +30,7 @@ nav:
       - Kinetics: guides/kinetics.md
       - AudioSet: guides/audioset.md
       - EPIC-KITCHENS: guides/epic-kitchens.md
+      - CREMA-D: guides/crema-d.md
       - Shared steps: guides/large-datasets.md
       - Event detection: events.md
   - Prepare data:

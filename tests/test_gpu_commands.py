@@ -74,7 +74,8 @@ def test_a_worker_fits_the_memory_of_its_gpu(command, modalities, cores, monkeyp
 
 def changed_in(config, sections):
 
-    return {name: v for name, v in settings_to_repeat(paper_r3d50(), config).items() if name.startswith(sections)}
+    changed = settings_to_repeat(paper_r3d50(), config)
+    return {name: v for name, v in changed.items() if name.startswith(sections) and not name.endswith("_weights")}
 
 
 @pytest.mark.slow

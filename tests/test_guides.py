@@ -13,8 +13,9 @@ import pytest
 
 import gblend as gb
 from gblend.config.settings import to_flags
+from gblend.data.batches import passes_per_epoch
 from gblend.jobs.cli import main
-from tests.support.commands import commands_in
+from tests.support.commands import assert_taken, commands_in
 from tests.support.feature_tables import write_features
 from tests.support.media import ordinary_clip
 from tests.support.paths import ROOT
@@ -27,8 +28,12 @@ DOCS = ROOT / "docs"
 ONE_CPU = "--workers 1 --gpus-per-worker 0 --cpus-per-worker 1 --loader-processes 0 --micro-batches 1 --precision fp32"
 """Resources in place of those of the guides. Of the training, they change only rounding and BatchNorm's batches."""
 
+FROM_FEW_CLIPS = "--min-epoch-steps 0 --model.visual-weights None --model.audio-weights None"
+"""The size of an epoch, and pre-trained weights, belong to the real data and models."""
+
 ONE_STEP = (
-    f"{ONE_CPU} --epochs 1 --input.frames 2 --input.crop-px 16 --input.scale-px 16 --input.jitter-px 16 20 "
+    f"{ONE_CPU} {FROM_FEW_CLIPS} "
+    "--epochs 1 --input.frames 2 --input.crop-px 16 --input.scale-px 16 --input.jitter-px 16 20 "
     "--input.mel-frames 8 --model.visual-depth 18 --model.visual-width 4 --model.audio-depth 18 --model.audio-width 4 "
     "--model.fused-hidden 8 --blend.holdout-share 0.3 --blend.refit-epochs 0"
 )
@@ -186,10 +191,40 @@ def test_the_training_command_of_a_guide_learns_a_task_of_its_shape(guide, label
     }
     write_features(tmp_path, features, labels, splits)
     (command,) = [each for each in guide_commands(guide, tmp_path) if each[0] == "compare"]
-    narrow = f"{ONE_CPU} --modalities a b --model.tensor-width 128 --model.fused-hidden 256"
+    narrow = f"{ONE_CPU} {FROM_FEW_CLIPS} --modalities a b --model.tensor-width 128 --model.fused-hidden 256"
+    narrow += f" --methods naive {' '.join(blending)}"
+    if guide == "epic-kitchens":  # It fine-tunes: the features stand for pre-trained encoders.
+        narrow += " --model.tensor-encoder none --model.fused-layers 0"
     assert main(with_flags(command, narrow)) == 0, capsys.readouterr().err
     scores = {run.method: run.scores["test"] for run in gb.load_comparison(tmp_path / "comparison").runs}
     assert min(scores[method] for method in ["naive", *blending]) > 0.3, scores
+
+
+def test_the_guide_for_crema_d_trains_on_all_clips_and_learns(tmp_path, capsys):
+    """Optimizer and schedule are the recipe's. Classes differ in pitch."""
+    for split, actors in (("train", range(1001, 1009)), ("test", range(1009, 1012))):
+        rows = [f"{actor}_DFA_{emotion}_XX,{emotion}" for actor in actors for emotion in ("ANG", "SAD")]
+        write_table(tmp_path / f"annotations/{split}.csv", rows[0], rows[1:])
+        for at, row in enumerate(rows):
+            ordinary_clip(tmp_path / f"videos/{row[:-4]}.flv", hz=(400, 3000)[at % 2] + at)
+    *preparing, rivals, _ = guide_commands("crema-d", tmp_path)
+    small = f"{ONE_CPU} --seeds 0 --methods ogm-ge --input.scale-px 16 --input.crop-px 16 --input.mel-frames 8"
+    for kind in ("visual", "audio"):
+        small += f" --model.{kind}-depth None --model.{kind}-layers 1 1 --model.{kind}-width 16"
+    for command in (*preparing, with_flags(rivals, small)):
+        assert main(command) == 0, capsys.readouterr().err
+    assert json.loads((tmp_path / "comparison/runs/ogm-ge-s0/result.json").read_text())["train_clips"] == 16
+    with gb.load_run(tmp_path / "comparison/runs/ogm-ge-s0") as run:
+        assert run.scores == {"test": 1.0}
+        assert run.predict(tmp_path / "videos/1011_DFA_SAD_XX.flv")[0].label == "sad"
+        assert run.detect_events(tmp_path / "videos/1011_DFA_SAD_XX.flv")[0].error is None
+
+
+def test_the_guide_for_kinetics_has_the_windows_of_the_authors(monkeypatch, capsys):
+    _, preprocess, _, compare = assert_taken(guide_commands("kinetics", "/data")[:4], monkeypatch, capsys)
+    config, clips = compare["config"], 221_000
+    assert 45e6 <= config.epochs * clips * passes_per_epoch(clips, config) <= 54e6
+    assert config.input.frames * config.input.frame_step / preprocess["rgb"].fps == 16 / 15
 
 
 @pytest.fixture
