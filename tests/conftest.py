@@ -87,14 +87,14 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: Any) -> Any:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Mark tests that need Ray or a server as slow, and put what takes longest first.
 
-    So several test processes end at about the same time.
+    So several test processes end at about the same time. The files at the top run whole pages of the manual.
     """
     for item in items:
         if not {*EXPENSIVE, "s3_server"}.isdisjoint(getattr(item, "fixturenames", ())):
             item.add_marker(pytest.mark.slow)
     if hasattr(config, "workerinput"):
         order = [*EXPENSIVE, "slow", ""]
-        items.sort(key=lambda item: order.index(kind_of(item.path)))
+        items.sort(key=lambda item: (order.index(kind_of(item.path)), item.path.parent != ROOT / "tests"))
 
 
 @pytest.hookimpl(wrapper=True)

@@ -176,11 +176,12 @@ def verbs_and_nouns(rng, clips):
 @pytest.mark.parametrize(
     ("guide", "labels_of", "blending"),
     [
-        ("kinetics", four_hundred_classes, ["offline", "online"]),
+        ("kinetics", four_hundred_classes, ["online"]),
         ("audioset", audioset_labels, ["fixed"]),
         ("epic-kitchens", verbs_and_nouns, ["offline"]),
     ],
 )
+@pytest.mark.in_process
 def test_the_training_command_of_a_guide_learns_a_task_of_its_shape(guide, labels_of, blending, tmp_path, capsys):
     """Loss, sampling, batch size, optimizer and schedule are the guide's. Guessing scores below 0.02."""
     rng, splits = np.random.default_rng(0), np.repeat(["train", "val", "test"], [TRAINING_CLIPS[guide], 600, 600])

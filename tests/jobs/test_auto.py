@@ -167,7 +167,7 @@ def test_a_table_without_splits_is_cross_validated_and_all_of_it_trained_on(caps
     assert Path("made/report.html").read_text() == page
 
 
-def test_clips_that_share_a_source_get_a_warning_and_a_score_for_new_sources(caplog):
+def test_clips_that_share_a_source_get_a_warning_and_a_score_for_new_sources(caplog, short_epochs):
     """Each of 30 sources has one class and an offset of its own. Only half of them show their class."""
     rng, sources = np.random.default_rng(0), np.arange(300) // 10
     labels = sources % 2

@@ -22,7 +22,7 @@ from tests.support.synthetic import history, result, write_run
 from tests.support.synthetic_data import write_dataset
 from tests.support.tiny_search import CONFIG, write_data
 
-pytestmark = pytest.mark.report
+pytestmark = [pytest.mark.report, pytest.mark.in_process]
 
 SCORES = {"uni:rgb": 0.4, "naive": 0.45, "equal": 0.8}
 

@@ -20,7 +20,7 @@ from gblend.schemas.features import RgbSpec
 from gblend.storage.dataset_files import read_dataset_info
 from tests.support.media import ordinary_clip
 
-pytestmark = pytest.mark.report
+pytestmark = [pytest.mark.report, pytest.mark.in_process]
 
 CONFIG = TrainConfig(
     name="test",

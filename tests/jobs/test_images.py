@@ -10,7 +10,7 @@ from PIL import Image
 from gblend.jobs.cli import main, run as run_job
 from gblend.jobs.inspect import inspect
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.in_process]
 
 RED, BLUE = (200, 0, 0), (0, 0, 200)
 

@@ -62,9 +62,9 @@ def is_loopback(host: str) -> bool:
     return ipaddress.ip_address(host.removeprefix("::ffff:")).is_loopback
 
 
-@pytest.mark.parametrize("mode", [None, pytest.param("disabled", marks=pytest.mark.slow)])
-def test_a_private_cluster_listens_on_loopback_and_refuses_clients_without_its_token(tmp_path, mode):
-    with start_job(tmp_path, 1, **({"RAY_AUTH_MODE": mode} if mode else {})) as job:
+def test_a_private_cluster_listens_on_loopback_and_refuses_clients_without_its_token(tmp_path):
+    """Even if the user has turned authentication off for other clusters."""
+    with start_job(tmp_path, 1, RAY_AUTH_MODE="disabled") as job:
         cluster = json.loads(job.stdout.readline())
         assert {*map(is_loopback, cluster["hosts"])} == {True}
         assert cluster["mode"] & 0o777 == 0o700

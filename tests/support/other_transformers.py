@@ -1,6 +1,6 @@
 """Trains models of DINOv2 and ViT, or predicts with them, with whichever transformers is installed.
 
-python -m tests.support.other_transformers train|predict DIRECTORY
+python -m tests.support.other_transformers DIRECTORY_TO_TRAIN DIRECTORY_OF_A_NEWER_VERSION
 """
 
 import json
@@ -38,11 +38,15 @@ def train(root: Path) -> None:
         file.write_text(json.dumps(inputs))
 
 
-if __name__ == "__main__":
-    root = Path(sys.argv[2])
-    if sys.argv[1] == "train":
-        train(root)
-    runs = [run for run in sorted(root.glob("runs/*")) if run.name not in sys.argv[3:]]
+def predict(root: Path, without: str = "") -> dict[str, list[float]]:
+    """Return each run's probability of red for a red and a blue image."""
+    runs = [run for run in sorted(root.glob("runs/*")) if run.name != without]
     files = [root / "media/red/1.png", root / "media/blue/1.png"]
-    red = {run.name: [dict(each.top(None))["red"] for each in gb.load_run(run).predict(files)] for run in runs}
-    print(json.dumps({"version": transformers.__version__, "red": red}))
+    return {run.name: [dict(each.top(None))["red"] for each in gb.load_run(run).predict(files)] for run in runs}
+
+
+if __name__ == "__main__":
+    own, newer = map(Path, sys.argv[1:])
+    train(own)
+    # An older library cannot know the names that 0.2.0 has hashed with a newer one.
+    print(json.dumps([transformers.__version__, predict(own), predict(newer, without="dinov2-0.2.0")]))

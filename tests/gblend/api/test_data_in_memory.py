@@ -13,6 +13,8 @@ from gblend.api.arrays import table_of_arrays
 from gblend.storage.dataset_files import read_dataset_info
 from tests.support.feature_tables import CLASSES, SPLITS, noisy_vectors
 
+pytestmark = pytest.mark.in_process
+
 X = {"audio": noisy_vectors(8, seed=0), "video": noisy_vectors(4, seed=1)}
 CONFIG = gb.recipes.features().with_settings({"epochs": 2})
 HERE = gb.ComputeConfig(in_process=True)

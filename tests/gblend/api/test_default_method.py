@@ -11,6 +11,8 @@ from gblend.search.trial_config import TrialConfig
 from gblend.storage.documents import write_json
 from tests.support.tiny_search import write_data
 
+pytestmark = pytest.mark.in_process
+
 
 def default_method(folder, config):
     return _default_method(write_data(folder / "data"), str(folder), config, None)

@@ -13,7 +13,7 @@ from gblend.jobs.cli import main
 from tests.support.feature_tables import CLASSES, SPLITS, noisy_vectors, write_features
 from tests.support.tone_videos import SETTINGS
 
-pytestmark = [pytest.mark.slow, pytest.mark.report]
+pytestmark = [pytest.mark.slow, pytest.mark.report, pytest.mark.in_process]
 
 CONFIG = gb.recipes.small_cpu().with_settings(
     {**SETTINGS, "modalities": ["rgb", "logmel"], "epochs": 2, "predict_by": "mean"}

@@ -15,6 +15,7 @@ import gblend as gb
 from gblend.embedding.image_encoder import load_encoder
 from gblend.networks.backbones.hub import cached_revision
 from gblend.networks.backbones.identity import FORMER_OF_PRESETS, checksum_of
+from tests.support import other_transformers
 from tests.support.audio_models import write_whisper
 from tests.support.image_models import write_dinov2, write_image_models
 from tests.support.paths import ROOT
@@ -61,7 +62,7 @@ def test_an_encoder_of_timm_has_a_revision_by_which_it_can_be_loaded(need_hub):
 def former_transformers(tmp_path_factory):
     """A directory with the last version before DINOv2's parameters were renamed."""
     folder = tmp_path_factory.mktemp("transformers")
-    packages = ["--no-deps", "--target", str(folder), "transformers==5.17.0", "huggingface-hub<2"]
+    packages = ["--no-deps", "--no-compile", "--target", str(folder), "transformers==5.17.0", "huggingface-hub<2"]
     done = subprocess.run(
         [sys.executable, "-m", "pip", "install", *packages], capture_output=True, text=True, check=False
     )
@@ -71,23 +72,19 @@ def former_transformers(tmp_path_factory):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("is_upgrade", [True, False])
-def test_frozen_and_fine_tuned_models_predict_the_same_with_another_version(former_transformers, tmp_path, is_upgrade):
-    def call(is_former, *arguments):
-        environment = {**os.environ, **({"PYTHONPATH": str(former_transformers)} if is_former else {})}
-        command = [sys.executable, "-m", "tests.support.other_transformers", *arguments]
-        done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
-        assert done.returncode == 0, done.stderr
-        return json.loads(done.stdout)
-
-    made = call(is_upgrade, "train", tmp_path)
-    # An older library cannot know the names that 0.2.0 has hashed with a newer one.
-    used = call(not is_upgrade, "predict", tmp_path, *([] if is_upgrade else ["dinov2-0.2.0"]))
-    assert made["version"] != used["version"]
-    assert len(used["red"]) == 5 + is_upgrade
-    for name, (of_red, of_blue) in used["red"].items():
-        assert of_red > 0.5 > of_blue, name
-        assert [of_red, of_blue] == pytest.approx(made["red"][name], abs=1e-4), name
+def test_frozen_and_fine_tuned_models_predict_the_same_with_another_version(former_transformers, tmp_path):
+    new, old = tmp_path / "new", tmp_path / "old"
+    other_transformers.train(new)
+    command = [sys.executable, "-m", "tests.support.other_transformers", old, new]
+    environment = {**os.environ, "PYTHONPATH": str(former_transformers)}
+    done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    version, *by_former = json.loads(done.stdout)
+    assert (version, [*map(len, by_former)]) == ("5.17.0", [6, 5])
+    for former, current in zip(by_former, map(other_transformers.predict, (old, new)), strict=True):
+        for name, (of_red, of_blue) in former.items():
+            assert of_red > 0.5 > of_blue, name
+            assert [of_red, of_blue] == pytest.approx(current[name], abs=1e-4), name
 
 
 def add_to_cache(cache, repository, folder, revision):

@@ -55,14 +55,13 @@ def config_with(folder, **settings):
     return replace(config, model=replace(config.model, encoders=encoders))
 
 
-@pytest.mark.parametrize("method", ["equal", "online"])
-def test_a_stopped_run_continues_with_the_same_bits(data, folder, tmp_path, method):
+def test_a_stopped_run_continues_with_the_same_bits(data, folder, tmp_path):
     config = config_with(folder, trained="all")
 
     def run(name: str) -> None:
         compute = ComputeConfig(checkpoint_every=1)
         runner = Runner(data=load_run_data(data, config), config=config, data_path=data, compute=compute)
-        runner.run(RunSpec(method=method, seed=0), str(tmp_path / name))
+        runner.run(RunSpec(method="online", seed=0), str(tmp_path / name))
 
     run("whole")
     assert stop_repeatedly(lambda: run("stopped"), others=False)

@@ -14,6 +14,8 @@ from gblend.training.loss import blended_loss
 from tests.support.feature_tables import write_features
 from tests.support.trained_runs import assert_same_parameters, train_run
 
+pytestmark = pytest.mark.in_process
+
 SPLITS = np.repeat(["train", "val"], [1500, 500])
 CLASSES = 200
 NARROW = {"modalities": ["a", "b"], "blend.refit_epochs": 0}
@@ -66,6 +68,7 @@ def test_every_recipe_and_optimizer_learns(data, tmp_path, config):
 
 
 @pytest.mark.slow
+@pytest.mark.report
 def test_a_run_that_does_not_learn_warns_after_the_warm_up_and_in_the_report(data, tmp_path, caplog):
     config = PAPER.with_settings({"loss.multi_label": "mean", "epochs": 4, "optim.warmup_epochs": 2.0})
     gb.fit(data, config, out=tmp_path, method="naive")

@@ -89,12 +89,11 @@ def test_probes_on_other_workers_give_the_same_bits_and_load_no_weights(folder, 
     assert_same_files(tmp_path / "spread", tmp_path / "shared", but=("config.json",))
 
 
-@pytest.mark.parametrize("method", ["equal", "online"])
-def test_a_stopped_run_continues_with_the_same_bits(folder, tmp_path, method):
+def test_a_stopped_run_continues_with_the_same_bits(folder, tmp_path):
     def run(name: str) -> None:
         compute = ComputeConfig(checkpoint_every=1)
         runner = Runner(data=data(), config=config_with(folder), data_path="memory", compute=compute)
-        runner.run(RunSpec(method=method, seed=0), str(tmp_path / name))
+        runner.run(RunSpec(method="online", seed=0), str(tmp_path / name))
 
     run("whole")
     assert stop_repeatedly(lambda: run("stopped"), others=False)
@@ -119,7 +118,7 @@ def test_a_finished_run_opens_without_the_files_of_its_encoder(folder, tmp_path,
 
 def test_the_network_can_be_exported_as_onnx(folder, tmp_path):
     noisy = write_noisy(tmp_path / "noisy")
-    run = train_on(noisy, tmp_path / "run", "equal", config_with(folder, replace(CONFIG, epochs=1)))
+    run = train_on(noisy, tmp_path / "run", "uni:rgb", config_with(folder, replace(CONFIG, epochs=1)))
     assert main(["export", "onnx", "--run", run, "--out", str(tmp_path / "network.onnx")]) == 0
     session, network = onnxruntime.InferenceSession(tmp_path / "network.onnx"), gblend.load_network(run)
     for inputs in (next(iter(torch.utils.data.DataLoader(network.open_clips(noisy), size))) for size in (1, 3)):

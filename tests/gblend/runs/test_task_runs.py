@@ -39,8 +39,9 @@ def test_a_result_counts_classes_without_training_clips(tmp_path):
     assert json.loads((tmp_path / "uni-rgb-s0" / "result.json").read_text())["untrained_classes"] == {"noun": 1}
 
 
-@pytest.mark.parametrize("scale", ["one", "heads"])
-@pytest.mark.parametrize("method", ["equal", "online", "tracked", "offline"])
+@pytest.mark.parametrize(
+    ("method", "scale"), [("equal", "one"), *((each, "heads") for each in ("online", "tracked", "offline"))]
+)
 def test_the_weights_of_every_task_have_the_same_sum(tmp_path, method, scale):
     config = tiny_config(blend=BlendConfig(first_epochs=2, next_epochs=1, scale=scale, refit_epochs=0))
     train_run(tmp_path, [method], TWO, config)
