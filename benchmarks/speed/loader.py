@@ -198,7 +198,7 @@ class PlainLoop:
             window_s=settings.frames * settings.frame_step / FPS,
             hop_s=spec.hop_s,
             frames=settings.mel_frames,
-            alignment=settings.mel_alignment,
+            alignment="stretch",
         )
         lower = np.floor(at).astype(int)
         share = (at - lower).astype(np.float32)[:, None]

@@ -85,6 +85,7 @@ class Run:
     @property
     def history(self) -> pa.Table:
         """A row for every epoch and head: its loss weight, and its losses on training and holdout clips."""
+        has_holdout = self._finished.result.heldout_clips > 0
         return pa.Table.from_pylist(
             [
                 {
@@ -92,8 +93,8 @@ class Run:
                     "head": head,
                     "weight": record.weights.get(head),
                     "train_loss_nats": record.train[head].loss_nats,
-                    "holdout_loss_nats": score.loss_nats,
-                    "holdout_score": score.value,
+                    "holdout_loss_nats": score.loss_nats if has_holdout else None,
+                    "holdout_score": score.value if has_holdout else None,
                 }
                 for record in self._finished.history
                 for head, score in record.heldout.items()

@@ -13,9 +13,11 @@ from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.custom_code import parse_keywords
 from gblend.config.settings import flatten_settings, settings_to_repeat
 from gblend.config.train_config import Auto
-from gblend.config.versions import HOLDOUT_LIMIT, VERSION_KEY, former_defaults, upgrade_settings
+from gblend.config.versions import HOLDOUT_LIMIT, RIVALS, VERSION_KEY, former_defaults, upgrade_settings
 from gblend.data.clip_index import resolve_modalities
 from gblend.errors import InputError
+from gblend.methods import method_name, method_of_row
+from gblend.methods.own_settings import TRAIN_ON, join_settings
 from gblend.methods.planning import needing_holdout
 from gblend.recipes import RECIPES, Recipe, WithFlags, features, for_dataset, load_recipe, recipe_of
 from gblend.schedule import last_estimate, late_changes
@@ -81,14 +83,32 @@ def resolve_training_clips(config: TrainConfig, methods: Sequence[str], *, data:
     All methods of a comparison get the same clips, and work that has started keeps its clips.
     """
     info = read_dataset_info(data)
-    if config.blend.holdout_share or config.blend.train_on == "all" or config.fold or "val" in info.splits:
+    if config.blend.holdout_share or config.blend.train_on == "rest" or config.fold or "val" in info.splits:
         return config
     if started := _started_settings(out, has_multi_label=False):
-        return config.with_settings({"blend.train_on": started.get("blend.train_on", "rest")})
+        return config.with_settings({TRAIN_ON: started.get(TRAIN_ON, "auto")})
     if needing := needing_holdout(methods, resolve_modalities(info, config.modalities), config):
         logger.info(f"holdout clips are needed by {', '.join(needing)}")
-        return config
-    return config.with_settings({"blend.train_on": "all"})
+    return config.with_settings({TRAIN_ON: "rest" if needing else "all"})
+
+
+def group_by_training_clips(
+    config: TrainConfig, methods: Sequence[str], *, data: str
+) -> list[tuple[TrainConfig, list[str]]]:
+    """Return the settings and the methods of each plan.
+
+    Methods that need holdout clips may join a comparison that has begun on all clips. Their names then show that.
+    """
+    info = read_dataset_info(data)
+    if config.blend.train_on != "all" or config.blend.holdout_share or config.fold or "val" in info.splits:
+        return [(config, list(methods))]
+    needing = [name for name in methods if needing_holdout([name], resolve_modalities(info, config.modalities), config)]
+    renamed = [method_name(join_settings(name, {TRAIN_ON: "rest"})) for name in needing]
+    groups = [
+        (config, [name for name in methods if name not in needing]),
+        (config.with_settings({TRAIN_ON: "rest"}), renamed),
+    ]
+    return [group for group in groups if group[1]]
 
 
 def _with_former_defaults(config: TrainConfig, started: dict[str, Any], *, has_multi_label: bool) -> TrainConfig:
@@ -115,7 +135,10 @@ def _started_settings(out: str, *, has_multi_label: bool) -> dict[str, Any]:
     first = min(started, key=lambda settings: (settings[VERSION_KEY], "(" in settings.get("method", "")), default={})
     _, has_arguments, arguments = first.get("method", "").partition("(")
     own = parse_keywords(arguments) if has_arguments else {}
-    return {name: value for name, value in first.items() if name not in own}
+    # Rivals stay the former ones only beside their own former runs, or in a search.
+    former = [each.get("method") for each in started if each.get(RIVALS) == "former"]
+    has_rival = any(name is None or method_of_row(name).has_former_variant for name in former)
+    return {name: value for name, value in first.items() if name not in own and (name != RIVALS or has_rival)}
 
 
 def resolve_compute(compute: ComputeConfig | None, data: str) -> ComputeConfig:

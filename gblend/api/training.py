@@ -11,6 +11,7 @@ from gblend.api.comparison import Comparison
 from gblend.api.run import Run
 from gblend.api.settings import (
     Schedule,
+    group_by_training_clips,
     load_schedule,
     load_tuned_recipe,
     resolve_compute,
@@ -188,14 +189,18 @@ def compare(
     plan_fold = partial(
         make_plan,
         data,
-        methods=names,
+        later_methods=names,
         compute=compute,
         recipe=recipe,
         directory_of=lambda run: f"{out}/runs/{run.name}",
     )
     each_fold = _fold_configs(data, config, folds, seeds) if folds else [(config, seeds)]
     with claim_output(out):
-        plans = join_refusals(partial(plan_fold, of_fold, seeds=its_seeds) for of_fold, its_seeds in each_fold)
+        plans = join_refusals(
+            partial(plan_fold, *group, seeds=its_seeds)
+            for of_fold, its_seeds in each_fold
+            for group in group_by_training_clips(of_fold, names, data=data)
+        )
         if not all(plan.splits for plan in plans):
             raise InputError(f"no clip of val or test in {data} has a label to compare by; `gblend train` needs none")
         if not run_names(out):

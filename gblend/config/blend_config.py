@@ -24,9 +24,9 @@ class BlendConfig:
     holdout_share: float = 0.2
     """Share of the training clips that are held out as V. No run trains on them, whatever its method.
     With 0, runs train on all training clips, and V is the split val. Without val, see ``train_on``."""
-    train_on: Literal["rest", "all"] = "rest"
+    train_on: Literal["auto", "rest", "all"] = "auto"
     """Training clips if ``holdout_share`` is 0 and there is no val: the ``rest`` after V, a share of 0.2, or ``all``.
-    ``train`` and ``compare`` choose ``all`` by themselves, unless one of their methods needs holdout clips."""
+    ``train`` and ``compare`` take the rest if a method needs holdout clips; otherwise, their ``auto`` is ``all``."""
     holdout_max_clips: int = 20_000
     """Limit on the size of V and of T', which are measured after every epoch; the other clips are trained on.
     Whole groups may exceed it a little. 0: no limit. The paper's V on Kinetics has about 19,000 clips."""
@@ -125,8 +125,6 @@ class BlendConfig:
             require(0.0 < getattr(self, name) < math.inf, f"blend.{name}", "positive", getattr(self, name))
         for name in ("ogm_last_epoch", "ogm_noise"):
             require(0 <= getattr(self, name) < math.inf, f"blend.{name}", "at least 0", getattr(self, name))
-        if self.train_on == "all":
-            require(self.holdout_share == 0.0, "blend.holdout_share", "0 with blend.train_on all", self.holdout_share)
         if self.rivals == "former" and (self.ogm_last_epoch, self.ogm_noise) != (50, 1.0):
             raise InputError("blend.ogm_last_epoch and ogm_noise need blend.rivals published; choose another --out")
         require_choices(self, "blend.")

@@ -7,6 +7,7 @@ import sys
 from collections.abc import Iterator
 from types import CodeType
 
+from gblend.config.custom_code import is_user_file
 from gblend.errors import InputError
 
 logger = logging.getLogger(__name__)
@@ -45,11 +46,19 @@ def check_overrides(code: object, base: type) -> None:
 
 
 def names_in_custom_code(code: object, base: type) -> set[str]:
-    """Return `names_used` of the modules that define a custom subclass of ``base``."""
-    classes = [
-        each for each in type(code).__mro__ if issubclass(each, base) and not each.__module__.startswith("gblend.")
-    ]
-    return {name for each in classes for part in _definitions_beside(each) for name in names_used(part)}
+    """Return `names_used` of the modules that define a custom subclass of ``base``, and of the user's that they use."""
+    classes = [each for each in type(code).__mro__ if issubclass(each, base)]
+    parts: list[object] = [each for each in classes if not each.__module__.startswith("gblend.")]
+    modules = [each.__module__ for each in parts]
+    for module in modules:  # The list grows.
+        for value in list(getattr(sys.modules.get(module), "__dict__", {}).values()):
+            if inspect.ismodule(value) or inspect.isclass(value) or inspect.isfunction(value):
+                home = value.__name__ if inspect.ismodule(value) else value.__module__
+                if home == module:
+                    parts.append(value)
+                elif home not in modules and is_user_file(getattr(sys.modules.get(home), "__file__", None) or "<>"):
+                    modules.append(home)
+    return {name for part in parts for name in names_used(part)}
 
 
 def names_used(code: object) -> Iterator[str]:
@@ -67,10 +76,3 @@ def names_used(code: object) -> Iterator[str]:
         parts = [getattr(inspect.unwrap(code), "__code__", None)] if callable(code) else []
     for part in parts:
         yield from names_used(part)
-
-
-def _definitions_beside(custom: type) -> list[object]:
-    """Return a class, and the classes and functions of its module."""
-    values = getattr(sys.modules.get(custom.__module__), "__dict__", {}).values()
-    definitions = [each for each in values if inspect.isclass(each) or inspect.isfunction(each)]
-    return [custom, *(each for each in definitions if each.__module__ == custom.__module__)]

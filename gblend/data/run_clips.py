@@ -114,14 +114,14 @@ def _choose_clips(
     for name, clips in scored.items():
         require_disjoint(pool, clips, name, fold=config.fold)
     has_val = _has_labels(scored.get("val"))
-    trains_on_heldout = blend.train_on == "all" and not has_val
+    trains_on_heldout = blend.train_on == "all" and blend.holdout_share == 0.0 and not has_val
     if blend.holdout_share == 0.0 and has_val:
         train, heldout = pool, scored["val"]
         limit = blend.holdout_max_clips if len(heldout) > blend.holdout_max_clips else 0
         if limit:
             heldout = heldout.take(sample_groups(np.arange(len(heldout)), limit, seed=blend.holdout_seed))
     else:
-        blend = replace(blend, holdout_share=blend.holdout_share or BlendConfig().holdout_share, train_on="rest")
+        blend = replace(blend, holdout_share=blend.holdout_share or BlendConfig().holdout_share)
         limit, is_heldout = blend.holdout_limit(len(pool)), choose_heldout(pool, blend)
         train, heldout = pool if trains_on_heldout else pool.take(~is_heldout), pool.take(is_heldout)
     require_labels({"training": train, "holdout": heldout, **scored}, tasks)

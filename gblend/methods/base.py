@@ -164,7 +164,7 @@ class Method:
     def needs_holdout(self, config: TrainConfig) -> bool:
         """Return whether it decides anything by holdout clips, so that its runs may not train on them.
 
-        A custom method does by default if its module reads ``heldout``.
+        A custom method does by default if its code reads ``heldout``.
         """
         joins_heads = self.heads in ("all", "none") and config.predict_by in (BEST_HEAD, STACK)
         decides = self.estimates_weights or self.keeps_best_epoch or self.has_solver

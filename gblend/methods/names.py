@@ -2,7 +2,7 @@
 
 import difflib
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, is_dataclass
 from hashlib import sha256
 
@@ -148,14 +148,14 @@ def name_in_row(row: str) -> str:
     return row.partition(" (")[0]
 
 
-def find_row(method: str, rows: Iterable[str]) -> str:
-    """Return the row that stands for a method: that with its name, or else the only one with settings of its own.
+def find_row(method: str, val_scores: Mapping[str, float]) -> str:
+    """Return the row that stands for a method: that with its name, or else its variant that is best on val.
 
-    >>> find_row("naive", ["equal", "naive(epochs=3)"]), find_row("naive", ["naive", "naive(epochs=3)"])
-    ('naive(epochs=3)', 'naive')
+    >>> find_row("naive", {"equal": 0.9, "naive(epochs=1)": 0.5, "naive(epochs=3)": 0.7})
+    'naive(epochs=3)'
     """
-    variants = {row for row in rows if row.partition("(")[0] == method}
-    return variants.pop() if len(variants) == 1 else method
+    variants = sorted(row for row in val_scores if row.partition("(")[0] == method)
+    return method if method in variants else max(variants, key=val_scores.__getitem__, default=method)
 
 
 def modality_of_row(row: str) -> str:

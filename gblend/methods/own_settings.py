@@ -6,11 +6,13 @@ from typing import Any
 
 from gblend.config import TrainConfig
 from gblend.config.custom_code import accepted_keywords, format_call, parse_keywords
-from gblend.config.settings import setting_names
+from gblend.config.settings import setting_names, setting_of
 from gblend.errors import InputError
 from gblend.methods.base import UNIMODAL_PREFIX
 
-CLIP_SETTINGS = ("modalities", "fold", "annotations_file", "missing", "input.", "blend.holdout_", "blend.train_on")
+TRAIN_ON = "blend.train_on"
+
+CLIP_SETTINGS = ("modalities", "fold", "annotations_file", "missing", "input.", "blend.holdout_")
 DATA_SETTINGS = (*CLIP_SETTINGS, "sampling", "modality_dropout", "blend.probe_fraction")
 """Starts of the names of the settings that decide the clips and windows of a run."""
 
@@ -57,7 +59,7 @@ def split_settings(name: str) -> tuple[str, dict[str, Any]]:
         if len(arguments) == len(given):
             return name, {}
     settings = {_setting(key, name): value for key, value in given.items() if key not in arguments}
-    return format_call(path, arguments), settings
+    return format_call(path, arguments), {key: _typed(value, key, name) for key, value in settings.items()}
 
 
 def join_settings(name: str, settings: Mapping[str, Any]) -> str:
@@ -81,6 +83,15 @@ def with_own_settings(name: str, config: TrainConfig) -> TrainConfig:
         raise InputError(f"method {name}: {error}") from None
     except TypeError as error:
         raise InputError(f"method {name}: a value has the wrong type ({error}); see `gblend train --help`") from None
+
+
+def _typed(value: Any, setting: str, method: str) -> Any:
+    """Return a value in the type of its setting, so that it has one spelling."""
+    kind = type(setting_of(TrainConfig(name=""), setting))
+    value = tuple(value) if isinstance(value, list) else float(value) if (type(value), kind) == (int, float) else value
+    if kind in (int, tuple) and type(value) is not kind:
+        raise InputError(f"method {method}: {setting} has the wrong type; it must be {kind.__name__}, got {value!r}")
+    return value
 
 
 def _matches(key: str) -> list[str]:

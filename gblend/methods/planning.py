@@ -13,7 +13,14 @@ from gblend.methods.baselines import Dropout, Ensemble, EnsembleWithNaive, Equal
 from gblend.methods.gradient_blending import Offline, Online
 from gblend.methods.linear import Linear, reads_features
 from gblend.methods.names import BUILT_IN, RunSpec, all_methods, find_method, is_custom, method_of_row
-from gblend.methods.own_settings import CLIP_SETTINGS, DATA_SETTINGS, join_settings, split_settings, with_own_settings
+from gblend.methods.own_settings import (
+    CLIP_SETTINGS,
+    DATA_SETTINGS,
+    TRAIN_ON,
+    join_settings,
+    split_settings,
+    with_own_settings,
+)
 from gblend.recipes import RECIPES
 from gblend.schemas import Task
 
@@ -28,7 +35,7 @@ RECIPE_VALUES = {item.name: (item.default, ROBUST.get(item.name)) for item in fi
 FORMER_DEFAULTS = (PretrainEqual(), Online())
 """Default methods of earlier releases. A comparison that has started with them keeps them."""
 
-SOLVER_SETTINGS = (*CLIP_SETTINGS, "loss.class_weights", "measure_by", "predict_by")
+SOLVER_SETTINGS = (*CLIP_SETTINGS, TRAIN_ON, "loss.class_weights", "measure_by", "predict_by")
 """Starts of the names of the settings that matter to a method without gradient steps."""
 
 ONE_TASK: Mapping[str, Task] = {}
@@ -122,6 +129,7 @@ def check_methods(
     for name in given:
         method, own = find_method(name), with_own_settings(name, config)
         _require_read([name], own, config)
+        _require_own_settings_used(name, own, config)
         if ignored := ignored_by_solver(name, own, config):
             raise InputError(f"method {name} makes no gradient steps, so it does not use {ignored[0]}; leave it out")
         check_later(own)
@@ -140,6 +148,16 @@ def check_methods(
 def _require_read(methods: Sequence[str], config: TrainConfig, recipe: TrainConfig | None) -> None:
     for name, readers in unread_settings(methods, config, recipe).items():
         raise InputError(f"{name} is read by {', '.join(readers)} only, not by {', '.join(methods)}; leave it out")
+
+
+def _require_own_settings_used(name: str, own: TrainConfig, shared: TrainConfig) -> None:
+    method = find_method(name)
+    for setting in split_settings(name)[1]:
+        short = setting.removeprefix("blend.")
+        is_unread = short in METHOD_SETTINGS and not method.reads(short)
+        is_replaced = not method.has_solver and setting in settings_to_repeat(own, method.configure(own))
+        if is_unread or is_replaced or (setting == TRAIN_ON and own.blend.train_on != shared.blend.train_on):
+            raise InputError(f"method {name} cannot have its own {setting}; leave it out")
 
 
 def needing_holdout(methods: Sequence[str], modalities: Sequence[str], config: TrainConfig) -> list[str]:
@@ -220,7 +238,9 @@ def needed_runs(run: RunSpec, modalities: Sequence[str], config: TrainConfig) ->
     prerequisites = find_method(run.method).prerequisites(modalities, with_own_settings(run.method, config))
     # Probes and teachers need the model and the optimizer of the run that builds on them.
     own = {
-        name: value for name, value in split_settings(run.method)[1].items() if not name.startswith(("blend.", "later"))
+        name: value
+        for name, value in split_settings(run.method)[1].items()
+        if name == TRAIN_ON or not name.startswith(("blend.", "later"))
     }
     return {key: RunSpec(method=join_settings(each.name, own), seed=run.seed) for key, each in prerequisites.items()}
 

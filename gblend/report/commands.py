@@ -78,7 +78,6 @@ def changed_flags(config: Mapping[str, Any], methods: Sequence[str] = ()) -> lis
 def _read_by(methods: Sequence[str], changed: dict[str, Any], config: Mapping[str, Any]) -> dict[str, Any]:
     """Return the changed settings of a run, by dotted name, without those that none of the methods reads."""
     unread = {f"blend.{name}" for name in METHOD_SETTINGS if not any(method_of_row(m).reads(name) for m in methods)}
-    unread.add("blend.train_on")  # The command decides that by its methods.
     if not any(method_of_row(method).has_former_variant for method in methods):
         unread.add(RIVALS)
     if not has_fused_head(methods):

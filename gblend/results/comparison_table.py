@@ -53,7 +53,8 @@ def comparison_table(results: Sequence[RunResult], task: str = "", *, also_again
     runs = _by_method(results)
     split = "test" if any("test" in result.scores for result in results) else "val"
     best_single = _best_single_modality(runs, split)
-    baselines = {name: find_row(name, runs) for name in (NAIVE, EQUAL, also_against) if name}
+    val_scores = {method: _method_row(method, runs, {}, split).val_score for method in runs}
+    baselines = {name: find_row(name, val_scores) for name in (NAIVE, EQUAL, also_against) if name}
     if best_single:
         baselines["best single"] = best_single
     rows = tuple(_method_row(method, runs, baselines, split) for method in method_order(runs))

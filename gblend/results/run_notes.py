@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Any
 
 from gblend.config.settings import flatten_settings, with_defaults
+from gblend.config.versions import RIVALS
 from gblend.errors import InputError
 from gblend.methods import method_of_row
 from gblend.methods.planning import METHOD_SETTINGS
@@ -156,6 +157,7 @@ def _settings(run: FinishedRun) -> dict[str, Any]:
     settings = flatten_settings(identifying_settings(with_defaults(run.config)))
     method = method_of_row(run.result.method)
     unread = {f"blend.{name}" for name in METHOD_SETTINGS if not method.reads(name)}
+    unread |= set() if method.has_former_variant else {RIVALS}
     return {name: value for name, value in settings.items() if name not in NO_SETTINGS and name not in unread}
 
 

@@ -211,7 +211,7 @@ class ComparisonTable:
 
     def row(self, method: str) -> MethodRow | None:
         """Return the row of a method, or None."""
-        method = find_row(method, (row.method for row in self.rows))
+        method = find_row(method, {row.method: row.val_score for row in self.rows})
         return next((row for row in self.rows if row.method == method), None)
 
     def scores(self, row: MethodRow) -> dict[str, Spread]:

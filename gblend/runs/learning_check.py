@@ -49,8 +49,9 @@ class LearningCheck:
         if not judged or any(self._beats(head, record, losses[head], found) for head, found in judged.items()):
             return ""
         best = max(judged, key=lambda head: np.nan_to_num(self._score(head, record) - judged[head].limit, nan=-1.0))
+        kind = "training" if self._data.trains_on_heldout else "holdout"
         return (
-            f"{NOT_LEARNING} on the {len(self._data.heldout)} holdout clips after epoch {record.epoch}: the best, "
+            f"{NOT_LEARNING} on the {len(self._data.heldout)} {kind} clips after epoch {record.epoch}: the best, "
             f"{best}, has {self._metric(task_key_of(best))} {self._score(best, record):.3f}, and a lucky guess "
             f"{judged[best].limit:.3f}; check the labels with `gblend inspect`, and the learning rate and weight decay"
         )

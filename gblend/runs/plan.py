@@ -131,12 +131,6 @@ def make_plan(
         )
     modalities = loaded.modalities
     check_methods([*methods, *later_methods], modalities, config, loaded.tasks, recipe=recipe)
-    needing = ["a search"] if test == "hidden" else needing_holdout(methods, modalities, config)
-    if loaded.trains_on_heldout and needing:
-        raise InputError(
-            f"{needing[0]} needs holdout clips, and the runs here train on all clips (blend.train_on); choose another "
-            "--out, with --blend.holdout-share 0.2"
-        )
     class_weights_by_task(config.loss, loaded.class_counts or {}, loaded.tasks, torch.device("cpu"))
     specs = with_needed_runs([RunSpec(method=m, seed=seed) for seed in seeds for m in methods], modalities, config)
     runs = join_refusals(partial(_plan_run, spec, data, config, loaded, directory_of) for spec in specs)
@@ -153,6 +147,14 @@ def make_plan(
             micro_batches=micro_batches,
         )
     unfinished = [run.spec.method for run in runs if not run.is_finished]
+    needing = ["a search"] if test == "hidden" else needing_holdout(unfinished, modalities, config)
+    if loaded.trains_on_heldout and needing:
+        raise InputError(
+            f"{needing[0]} needs holdout clips, and the runs here train on all clips (blend.train_on); choose another "
+            "--out, with --blend.holdout-share 0.2"
+        )
+    if config.blend.rivals == "former" and any(find_method(name).has_former_variant for name in unfinished):
+        logger.warning("note: ogm-ge and mmpareto continue as 0.3.0 had them; the published ones need another --out")
     variants = {repr(own): own for own in (with_own_settings(name, config) for name in unfinished)}
     return Plan(
         data=data,

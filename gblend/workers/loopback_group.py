@@ -50,5 +50,4 @@ def _join(*, backend: str, path: str, timeout_s: int) -> None:
     os.environ.update(RANK=str(rank), WORLD_SIZE=str(size), LOCAL_RANK=str(context.get_local_rank()))
     for name in ("GLOO_SOCKET_IFNAME", "NCCL_SOCKET_IFNAME"):
         os.environ.setdefault(name, socket.if_indextoname(1))  # The first interface is loopback.
-    store = dist.FileStore(path, size)
-    dist.init_process_group(backend, store=store, rank=rank, world_size=size, timeout=timedelta(seconds=timeout_s))
+    dist.init_process_group(backend, f"file://{path}", rank=rank, world_size=size, timeout=timedelta(seconds=timeout_s))

@@ -61,7 +61,17 @@ class Printed:
 
 Output = Logged | Warned | Printed
 
-_custom_handlers: list[logging.Handler] = []
+
+class _RootHandlers(list[logging.Handler]):
+    """Leaves out the console handler that `logging.warning` adds by itself. It would show every record twice."""
+
+    def append(self, handler: logging.Handler) -> None:
+        is_console = getattr(handler, "stream", None) is sys.stderr
+        if not (is_console and getattr(handler.formatter, "_fmt", None) == logging.BASIC_FORMAT):
+            super().append(handler)
+
+
+_custom_handlers = _RootHandlers()
 """Handlers that custom code has given the root logger. They outlive a task, because a module is imported once."""
 
 

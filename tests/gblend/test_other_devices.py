@@ -47,3 +47,11 @@ def test_a_ray_job_requests_little_disk_and_has_no_limit_that_its_pod_cannot_see
         resources = group["template"]["spec"]["containers"][0]["resources"]
         assert int(resources["requests"].get("ephemeral-storage", "0").removesuffix("Gi")) <= 10
         assert "ephemeral-storage" not in resources["limits"]
+
+
+@pytest.mark.gpu
+@pytest.mark.skipif(not torch.backends.mps.is_available(), reason="no MPS device")
+def test_a_model_predicts_on_a_device_without_float64(tmp_path):
+    features = {"a": noisy_vectors(8, seed=0)}
+    model = gb.fit(write_features(tmp_path, features), "features", method="linear", out=tmp_path / "run").load_model()
+    torch.testing.assert_close(model(features), model.to("mps")(features), check_device=False, atol=1e-4, rtol=0)

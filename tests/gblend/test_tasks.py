@@ -13,7 +13,7 @@ from gblend.config import BlendConfig, LossConfig
 from gblend.data.batches import measuring_loader, training_loader
 from gblend.data.inputs import to_inputs
 from gblend.methods import check_methods
-from gblend.methods.ogm_ge import label_scores
+from gblend.methods.former_ogm_ge import label_scores
 from gblend.networks import distributed
 from gblend.networks.model import make_model
 from gblend.scoring.head_metrics import multi_label_metrics

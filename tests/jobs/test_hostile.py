@@ -1,15 +1,20 @@
+import shutil
 from pathlib import Path
 
 import pytest
 
 from benchmarks.faults.hostile import LARGEST_WORKER_BYTES, no_strace, offences, run_hostile, trace_hostile
 from tests.support.odd_media import write_corpus
+from tests.support.paths import SHARED
 
 pytestmark = pytest.mark.slow
 
 
 def test_all_files_go_through_one_job_with_a_reason_for_each_broken_one(tmp_path):
     reasons = write_corpus(tmp_path / "videos")
+    for name, reason in {"huge_16000.mp4": "too-large", "declared_16384.avi": "no-frames"}.items():
+        if (large := SHARED / "fixtures/videos/broken" / name).exists():  # These would exceed the memory.
+            reasons[Path(shutil.copy(large, tmp_path / "videos")).name] = reason
     made = run_hostile(tmp_path / "videos", sorted(reasons), tmp_path)
     assert made.unexplained == ()
     assert sum(made.status.values()) == len(reasons)

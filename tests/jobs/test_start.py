@@ -3,6 +3,7 @@
 import gc
 import subprocess
 import sys
+from functools import partial
 
 import pytest
 
@@ -32,8 +33,10 @@ def test_a_finished_command_imports_neither_figures_nor_events_nor_what_workers_
     ] == []
 
 
-def test_a_report_is_written_again_if_it_is_cut_or_its_scores_change(train, tmp_path):
-    report, thresholds = tmp_path / "run/report.html", gc.get_threshold()
+def test_a_report_is_written_again_if_it_is_cut_or_its_scores_change(train, tmp_path, request):
+    request.addfinalizer(partial(gc.set_threshold, *gc.get_threshold()))
+    report, thresholds = tmp_path / "run/report.html", (701, 11, 12)
+    gc.set_threshold(*thresholds)
     assert main(train) == 0
     whole = report.read_text()
     report.write_text(whole[: len(whole) // 2])

@@ -73,10 +73,11 @@ def assert_names_the_line(error):
     assert "numpy.zeros(2) + numpy.zeros(3)" in "".join(traceback.format_exception(error))
 
 
-def test_an_error_names_the_line_and_has_the_traceback_of_the_worker(data, lab):
+def test_an_error_names_the_line_and_has_the_traceback_of_the_worker(data, lab, caplog):
     with pytest.raises(gb.JobError) as raised:
         gb.fit(data, CONFIG, out="run", method=lab(FAILING))
     assert_names_the_line(raised.value)
+    assert "operands" not in caplog.text  # The user would read it twice.
 
 
 @pytest.mark.parametrize("workers", [1, 2])
@@ -101,11 +102,14 @@ def test_prints_warnings_and_logs_reach_the_caller_with_their_levels(data, lab, 
                 print("printed", epoch.number)
                 warnings.warn("warned", RuntimeWarning)
                 logging.getLogger("mine").error("logged")
+                logging.warning("by the root logger")
                 logging.getLogger("mine").debug("hidden")
         """)
     with pytest.warns(RuntimeWarning, match="warned"):
         gb.fit(data, CONFIG, out="run", method=method)
-    assert "printed 0\nprinted 1\n" in capsys.readouterr().out
+    printed = capsys.readouterr()
+    assert "printed 0\nprinted 1\n" in printed.out
+    assert ("root logger" in caplog.text, "root logger" in printed.err) == (True, False)
     assert {each[1:] for each in caplog.record_tuples if each[0] == "mine"} == {(logging.ERROR, "logged")}
 
 
@@ -294,3 +298,9 @@ def test_helpers_may_have_the_names_of_later_callbacks_or_nearly_those_of_others
     method = METHOD.replace("[Hook()]", "[Hook()] * self.loss_weight()") + "    def loss_weight(self): return 1\n"
     gb.fit(data, CONFIG, out="run", method=lab(hook, method=method), compute=HERE)
     assert sys.modules["my_lab"].calls == ["mine"] * 2 * 12
+
+
+def test_a_method_needs_holdout_clips_if_a_hook_in_another_module_reads_them(lab):
+    lab("class Hook(gb.StepHook):\n    def before_epoch(self, e): e.outputs('heldout')\n", name="my_hooks", method="")
+    lab("from my_hooks import Hook\n")
+    assert importlib.import_module("my_lab").Mine().needs_holdout(CONFIG)

@@ -60,6 +60,9 @@ def test_every_method_has_settings_of_its_own(data, tmp_path):
     ("method", "message"),
     [
         ("naive(alpha=0.8)", "blend.ogm_alpha is read by ogm-ge only"),
+        ("naive(alpha=0.5)", "cannot have its own"),
+        ("mmpareto(scale='one')", "cannot have its own"),
+        ("naive(epochs=1.5)", "wrong type"),
         ("naive(lr=1)", "lr names no setting"),
         ("naive(width=1)", "several settings; write one of model.visual_width"),
         ("naive(frames=1)", "all methods share input.frames"),
@@ -88,8 +91,11 @@ def test_without_val_a_share_of_0_trains_on_all_clips(without_val, tmp_path):
     runs = gb.compare(without_val, CONFIG, methods=["naive", "equal"], seeds=[0], out=tmp_path).runs
     assert [(result_of(run)["train_clips"], result_of(run)["heldout_clips"]) for run in runs] == [(180, 0)] * 3
     assert min(run.scores["test"] for run in runs) > 0.6
-    with pytest.raises(gb.InputError, match="offline needs holdout clips"):
-        gb.compare(without_val, CONFIG, methods=["offline"], seeds=[0], out=tmp_path)
+    more = gb.compare(without_val, CONFIG, methods=["naive", "offline"], seeds=[0], out=tmp_path).runs
+    clips = {run.method: result_of(run)["train_clips"] for run in more}
+    assert [clips[f"{name}(blend.train_on='rest')"] for name in ("offline", "naive")] == [144, 144]
+    assert clips["naive"] == 180
+    assert result_of(gb.fit(without_val, runs[1].config, method="tracked", out=tmp_path / "new"))["train_clips"] == 144
 
 
 @pytest.mark.parametrize("method", ["early-stop", "examples.methods.relearn:Relearn(every=1)"])
@@ -107,6 +113,16 @@ def test_a_run_that_0_3_0_has_started_keeps_its_clips_and_its_mmpareto(without_v
     (tmp_path / "old/config.json").write_text(json.dumps(stored))
     assert result_of(gb.fit(without_val, CONFIG, out=tmp_path / "old"))["train_clips"] == 144
     assert [history_of(tmp_path / run)[1].weights["a"] for run in ("new", "old")] == [1, 1 / 3]
+
+
+def test_a_comparison_of_0_3_0_gets_the_published_rivals_and_joins_new_seeds(data, tmp_path):
+    for run in gb.compare(data, CONFIG, methods=["naive"], seeds=[0], out=tmp_path).runs:
+        stored = json.loads(Path(run, "config.json").read_text()) | {"settings_version": 3}
+        del stored["blend"]["rivals"]
+        Path(run, "config.json").write_text(json.dumps(stored))
+    gb.compare(data, CONFIG, methods=["naive", "ogm-ge"], seeds=[1], out=tmp_path)
+    assert gb.load_run(tmp_path / "runs/ogm-ge-s1").config.blend.rivals == "published"
+    assert gb.load_comparison(tmp_path).table["method"].to_pylist() == ["linear", "naive", "ogm-ge"]
 
 
 @pytest.mark.report

@@ -117,3 +117,11 @@ def test_the_shared_head_of_mla_keeps_the_length_of_its_gradient():
         hook.head.weight.grad, hook.mean = torch.ones(3, 4), torch.randn(4, generator=generator)
         hook.after_backward(None, None, None)
     assert hook.head.weight.grad.norm() == pytest.approx(12**0.5, rel=1e-5)
+
+
+@pytest.mark.in_process
+def test_opm_and_pmr_are_naive_training_outside_their_batches_and_epochs(data, tmp_path):
+    gb.fit(data, EXACT, method="naive", out=tmp_path / "naive")
+    for at, method in enumerate(["opm:Opm(warmup_epochs=0,batch_fraction=0)", "pmr:Pmr(last_epoch=-1)"]):
+        gb.fit(data, EXACT, method=f"examples.methods.{method}", out=tmp_path / str(at))
+        assert_equal_but_for_rounding(tmp_path / str(at), tmp_path / "naive")
