@@ -113,6 +113,7 @@ def _start(num_cpus: int | None) -> Scratch | None:
         environment |= offline_head_environment(scratch.path) | LOOPBACK_ENVIRONMENT
         # Ray makes its directory writable for everybody, so it lies in one that only the user can enter.
         directory = os.path.join(scratch.path, "r")
+        os.mkdir(directory)
         # Workers need the user's credentials and cached models.
         of_workers = {"HOME": os.path.expanduser("~")}
         with _connection_errors("cannot start a private Ray cluster"), environment_variables(environment):

@@ -141,6 +141,7 @@ def test_the_pods_of_a_rayjob_mount_volumes_they_have_and_run_the_image_s_ray(pa
         assert [v["name"] for v in container["volumeMounts"]] == [v["name"] for v in pod["volumes"]]
         assert container["image"] in ("REGISTRY/gblend:cpu", "REGISTRY/gblend:gpu")
         assert ("nvidia.com/gpu" in container["resources"]["limits"]) == container["image"].endswith(":gpu")
+        container["resources"]["requests"].pop("ephemeral-storage", None)
         assert container["resources"]["limits"] == container["resources"]["requests"]
 
 

@@ -95,7 +95,7 @@ def test_without_val_a_share_of_0_trains_on_all_clips(without_val, tmp_path):
     clips = {run.method: result_of(run)["train_clips"] for run in more}
     assert [clips[f"{name}(blend.train_on='rest')"] for name in ("offline", "naive")] == [144, 144]
     assert clips["naive"] == 180
-    assert result_of(gb.fit(without_val, runs[1].config, method="tracked", out=tmp_path / "new"))["train_clips"] == 144
+    assert result_of(gb.fit(without_val, runs[1].config, method="online", out=tmp_path / "new"))["train_clips"] == 144
 
 
 @pytest.mark.parametrize("method", ["early-stop", "examples.methods.relearn:Relearn(every=1)"])

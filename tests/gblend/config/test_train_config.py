@@ -140,7 +140,7 @@ def test_a_setting_that_makes_no_sense_is_refused_with_what_is_allowed(make, cha
 @pytest.mark.parametrize(
     ("make", "changes", "message"),
     [
-        (InputConfig, {"mel_alignment": "near"}, "input.mel_alignment must be one of stretch, exact, got 'near'"),
+        (InputConfig, {"mel_alignment": "near"}, "input.mel_alignment must be one of stretch, exact, clip, got 'near'"),
         (InputConfig, {"flip": "vertical"}, "input.flip must be one of none, horizontal, got 'vertical'"),
         (ModelConfig, {"visual_block": "r4d"}, "model.visual_block must be one of r3d, r2plus1d, .*, got 'r4d'"),
         (ModelConfig, {"visual_depth": 20}, "model.visual_depth must be one of 18, 34, 50, 101, 152, got 20"),
