@@ -73,8 +73,8 @@ def barrier() -> None:
     NCCL's own barrier guesses the GPU from the rank, and hangs if nodes have different numbers of workers.
     """
     if world_size() > 1:
-        is_nccl = "nccl" in dist.get_backend()
-        all_true(True, device=torch.device("cuda", torch.cuda.current_device()) if is_nccl else torch.device("cpu"))
+        needs_gpu = "cpu:" not in dist.get_backend_config()
+        all_true(True, device=torch.device("cuda", torch.cuda.current_device()) if needs_gpu else torch.device("cpu"))
 
 
 def wrap_ddp(model: nn.Module, *, unused: bool) -> nn.Module:

@@ -16,7 +16,7 @@ def test_a_barrier_of_nccl_uses_the_workers_own_gpu(monkeypatch):
     devices = []
     monkeypatch.setattr(distributed, "world_size", lambda: 7)
     monkeypatch.setattr(distributed, "all_true", lambda _, device: devices.append(device))
-    monkeypatch.setattr(torch.distributed, "get_backend", lambda: "nccl")
+    monkeypatch.setattr(torch.distributed, "get_backend_config", lambda: "cuda:nccl")
     monkeypatch.setattr(torch.cuda, "current_device", lambda: 2)
     distributed.barrier()
     assert devices == [torch.device("cuda", 2)]
