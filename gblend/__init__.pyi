@@ -5,8 +5,9 @@ from .api.dataset import Dataset
 from .api.manifest import Manifest
 from .api.preprocessing import preprocess
 from .api.run import Run, load_run
+from .api.search_result import SearchResult
 from .api.training import compare, fit
-from .api.tuning import SearchResult, tune
+from .api.tuning import tune
 from .config import (
     BlendConfig,
     ComputeConfig,
@@ -34,6 +35,7 @@ from .runs.runner import Runner
 from .sample_losses import SampleLosses, gb_estimate
 from .scoring.head_outputs import HeadOutputs, join_outputs, load_outputs
 from .scoring.predictors import score_predictions
+from .search.budget import SearchCost
 from .search.sampling import Draw
 from .search.trial_config import TrialConfig
 from .training.hook_arguments import Epoch, ForwardPass, Step
@@ -84,6 +86,7 @@ __all__ = [
     "RunSpec",
     "Runner",
     "SampleLosses",
+    "SearchCost",
     "SearchResult",
     "Step",
     "StepHook",

@@ -59,7 +59,7 @@ def predict(
         files: Video files or folders, as paths or fsspec URLs. - reads paths from standard input, one per line.
             Or one table: a manifest, a list of clips (path, and perhaps start, end and id), or the features of a run on
             features.
-        run: Run directory, written by `gblend train`. Default: the first of FILES.
+        run: Run directory, written by `gblend train`, or that of a search. Default: the first of FILES.
         videos: Root directory of the paths in a table. Default: the folder of the table.
         data: Dataset of the run. Only runs whose `inputs.json` is missing, or names no encoder, need it.
         top: Number of classes to print.

@@ -11,10 +11,11 @@ from typing import Literal
 
 import gblend
 from gblend.config.settings import to_flags
-from gblend.jobs.cli import Positional, main, prints_log
+from gblend.jobs.cli import Positional, main, prints_log, refuse_unused
 from gblend.jobs.terminal import Result
 from gblend.process.invocation import invoked_as
-from gblend.storage.paths import require_suffix
+from gblend.storage.outputs import require_writable_file
+from gblend.storage.paths import absolute, require_suffix
 
 
 @prints_log
@@ -32,7 +33,8 @@ def report(
     """Write one HTML page about finished runs: results, overfitting curves, OGR, weights, sample clips and data.
 
     Args:
-        runs: Run directories or comparison directories. Paths or fsspec URLs.
+        runs: Run directories or comparison directories, or the directory of one search, which may be running.
+            Paths or fsspec URLs.
         out: HTML file to write.
         title: Title of the page.
         data: Dataset directory for the sample clips and the data section. Default: that of the runs.
@@ -49,6 +51,15 @@ def report(
         "measure_by": measure_by,
     }
     defaults = inspect.signature(report).parameters
+    from gblend.search.trial_config import is_search  # Not at the top, so that `--help` responds at once.
+
+    if len(runs) == 1 and is_search(absolute(runs[0])):
+        from gblend.report.search_page import write_search_report
+
+        refuse_unused(report, "for a search", **{name: value for name, value in given.items() if name != "title"})
+        require_writable_file(absolute(out))
+        title = "" if title == defaults["title"].default else title
+        return Result(path=write_search_report(absolute(runs[0]), out=absolute(out), title=title))
     flags = to_flags({name: value for name, value in given.items() if value != defaults[name].default})
     comparison = gblend.load_comparison(*runs, predict_by=predict_by, measure_by=measure_by)
     with invoked_as(command=shlex.join(["gblend", "report", *runs, "--out", out, *flags])):

@@ -5,6 +5,7 @@ ray job submit --working-dir . -- \
 """
 
 import sys
+from dataclasses import asdict
 from typing import Literal
 
 import gblend
@@ -28,18 +29,22 @@ def tune(
     space: str = "blends",
     seed: int = 0,
     final_seeds: tuple[int, ...] = (1, 2, 3),
+    first_cut_epoch: int | None = None,
+    time_limit_s: float | None = None,
+    dry_run: bool = False,
     compute: Flat[ComputeConfig] = COMPUTE,
     recipe: Unchanged[TrainConfig] = None,
 ) -> Result:
     """Search for a schedule of loss weights, and train the best one again beside the paper's and equal weights.
 
     A trial is one training run. It is scored on the validation split after every epoch. Only the best schedule and its
-    baselines are scored on the test split, once. If the job was stopped, the same command continues it.
+    baselines are scored on the test split, once. The same command continues a stopped job, and retries failed trials.
 
     Args:
         config: The recipe. Every field that the search does not draw is a flag. Learning rate and weight decay are
             drawn around the values of the recipe.
-        data: Dataset directory, written by `gblend preprocess`. It needs a validation split.
+        data: Dataset directory, written by `gblend preprocess`. If it lacks val or test, trials are scored on clips
+            that are held out of train, and the winner on the split that it has.
         out: Search directory: OUT/best.json, OUT/trials.parquet, OUT/report.html, OUT/trials/, OUT/final/. If there are
             several nodes, they must share this storage.
         num_samples: Number of trials. To add trials later, run the same command with a larger number.
@@ -52,6 +57,11 @@ def tune(
             only), weights (fixed weights and the learning rate), or your own as module:function.
         seed: Seed of the search and of every trial.
         final_seeds: Seeds of the final trainings. They must differ from the seed of the search.
+        first_cut_epoch: First epoch after which asha or median may stop a trial. Default: half of the trial's epochs,
+            but after its warm-up and its first super-epoch.
+        time_limit_s: End with the best trial so far when all starts of this search together have taken this time. The
+            same command with a larger limit continues.
+        dry_run: Only check the search, and print the branch epochs of its trials and of its final comparison.
         compute: Workers of each trial and their resources.
         recipe: The configuration without flags. Default: ``config``.
     """
@@ -68,7 +78,12 @@ def tune(
         final_seeds=final_seeds,
         compute=compute,
         recipe=recipe or config,
+        first_cut_epoch=first_cut_epoch,
+        time_limit_s=time_limit_s,
+        dry_run=dry_run,
     )
+    if isinstance(result, gblend.SearchCost):
+        return Result(text=str(result), data=asdict(result))
     echo(result.to_text(columns=terminal_columns()))
     return Result(path=f"{result.path}/best.json", data={"report": f"{result.path}/report.html", **result.to_json()})
 

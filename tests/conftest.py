@@ -127,7 +127,7 @@ def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
         if item.get_closest_marker("in_process"):
             from gblend.workers import train_runs
 
-            patch.setattr(train_runs, "train_here", lambda *work, report: train_runs.train_in_process(*work))
+            patch.setattr(train_runs, "train_here", lambda *work, **_: train_runs.train_in_process(*work))
         return (yield)
 
 

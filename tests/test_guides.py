@@ -76,18 +76,6 @@ def write_table(path, header, rows):
     path.write_text("".join(f"{line}\n" for line in (header, *rows)))
 
 
-def kinetics(directory):
-    for split, count in (("train", 8), ("val", 2)):
-        ids = [f"-{split}_{number}".ljust(11, "x") for number in range(count)]
-        rows = [f"{('juggling', 'yoga')[at % 2]},{name},10,20,{split},0" for at, name in enumerate(ids)]
-        write_table(directory / f"annotations/{split}.csv", "label,youtube_id,time_start,time_end,split,is_cc", rows)
-        for at, name in enumerate(ids):
-            ordinary_clip(directory / "videos" / split / f"{name}_000010_000020.mp4", hz=400 + 800 * (at % 2))
-    (directory / "videos/train/-train_0xxx_000010_000020.mp4").write_bytes(b"damaged")
-    ordinary_clip(directory / "videos/replacement/-train_0xxx_000010_000020.mp4")
-    return {"train": 8, "val": 2}, "accuracy"
-
-
 def audioset(directory):
     classes = ['0,/m/0a,"Speech"', '1,/m/0b,"Bell, chime"']
     write_table(directory / "annotations/class_labels_indices.csv", "index,mid,display_name", classes)
@@ -132,8 +120,9 @@ def epic_kitchens(directory):
     return {"train": 8, "val": 2, "test": 2}, "accuracy"
 
 
-@pytest.mark.parametrize("download", [kinetics, audioset, epic_kitchens])
+@pytest.mark.parametrize("download", [audioset, epic_kitchens])
 def test_a_guide_leads_from_the_download_to_the_report(download, tmp_path, capsys):
+    """That of Kinetics runs on a cluster, in tests/jobs/test_submit_search.py."""
     splits, metric = download(tmp_path)
     commands = guide_commands(download.__name__.replace("_", "-"), tmp_path)
     assert [command[0] for command in commands][:5] == ["manifest", "preprocess", "inspect", "compare", "evaluate"]

@@ -32,6 +32,7 @@ from gblend.runs.evaluation_files import evaluation_path
 from gblend.runs.finished_runs import FinishedRun, read_run
 from gblend.runs.trained_network import TrainedNetwork, load_trained
 from gblend.schemas.checks import require, require_one_of
+from gblend.search.trial_config import is_search
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import to_json
 from gblend.storage.files import write_bytes
@@ -402,12 +403,17 @@ class Run:
 
 
 def load_run(path: PathLike) -> Run:
-    """Open a finished run.
+    """Open a finished run, or the winner in the directory of a search.
 
     Using it imports the custom code that it names, such as a method, a fusion or an extractor. So use only runs that
     you trust.
     """
-    return Run(read_run(absolute(path)))
+    path = absolute(path)
+    if is_search(path):
+        from gblend.search.trial_files import winner_directory  # Not at the top, so that other jobs start sooner.
+
+        path = winner_directory(path)
+    return Run(read_run(path))
 
 
 def _require_device(device: str, *, may_be_remote: bool) -> None:

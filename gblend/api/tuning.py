@@ -1,119 +1,86 @@
-"""`tune` searches hyperparameters with Ray Tune, and `SearchResult` has what it found."""
+"""`tune` searches hyperparameters with Ray Tune."""
 
 import logging
-from collections import Counter
 from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import replace
-from typing import Any, get_args
+from typing import Any, Literal, get_args, overload
 
-import pyarrow as pa
-
+from gblend.api.search_result import SearchResult, about, best_of
 from gblend.api.settings import resolve_compute, resolve_config
-from gblend.api.tabular import Tabular
-from gblend.config import ComputeConfig, TrainConfig
+from gblend.config import BlendConfig, ComputeConfig, TrainConfig
 from gblend.config.custom_code import name_of, require_importable
 from gblend.config.settings import flatten_settings, settings_to_repeat
 from gblend.config.versions import VERSION
-from gblend.data.run_data import load_run_data, without_test
+from gblend.data.run_data import HOLDOUT_SPLIT, load_run_data, without_test
 from gblend.errors import InputError, JobError
 from gblend.methods import Equal, Online
-from gblend.process.invocation import current_invocation
 from gblend.process.progress import progress
 from gblend.recipes import Recipe, load_recipe, recipe_of
-from gblend.report.search_page import trial_row, write_search_page
+from gblend.report.search_page import trial_row, write_search_report
 from gblend.report.trial_figures import importance, why_no_importance
-from gblend.results.table import ComparisonTable
-from gblend.results.table_columns import table_to_text
-from gblend.results.text_format import aligned, wrapped
-from gblend.runs.finished_runs import read_run
+from gblend.results.text_format import aligned
 from gblend.runs.plan import Plan, make_plan
+from gblend.schemas import Task
 from gblend.schemas.checks import require_one_of
 from gblend.schemas.heads import FUSED, head_names
+from gblend.schemas.run import REPORT_FILE
 from gblend.scoring.head_metrics import metric_text
-from gblend.search.final_comparison import FINAL_DIRECTORY, PAPER_SCHEDULE, WINNER, compare_rows, plan_rows
+from gblend.search.budget import Budget, SearchCost, search_cost
+from gblend.search.final_comparison import (
+    FINAL_DIRECTORY,
+    FINAL_FILE,
+    compare_rows,
+    plan_rows,
+)
 from gblend.search.run_search import max_parallel_trials, run_search
 from gblend.search.search_config import (
     SchedulerName,
     Search,
     SearchAlgorithm,
     SearchOptions,
-    require_not_drawn,
-    require_settings_are_used,
+    require_usable_budget,
     require_usable_flags,
 )
 from gblend.search.search_spaces import SearchSpace, find_space
-from gblend.search.trial_config import CHOICE_OF_CLIPS, TrialConfig, search_version, write_schedule
-from gblend.search.trial_files import RUN_DIRECTORY, begun_workers, first_data_path, require_same_search, write_search
-from gblend.search.trial_results import Trial, best_trial, pareto_trials, to_table
+from gblend.search.trial_config import BEST_FILE, CHOICE_OF_CLIPS, TrialConfig, search_version, write_schedule
+from gblend.search.trial_files import (
+    FIRST_CUT,
+    begun_first_cut,
+    begun_workers,
+    collect_trials,
+    final_runs,
+    first_settings,
+    load_trials,
+    read_about,
+    require_same_search,
+    write_search,
+)
+from gblend.search.trial_points import draw_points, require_not_drawn, require_same_trials, require_usable_points
+from gblend.search.trial_results import (
+    Trial,
+    count_unfinished,
+    pareto_trials,
+    require_storage,
+    search_notes,
+)
+from gblend.storage.documents import write_json
+from gblend.storage.files import delete
 from gblend.storage.outputs import claim_output
 from gblend.storage.paths import PathLike, absolute
 from gblend.workers.resources import cluster_nodes, require_room
+from gblend.workers.run_queue import TimeLimitError
 from gblend.workers.session import connect
 from gblend.workers.train_runs import train_plans
 
 logger = logging.getLogger(__name__)
 
 
-class SearchResult(Tabular):
-    """The trials of a search, its winner, and the winner's scores on test. `tune` returns it."""
-
-    def __init__(
-        self,
-        search: Search,
-        trials: list[Trial],
-        *,
-        winner: TrialConfig,
-        best_config: TrainConfig,
-        tables: Sequence[ComparisonTable],
-    ) -> None:
-        self.path = search.out
-        """The search directory, with ``best.json``, ``trials.parquet`` and ``report.html``."""
-        self.best_method = winner.method
-        """Name of the method of the best trial."""
-        self.best_config = best_config
-        """Settings of the best trial."""
-        self._search, self._trials, self._tables, self._best = search, trials, tables, best_of(trials)
-
-    @property
-    def best_score(self) -> float:
-        """Score of the best trial on val. It is too optimistic, because it chose the trial."""
-        return self._best.objective
-
-    @property
-    def trials(self) -> pa.Table:
-        """A row per trial, as in ``trials.parquet``."""
-        return to_table(self._trials)
-
-    def to_arrow(self) -> pa.Table:
-        """Return `trials`."""
-        return self.trials
-
-    def to_json(self) -> dict[str, Any]:
-        """Return the numbers of trials, the winner, and the tables of its comparison on test."""
-        return {
-            "trials": len(self._trials),
-            "ended": dict(Counter(trial.state for trial in self._trials)),
-            **about(self._best, self._search),
-            **self._best.trial_config.to_json(),
-            "test": [table.to_json() for table in self._tables],
-        }
-
-    def to_text(self, *, columns: int | None = None) -> str:
-        """Return the winner beside its baselines on test, wrapped at a width."""
-        legend = (
-            f"'{WINNER}' is the best trial ({self.best_method}), trained again with new seeds; '{PAPER_SCHEDULE}' is "
-            "the paper's schedule. All rows have the optimizer settings of the best trial."
-        )
-        return "\n".join([*(table_to_text(table, columns=columns) for table in self._tables), wrapped(legend, columns)])
-
-    def __repr__(self) -> str:
-        best = (
-            f"trial {self._best.number} of {len(self._trials)}: {self.best_method} {self._best.trial_config.settings}"
-        )
-        return f"SearchResult({self.path!r}), best is {best}\n\n{self.to_text(columns=120)}"
-
-
-def tune(
+@overload
+def tune(data: PathLike, config: Recipe, *, dry_run: Literal[False] = False, **options: Any) -> SearchResult: ...
+@overload
+def tune(data: PathLike, config: Recipe, *, dry_run: Literal[True], **options: Any) -> SearchCost: ...
+def tune(  # pyright: ignore[reportInconsistentOverload]
     data: PathLike,
     config: Recipe,
     *,
@@ -127,14 +94,17 @@ def tune(
     final_seeds: Sequence[int] = (1, 2, 3),
     compute: ComputeConfig | None = None,
     recipe: Recipe | None = None,
-) -> SearchResult:
+    first_cut_epoch: int | None = None,
+    time_limit_s: float | None = None,
+    dry_run: bool = False,
+) -> SearchResult | SearchCost:
     """Search hyperparameters, and train the best trial again beside the paper's schedule and equal weights.
 
     A trial is one run, scored on val after every epoch. Only the winner and its baselines are scored on test. The same
-    call continues a stopped search. Without a Ray cluster, a private one runs for the time of the call.
+    call continues a stopped search, and retries failed trials. Without a Ray cluster, it starts a private one.
 
     Args:
-        data: A `Dataset`, or its directory. It needs the splits val and test.
+        data: A `Dataset`, or its directory. If it lacks val or test, trials are scored on the holdout set.
         config: A recipe, for all settings that the space does not draw.
         out: Search directory. All nodes must share this storage.
         space: ``blends``, ``schedules``, ``weights``, or a custom function or its name as ``module:function``. It gets
@@ -148,13 +118,15 @@ def tune(
         compute: Workers of each trial and their resources.
         recipe: What ``config`` was made from. ``best.json`` has the differences to it, and the space must draw none of
             them, because they would be ignored. Default: the built-in recipe with the name of ``config``.
+        first_cut_epoch: First epoch after which ``asha`` or ``median`` may stop a trial. Default: half of the trial's
+            epochs, but after its warm-up and its first super-epoch.
+        time_limit_s: End with the best trial so far when all calls for ``out`` together have taken this time.
+        dry_run: Only check the search and return its cost. Nothing is trained or written.
     """
     data, out, final_seeds = absolute(data), absolute(out), tuple(final_seeds)
     compute, given = resolve_compute(compute, data), load_recipe(config)
     plain = resolve_config(recipe_of(given) if recipe is None else load_recipe(recipe), data=data, out=out)
     config = resolve_config(given, data=data, out=out)
-    if given.blend.refit_splits:
-        raise InputError("a search chooses on val, so no trial may train on it; use --blend.refit-on with `train`")
     if compute.in_process:
         raise InputError("in_process: the trials of a search need Ray's workers; debug with `fit` or `compare`")
     if compute.workers is None:
@@ -165,40 +137,55 @@ def tune(
     require_one_of("search", search, get_args(SearchAlgorithm))
     require_one_of("scheduler", scheduler, get_args(SchedulerName))
     require_usable_flags(num_samples, max_concurrent, scheduler, search, seed, final_seeds, config, compute)
-    with claim_output(out):
-        searched, settings, plan = open_search(data, out, config, compute, space=space, seed=seed, samples=num_samples)
-        require_not_drawn(searched, num_samples, recipe=plain)
-        settings |= {"search": search, "scheduler": scheduler}
-        if scheduler == "pbt":
-            settings["num_samples"] = num_samples  # A trial that joined later would never take over.
-        trials = run_trials(searched, settings, plan, samples=num_samples, max_concurrent=max_concurrent)
-        best = best_of(trials)
-        # With the user's changes, because the winner is the best of runs with them.
-        changes = settings_to_repeat(plain, best.trial_config.config(searched.recipe))
-        winner = replace(best.trial_config, settings={**changes, **best.trial_config.settings})
-        write_schedule(f"{out}/best.json", winner, about=about(best, searched), version=search_version(out) or VERSION)
-        logger.info(f"\n{in_table(pareto_trials(trials), best)}\n")
-        rows = plan_rows(best.trial_config, searched.recipe, final_seeds, data=data, out=out, compute=compute)
-        train_plans([row.plan for row in rows], compute, storage=f"{out}/{FINAL_DIRECTORY}")
-        tables, _ = compare_rows(rows, searched.recipe, out=out)
-        write_report(searched, search, trials, best, tables, {**settings, "final_seeds": final_seeds})
-    best_config = winner.without(CHOICE_OF_CLIPS).config(plain)
-    return SearchResult(searched, trials, winner=winner, best_config=best_config, tables=tables)
+    require_usable_budget(scheduler, first_cut=first_cut_epoch, time_limit_s=time_limit_s)
+    options = SearchOptions(search=search, scheduler=scheduler, samples=num_samples)
+    with nullcontext() if dry_run else claim_output(out):
+        searched, tasks, plan = open_search(data, out, config, compute, space=space, seed=seed, defaults=plain)
+        searched = replace(searched, first_cut=first_cut_epoch or begun_first_cut(out))
+        points, identity = draw_points(searched, options), identifying_settings(searched, options)
+        require_not_drawn(replace(searched, recipe=config), points, recipe=plain)
+        require_same_search(out, identity, searched.checksums)
+        begun = load_trials(out)
+        outdated = require_same_trials(searched, options, points, begun)
+        kept = {trial.number for trial in begun if trial not in outdated}
+        require_usable_points(searched, options, [each for at, each in enumerate(points) if at not in kept], tasks)
+        if len(points) < num_samples:
+            logger.info(f"this space has only {len(points)} different points for {num_samples} trials")
+        options = replace(options, samples=len(points))
+        cost = search_cost(searched, options, [each.output for each in points], seeds=len(set(final_seeds)))
+        if dry_run:
+            return cost
+        logger.info(str(cost))
+        for trial in outdated:
+            delete(trial.directory)
+        budget = Budget(out, samples=options.samples, limit_s=time_limit_s)
+        with budget.recorded():
+            trials = run_trials(searched, options, identity, plan, budget, max_concurrent=max_concurrent)
+            return conclude(searched, options, trials, budget, plain=plain, seeds=final_seeds)
 
 
 def open_search(
-    data: str, out: str, config: TrainConfig, compute: ComputeConfig, *, space: str, seed: int, samples: int
-) -> tuple[Search, dict[str, Any], Plan]:
-    """Check that the trials of a search and its winner can be trained on these data.
-
-    Returns the search, the settings that tell it from others, and a plan of runs that are as large as its trials.
-    """
-    whole = load_run_data(data, config)
-    loaded = without_test(whole, data)
-    if "test" not in whole.splits:
-        raise InputError(
-            f"{data} has no clip in split 'test', on which the winner of a search is compared; hold some clips out as "
-            "'test' in the manifest and run `gblend preprocess` again"
+    data: str,
+    out: str,
+    config: TrainConfig,
+    compute: ComputeConfig,
+    *,
+    space: str,
+    seed: int,
+    defaults: TrainConfig | None = None,
+) -> tuple[Search, Mapping[str, Task], Plan]:
+    """Return a search on these data, their tasks, and a plan of runs that are as large as its trials."""
+    loaded = without_test(load_run_data(data, config), data)
+    (split,) = loaded.splits
+    if split == HOLDOUT_SPLIT:
+        # With a share of 0, the holdout set would be val, which must choose nothing if the winner is compared on it.
+        config = config.with_settings(
+            {"blend.holdout_share": config.blend.holdout_share or BlendConfig().holdout_share}
+        )
+        loaded = load_run_data(data, config)
+        logger.info(
+            f"trials are scored on {len(loaded.heldout):,} clips that are held out of train (--blend.holdout-share "
+            f"{config.blend.holdout_share:g}), and the winner is compared on {', '.join(loaded.splits)}"
         )
     # What cannot be trained at all is reported before any trial fails of it.
     plan = make_plan(
@@ -207,8 +194,10 @@ def open_search(
         [Online().name, Equal().name],
         [seed],
         compute=compute,
+        recipe=defaults,
         directory_of=lambda run: f"{out}/final/{run.name}",
     )
+    first = first_settings(out)
     search = Search(
         data=data,
         fingerprint=loaded.fingerprint,
@@ -221,87 +210,118 @@ def open_search(
         seed=seed,
         compute=compute,
         checksums=loaded.checksums,
-        first_data=first_data_path(out),
+        first_data=first.get("data", ""),
+        first_micro_batches=first.get("micro_batches"),
+        defaults=defaults,
+        split=split,
     )
-    require_settings_are_used(search, samples, loaded.tasks)
-    settings = {
-        **config.to_json(),
-        "space": space,
-        "seed": seed,
-        "data": data,
-        "data_fingerprint": loaded.fingerprint,
-        "annotations_file": loaded.annotations_file,
-        "workers": compute.workers,
+    return search, loaded.tasks, plan
+
+
+def identifying_settings(search: Search, options: SearchOptions) -> dict[str, Any]:
+    """Return the settings that tell a search from others, by dotted name."""
+    return {
+        **flatten_settings(search.recipe.to_json()),
+        "space": search.space,
+        "seed": search.seed,
+        "data": search.data,
+        "data_fingerprint": search.fingerprint,
+        "workers": search.compute.workers,
+        "search": options.search,
+        "scheduler": options.scheduler,
+        FIRST_CUT: search.first_cut,
+        # A trial that joined a population later would never take over.
+        **({"num_samples": options.samples} if options.scheduler == "pbt" else {}),
     }
-    return search, settings, plan
 
 
 def run_trials(
-    search: Search, settings: Mapping[str, Any], plan: Plan, *, samples: int, max_concurrent: int | None
+    search: Search,
+    options: SearchOptions,
+    identity: Mapping[str, Any],
+    plan: Plan,
+    budget: Budget,
+    *,
+    max_concurrent: int | None,
 ) -> list[Trial]:
-    """Run all trials on the cluster, or on a private one, and return them."""
-    identity = flatten_settings(settings)
-    require_same_search(search.out, identity, search.checksums)
+    """Run the remaining trials on the cluster, or on a private one, and return all trials."""
+    ended = [trial for trial in load_trials(search.out) if trial.state != "failed"]
+    if budget.is_over or not count_unfinished(ended, options.samples):
+        write_search(search.out, identity, search.checksums)
+        return collect_trials(search.out)
     with connect():
         require_room(search.compute, spread=False)
         count, why = max_parallel_trials(cluster_nodes(), search.compute, max_concurrent, plan)
         write_search(search.out, identity, search.checksums)  # not before it is known that this one can run
         logger.info(why)
-        options = SearchOptions(
-            search=settings["search"], scheduler=settings["scheduler"], samples=samples, max_concurrent=count
-        )
-        with progress("tune", "epochs", total=samples * search.recipe.epochs) as bar:
+        options = replace(options, max_concurrent=count)
+        with progress("tune", "epochs", total=options.samples * search.recipe.epochs) as bar:
             try:
-                return run_search(search, options, step=bar.step if bar.live else None)
+                return run_search(search, options, budget=budget, step=bar.step if bar.live else None)
             except RuntimeError as error:
                 raise JobError(str(error)) from error
 
 
-def write_report(
+def conclude(
     search: Search,
-    algorithm: str,
+    options: SearchOptions,
     trials: list[Trial],
-    best: Trial,
-    tables: Sequence[ComparisonTable],
-    settings: dict[str, Any],
-) -> None:
-    """Write the page of a search."""
-    missing = why_no_importance(trials, algorithm)
-    domains = {trial.number: search.at(trial.point).domains for trial in trials}
-    write_search_page(
-        trials,
-        out=f"{search.out}/report.html",
-        title=f"Search of {search.recipe.name} on {search.data}",
-        tables=tables,
-        best_run=read_run(f"{best.directory}/{RUN_DIRECTORY}", search.recipe.predict_by, search.recipe.measure_by),
-        shares={} if missing else importance(trials, domains, seed=search.seed),
-        why_no_shares=missing,
-        config=settings,
-        command=current_invocation().command,
-    )
+    budget: Budget,
+    *,
+    plain: TrainConfig,
+    seeds: Sequence[int],
+) -> SearchResult:
+    """Write the winner, compare it with its baselines if there is time left, and write the report."""
+    out, unfinished = search.out, count_unfinished(trials, options.samples)
+    require_storage(trial for trial in trials if trial.number < options.samples)
+    if unfinished and not budget.is_over:
+        raise JobError(f"{unfinished} of {options.samples} trials have not ended; the same command continues them")
+    best = best_of(trials)
+    # With the user's changes, because the winner is the best of runs with them.
+    changes = settings_to_repeat(plain, best.trial_config.config(search.recipe))
+    winner = replace(best.trial_config, settings={**changes, **best.trial_config.settings})
+    origin = about(best, search)
+    if not why_no_importance(trials, options.search):
+        domains = {trial.number: search.at(trial.point).domains for trial in trials}
+        origin["importance"] = importance(trials, domains, seed=search.seed)
+
+    def write_winner(runs: Mapping[str, Sequence[str]]) -> None:
+        within = {row: [run.removeprefix(f"{out}/") for run in of_row] for row, of_row in runs.items()}
+        write_schedule(
+            f"{out}/{BEST_FILE}", winner, about={**origin, "runs": within}, version=search_version(out) or VERSION
+        )
+
+    if read_about(out).get("trial") != best.number:
+        delete(f"{out}/{FINAL_FILE}")  # It is about a former winner.
+    runs, notes = final_runs(out, best), search_notes(trials, options.samples)
+    write_winner(runs)
+    if best.state == "finished":
+        logger.info(f"\n{in_table(pareto_trials(trials), best)}\n")
+    try:
+        if unfinished:
+            raise TimeLimitError
+        runs = train_rows(search, best.trial_config, seeds, budget)
+        write_winner(runs)
+    except TimeLimitError:
+        notes.append(
+            f"The time limit ended the search after {budget.used_s:,.0f} s, before its final comparison was done. The "
+            "same command with a larger --time-limit-s continues it."
+        )
+    if tables := compare_rows(runs):
+        write_json(f"{out}/{FINAL_FILE}", [table.to_json() for table in tables])
+    write_search_report(out, out=f"{out}/{REPORT_FILE}")
+    best_config = winner.without(CHOICE_OF_CLIPS).config(plain)
+    return SearchResult(search, trials, winner=winner, best_config=best_config, tables=tables, notes=notes)
 
 
-def best_of(trials: list[Trial]) -> Trial:
-    """Return the winner, or raise ``JobError`` with the reason why there is none."""
-    best = best_trial(trials)
-    if best is None:
-        reasons = list(dict.fromkeys(trial.reason for trial in trials if trial.state == "failed"))
-        raise JobError(f"no trial was finished; {len(reasons)} reasons, the first: {reasons[0] if reasons else 'none'}")
-    return best
-
-
-def about(best: Trial, search: Search) -> dict:
-    """Where a schedule comes from."""
-    return {
-        "recipe": search.recipe.name,
-        "trial": best.number,
-        "val": {best.metric: best.objective},
-        "branch_epochs": best.branch_epochs,
-        "seed": best.seed,
-        "data": search.data,
-        "data_fingerprint": search.fingerprint,
-        "command": current_invocation().command,
-    }
+def train_rows(search: Search, winner: TrialConfig, seeds: Sequence[int], budget: Budget) -> dict[str, list[str]]:
+    """Train the final comparison, and return the run directories of each row."""
+    rows = plan_rows(winner, search.recipe, seeds, data=search.data, out=search.out, compute=search.compute)
+    plans = list({row.directories[0]: row.plan for row in rows if row.plan.pending}.values())
+    if plans and budget.is_over:
+        raise TimeLimitError
+    train_plans(plans, search.compute, storage=f"{search.out}/{FINAL_DIRECTORY}", deadline_s=budget.deadline_s)
+    return {row.name: row.directories for row in rows}
 
 
 def in_table(trials: list[Trial], best: Trial) -> str:
@@ -309,7 +329,7 @@ def in_table(trials: list[Trial], best: Trial) -> str:
     shown = {
         "number": "trial",
         "method": "method",
-        "objective": f"val {metric_text(best.metric)}",
+        "objective": f"{best.split} {metric_text(best.metric)}",
         "to_best": "to the best",
         "branch_epochs": "branch epochs",
         "estimation_epochs": "estimates",

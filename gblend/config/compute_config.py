@@ -46,8 +46,8 @@ class ComputeConfig:
     """Memory of each node for clips that all runs share, so that each is read once. What does not fit is read again.
     None: half of the free memory."""
     restarts: int = 2
-    """How often a run continues on new workers, from its last save, after a worker or node was lost.
-    With several ``workers``, the runs that a group of them trains one after another share this number."""
+    """How often a run continues on new workers from the same save, after a worker or node was lost.
+    The count starts again with every new save, so a run that makes progress survives any number of losses."""
     checkpoint_every: int = 200
     """Save a run after this many optimizer steps, including steps of probes and of the refitted head.
     A run is also saved after every epoch. With 0, it is saved only then."""

@@ -25,8 +25,8 @@ from gblend.schemas.heads import tasks_by_key
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.shard_files import ShardFiles
 
-SEARCH_SPLIT = "val"
-"""Split that the trials of a search are scored on."""
+HOLDOUT_SPLIT = "holdout"
+"""Name of V as the split that the trials of a search are scored on."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -186,10 +186,14 @@ def with_training_clips(data: RunData, clips: WindowDataset) -> RunData:
 
 
 def without_test(data: RunData, where: str) -> RunData:
-    """Return the data that a trial of a search may see: everything but the test split."""
-    if SEARCH_SPLIT not in data.splits:
+    """Return the data of the trials of a search, with the one split that chooses among them.
+
+    That is val if there is also test. Otherwise it is V, because the final comparison needs the only split.
+    """
+    if not data.splits:
         raise InputError(
-            f"{where} has no clip in split {SEARCH_SPLIT!r}, by which a search chooses; hold some training clips out "
-            f"as {SEARCH_SPLIT!r} in the manifest and run `gblend preprocess` again"
+            f"{where} has no labelled clip in val or test, on which the winner of a search is compared; hold some "
+            "training clips out as val in the manifest and run `gblend preprocess` again"
         )
-    return replace(data, splits={SEARCH_SPLIT: data.splits[SEARCH_SPLIT]})
+    has_both = {"val", "test"} <= data.splits.keys()
+    return replace(data, splits={"val": data.splits["val"]} if has_both else {HOLDOUT_SPLIT: data.heldout})

@@ -33,7 +33,7 @@ from gblend.data.batches import Batch, read_batch, upcoming
 from gblend.data.prefetch import Prefetch
 from gblend.data.shard_reader import INDEX_BYTES
 from gblend.data.stored_clip_dataset import BatchIndex, StoredClipDataset, WindowDataset
-from gblend.errors import InputError
+from gblend.errors import InputError, StoreError
 from gblend.process.durations import bytes_text
 from gblend.process.fork_server import fork_server
 from gblend.process.termination import defer_sigterm, is_sigterm_deferred
@@ -41,6 +41,7 @@ from gblend.schemas import feature_file
 from gblend.storage.range_file import RangeFile
 from gblend.storage.shard_cache import GIB, ShardCache
 from gblend.storage.shared_memory import leave_memory
+from gblend.storage.store_errors import is_storage_fault
 
 Request = tuple[str, tuple[str, ...], BatchIndex, Sequence[BatchIndex]]
 """Name of a dataset, modalities, the index of a batch, and those of the batches that the same process reads next."""
@@ -106,19 +107,23 @@ class Failure:
     trace: str
     of_the_user: bool
     """Whether it was an `InputError`: the user can correct its cause, and the line says how."""
+    of_storage: bool = False
+    """Whether a disk or a store has failed."""
 
     @classmethod
     def of(cls, error: Exception) -> "Failure":
         """Describe an exception. Call this where the exception is caught, because it reads the current traceback."""
-        line = str(error)
+        line, of_storage = str(error), is_storage_fault(error) or is_storage_fault(error.__cause__ or error)
         if not isinstance(error, InputError):
             line = f"reading a clip failed: {type(error).__name__}: {line}"
-        return cls(line=line, trace=traceback.format_exc(), of_the_user=isinstance(error, InputError))
+        return cls(
+            line=line, trace=traceback.format_exc(), of_the_user=isinstance(error, InputError), of_storage=of_storage
+        )
 
     def as_error(self) -> Exception:
         """Return an exception to raise in this process. The original traceback is its cause."""
         error = InputError(self.line) if self.of_the_user else RuntimeError(self.line)
-        error.__cause__ = RuntimeError(self.trace)
+        error.__cause__ = (StoreError if self.of_storage else RuntimeError)(self.trace)
         return error
 
 

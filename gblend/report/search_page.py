@@ -17,17 +17,23 @@ from gblend.report.trial_figures import (
     parallel_figure,
     setting_name,
     value_text,
+    why_no_importance,
 )
 from gblend.results.table import ComparisonTable
 from gblend.results.table_columns import Group, comparison_columns
 from gblend.results.text_format import decimal, seeds_text, with_sd
-from gblend.runs.finished_runs import FinishedRun
+from gblend.runs.dataset_location import read_location
+from gblend.runs.finished_runs import FinishedRun, read_run
 from gblend.scoring.head_metrics import metric_text
-from gblend.search.final_comparison import EQUAL, PAPER_SCHEDULE, WINNER
-from gblend.search.trial_results import Trial, best_trial, pareto_trials
+from gblend.search.budget import planned_trials
+from gblend.search.final_comparison import EQUAL, LEGEND, PAPER_SCHEDULE, WINNER, compare_rows
+from gblend.search.trial_config import SEARCH_FILE
+from gblend.search.trial_files import RUN_DIRECTORY, final_runs, load_trials, read_about
+from gblend.search.trial_results import Trial, best_so_far, best_trial, pareto_trials, scored_split, search_notes
+from gblend.storage.documents import read_object
 
 CURVES = (
-    "Objective on the validation split after every epoch. Trials that end with a dot are finished; those that end with "
+    "Objective after every epoch. Trials that end with a dot are finished; those that end with "
     "a cross were stopped early or failed."
 )
 PARALLEL = (
@@ -44,6 +50,29 @@ BASELINES = {PAPER_SCHEDULE: "the paper's schedule (10, 5)", EQUAL: label_of_row
 WEIGHTS = "Loss weights of the best trial, after each estimate."
 
 
+def write_search_report(directory: str, *, out: str, title: str = "") -> str:
+    """Write the report of a search from its files, also while it runs, and return its path."""
+    trials, config = load_trials(directory), read_object(f"{directory}/{SEARCH_FILE}")
+    best, notes = best_trial(trials), search_notes(trials, planned_trials(directory))
+    about = read_about(directory)
+    tables = compare_rows(final_runs(directory, best))
+    if not tables:
+        notes.append("The final comparison is missing; the command of the search adds it.")
+    return write_search_page(
+        trials,
+        out=out,
+        title=title or f"Search of {config['name']} on {read_location(directory, config).path}",
+        tables=tables,
+        best_run=best and read_run(f"{best.directory}/{RUN_DIRECTORY}"),
+        shares=about.get("importance", {}),
+        why_no_shares=why_no_importance(trials, config["search"])
+        or "It is computed after the last trial, if the objectives differ.",
+        config={**config, **({"final_seeds": tables[0].rows[0].seeds} if tables else {})},
+        command=about.get("command", ""),
+        notes=notes,
+    )
+
+
 def write_search_page(
     trials: Sequence[Trial],
     *,
@@ -55,13 +84,14 @@ def write_search_page(
     why_no_shares: str,
     config: Mapping[str, Any],
     command: str,
+    notes: Sequence[str] = (),
 ) -> str:
     """Write the report and return its path.
 
     ``tables`` are those of the final comparison: that of all tasks first, none if there was no comparison. ``shares``
-    is the importance of settings, or ``why_no_shares`` says why there is none.
+    is the importance of settings, or ``why_no_shares`` says why there is none. ``notes`` stand beside the winner.
     """
-    best, metric = best_trial(trials), metric_text(next((t.metric for t in trials if t.metric), "objective"))
+    best, metric = best_so_far(trials), metric_text(next((t.metric for t in trials if t.metric), "objective"))
     methods, heads = methods_of(trials), () if best_run is None else all_heads([best_run])
     names = (*heads, *methods)
     weights = Figure(missing="No trial was finished.") if best_run is None else weights_figure([best_run])
@@ -73,7 +103,9 @@ def write_search_page(
         title=title,
         subtitle=_subtitle(trials, metric),
         headline=headline(best, tables, metric),
-        facts=compare_with(tables[0], WINNER, BASELINES) if tables else [],
+        facts=[*(compare_with(tables[0], WINNER, BASELINES) if tables else []), *notes],
+        split=scored_split(trials),
+        final_legend=LEGEND,
         best=None
         if best is None
         else [(name, value_text(value)) for name, value in best.trial_config.settings.items()],
@@ -119,7 +151,11 @@ def headline(best: Trial | None, tables: Sequence[ComparisonTable], metric: str)
     """Describe the winner in a sentence, with its test score for new seeds if there is one."""
     if best is None:
         return "No trial was finished."
-    text = f"Trial {best.number} is best: {best.trial_config.method}, {decimal(best.objective)} {metric} on val"
+    text = (
+        f"Trial {best.number} is best: {best.trial_config.method}, {decimal(best.objective)} {metric} on {best.split}"
+    )
+    if best.state != "finished":
+        return f"{text}, after {len(best.reached)} epochs. No trial is finished yet."
     row = tables[0].row(WINNER) if tables else None
     score = None if row is None else tables[0].scores(row).get(row.primary)
     if score is None:
@@ -172,4 +208,4 @@ def _subtitle(trials: Sequence[Trial], metric: str) -> str:
     counts = {state: sum(trial.state == state for trial in trials) for state in ("finished", "stopped", "failed")}
     parts = [f"{len(trials)} trials", *(f"{count} {state}" for state, count in counts.items() if count)]
     total = sum(trial.branch_epochs for trial in trials)
-    return " · ".join([*parts, f"chosen by val {metric}", f"{total:g} branch epochs in all"])
+    return " · ".join([*parts, f"chosen by {scored_split(trials)} {metric}", f"{total:g} branch epochs in all"])

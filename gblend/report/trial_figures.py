@@ -22,7 +22,7 @@ from gblend.process.global_state import log_levels
 from gblend.report.page import INK, MUTED, RULE, Figure, head_ink, panel
 from gblend.results.text_format import decimal
 from gblend.search.sampling import Domain
-from gblend.search.trial_results import Trial, best_trial, pareto_trials
+from gblend.search.trial_results import Trial, best_trial, pareto_trials, scored_split
 
 MIN_TRIALS = 6
 """With fewer finished trials, the estimate would be meaningless."""
@@ -75,7 +75,8 @@ def _variance_shares(
     with log_levels({"optuna": logging.WARNING}):
         study = optuna.create_study(direction="maximize")
     for trial in trials:
-        params = {name: trial.point[name] for name in names}
+        of_trial = domains[trial.number]  # Choices as text, because Optuna takes no tuples.
+        params = {n: repr(trial.point[n]) if of_trial[n].kind == "choice" else trial.point[n] for n in names}
         study.add_trial(optuna.trial.create_trial(params=params, distributions=distributions, value=trial.objective))
     evaluator = optuna.importance.FanovaImportanceEvaluator(seed=seed)
     with warnings.catch_warnings():
@@ -89,7 +90,7 @@ def _distribution(domains: Sequence[Domain]) -> Any:
 
     first = domains[0]
     if first.kind == "choice":
-        values = dict.fromkeys(value for domain in domains for value in domain.values)
+        values = dict.fromkeys(repr(value) for domain in domains for value in domain.values)
         return optuna.distributions.CategoricalDistribution(list(values))
     low, high = min(domain.low for domain in domains), max(domain.high for domain in domains)
     log = first.scale == "log"
@@ -145,7 +146,7 @@ def parallel_axes(trials: Sequence[Trial]) -> list[ParallelAxis]:
 def _make_axis(name: str, values: Mapping[int, Any]) -> ParallelAxis:
     different = _sorted_values(values.values())
     low, high = different[0], different[-1]
-    if isinstance(high, str) or len(different) <= MAX_EQUIDISTANT:
+    if not isinstance(high, int | float) or len(different) <= MAX_EQUIDISTANT:
         heights = {value: position / (len(different) - 1) for position, value in enumerate(different)}
         ticks = tuple((height, value_text(value)) for value, height in heights.items())
         return ParallelAxis(name=name, ticks=ticks, heights={trial: heights[value] for trial, value in values.items()})
@@ -159,8 +160,10 @@ def _make_axis(name: str, values: Mapping[int, Any]) -> ParallelAxis:
 
 
 def _sorted_values(values: Collection[Any]) -> list[Any]:
-    """Return the different values: numbers in ascending order, then words in alphabetical order."""
-    return sorted(set(values), key=lambda value: (isinstance(value, str), value))
+    """Return the different values: numbers in ascending order, then the others in alphabetical order."""
+    return sorted(
+        set(values), key=lambda value: (0, value) if isinstance(value, int | float) else (1, value_text(value))
+    )
 
 
 def value_text(value: Any) -> str:
@@ -189,7 +192,7 @@ def curves_figure(trials: Sequence[Trial], metric: str, names: tuple[str, ...]) 
             marker = {"finished": "o", "stopped": "x", "failed": "x", "running": ""}[trial.state]
             axes.plot(epochs[-1], values[-1], marker, color=colour, alpha=1.0 if is_best else 0.6, markersize=5)
         axes.xaxis.set_major_locator(MaxNLocator(8, integer=True))
-        axes.set(xlabel="epoch", ylabel=f"val {metric}")
+        axes.set(xlabel="epoch", ylabel=f"{scored_split(trials)} {metric}")
     return Figure(panels=(drawing.svg,))
 
 
@@ -256,7 +259,7 @@ def cost_figure(trials: Sequence[Trial], metric: str, names: tuple[str, ...]) ->
             if on_front:
                 point = (trial.branch_epochs, trial.objective)
                 axes.annotate(str(trial.number), point, (5, 5), textcoords="offset points")
-        axes.set(xlabel="branch epochs, estimates included", ylabel=f"val {metric}")
+        axes.set(xlabel="branch epochs, estimates included", ylabel=f"{scored_split(trials)} {metric}")
         axes.margins(0.08)
     return Figure(panels=(drawing.svg,))
 

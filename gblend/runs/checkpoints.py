@@ -19,6 +19,7 @@ import io
 import json
 import logging
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
@@ -160,6 +161,17 @@ def saved_by(directory: str, settings: Mapping[str, Any]) -> int | None:
     return None
 
 
+def saved_position(directory: str) -> str:
+    """Return how far the run of the newest checkpoint is, as a value to compare with others; empty if there is none.
+
+    The number of the checkpoint would not do: a run that resumes may save again before it has made a step.
+    """
+    for number in reversed(checkpoint_numbers(directory)):
+        with suppress(UnusableError):
+            return read_index(checkpoint_path(directory, number), None)["at"]
+    return ""
+
+
 def require_workers(directory: str, saved_by: int, workers: int) -> None:
     """Raise `InputError` if another number of workers than ``workers`` saved the checkpoints in a directory."""
     if saved_by != workers:
@@ -266,8 +278,8 @@ def write_index(path: str, index: Mapping[str, Any]) -> None:
     write_json(f"{path}/{INDEX_FILE}", {**index, "sha256": fingerprint_of(index)})
 
 
-def read_index(path: str, settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Read the index of a checkpoint, or raise `UnusableError`."""
+def read_index(path: str, settings: Mapping[str, Any] | None) -> dict[str, Any]:
+    """Read the index of a checkpoint, or raise `UnusableError`. Without settings, any are accepted."""
     stored = _read(path, INDEX_FILE)
     try:
         index = json.loads(stored)
@@ -278,7 +290,7 @@ def read_index(path: str, settings: Mapping[str, Any]) -> dict[str, Any]:
         raise UnusableError(f"the contents of {INDEX_FILE} are not those that were written")
     if index["format"] not in READABLE_FORMATS:
         raise UnusableError(f"it has format {index['format']}, and this version reads format {FORMAT}")
-    if index["settings"] != fingerprint_of(settings):
+    if settings is not None and index["settings"] != fingerprint_of(settings):
         raise UnusableError("it was made with other settings")
     return index
 

@@ -189,6 +189,8 @@ class RunLog:
     open_service: Mapping[str, Callable[[], LogService]]
     """Functions that open a service, by its name."""
     records: list[Record] = field(default_factory=list)
+    objectives: Mapping[int, float] | None = None
+    """The curve ``objective`` of a trial, by epoch. It is measured after the epoch's record, which waits for it."""
     _services: dict[str, LogService] = field(default_factory=dict)
     _paused_until_s: dict[str, float] = field(default_factory=dict)
 
@@ -210,7 +212,7 @@ class RunLog:
                 logger.info(f"log {name} could not be closed: {_one_line(error)}")
 
     def _send(self, name: str) -> bool:
-        """Send the missing records to a service, and return whether it has all of them."""
+        """Send the missing records to a service, and return whether it has taken them."""
         started_s = time.monotonic()
         try:
             if name not in self._services:
@@ -218,7 +220,12 @@ class RunLog:
             service = self._services[name]
             while service.records < len(self.records):
                 record = self.records[service.records]
-                service.write(service.records, record.epoch, curve_points(record))
+                points = curve_points(record)
+                if self.objectives is not None and isinstance(record, EpochRecord) and record.epoch > 0:
+                    if record.epoch not in self.objectives:
+                        break
+                    points["objective"] = self.objectives[record.epoch]
+                service.write(service.records, record.epoch, points)
                 service.records += 1
         except Exception as error:  # Whatever fails at a service, the training continues.
             ended_s = time.monotonic()

@@ -80,6 +80,8 @@ class Plan:
     """Splits that the runs can be scored on."""
     notes: tuple[str, ...] = ()
     """What users should know about the clips (`gblend.data.run_data.RunData.notes`)."""
+    label: str = ""
+    """Tells its runs from those of other plans with the same methods and seeds, in messages and log services."""
 
     @property
     def unfinished(self) -> list[PlannedRun]:

@@ -34,6 +34,15 @@ BRANCH_EPOCH = "each is one model, or one branch of it in a probe, trained for o
 """Explanation of the unit, for log lines."""
 
 
+def with_label(label: str, name: str) -> str:
+    """Put before the name of a run what tells it from others of the same method and seed, if there are any.
+
+    >>> with_label("found", "online seed 1"), with_label("", "online seed 1")
+    ('found: online seed 1', 'online seed 1')
+    """
+    return f"{label}: {name}" if label else name
+
+
 def branch_epochs(method: str, config: TrainConfig, *, modalities: int, probe_share: float = 1.0) -> float:
     """Return the cost of a run in branch epochs, without the runs that it builds on.
 

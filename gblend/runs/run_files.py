@@ -54,11 +54,12 @@ def run_settings(spec: RunSpec, config: TrainConfig, data: RunData, data_path: s
         "data_fingerprint": data.fingerprint,
         ANNOTATIONS: data.annotations,
         ANNOTATIONS_FILE: data.annotations_file,
-        **({METHOD_CODE: _checksum_of_method(spec.method)} if is_custom(spec.method) else {}),
+        **({METHOD_CODE: checksum_of_method(spec.method)} if is_custom(spec.method) else {}),
     }
 
 
-def _checksum_of_method(name: str) -> str:
+def checksum_of_method(name: str) -> str:
+    """Return `METHOD_CODE` of a custom method."""
     find_method(name)  # Imports it.
     own, imported = checksum_of_code(name)[:12], checksum_of_imports(name)[:12]
     return f"{own}+{imported}" if imported else own

@@ -31,7 +31,7 @@ from gblend.runs.environment import describe_environments
 from gblend.runs.gpu_memory import using_gpu_memory
 from gblend.runs.loggers import open_log
 from gblend.runs.make_learner import make_learner
-from gblend.runs.progress import ProgressReporter
+from gblend.runs.progress import ProgressReporter, with_label
 from gblend.runs.run_files import (
     finished_run,
     identifying_settings,
@@ -96,6 +96,10 @@ class Runner:
     after_epoch: Callable[[Trainer], object] | None = None
     """Called on every worker with the run's `gblend.runs.trainer.Trainer`, when the end of an epoch is saved and when a
     run resumes from there."""
+    label: str = ""
+    """Comes before the name of a run in messages and log services, such as ``trial 3``."""
+    objectives: Mapping[int, float] | None = None
+    """A further curve for log services, by epoch, to which ``after_epoch`` adds the value of each epoch."""
 
     def __post_init__(self) -> None:
         if self.data.inputs is not None:
@@ -210,7 +214,8 @@ class Runner:
         self, trainer: Trainer, checkpoints: CheckpointManager, directory: str, settings: Mapping[str, Any]
     ) -> None:
         """Train from the newest saved state, or from the start; write and log the records on the way."""
-        whole, title = trainer.status.steps_left, f"{trainer.spec.method} seed {trainer.spec.seed}"
+        whole = trainer.status.steps_left
+        title = with_label(self.label, f"{trainer.spec.method} seed {trainer.spec.seed}")
         state = checkpoints.newest()
         if state is not None:
             trainer.load_state_dict(state)
@@ -222,7 +227,10 @@ class Runner:
         if trainer.config.precision == "bf16" and (warning := slow_bf16_warning(self.device)):
             logger.warning(warning)
         trainer.reporter = ProgressReporter(title=title, whole=whole, report=self.step)
-        log = open_log(self.compute.log, directory, run=trainer.spec.name, settings=settings)
+        log = open_log(self.compute.log, directory, run=with_label(self.label, trainer.spec.name), settings=settings)
+        if self.objectives is not None and (measure := self.after_epoch) is not None:
+            log.objectives = self.objectives
+            trainer.after_epoch = lambda trainer: (measure(trainer), log.write())
         history: list[dict[str, Any]] = []  # Converting all epochs again after each would dominate short epochs.
 
         def write(*records: EpochRecord | EstimateRecord) -> None:

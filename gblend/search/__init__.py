@@ -1,13 +1,22 @@
 """Search for loss weights and their schedule with Ray Tune (`gblend tune`). The way of a trial:
 
-    run_search.py              has Ray Tune start trials at points (sampling.py) of a space (search_spaces.py)
+    trial_points.py            draws points (sampling.py) of a space (search_spaces.py), and checks them
+    run_search.py              has Ray Tune start trials at them, or at those of optuna_search.py
       trial_callback.py        queues them for workers (`gblend.workers`), and records their ends
         trial_task.py          trains one, and measures its objective after every epoch
-          trial_relay.py        passes that to Ray Tune, which decides whether the trial goes on
+          trial_relay.py       passes that to Ray Tune, whose scheduler (schedulers.py, cuts.py) may stop the trial
         trial_files.py         keeps its state, from which a restarted search continues
       trial_results.py         the best trial, and ``trials.parquet``
     final_comparison.py        trains the winner and the baselines with new seeds
 
-``search_config.py`` has what all trials share, and ``trial_config.py`` what makes each different.
-With ``population_based_training.py``, trials train in generations, after each of which bad ones copy good ones.
+Tune gets only the number of a trial and its objectives, and its trainable trains nothing:
+
+- The queue and its workers are those of every other job. A group of GPUs takes tens of seconds to start, so it stays
+  for many trials, and runs that several trials build on are trained once. A trainable could do neither.
+- The callback is the one place where Tune runs our code in the driver, which has the queue.
+- The relay is needed because Tune takes results only from its own trainable, which is in another process than the
+  worker. Both relay and trainable stay on the driver's node, so Tune never notices that a worker was lost.
+
+``search_config.py`` has what all trials share, ``trial_config.py`` what makes each different, and ``budget.py`` their
+cost and time. With ``population_based_training.py``, bad trials copy good ones after each generation.
 """

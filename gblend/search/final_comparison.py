@@ -1,34 +1,39 @@
 """The final comparison of a search: the winner against the paper's schedule and equal weights, trained with new seeds.
 
-The objective of the winner is too optimistic, because it is the best of many trials. So all three are trained with
-seeds that the search has not used, and only these runs are scored on the test split. They share the winner's learning
-rate and weight decay. Otherwise a difference could come from the optimizer and not from the schedule.
+The objective of the winner is too optimistic, because it is the best of many trials. So all rows are trained with seeds
+that the search has not used, and only they are scored on the last split. The two controls share all settings of the
+winner but its blending, so that a difference comes from the blending. The recipe's row shows what the others gain.
 """
 
 import hashlib
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
 from gblend.config import BlendConfig, ComputeConfig, TrainConfig
-from gblend.config.settings import parse_change, settings_to_hash, with_defaults
+from gblend.config.settings import parse_change, settings_to_hash, settings_to_repeat, with_defaults
 from gblend.config.versions import upgrade_settings
 from gblend.methods import Equal, Online, RunSpec
 from gblend.methods.planning import METHOD_SETTINGS
 from gblend.results.comparison_table import ComparisonTable, comparison_tables
-from gblend.runs.finished_runs import FinishedRun, read_run
+from gblend.runs.finished_runs import read_run
 from gblend.runs.plan import Plan, make_plan
 from gblend.runs.run_files import identifying_settings
 from gblend.schemas.run import CONFIG_FILE
 from gblend.search.trial_config import TrialConfig
-from gblend.storage.documents import read_object, write_json
+from gblend.storage.documents import read_object
 from gblend.storage.files import exists, list_directory
 
-FINAL_DIRECTORY = "final"
+FINAL_DIRECTORY, FINAL_FILE = "final", "final.json"
 
-WINNER, PAPER_SCHEDULE, EQUAL = "found", f"{Online().name} (10, 5)", Equal().name
+WINNER, PAPER_SCHEDULE, EQUAL, RECIPE = "found", f"{Online().name} (10, 5)", Equal().name, "recipe"
 """Names of the rows in the final table."""
+
+LEGEND = (
+    f"'{PAPER_SCHEDULE}' is the paper's schedule. It and '{EQUAL}' have all settings of the best trial but its "
+    f"blending. '{RECIPE}' has equal weights and the settings without a search."
+)
 
 PAPER_SUPER_EPOCHS: dict[str, Any] = {"blend.first_epochs": 10, "blend.next_epochs": 5}
 """Lengths of the super-epochs in the paper's experiments."""
@@ -42,29 +47,31 @@ class Row:
     method: str
     plan: Plan
 
+    @property
+    def directories(self) -> list[str]:
+        """Directories of its own runs, by seed."""
+        return [run.directory for run in self.plan.runs if run.spec.method == self.method]
 
-def winner_and_baselines(winner: TrialConfig) -> dict[str, TrialConfig]:
+
+def winner_and_baselines(winner: TrialConfig, recipe: TrainConfig) -> dict[str, TrialConfig]:
     """Return the configurations to compare, by the names of their rows.
 
     >>> winner = TrialConfig(method="tracked", settings={"blend.first_epochs": 2, "optim.learning_rate": 0.1})
-    >>> rows = winner_and_baselines(winner)
-    >>> [(name, row.method, row.settings["optim.learning_rate"]) for name, row in rows.items()]
-    [('found', 'tracked', 0.1), ('online (10, 5)', 'online', 0.1), ('equal', 'equal', 0.1)]
+    >>> rows = winner_and_baselines(winner, TrainConfig(name="doc"))
+    >>> [(name, row.method, row.settings.get("optim.learning_rate")) for name, row in rows.items()]
+    [('found', 'tracked', 0.1), ('online (10, 5)', 'online', 0.1), ('equal', 'equal', 0.1), ('recipe', 'equal', None)]
     """
-    optimizer = {name: value for name, value in winner.settings.items() if name.startswith("optim.")}
-    later = tuple(
-        change for change in winner.settings.get("later", ()) if parse_change(change).name.startswith("optim.")
-    )
-    if later:
-        optimizer["later"] = later
-    paper = _paper_settings()
+    paper, config = _paper_settings(), winner.config(recipe)
     # The sum of the weights scales the step size. Equal weights get the winner's sum; the paper's weights have sum 1.
-    same_scale = {name: value for name, value in paper.items() if name != "blend.scale"}
-    same_scale |= {name: value for name, value in winner.settings.items() if name == "blend.scale"}
+    unblended = {name: value for name, value in paper.items() if name != "blend.scale"}
+    blending = {*unblended, *PAPER_SUPER_EPOCHS, "blend.probes"}
+    shared = {name: value for name, value in settings_to_repeat(recipe, config).items() if name not in blending}
+    shared["later"] = tuple(change for change in config.later if not parse_change(change).name.startswith("blend."))
     return {
         WINNER: winner,
-        PAPER_SCHEDULE: TrialConfig(method=Online().name, settings={**paper, **PAPER_SUPER_EPOCHS, **optimizer}),
-        EQUAL: TrialConfig(method=EQUAL, settings={**same_scale, **optimizer}),
+        PAPER_SCHEDULE: TrialConfig(method=Online().name, settings={**shared, **paper, **PAPER_SUPER_EPOCHS}),
+        EQUAL: TrialConfig(method=EQUAL, settings={**shared, **unblended}),
+        RECIPE: TrialConfig(method=EQUAL, settings=unblended),
     }
 
 
@@ -82,16 +89,19 @@ def plan_rows(
     winner: TrialConfig, recipe: TrainConfig, seeds: Sequence[int], *, data: str, out: str, compute: ComputeConfig
 ) -> list[Row]:
     """Plan the runs of the final comparison, with seeds that the search has not used."""
-    rows = []
-    for name, row in winner_and_baselines(winner).items():
+    rows, configs = list[Row](), winner_and_baselines(winner, recipe)
+    for name, row in configs.items():
         config = row.config(recipe)
+        if name == RECIPE and config == configs[EQUAL].config(recipe):
+            rows.append(replace(rows[-1], name=name))  # Only the blending was searched, so the runs are the same.
+            continue
         directory = _row_directory(f"{out}/{FINAL_DIRECTORY}", name, row.method, config)
 
         def run_directory(run: RunSpec, directory: str = directory) -> str:
             return f"{directory}/{run.name}"
 
-        plan = make_plan(data, config, [row.method], seeds, compute=compute, directory_of=run_directory)
-        rows.append(Row(name=name, method=row.method, plan=plan))
+        plan = make_plan(data, config, [row.method], seeds, compute=compute, directory_of=run_directory, recipe=recipe)
+        rows.append(Row(name=name, method=row.method, plan=replace(plan, label="" if name == row.method else name)))
     return rows
 
 
@@ -104,24 +114,19 @@ def _row_directory(final: str, name: str, method: str, config: TrainConfig) -> s
         for file in filter(exists, (f"{final}/{row}/{run}/{CONFIG_FILE}" for run in list_directory(f"{final}/{row}"))):
             upgraded = upgrade_settings(read_object(file), has_multi_label=config.loss.multi_label == "mean")
             stored = identifying_settings(with_defaults(upgraded))
+            stored["micro_batches"] = max(stored["micro_batches"], config.micro_batches)  # Runs continue with more.
             if all(stored.get(key) == value for key, value in wanted.items()):
                 return f"{final}/{row}"
     settings = json.dumps(settings_to_hash(config), sort_keys=True)
     return f"{final}/{prefix}-{hashlib.sha256(f'{method} {settings}'.encode()).hexdigest()[:8]}"
 
 
-def compare_rows(
-    rows: Sequence[Row], recipe: TrainConfig, *, out: str
-) -> tuple[tuple[ComparisonTable, ...], list[FinishedRun]]:
-    """Compare the finished runs, and write the tables to ``final.json``. The runs get the names of their rows as
-    methods.
-    """
-    runs = []
-    for row in rows:
-        for run in row.plan.runs:
-            if run.spec.method == row.method:
-                loaded = read_run(run.directory, recipe.predict_by, recipe.measure_by)
-                runs.append(replace(loaded, result=replace(loaded.result, method=row.name)))
-    tables = comparison_tables([run.result for run in runs], also_against=PAPER_SCHEDULE)
-    write_json(f"{out}/final.json", [table.to_json() for table in tables])
-    return tables, runs
+def compare_rows(directories: Mapping[str, Sequence[str]]) -> tuple[ComparisonTable, ...]:
+    """Compare the finished runs of each row, by the predictor of the winner. Without any, there is no table."""
+    if not directories:
+        return ()
+    predictor = read_run(directories[WINNER][0]).config["predict_by"]
+    results = [
+        replace(read_run(run, predictor).result, method=row) for row, runs in directories.items() for run in runs
+    ]
+    return comparison_tables(results, also_against=PAPER_SCHEDULE)

@@ -24,7 +24,7 @@ from gblend.search.sampling import Point, Sample, Space, perturb_point
 from gblend.search.search_config import Search
 from gblend.search.trial_config import TrialConfig
 from gblend.search.trial_files import load_trials, take_over, trial_directory
-from gblend.search.trial_results import Trial
+from gblend.search.trial_results import Trial, require_storage
 from gblend.storage.documents import read_json, write_json
 from gblend.storage.files import exists
 
@@ -85,6 +85,7 @@ def train_population(
         if unfinished:
             train(unfinished, pause_epoch)
         trials = {trial.number: trial for trial in load_trials(search.out)}
+        require_storage(trials.values())
         behind = sum(_is_behind(trials.get(number), end) for number in range(len(points)))
         if behind:
             raise RuntimeError(

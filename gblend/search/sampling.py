@@ -9,7 +9,7 @@ space has no invalid points:
             draw.integer("blend.next_epochs", 1, 12 - first)
 
 A `Domain` has the values that one setting can take. The caller of the space decides how `Draw` chooses one of them.
-Optuna's suggestions use the same functions (`gblend.search.run_search`).
+Optuna's suggestions use the same functions (`gblend.search.optuna_search`).
 """
 
 import itertools
@@ -107,7 +107,7 @@ class Domain:
         return round(value) if self.kind == "integer" else value
 
 
-Value = TypeVar("Value", bound=str | int | float | bool)
+Value = TypeVar("Value", bound=str | int | float | bool | tuple[Any, ...] | None)
 Output = TypeVar("Output")
 
 Point = dict[str, Any]
@@ -135,10 +135,10 @@ class Draw:
     """Domain of each value."""
 
     def choice(self, name: str, values: Sequence[Value]) -> Value:
-        """Return one of the values. Adjacent values should be similar."""
-        if not values:
+        """Return one of the values: texts, numbers, None, or tuples of them. Adjacent values should be similar."""
+        if not len(values):
             raise InputError(f"{name} has no value to choose from")
-        return self._draw(Domain(name=name, kind="choice", values=tuple(values)))
+        return self._draw(Domain(name=name, kind="choice", values=tuple(plain_value(each, name) for each in values)))
 
     def integer(self, name: str, low: int, high: int, *, scale: Scale = "linear", points: int | None = None) -> int:
         """Return an integer of a closed range. A grid has ``points`` of them, or all if that is None."""
@@ -176,20 +176,37 @@ class Sample:
     """What the space returned."""
 
 
-def is_same_point(first: Point, second: Point) -> bool:
-    """Return whether two points are equal but for rounding.
+def plain_value(value: Any, name: str) -> Any:
+    """Return a drawn value in the form that it has again after it was stored as JSON.
+
+    >>> plain_value([np.int64(2), [0.5, None]], "shape")
+    (2, (0.5, None))
+    """
+    if isinstance(value, np.generic | np.ndarray):
+        value = value.tolist()
+    if isinstance(value, list | tuple):
+        return tuple(plain_value(each, name) for each in value)
+    if not isinstance(value, str | int | float | None):
+        raise InputError(
+            f"{name} must choose among texts, numbers, None or tuples of them, got {value!r}; choose among names, and "
+            "look the value up"
+        )
+    return value
+
+
+def is_same_point(first: Any, second: Any) -> bool:
+    """Return whether two points, or values in them, are equal but for rounding.
 
     The last digits of NumPy's ``exp`` and ``log`` depend on the processor, and a search may continue on another one.
 
     >>> is_same_point({"rate": 0.1 + 0.2, "n": 3}, {"rate": 0.3, "n": 3}), is_same_point({"n": 3}, {"n": 4})
     (True, False)
     """
-    return first.keys() == second.keys() and all(
-        math.isclose(value, second[name])
-        if isinstance(value, float) and isinstance(second[name], float)
-        else value == second[name]
-        for name, value in first.items()
-    )
+    if isinstance(first, dict) and isinstance(second, dict):
+        return first.keys() == second.keys() and all(is_same_point(first[name], second[name]) for name in first)
+    if isinstance(first, list | tuple) and isinstance(second, list | tuple):
+        return len(first) == len(second) and all(map(is_same_point, first, second))
+    return math.isclose(first, second) if isinstance(first, float) and isinstance(second, float) else first == second
 
 
 def sample_space(space: Space[Any], choose: Callable[[Domain], Any]) -> Sample:

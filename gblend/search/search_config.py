@@ -4,24 +4,28 @@ It is checked before the search starts, so that each problem is one clear error 
 """
 
 import importlib.util
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from gblend.config import ComputeConfig, TrainConfig
-from gblend.config.custom_code import require_importable
-from gblend.config.settings import changed_settings
+from gblend.data.clip_index import resolve_modalities
 from gblend.errors import InputError
-from gblend.methods import check_methods
-from gblend.schemas import Task
-from gblend.search.final_comparison import winner_and_baselines
-from gblend.search.sampling import Draw, Sample, random_points, sample_at
-from gblend.search.search_spaces import DRAWN_AROUND_RECIPE, find_space
+from gblend.methods import find_method
+from gblend.schemas.checks import require
+from gblend.search.cuts import default_first_cut
+from gblend.search.sampling import Draw, Sample, sample_at
+from gblend.search.search_spaces import find_space
 from gblend.search.trial_config import TrialConfig
+from gblend.storage.dataset_files import read_dataset_info
 
 SearchAlgorithm = Literal["random", "grid", "optuna"]
 
 SchedulerName = Literal["asha", "median", "pbt", "none"]
+
+CUTTING = ("asha", "median")
+"""Schedulers that stop trials."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -46,6 +50,30 @@ class Search:
     """Checksums of the modalities, by which the dataset is known at another path."""
     first_data: str = ""
     """Path of the dataset when the search began, if it has begun. The names of shared runs have a hash of it."""
+    first_micro_batches: int | None = None
+    """Likewise. A search may continue with more, after a GPU was out of memory."""
+    defaults: TrainConfig | None = None
+    """The recipe without the user's flags. A trial need not read what it sets."""
+    split: str = "val"
+    """What trials are scored on (`gblend.data.run_data.without_test`)."""
+    first_cut: int | None = None
+    """First epoch after which a trial may stop. None: it follows from the trial's settings."""
+
+    def first_cut_of(self, trial_config: TrialConfig) -> int:
+        """Return the first epoch after which a trial may stop. If there is none, it is beyond the last one."""
+        config = trial_config.config(self.recipe)
+        cut = self.first_cut or default_first_cut(trial_config.method, config, self.recipe)
+        return cut if cut < self.epochs_of(trial_config) else cut + 1
+
+    def modalities_of(self, config: TrainConfig) -> tuple[str, ...]:
+        """Return the modalities of a trial, which a space may change."""
+        if config.modalities == self.recipe.modalities:
+            return self.modalities
+        return resolve_modalities(read_dataset_info(self.data), config.modalities)
+
+    def epochs_of(self, trial_config: TrialConfig) -> int:
+        """Return the epochs of a trial, which a space or a method may change."""
+        return find_method(trial_config.method).configure(trial_config.config(self.recipe)).epochs
 
     def draw_trial(self, draw: Draw) -> TrialConfig:
         """Draw a trial from the search space. This method is a `gblend.search.sampling.Space`."""
@@ -65,9 +93,9 @@ class SearchOptions:
 
     search: SearchAlgorithm
     scheduler: SchedulerName
-    """Stops trials early (`gblend.search.run_search`), or evolves them as a population (``pbt``)."""
+    """Stops trials early (`gblend.search.schedulers`), or evolves them as a population (``pbt``)."""
     samples: int
-    max_concurrent: int
+    max_concurrent: int = 1
 
 
 def require_usable_flags(
@@ -94,8 +122,7 @@ def require_usable_flags(
         raise InputError(
             "--later is not for a search; leave it out, or let --scheduler pbt change settings during training"
         )
-    if config.patience > 0:
-        raise InputError("--patience is not for a search, whose --scheduler ends trials; leave it out")
+    require_usable_settings(config)
     if scheduler == "pbt" and search == "optuna":
         raise InputError(
             "--scheduler pbt changes the settings itself, from the points of --search random or grid; use one of them"
@@ -106,36 +133,25 @@ def require_usable_flags(
         raise InputError("--search optuna needs the package optuna; pip install 'gblend[tune]', or use another search")
     if compute.ingest == "ray":
         raise InputError("--ingest ray is not for a search: its trials leave no CPUs for reading clips; use torch")
+
+
+def require_usable_settings(config: TrainConfig) -> None:
+    """Raise `InputError` if no trial can have these settings, whether they come from flags or from the space."""
+    if config.blend.refit_splits:
+        raise InputError("a search chooses on val, so no trial may train on it; use --blend.refit-on with `train`")
+    if config.patience > 0:
+        raise InputError("--patience is not for a search, whose --scheduler ends trials; leave it out")
     if config.blend.probes == "spread":
         raise InputError("--blend.probes spread is not for a search: its trials share the machines already; use shared")
 
 
-def require_settings_are_used(search: Search, samples: int, tasks: Mapping[str, Task]) -> None:
-    """Raise `InputError` if the recipe has a setting that some trial or baseline cannot use."""
-    configs: dict[str, TrainConfig] = {}
-    for sample in random_points(search.draw_trial, seed=search.seed, count=samples):
-        for trial_config in winner_and_baselines(sample.output).values():
-            configs.setdefault(trial_config.method, trial_config.config(search.recipe))
-    for method, config in configs.items():
-        require_importable(method, setting="method")
-        check_methods([method], search.modalities, config, tasks)
-
-
-def require_not_drawn(search: Search, samples: int, *, recipe: TrainConfig) -> None:
-    """Raise `InputError` if the user set a flag that the search space draws, because the value would be ignored.
-
-    The recipe of ``search`` includes the user's flags, and ``recipe`` does not.
-    """
-    flags = changed_settings(recipe.to_json(), search.recipe.to_json())
-    for sample in random_points(search.draw_trial, seed=search.seed, count=samples):
-        for name in sample.output.settings:
-            if name in flags and name not in DRAWN_AROUND_RECIPE:
-                raise InputError(
-                    f"--{name.replace('_', '-')} {flag_text(flags[name])} would not be used: --space {search.space} "
-                    "draws it; leave it out, or search a space that does not draw it"
-                )
-
-
-def flag_text(value: Any) -> str:
-    """Format the value of a flag as on the command line."""
-    return " ".join(map(str, value)) if isinstance(value, list | tuple) else str(value)
+def require_usable_budget(scheduler: str, *, first_cut: int | None, time_limit_s: float | None) -> None:
+    """Raise `InputError` for a first cut or a time limit that a search cannot use."""
+    is_epoch = first_cut is None or (isinstance(first_cut, int) and first_cut >= 1)
+    require(is_epoch, "--first-cut-epoch", "a whole number of at least 1", first_cut)
+    require(time_limit_s is None or 0 < time_limit_s < math.inf, "--time-limit-s", "positive and finite", time_limit_s)
+    if first_cut is not None and scheduler not in CUTTING:
+        raise InputError(
+            f"--first-cut-epoch {first_cut} is for --scheduler asha or median, and {scheduler} stops no trial; leave "
+            "it out"
+        )

@@ -1,31 +1,38 @@
 """The driver's part in every trial: gives it to the workers, records its end, logs it and writes ``trials.parquet``.
 
 Ray Tune calls it when a trial starts, has a result, and ends. The threads of the workers call it when a task ends.
+Failures do not pass through Tune: for it, a failed trial is one without further results.
 """
 
 import logging
+from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, Literal
+from typing import Any
 
 import ray
 from ray import tune
 
 from gblend.process.durations import LINE_EVERY_S, Step, Timer
 from gblend.scoring.head_metrics import metric_text
-from gblend.search.sampling import Point
+from gblend.search.budget import Budget
+from gblend.search.sampling import Sample
 from gblend.search.search_config import Search
-from gblend.search.trial_files import begin_trial, end_trial, load_trial, trial_directory
-from gblend.search.trial_relay import EPOCH, OBJECTIVE
+from gblend.search.trial_files import (
+    TRIALS_FILE,
+    begin_trial,
+    code_checksums,
+    delete_checkpoints,
+    end_trial,
+    load_trial,
+    trial_directory,
+)
+from gblend.search.trial_relay import DECIDED, EPOCH, OBJECTIVE, EpochResult, epoch_result
 from gblend.search.trial_results import Trial, write_trials
-from gblend.search.trial_task import TrialTask, add_trial, epoch_result
-from gblend.storage.store_errors import FILE_ERROR
-from gblend.workers.run_queue import RunQueue
-from gblend.workers.worker_log import error_reason
+from gblend.search.trial_task import TrialTask, add_trial
+from gblend.workers.restarts import TaskError, failure_kind
+from gblend.workers.run_queue import RunQueue, TimeLimitError
 
 logger = logging.getLogger(__name__)
-
-
-TRIALS_FILE = "trials.parquet"
 
 
 @dataclass(kw_only=True)
@@ -36,6 +43,9 @@ class TrialCallback(tune.Callback):
     relay: Any
     """Handle of the `gblend.search.trial_relay.TrialRelay`."""
     samples: int
+    points: Mapping[int, Sample]
+    """Points of the trials by number. Optuna adds each before its trial starts."""
+    budget: Budget
     step: Step | None = None
     """Called with finished epochs, epochs in total and a description. None: the log has lines about finished epochs."""
     pause_epoch: int | None = None
@@ -46,10 +56,8 @@ class TrialCallback(tune.Callback):
     """Trials that have ended, and those that had begun before this start of the search, by number."""
     queue: RunQueue = field(default_factory=RunQueue)
     """Trials for the workers, and the runs that they build on."""
-    training: set[int] = field(default_factory=set)
-    """Trials in the queue, by number."""
-    interrupted: dict[int, str] = field(default_factory=dict)
-    """Why a store or disk has ended trials, by number. The next start of the search continues them."""
+    lengths: dict[int, int] = field(default_factory=dict)
+    """Number of epochs of each trial that Tune has started, if nothing stops it."""
     epochs: dict[int, int] = field(default_factory=dict)
     """Number of epochs of each trial whose results Tune has."""
     timer: Timer = field(default_factory=lambda: Timer(every_s=LINE_EVERY_S, since_s=-LINE_EVERY_S))
@@ -60,105 +68,111 @@ class TrialCallback(tune.Callback):
         return {}
 
     def on_step_begin(self, **_: Any) -> None:
-        """End the search if no worker can start."""
-        self.queue.check()
+        """End the search if its time is over, or if no worker can start."""
+        try:
+            self.queue.check()
+            if self.budget.is_over:
+                raise TimeLimitError
+        except Exception:
+            ray.get(self.relay.end_all.remote())  # Tune waits for its processes, and they wait for results.
+            raise
 
     def on_trial_start(self, *, trial: Any, **_: Any) -> None:
-        """Give a trial to the workers. One that ended before a restart of the search reports its results again.
+        """Give a trial to the workers. Its results from before a restart of the search are reported again.
 
         Tune's schedulers and search algorithms need them.
         """
-        number, point = trial_number(trial), trial.config["trial"]["point"]
-        self.expected.discard(number)
-        if number not in self.training:  # Otherwise Tune has only lost its own process.
-            self._begin(number, point)
+        if (number := trial_number(trial)) in self.expected:  # Otherwise Tune has only lost its own process.
+            self.expected.remove(number)
+            self._begin(number)
         if not self.expected and self.pause_epoch is None:
             self.queue.complete()
 
-    def _begin(self, number: int, point: Point) -> None:
-        directory = trial_directory(self.search.out, number)
-        begun = load_trial(directory)
-        ended = begun is not None and (begun.state != "running" or number in self.interrupted)
-        # The result of the last epoch follows when the run has been written.
-        last_epoch = self.pause_epoch or self.search.recipe.epochs
-        seen, reached = self.epochs.get(number, 0), () if begun is None else begun.reached
-        results = [epoch_result(each) for each in reached if each.epoch > seen and (ended or each.epoch < last_epoch)]
-        ray.get(self.relay.begin.remote(number, results, epoch=seen))
-        if begun is not None and ended:
-            ray.get(self.relay.end.remote(number, failure=self.interrupted.get(number, begun.reason)))
+    def _begin(self, number: int) -> None:
+        search, directory = self.search, trial_directory(self.search.out, number)
+        if load_trial(directory) is None:
+            point, config = self.points[number].point, self.points[number].output
+            code = code_checksums(config.config(search.recipe))
+            begin_trial(directory, number=number, point=point, trial_config=config, seed=search.seed, code=code)
+        trial = self._load(number)
+        self.lengths[number] = search.epochs_of(trial.trial_config)
+        is_running = trial.state == "running"
+        # The last result of an unfinished trial may be undecided. After its last epoch, the run must still be written.
+        is_open = is_running and len(trial.reached) < self.lengths[number]
+        ray.get(self.relay.begin.remote(number, self._results(trial, is_open=is_open)))
+        if not is_running:
+            ray.get(self.relay.end.remote(number))
             return
-        self.training.add(number)
-        trial_config = self.search.at(point).output if begun is None else begun.trial_config
-        if begun is None:
-            begin_trial(directory, number=number, point=point, trial_config=trial_config, seed=self.search.seed)
         try:
             add_trial(
-                self.queue, self.search, trial_config, number=number, pause_epoch=self.pause_epoch, relay=self.relay
+                self.queue, search, trial.trial_config, number=number, pause_epoch=self.pause_epoch, relay=self.relay
             )
         except (OSError, ValueError) as error:  # It does not end the search.
-            self._end_training(number, failure=str(error))
+            end_trial(directory, "failed", str(error), failure_kind(error))
+            self._end_training(number)
+
+    def _results(self, trial: Trial, *, is_open: bool = False) -> list[EpochResult]:
+        """Return the results of a trial for Tune. If it ``is_open``, a scheduler may stop it for the last one."""
+        cut, undecided = self.search.first_cut_of(trial.trial_config), trial.last if is_open else None
+        return [
+            epoch_result(each.epoch, each.value, first_cut=cut, is_decided=each is not undecided)
+            for each in trial.reached
+        ]
+
+    def _load(self, number: int) -> Trial:
+        trial = load_trial(trial_directory(self.search.out, number))
+        assert trial is not None
+        return trial
 
     def finish(self, index: int, finished: Any) -> None:
         """Record that a worker has trained a trial to the end, or until it paused or was stopped."""
         task = self.queue.tasks[index]
         if isinstance(task, TrialTask):
             if finished:
-                end_trial(task.directory, "finished")
+                end_trial(task.trial_directory, "finished")
             self._end_training(task.number)
 
-    def fail(self, index: int, reason: str) -> None:
+    def fail(self, index: int, error: TaskError) -> None:
         """Record that a trial has failed. This does not end the search."""
         task = self.queue.tasks[index]
         if isinstance(task, TrialTask):
-            self._end_training(task.number, failure=reason)
+            end_trial(task.trial_directory, "failed", str(error), error.kind)
+            self._end_training(task.number)
 
-    def _end_training(self, number: int, *, failure: str = "") -> None:
+    def _end_training(self, number: int) -> None:
         """Tell Tune that no worker trains a trial any more."""
-        directory = trial_directory(self.search.out, number)
-        if FILE_ERROR.search(failure) and "[Errno 2]" not in failure:  # A missing file stays missing.
-            self.interrupted[number] = failure
-        elif failure:
-            end_trial(directory, "failed", failure)
-        trial = load_trial(directory)
-        assert trial is not None
-        result = None if failure or trial.last is None else epoch_result(trial.last)
-        self.training.discard(number)
-        ray.get(self.relay.end.remote(number, result, failure))
+        trial = self._load(number)
+        if trial.state == "stopped":
+            delete_checkpoints(trial.directory)
+        ray.get(self.relay.end.remote(number, *self._results(trial)[-1:]))
 
     def on_trial_result(self, *, trial: Any, result: dict[str, Any], **_: Any) -> None:
         """Log a finished epoch."""
         self.epochs[trial_number(trial)] = result[EPOCH]
         if self.step is not None:
             self._show_progress()
-        elif self.timer.is_due():
+        elif not result[DECIDED] and self.timer.is_due():
             logger.info(
-                f"trial {trial_number(trial)}: epoch {result[EPOCH]} of {self.search.recipe.epochs}, "
+                f"trial {trial_number(trial)}: epoch {result[EPOCH]} of {self.lengths[trial_number(trial)]}, "
                 f"objective {result[OBJECTIVE]:.3f}"
             )
 
     def on_trial_complete(self, *, trial: Any, **_: Any) -> None:
-        """Record a trial that has finished, or is stopped early. Its worker goes on with another one."""
-        if self.pause_epoch is None:
-            self._record(trial, "stopped")
+        """Record a trial that has ended, or that the scheduler stops. Its worker goes on with another one."""
+        if self.pause_epoch is None:  # This changes nothing if its worker has ended it.
+            end_trial(trial_directory(self.search.out, trial_number(trial)), "stopped")
+        self._record(trial_number(trial))
 
     def on_trial_error(self, *, trial: Any, **_: Any) -> None:
-        """Record a trial that has failed and does not start again."""
-        error = trial.get_pickled_error() or trial.get_error()
-        if not isinstance(error, BaseException):
-            error = RuntimeError(error or "unknown")
-        self._record(trial, "failed", error_reason(error))
+        """Record a trial whose process of Tune was lost too often."""
+        directory = trial_directory(self.search.out, trial_number(trial))
+        end_trial(directory, "failed", "its process on the driver's node was lost", "lost")
+        self._record(trial_number(trial))
 
-    def _record(self, tune_trial: Any, state: Literal["stopped", "failed"], reason: str = "") -> None:
-        number = trial_number(tune_trial)
-        directory = trial_directory(self.search.out, number)
-        if number in self.interrupted:
-            logger.info(f"trial {number} is interrupted: {self.interrupted[number]}")
-            return
-        end_trial(directory, state, reason)  # This changes nothing if its worker has ended it.
+    def _record(self, number: int) -> None:
         ray.get(self.relay.end.remote(number))
-        trial = load_trial(directory)
-        assert trial is not None
-        if self.trials.get(number) != trial:
+        trial = self._load(number)
+        if trial.state != "running" and self.trials.get(number) != trial:
             self.trials[number] = trial
             write_trials(f"{self.search.out}/{TRIALS_FILE}", list(self.trials.values()))
             ended = sum(other.state != "running" for other in self.trials.values())
@@ -168,17 +182,17 @@ class TrialCallback(tune.Callback):
     def _show_progress(self) -> None:
         if self.step is None:
             return
-        epochs = self.search.recipe.epochs
+        lengths = {number: self.lengths.get(number, self.search.recipe.epochs) for number in range(self.samples)}
         ended = {number for number, trial in self.trials.items() if trial.state != "running"}
         running_epochs = sum(count for number, count in self.epochs.items() if number not in ended)
         text = f"{len(ended)} of {self.samples} trials have ended"
         # A trial that was stopped early counts with all its epochs, because they need no more time.
-        self.step(len(ended) * epochs + running_epochs, self.samples * epochs, text)
+        self.step(sum(lengths.get(number, 0) for number in ended) + running_epochs, sum(lengths.values()), text)
 
 
 def trial_number(tune_trial: Any) -> int:
     """Return the number of a trial, given Tune's trial object."""
-    return tune_trial.config["trial"]["number"]
+    return tune_trial.config["number"]
 
 
 def trial_text(trial: Trial) -> str:
@@ -188,7 +202,7 @@ def trial_text(trial: Trial) -> str:
         return f"trial {trial.number} {trial.state}{reason}"
     return (
         f"trial {trial.number} {trial.state} after {trial.last.epoch} epochs: {trial.trial_config.method}, "
-        f"val {metric_text(trial.metric)} {trial.objective:.3f}, "
+        f"{trial.split} {metric_text(trial.metric)} {trial.objective:.3f}, "
         f"{trial.branch_epochs:g} branch epochs, "
         f"{trial.last.seconds:.0f} s{reason}"
     )

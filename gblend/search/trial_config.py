@@ -17,13 +17,14 @@ from gblend.config.settings import LATER_SETTINGS, with_settings
 from gblend.config.versions import HOLDOUT_LIMIT, RIVALS, VERSION, VERSION_KEY, former_defaults, version_of
 from gblend.errors import InputError
 from gblend.methods import MethodLike, find_method, method_name, method_of_row
+from gblend.methods.own_settings import split_settings
 from gblend.scoring.head_metrics import MEAN_OF_TASKS
 from gblend.storage.documents import read_object, write_json
 from gblend.storage.files import exists, read_bytes
 
 logger = logging.getLogger(__name__)
 
-SEARCH_FILE = "search.json"
+SEARCH_FILE, BEST_FILE = "search.json", "best.json"
 
 FORMAT = 1
 """Version of the format of ``best.json``."""
@@ -42,11 +43,11 @@ class TrialConfig:
     """Values by dotted name, for example ``blend.first_epochs``."""
 
     def __init__(self, *, method: MethodLike, settings: Mapping[str, Any] | None = None) -> None:
-        name = method_name(method)
+        name, own = split_settings(method_name(method))  # The controls of a search must get these settings, too.
         if (found := find_method(name)).heads not in ("all", "fused") or found.has_solver:
             raise InputError(f"the method of a schedule must train a multimodal model by epochs, got {name!r}")
         object.__setattr__(self, "method", name)
-        object.__setattr__(self, "settings", dict(settings or {}))
+        object.__setattr__(self, "settings", {**(settings or {}), **own})
 
     def config(self, recipe: TrainConfig) -> TrainConfig:
         """Return the recipe's configuration with these settings.
@@ -91,6 +92,11 @@ def write_schedule(path: str, winner: TrialConfig, *, about: Mapping[str, Any], 
     write_json(path, {"format": FORMAT, VERSION_KEY: version, **schedule, "about": dict(about)})
 
 
+def is_search(directory: str) -> bool:
+    """Return whether a search has begun in a directory."""
+    return exists(posixpath.join(directory, SEARCH_FILE))
+
+
 def search_version(directory: str) -> int | None:
     """Return the version of the settings that the search in a directory began with; None if there is none."""
     path = posixpath.join(directory, SEARCH_FILE)
@@ -98,7 +104,9 @@ def search_version(directory: str) -> int | None:
 
 
 def read_schedule(path: str) -> TrialConfig:
-    """Read ``best.json``, with the defaults that have changed since its search."""
+    """Read ``best.json``, with the defaults that have changed since its search. The path may be its directory."""
+    if not path.endswith(".json") and is_search(path):
+        path = posixpath.join(path, BEST_FILE)
     try:
         values = json.loads(read_bytes(path))
     except FileNotFoundError:

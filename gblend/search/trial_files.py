@@ -2,6 +2,7 @@
 
 search.json          the settings of the search, so that another search is not continued in its directory
 data.json            where its dataset is now (`gblend.runs.dataset_location`)
+budget.json          the number of its trials, and the time that it has used (`gblend.search.budget`)
 trials/NNNN/         the directory of a trial:
     trial.json       its point, method, settings and seed; written first, and changed only if population based training
                      copies another trial (`gblend.search.population_based_training`)
@@ -9,13 +10,17 @@ trials/NNNN/         the directory of a trial:
     run/             its run directory (`gblend.runs.run_files`)
     end.json         how it ended, and why it failed; written last
 
-A trial with ``end.json`` is not changed any more. Other trials continue from the last saved state of their run.
+A finished or stopped trial is not changed any more. Others continue from the last saved state of their run.
 """
 
 import json
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Any, Literal
 
+from gblend.config import TrainConfig
+from gblend.config.code_checksum import checksum_of_code, checksum_of_imports
+from gblend.config.custom_code import import_object
 from gblend.config.settings import flatten_settings, setting_differences, with_defaults
 from gblend.config.versions import VERSION, VERSION_KEY
 from gblend.errors import InputError
@@ -24,18 +29,27 @@ from gblend.runs.dataset_location import DatasetLocation, write_location
 from gblend.runs.run_files import (
     ANNOTATIONS_FILE,
     HOLDOUT_LIMIT,
+    METHOD_CODE,
+    checksum_of_method,
+    delete_ray_directories,
     describe_data_change,
     identifying_settings,
     unchosen_settings,
 )
 from gblend.schemas.run import CHECKPOINT_FILE, CONFIG_FILE, STATE_DIRECTORY
-from gblend.search.sampling import Point
-from gblend.search.trial_config import SEARCH_FILE, TrialConfig, search_version
-from gblend.search.trial_results import Trial, TrialEpoch, trial_epoch
+from gblend.search.cuts import former_first_cut
+from gblend.search.final_comparison import WINNER
+from gblend.search.sampling import Point, plain_value
+from gblend.search.search_config import CUTTING
+from gblend.search.trial_config import BEST_FILE, SEARCH_FILE, TrialConfig, search_version
+from gblend.search.trial_results import Trial, TrialEpoch, best_trial, trial_epoch, write_trials
 from gblend.storage.documents import read_json, read_object, to_json, write_json
 from gblend.storage.files import delete, exists, list_directory
 
-TRIALS_DIRECTORY = "trials"
+TRIALS_DIRECTORY, TRIALS_FILE = "trials", "trials.parquet"
+
+FIRST_CUT = "first_cut_epoch"
+"""Key in ``search.json``. Earlier releases did not write it."""
 
 TRIAL_FILE, REACHED_FILE, END_FILE, RUN_DIRECTORY = "trial.json", "reached.json", "end.json", "run"
 
@@ -51,12 +65,14 @@ def require_same_search(out: str, settings: Mapping[str, Any], checksums: Mappin
         return
     defaults = {name: value for name, value in flatten_settings(with_defaults({})).items() if name in current}
     written = read_object(path)
-    stored = {**defaults, **written}
+    stored = {**defaults, **written, **({FIRST_CUT: begun_first_cut(out)} if FIRST_CUT in current else {})}
     data_change, hint = describe_data_change(out.rstrip("/"), written, current, checksums or {})
     ignored = ("data", "data_fingerprint", ANNOTATIONS_FILE, f"blend.{HOLDOUT_LIMIT}", VERSION_KEY)
     for settings in (stored, current):
         for name in (*ignored, *unchosen_settings(written)):
             settings.pop(name, None)
+    if current.get("micro_batches", 0) > stored.get("micro_batches", 1):  # As for a run.
+        current["micro_batches"] = stored["micro_batches"]
     if differences := [*setting_differences(stored, current), *data_change]:
         raise InputError(
             f"{out} holds another search ({'; '.join(differences)}); choose another --out or delete it{hint}"
@@ -65,21 +81,30 @@ def require_same_search(out: str, settings: Mapping[str, Any], checksums: Mappin
 
 def write_search(out: str, settings: Mapping[str, Any], checksums: Mapping[str, str] | None = None) -> None:
     """Write the settings of a search to ``search.json``, and where its dataset is now to ``data.json``."""
-    path, first = f"{out.rstrip('/')}/{SEARCH_FILE}", first_data_path(out)
-    kept = {VERSION_KEY: search_version(out) or VERSION, **({"data": first} if first else {})}
+    path, first = f"{out.rstrip('/')}/{SEARCH_FILE}", first_settings(out)
+    kept = {VERSION_KEY: search_version(out) or VERSION, **first}
     write_location(out.rstrip("/"), DatasetLocation(path=settings.get("data", ""), checksums=checksums or {}))
     write_json(path, _json_values({**settings, **kept}))
 
 
-def first_data_path(out: str) -> str:
-    """Return the path of the dataset that the search in this directory began with; empty if there is none."""
-    return (_read(f"{out.rstrip('/')}/{SEARCH_FILE}") or {}).get("data", "")
+def first_settings(out: str) -> dict[str, Any]:
+    """Return the settings that the search in this directory began with, of those that may change; none without one."""
+    stored = _read(f"{out.rstrip('/')}/{SEARCH_FILE}") or {}
+    return {name: stored[name] for name in ("data", "micro_batches") if stored.get(name)}
 
 
 def begun_workers(out: str) -> int | None:
     """Return the number of workers of each trial of the search in this directory; None if there is none."""
     path = f"{out.rstrip('/')}/{SEARCH_FILE}"
     return read_object(path).get("workers") if exists(path) else None
+
+
+def begun_first_cut(out: str) -> int | None:
+    """Return the first cut that the search in this directory began with; None for the default, or without a search."""
+    stored = _read(f"{out.rstrip('/')}/{SEARCH_FILE}") or {}
+    if FIRST_CUT not in stored and stored.get("scheduler") in CUTTING:
+        return former_first_cut(stored["epochs"])
+    return stored.get(FIRST_CUT)
 
 
 def trial_directory(out: str, number: int) -> str:
@@ -91,17 +116,37 @@ def trial_directory(out: str, number: int) -> str:
     return f"{out.rstrip('/')}/{TRIALS_DIRECTORY}/{number:04d}"
 
 
-def begin_trial(directory: str, *, number: int, point: Point, trial_config: TrialConfig, seed: int) -> None:
-    """Write ``trial.json``, or check that the same trial has begun in this directory before."""
-    path = f"{directory}/{TRIAL_FILE}"
-    stored = _read(path)
-    current = _json_values({"number": number, "point": point, **trial_config.to_json(), "seed": seed})
-    if stored is None:
-        write_json(path, current)
-    elif differences := setting_differences(stored, current):
-        raise InputError(
-            f"{directory} holds another trial: {'; '.join(differences)}; choose another --out or delete it"
-        )
+def begin_trial(
+    directory: str,
+    *,
+    number: int,
+    point: Point,
+    trial_config: TrialConfig,
+    seed: int,
+    code: Mapping[str, str] | None = None,
+) -> None:
+    """Write ``trial.json``. ``code`` has the `code_checksums` of its settings."""
+    values = {"number": number, "point": point, **trial_config.to_json(), "seed": seed, "code": code or {}}
+    write_json(f"{directory}/{TRIAL_FILE}", _json_values(values))
+
+
+def code_checksums(config: TrainConfig) -> dict[str, str]:
+    """Return a checksum of each custom encoder, fusion and loss, by its name. A run stores that of its method."""
+    for setting, name in config.custom_code().items():
+        import_object(setting, name)
+    return {
+        name: checksum_of_code(name)[:12] + checksum_of_imports(name)[:12] for name in config.custom_code().values()
+    }
+
+
+def edited_code(trial: Trial, recipe: TrainConfig) -> list[str]:
+    """Return the names of the custom code of a trial that has changed since it began."""
+    stored, method = read_json(f"{trial.directory}/{TRIAL_FILE}").get("code", {}), trial.trial_config.method
+    now = code_checksums(trial.trial_config.config(recipe)) if stored else {}
+    edited = [name for name in stored if now.get(name) != stored[name]]
+    began = (_read(f"{trial.directory}/{RUN_DIRECTORY}/{CONFIG_FILE}") or {}).get(METHOD_CODE)
+    # Release 0.2.0 stored only the first part.
+    return [*edited, method] if began and not checksum_of_method(method).startswith(began) else edited
 
 
 def take_over(directory: str, source: str, *, epoch: int, point: Point, trial_config: TrialConfig) -> bool:
@@ -125,15 +170,20 @@ def take_over(directory: str, source: str, *, epoch: int, point: Point, trial_co
         their_settings=identifying_settings(their_settings),
     )
     write_json(f"{directory}/{REACHED_FILE}", read_json(f"{source}/{REACHED_FILE}"))
-    copies = [*copies, {"epoch": epoch, "trial": read_json(f"{source}/{TRIAL_FILE}")["number"]}]
+    theirs = read_json(f"{source}/{TRIAL_FILE}")
+    copies = [*copies, {"epoch": epoch, "trial": theirs["number"]}]
     # Written last: if the process ends before this line, the next start copies everything again.
-    write_json(f"{directory}/{TRIAL_FILE}", {**trial, "point": point, **trial_config.to_json(), "taken_over": copies})
+    changes = {"point": point, **trial_config.to_json(), "taken_over": copies, "code": theirs.get("code", {})}
+    write_json(f"{directory}/{TRIAL_FILE}", {**trial, **changes})
     return True
 
 
-def write_reached(directory: str, metric: str, epochs: Sequence[TrialEpoch]) -> None:
+def write_reached(directory: str, metric: str, epochs: Sequence[TrialEpoch], *, split: str = "val") -> None:
     """Write the results after every epoch so far to ``reached.json``."""
-    write_json(f"{directory}/{REACHED_FILE}", {"metric": metric, "reached": [to_json(epoch) for epoch in epochs]})
+    write_json(
+        f"{directory}/{REACHED_FILE}",
+        {"metric": metric, "split": split, "reached": [to_json(epoch) for epoch in epochs]},
+    )
 
 
 def read_reached(directory: str) -> tuple[TrialEpoch, ...]:
@@ -142,10 +192,22 @@ def read_reached(directory: str) -> tuple[TrialEpoch, ...]:
     return tuple(trial_epoch(values) for values in stored["reached"])
 
 
-def end_trial(directory: str, state: Literal["finished", "stopped", "failed"], reason: str = "") -> None:
+def end_trial(
+    directory: str, state: Literal["finished", "stopped", "failed"], reason: str = "", failure: str = ""
+) -> None:
     """Write ``end.json`` unless it exists: the first reason is the right one."""
     if _read(f"{directory}/{END_FILE}") is None:
-        write_json(f"{directory}/{END_FILE}", {"state": state, "reason": " ".join(reason.split())})
+        write_json(f"{directory}/{END_FILE}", {"state": state, "reason": " ".join(reason.split()), "failure": failure})
+
+
+def retry_trial(directory: str) -> None:
+    """Let a failed trial continue from its last checkpoint."""
+    delete(f"{directory}/{END_FILE}")
+
+
+def delete_checkpoints(directory: str) -> None:
+    """Delete the checkpoints of a stopped trial, which nothing continues."""
+    delete(f"{directory}/{RUN_DIRECTORY}/{STATE_DIRECTORY}")
 
 
 def load_trial(directory: str) -> Trial | None:
@@ -157,11 +219,13 @@ def load_trial(directory: str) -> Trial | None:
     end: dict[str, Any] = _read(f"{directory}/{END_FILE}") or {"state": "running", "reason": ""}
     return Trial(
         number=trial["number"],
-        point=trial["point"],
+        point={name: plain_value(value, name) for name, value in trial["point"].items()},
         trial_config=TrialConfig.from_json(trial),
         seed=trial["seed"],
         state=end["state"],
         reason=end["reason"],
+        failure=end.get("failure", ""),
+        split=results.get("split", "val"),
         metric=results["metric"],
         reached=tuple(trial_epoch(values) for values in results["reached"]),
         directory=directory,
@@ -174,6 +238,41 @@ def load_trials(out: str) -> list[Trial]:
     names = list_directory(f"{out.rstrip('/')}/{TRIALS_DIRECTORY}")
     trials = (load_trial(trial_directory(out, int(name))) for name in names if name.isdecimal())
     return [trial for trial in trials if trial is not None]
+
+
+def collect_trials(out: str) -> list[Trial]:
+    """Return all trials when no worker trains any. Write ``trials.parquet``, and delete what a killed job has left."""
+    trials = load_trials(out)
+    for at, trial in enumerate(trials):
+        if trial.state == "stopped":
+            delete_checkpoints(trial.directory)
+            trials[at] = replace(trial, checkpoint="")
+    write_trials(f"{out}/{TRIALS_FILE}", trials)
+    delete_ray_directories(out)
+    return trials
+
+
+def read_about(out: str) -> dict[str, Any]:
+    """Return what ``best.json`` has about the winner and its runs; nothing before there is one."""
+    return (_read(f"{out}/{BEST_FILE}") or {}).get("about", {})
+
+
+def final_runs(out: str, best: Trial | None) -> dict[str, list[str]]:
+    """Return the run directories of each row of the final comparison; none if another trial has become the best."""
+    about = read_about(out)
+    if best is not None and best.number != about.get("trial"):
+        return {}
+    return {row: [f"{out}/{run}" for run in runs] for row, runs in about.get("runs", {}).items()}
+
+
+def winner_directory(out: str) -> str:
+    """Return the run directory with the model of a search: the winner's first final run, or else the best trial."""
+    best = best_trial(load_trials(out))
+    if runs := final_runs(out, best):
+        return runs[WINNER][0]
+    if best is None:
+        raise InputError(f"{out} is a search without a finished trial, so it has no model yet; let it continue")
+    return f"{best.directory}/{RUN_DIRECTORY}"
 
 
 def _checkpoint(directory: str, state: str) -> str:

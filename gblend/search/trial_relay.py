@@ -9,11 +9,17 @@ import threading
 from dataclasses import dataclass, field
 from typing import Any
 
-EPOCH, OBJECTIVE = "epoch", "value"
-"""Names under which Ray Tune gets the epochs of a trial and its objective."""
+EPOCH, OBJECTIVE, STAGE, DECIDED = "epoch", "value", "stage", "decided"
+"""What Ray Tune gets of a trial: its epochs, its objective, its time for `gblend.search.schedulers`, and whether an
+earlier start of the search has decided that it goes on."""
 
 EpochResult = dict[str, Any]
 """What Tune gets after an epoch."""
+
+
+def epoch_result(epoch: int, objective: float, *, first_cut: int, is_decided: bool = False) -> EpochResult:
+    """Return what Tune gets after an epoch."""
+    return {EPOCH: epoch, OBJECTIVE: objective, STAGE: epoch / first_cut, DECIDED: is_decided}
 
 
 @dataclass(kw_only=True)
@@ -26,10 +32,10 @@ class _Trial:
     """Last epoch with a result."""
     wanted: bool = False
     """Whether Tune waits for a result, because it has decided that the trial goes on."""
+    requests: int = 0
+    """How often Tune has asked for a result."""
     ended: bool = False
     """Whether there will be no more results."""
-    failure: str = ""
-    """Why the trial has failed; empty if it has not."""
 
 
 class TrialRelay:
@@ -39,28 +45,23 @@ class TrialRelay:
         self._trials: dict[int, _Trial] = {}
         self._changed = threading.Condition()
 
-    def begin(self, number: int, results: list[EpochResult], *, epoch: int = 0) -> None:
-        """Expect the results of a trial after an epoch. First, Tune gets those from before a restart of the search."""
+    def begin(self, number: int, results: list[EpochResult]) -> None:
+        """Expect the results of a trial. First, Tune gets those from before a restart of the search."""
         with self._changed:
-            self._trials[number] = _Trial(results=results, epoch=results[-1][EPOCH] if results else epoch)
+            self._trials[number] = _Trial(results=results, epoch=results[-1][EPOCH] if results else 0)
 
     def next_result(self, number: int) -> EpochResult | None:
-        """Return the next result to Tune's process, as soon as there is one. None: the trial has ended.
-
-        Raises:
-            RuntimeError: The trial has failed.
-        """
+        """Return the next result to Tune's process, as soon as there is one. None: the trial has ended."""
         with self._changed:
             trial = self._trials[number]
             trial.wanted = True
+            request = trial.requests = trial.requests + 1
             self._changed.notify_all()
-            self._changed.wait_for(lambda: trial.results or trial.ended)
+            self._changed.wait_for(lambda: trial.results or trial.ended or trial.requests != request)
+            if trial.requests != request:  # The process that asked was lost. The result is for its successor.
+                return None
             trial.wanted = False
-            if trial.results:
-                return trial.results.pop(0)
-            if trial.failure:
-                raise RuntimeError(trial.failure)
-            return None
+            return trial.results.pop(0) if trial.results else None
 
     def report(self, number: int, result: EpochResult) -> bool:
         """Pass on a result of a worker. When Tune has decided, return whether the trial goes on.
@@ -73,14 +74,19 @@ class TrialRelay:
             self._changed.wait_for(lambda: trial.ended or (trial.wanted and not trial.results))
             return not trial.ended
 
-    def end(self, number: int, result: EpochResult | None = None, failure: str = "") -> None:
+    def end(self, number: int, result: EpochResult | None = None) -> None:
         """End a trial, because its worker has, or because Tune has stopped it. ``result`` is that of the last epoch."""
         with self._changed:
             trial = self._trials[number]
             if result is not None:
                 self._add(trial, result)
-            trial.ended, trial.failure = True, failure
+            trial.ended = True
             self._changed.notify_all()
+
+    def end_all(self) -> None:
+        """Let nobody wait any longer, because the search ends."""
+        for number in list(self._trials):
+            self.end(number)
 
     def _add(self, trial: _Trial, result: EpochResult) -> None:
         if result[EPOCH] > trial.epoch:

@@ -1,8 +1,8 @@
 """Results of the trials of a search: their objective and cost, the best trial, and the file ``trials.parquet``.
 
-The objective is the main metric of the recipe's predictor on the validation split, measured after every epoch. No trial
-is scored on the test split. The cost is counted in branch epochs, as in a comparison. It includes estimates of weights
-and finished runs that the trial builds on.
+The objective is the main metric of the recipe's predictor on val or the holdout set, measured after every epoch. No
+trial is scored on the split of the final comparison. The cost is counted in branch epochs, as in a comparison. It
+includes estimates of weights and finished runs that the trial builds on.
 """
 
 import io
@@ -15,7 +15,7 @@ from typing import Any, Literal
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from gblend.errors import InputError
+from gblend.errors import InputError, JobError
 from gblend.search.sampling import Point
 from gblend.search.trial_config import TrialConfig
 from gblend.storage.files import write_bytes
@@ -59,6 +59,10 @@ class Trial:
     state: TrialState
     reason: str = ""
     """Why it failed, in one line."""
+    failure: str = ""
+    """The kind of its failure (`gblend.workers.restarts.FailureKind`); empty if there is none, or it is unknown."""
+    split: str = "val"
+    """What the objective is measured on: ``val`` or ``holdout``."""
     metric: str = ""
     """Name of the objective, empty before the first epoch ends."""
     reached: tuple[TrialEpoch, ...] = ()
@@ -115,6 +119,8 @@ TRIALS_SCHEMA = pa.schema(
         ),
         pa.field("directory", pa.string(), nullable=False),
         pa.field("checkpoint", pa.string(), nullable=False),
+        pa.field("split", pa.string(), nullable=False),
+        pa.field("failure", pa.string(), nullable=False),
     ],
     metadata={"settings": "JSON: settings by dotted name", "point": "JSON: what was drawn, by name"},
 )
@@ -140,6 +146,46 @@ def best_trial(trials: Iterable[Trial]) -> Trial | None:
     """
     finished = [trial for trial in trials if trial.state == "finished" and math.isfinite(trial.objective)]
     return min(finished, key=lambda t: (-t.objective, t.branch_epochs, t.number), default=None)
+
+
+def best_so_far(trials: Sequence[Trial]) -> Trial | None:
+    """Return `best_trial`, or before any trial is finished, the unfinished one with the highest objective."""
+    running = [trial for trial in trials if trial.state == "running" and trial.reached]
+    return best_trial(trials) or max(running, key=lambda t: (t.objective, -t.number), default=None)
+
+
+def scored_split(trials: Iterable[Trial]) -> str:
+    """Return what the trials of a search are scored on."""
+    return next((trial.split for trial in trials if trial.reached), "val")
+
+
+def count_unfinished(trials: Iterable[Trial], samples: int) -> int:
+    """Count the trials of a search of this size that are training, or have not begun."""
+    return samples - sum(trial.state != "running" for trial in trials if trial.number < samples)
+
+
+def require_storage(trials: Iterable[Trial]) -> None:
+    """Raise `JobError` if a disk or a store has cost a trial. That says nothing about it, so no winner is chosen."""
+    for trial in trials:
+        if trial.failure == "storage":
+            raise JobError(f"trial {trial.number} is interrupted: {trial.reason}; the same command continues it")
+
+
+def search_notes(trials: Sequence[Trial], samples: int) -> list[str]:
+    """Return what limits the winner of a search of this size, in sentences."""
+    notes, total = [], max(samples, len(trials))
+    if unfinished := count_unfinished(trials, samples):
+        notes.append(f"Unfinished: {unfinished} of {total} trials, of which one may still win.")
+    if failed := [trial for trial in trials if trial.state == "failed"]:
+        notes.append(
+            f"Failed: {len(failed)} of {total} trials, which could not win (trial {failed[0].number}: "
+            f"{failed[0].reason}). The same command tries them again."
+        )
+    if scored_split(trials) != "val":
+        notes.append(
+            "Trials were scored on the holdout set, which is taken from train, because val or test is missing."
+        )
+    return notes
 
 
 def pareto_trials(trials: Sequence[Trial]) -> list[Trial]:
@@ -168,6 +214,8 @@ def _to_row(trial: Trial) -> dict[str, Any]:
         "reached": [{**asdict(epoch), "value": _finite(epoch.value)} for epoch in trial.reached],
         "directory": trial.directory,
         "checkpoint": trial.checkpoint,
+        "split": trial.split,
+        "failure": trial.failure,
     }
 
 

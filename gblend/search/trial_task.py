@@ -1,8 +1,8 @@
 """What the workers of a search do: they train the runs of trials, and runs that several trials build on.
 
 The directory of a trial says how far it is. So after the loss of a worker, or with the same command later, it continues
-from its last checkpoint. The objective is measured after every epoch: the score of the main predictor on the validation
-split. This does not change the training. Trials have no test split.
+from its last checkpoint. The objective is measured after every epoch: the score of the main predictor on the one split
+that trials have. This does not change the training.
 """
 
 import itertools
@@ -16,7 +16,7 @@ import ray
 
 from gblend.config import BlendConfig, TrainConfig
 from gblend.config.settings import settings_to_hash
-from gblend.data.run_data import SEARCH_SPLIT, load_run_data, without_test
+from gblend.data.run_data import load_run_data, without_test
 from gblend.methods import Online, RunSpec, needed_runs
 from gblend.networks import distributed
 from gblend.runs.plan import make_plan
@@ -28,7 +28,7 @@ from gblend.scoring.head_metrics import metric_text
 from gblend.search.search_config import Search
 from gblend.search.trial_config import TrialConfig
 from gblend.search.trial_files import RUN_DIRECTORY, read_reached, trial_directory, write_reached
-from gblend.search.trial_relay import EPOCH, OBJECTIVE, EpochResult
+from gblend.search.trial_relay import epoch_result
 from gblend.search.trial_results import TrialEpoch
 from gblend.workers.run_queue import RunQueue
 from gblend.workers.worker import TrainRun, WorkerProcess
@@ -45,7 +45,8 @@ class TrialTask:
     data: str
     config: TrainConfig
     run: RunSpec
-    directory: str
+    trial_directory: str
+    first_cut: int
     needed: Mapping[str, str]
     pause_epoch: int | None
     """Epoch after which the trial pauses. None: it trains to the end."""
@@ -58,22 +59,30 @@ class TrialTask:
         return f"trial {self.number}"
 
     @property
+    def directory(self) -> str:
+        """Run directory."""
+        return f"{self.trial_directory}/{RUN_DIRECTORY}"
+
+    @property
     def epochs(self) -> float:
-        """Expected time. All trials of a search count the same."""
+        """Expected time, without probes."""
         return float(self.config.epochs)
 
     def work(self, process: WorkerProcess) -> bool:
         """Train the run, and return whether it is finished."""
-        runner = Runner(  # It prints to the worker's log, not for the user: a search has many trials.
+        evaluator = TrialEvaluator(task=self)
+        runner = Runner(
             data=without_test(load_run_data(self.data, self.config, process.loader_settings), self.data),
             config=self.config,
             data_path=self.data,
             device=process.device,
             compute=process.compute,
-            after_epoch=TrialEvaluator(task=self),
+            after_epoch=evaluator,
+            label=self.title,
+            objectives=evaluator.objectives,
         )
         try:
-            runner.run(self.run, f"{self.directory}/{RUN_DIRECTORY}", self.needed)
+            runner.run(self.run, self.directory, self.needed)
         except PauseError:
             return False
         return True
@@ -90,10 +99,13 @@ class TrialEvaluator:
     task: TrialTask
     epochs: list[TrialEpoch] = field(default_factory=list)
     """On the first process, results of all epochs, including those before a restart."""
+    objectives: dict[int, float] = field(default_factory=dict)
+    """Their objectives by epoch, for log services."""
 
     def __post_init__(self) -> None:
         if distributed.rank() == 0:
-            self.epochs = list(read_reached(self.task.directory))
+            self.epochs = list(read_reached(self.task.trial_directory))
+            self.objectives = {each.epoch: each.value for each in self.epochs}
 
     def __call__(self, trainer: Trainer) -> None:
         """Evaluate the models after an epoch.
@@ -103,14 +115,15 @@ class TrialEvaluator:
             PauseError: The trial pauses after this epoch, or Tune has stopped it.
         """
         task, epoch = self.task, trainer.train_state.epoch
-        score = trainer.score_main_predictor(SEARCH_SPLIT)
+        (split,) = trainer.data.splits
+        score = trainer.score_main_predictor(split)
         if not math.isfinite(score.value):
             if score.count and math.isfinite(score.loss_nats):
-                reason = f"no clip of {SEARCH_SPLIT} has a class; label some"
+                reason = f"no clip of {split} has a class; label some"
             elif score.count:
                 reason = "no head has finite losses"
             else:
-                reason = f"no clip of {SEARCH_SPLIT} has a label and all that the main predictor reads; add some"
+                reason = f"no clip of {split} has a label and all that the main predictor reads; add some"
             raise RuntimeError(f"after epoch {epoch}, the {metric_text(score.metric)} is not a number: {reason}")
         ends = itertools.accumulate(trainer.method.super_epochs(trainer.config))
         current = TrialEpoch(
@@ -124,17 +137,14 @@ class TrialEvaluator:
         if distributed.rank() == 0:
             # A run that resumed from an earlier checkpoint repeats some epochs.
             self.epochs = [*(earlier for earlier in self.epochs if earlier.epoch < epoch), current]
-            write_reached(task.directory, score.metric, self.epochs)
-            if epoch not in (task.pause_epoch, task.config.epochs):  # The driver reports the last one, after the run.
-                goes_on = bool(ray.get(task.relay.report.remote(task.number, epoch_result(current))))
+            self.objectives[epoch] = score.value
+            write_reached(task.trial_directory, score.metric, self.epochs, split=split)
+            if epoch not in (task.pause_epoch, trainer.config.epochs):  # The driver reports the last one.
+                result = epoch_result(epoch, score.value, first_cut=task.first_cut)
+                goes_on = bool(ray.get(task.relay.report.remote(task.number, result)))
         device = next(trainer.model.parameters()).device
         if epoch == task.pause_epoch or not distributed.all_true(goes_on, device=device):
             raise PauseError
-
-
-def epoch_result(epoch: TrialEpoch) -> EpochResult:
-    """Return what Tune gets after an epoch."""
-    return {EPOCH: epoch.epoch, OBJECTIVE: epoch.value, "branch_epochs": epoch.branch_epochs}
 
 
 def add_trial(
@@ -147,7 +157,7 @@ def add_trial(
     run = RunSpec(method=trial_config.method, seed=search.seed)
     shared = shared_config(config)
     directory = f"{search.out}/{SHARED_DIRECTORY}/{shared_runs_id(shared, search)}"
-    needed = needed_runs(run, search.modalities, config)
+    needed = needed_runs(run, search.modalities_of(config), config)
     missing = [spec for spec in needed.values() if not queue.writes(f"{directory}/{spec.name}")]
     if missing:
         plan = make_plan(
@@ -168,7 +178,8 @@ def add_trial(
             data=search.data,
             config=config,
             run=run,
-            directory=trial_directory(search.out, number),
+            trial_directory=trial_directory(search.out, number),
+            first_cut=search.first_cut_of(trial_config),
             needed={head: f"{directory}/{spec.name}" for head, spec in needed.items()},
             pause_epoch=pause_epoch,
             relay=relay,
@@ -196,6 +207,8 @@ def shared_runs_id(config: TrainConfig, search: Search) -> str:
     """Return a hash of everything that the result of shared runs depends on."""
     # The fingerprint stands for the annotations and for the limit of V. Stored searches have hashes without the latter.
     settings = settings_to_hash(replace(config, annotations_file=""))
+    if config.micro_batches == search.recipe.micro_batches:
+        settings["micro_batches"] = search.first_micro_batches or config.micro_batches
     del settings["blend"][HOLDOUT_LIMIT]
     values = [settings, search.first_data or search.data, search.fingerprint, search.seed, search.compute.world_size]
     return fingerprint_of(values)[:16]

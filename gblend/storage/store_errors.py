@@ -4,6 +4,7 @@ Every client library has its own exceptions, and some of their messages contain 
 explanations use only the code of an error, not its message.
 """
 
+import errno
 import re
 import time
 from collections.abc import Callable
@@ -62,9 +63,6 @@ HINTS = {
 
 WRONG_URL = frozenset({"NoSuchBucket", "ContainerNotFound", "ParamValidationError", "InvalidBucketName"})
 """Those of them that are not about the credentials."""
-
-FILE_ERROR = re.compile(r" cannot be used[:,]|no space left|\[Errno \d+\]", re.IGNORECASE)
-"""Finds an error of a store or disk in a message, also from another process, where its type is lost."""
 
 
 class NoRangesError(StoreError):
@@ -133,6 +131,11 @@ def is_missing(error: BaseException) -> bool:
     Only s3fs tells the two apart in every request. With gcsfs and adlfs, a missing bucket shows at the first write.
     """
     return isinstance(error, FileNotFoundError | NotADirectoryError) and _error_code(error) != "NoSuchBucket"
+
+
+def is_storage_fault(error: BaseException) -> bool:
+    """Whether a disk or a store has failed, and may work again later. A missing file stays missing."""
+    return isinstance(error, StoreError) or (isinstance(error, OSError) and error.errno not in (None, errno.ENOENT))
 
 
 def http_status(error: BaseException) -> int | None:

@@ -7,6 +7,7 @@
           local_worker.py      a process of this machine
           ray_worker.py        a process of a cluster
           ray_group.py         several processes that share every batch, with one group_relay.py for their tasks
+        restarts.py            the kinds of failures, and when a new worker continues a task
         worker_log.py          lines and progress on their way from a cluster to the terminal
         worker_output.py       what custom code prints, warns and logs, on its way to the driver
 

@@ -7,7 +7,6 @@ What Python code prints, warns and logs reaches the driver. Other output goes to
 process is lost.
 """
 
-import logging
 import multiprocessing
 import os
 import signal
@@ -30,11 +29,9 @@ from gblend.process.fork_server import fork_server
 from gblend.process.machine_limits import visible_gpus
 from gblend.process.termination import defer_sigterm, is_stop_requested
 from gblend.workers.placement import workers_per_gpu
+from gblend.workers.restarts import TaskError, with_restarts
 from gblend.workers.worker import WorkerTask, error_text, process_here, run_task
 from gblend.workers.worker_output import Output, forward_output, log_levels
-
-logger = logging.getLogger(__name__)
-
 
 STOP_TIMEOUT_S = 3.0
 """Time that a killed worker may take to end."""
@@ -64,18 +61,15 @@ class LocalWorker:
         self._connection = self._start()
 
     def run(self, task: WorkerTask, report: Report) -> Any:
-        """Return the result of a task. If the process is lost, a new one repeats the task, ``compute.restarts`` times
-        at most. After a task that has failed, the next one gets a new process.
-        """
-        for restarts_left in range(self._compute.restarts, -1, -1):
+        """Return the result of a task. A new process replaces one that is lost, or in which a task has failed."""
+
+        def attempt() -> Any:
             try:
                 return self._run(task, report)
             except (EOFError, OSError) as error:
-                reason = self._end()
-                if self._stopped or is_stop_requested() or restarts_left == 0:
-                    raise RuntimeError(reason) from error
-                logger.info(f"{task.title}: {reason}; it continues in a new process")
-        raise AssertionError("the last attempt returns or raises")
+                raise TaskError(self._end(), "lost") from error
+
+        return with_restarts(attempt, task=task, restarts=self._compute.restarts, is_stopped=lambda: self._stopped)
 
     def request_stop(self) -> None:
         """Ask the process to save its run and end."""

@@ -24,6 +24,7 @@ from gblend.process.durations import LINE_EVERY_S, Timer
 from gblend.training.train_state import State
 from gblend.workers.placement import groups_beside, resources_of
 from gblend.workers.resources import cluster_nodes
+from gblend.workers.restarts import TaskError
 from gblend.workers.run_queue import RunQueue, at_work
 from gblend.workers.worker import Worker, WorkerProcess
 from gblend.workers.worker_log import Listener, error_reason, queue_on_this_node
@@ -212,7 +213,7 @@ class ProbeService:
         def finish(index: int, state: State) -> None:
             self.response(task, branches[index], state=state)
 
-        def fail(index: int, reason: str) -> None:
+        def fail(index: int, reason: TaskError) -> None:
             self.response(task, branches[index], error=f"{queue.tasks[index].title} failed: {reason}")
 
         name = f"probes of {task.name}"

@@ -3,8 +3,8 @@
 A group works on one task after another, because starting it takes tens of seconds. It gets them from an actor on the
 driver's node (`gblend.workers.group_relay`).
 
-Ray 2.60 restarts a group when a worker fails, but ends the training if a worker is lost while it receives the function.
-`fit_with_restarts` then starts a new group. Ray 2.61 restarts the group itself.
+After a failure, the driver starts a new group (`gblend.workers.restarts`). Ray Train could restart it, but it counts
+the failures of all tasks together, whatever their progress, and Ray 2.60 gives up if a worker is lost at the start.
 
 If only the driver is killed, Ray's controller of the group stays on the head node (200 MB) until the cluster ends.
 """
@@ -15,11 +15,12 @@ import time
 import traceback
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, cast
+from functools import partial
+from typing import Any, NoReturn, cast, get_args
 
 import ray.train
 import ray.train.torch
-from ray.exceptions import RayActorError, RayError
+from ray.exceptions import RayError
 from ray.train.v2._internal.callbacks.datasets import DatasetsCallback
 from ray.train.v2._internal.execution.callback import ControllerCallback
 
@@ -35,8 +36,17 @@ from gblend.workers.loopback_group import torch_config
 from gblend.workers.placement import resources_of
 from gblend.workers.ray_storage import ray_storage
 from gblend.workers.ray_worker import RayWorker, count_sharers
+from gblend.workers.restarts import FailureKind, TaskError, with_restarts
 from gblend.workers.worker import Worker, WorkerProcess, WorkerTask, run_task, set_up_process
-from gblend.workers.worker_log import Listener, Presence, TaskProgress, WorkerLog, error_reason, start_on_this_node
+from gblend.workers.worker_log import (
+    Listener,
+    Presence,
+    TaskProgress,
+    WorkerLog,
+    error_reason,
+    start_on_this_node,
+    task_error,
+)
 
 STOP_TIMEOUT_S = 30.0
 """Time that Ray Train has to end a group."""
@@ -54,36 +64,50 @@ class RayGroup:
         self._name, self._compute, self._listener, self._storage = name, compute, listener, storage
         self._relay: Any = None
         self._fitting: threading.Thread | None = None
-        self._trace = ""  # As text, because the error itself would keep Ray's controller alive.
+        self._failure: TaskError | None = None
         self._stopped = False
 
     def start(self) -> None:
         """Start the group, and wait until there is room for it."""
+        self._with_restarts(self._start, None)
+
+    def run(self, task: WorkerTask, report: Report) -> Any:
+        """Return the result of a task. A new group replaces one that has failed."""
+        return self._with_restarts(partial(self._run, task, report), task)
+
+    def _with_restarts(self, attempt: Callable[[], Any], task: WorkerTask | None) -> Any:
+        # After any failure, because the first sign of a lost node may be a connection error in another worker.
+        restarts, kinds = self._compute.restarts, get_args(FailureKind)
+        return with_restarts(attempt, task=task, restarts=restarts, is_stopped=lambda: self._stopped, kinds=kinds)
+
+    def _start(self) -> None:
         # Every worker may wait for a task, in a thread of the actor, and so may this process.
-        self._relay = start_on_this_node(GroupRelay, threads=self._compute.world_size + 4)
-        self._fitting = threading.Thread(target=self._fit, args=(self._relay,), daemon=True)
-        self._fitting.start()
+        self._relay, self._failure = start_on_this_node(GroupRelay, threads=self._compute.world_size + 4), None
+        fitting = threading.Thread(target=self._fit, args=(self._relay,), daemon=True)
+        fitting.start()
+        self._fitting = fitting
         if self._stopped:  # Before there was a group to end.
             self.stop()
         end: Any = ray.get(self._relay.wait_for_workers.remote())
         if end is not None:
-            raise RuntimeError(end)
+            self._raise_end(end)
 
-    def run(self, task: WorkerTask, report: Report) -> Any:
-        """Return the result of a task. Ray Train restarts the group if a worker is lost, and the task is repeated.
-
-        If the group fails again after ``compute.restarts`` restarts, the next task starts a new one.
-        """
+    def _run(self, task: WorkerTask, report: Report) -> Any:
         if self._fitting is None or not self._fitting.is_alive():
-            self.start()
+            self._start()
         with self._listener.expect(report) as number:
             # Within a list, the relay gets a reference, and only the workers read the task.
             result, end = ray.get(self._relay.run.remote([ray.put((task, number))]))
         if result is None:
-            assert self._fitting is not None
-            self._fitting.join(STOP_TIMEOUT_S)
-            raise RuntimeError(end) from (RuntimeError(self._trace) if self._trace else None)
+            self._raise_end(end)
         return pickle.loads(result)
+
+    def _raise_end(self, reason: str) -> NoReturn:
+        """Raise why the group has ended, once its machines are free."""
+        assert self._fitting is not None
+        failure = None if self._stopped else self._failure
+        self._fitting.join(STOP_TIMEOUT_S)
+        raise failure or RuntimeError(reason)
 
     def request_stop(self) -> None:
         """Ask the group to save its run and stop."""
@@ -103,21 +127,18 @@ class RayGroup:
 
     def _fit(self, relay: Any) -> None:
         """Run Ray Train until the group ends, and tell those who wait for it why."""
-        end, self._trace = "its group has ended", ""
         try:
-            fit_with_restarts(
-                lambda restarts: self._fit_once(relay, restarts),
-                restarts=self._compute.restarts,
-                name=self._name,
-                log=self._listener.log,
-            )
+            self._fit_trainer(relay)
         except Exception as error:  # Whatever it is, the other threads must not wait for ever.
-            end, self._trace = error_reason(error), "".join(traceback.format_exception(error))
+            # As text: the error would keep Ray's controller alive, and with it workers whose room the new ones need.
+            self._failure = task_error(error)
+            self._failure.__cause__ = RuntimeError("".join(traceback.format_exception(error)))
+            traceback.clear_frames(error.__traceback__)
+        self._listener.hear(Presence(worker=self._name, is_here=False))
         with suppress(RayError):
-            ray.get(relay.close.remote(end))
+            ray.get(relay.close.remote("its group has ended"))
 
-    def _fit_once(self, relay: Any, restarts: int) -> None:
-        """Run Ray Train, which may restart the group this often."""
+    def _fit_trainer(self, relay: Any) -> None:
         compute, log = self._compute, self._listener.log
         filesystem, root = ray_storage(self._storage)
         directory = f"{RAY_PREFIX}{time.time_ns()}"  # New each time: it holds the state of Ray Train, not the progress.
@@ -136,7 +157,6 @@ class RayGroup:
                 name=directory,
                 storage_path=root,
                 storage_filesystem=filesystem,
-                failure_config=ray.train.FailureConfig(max_failures=restarts),
                 callbacks=[
                     cast(Any, _SendController(relay)),
                     *([_ReportFailures(log, self._name)] if compute.restarts else []),
@@ -205,25 +225,6 @@ class GroupTrainer(ray.train.torch.TorchTrainer):
         return [each for each in super()._create_default_callbacks() if not isinstance(each, DatasetsCallback)]
 
 
-def fit_with_restarts(fit: Callable[[int], None], *, restarts: int, name: str, log: WorkerLog) -> None:
-    """Run Ray Train, and run it again if it gives up because a worker was lost while the group started.
-
-    ``fit`` starts a group and waits for it. Its argument is how often Ray Train may restart the group. Errors must not
-    keep the frames of ``fit`` alive. They hold Ray's controller, and with it the remaining workers, which would take
-    the room of the new ones.
-    """
-    for restarts_left in range(restarts, -1, -1):
-        try:
-            return fit(restarts_left)
-        except ray.train.TrainingFailedError as error:
-            failure = error.controller_failure if isinstance(error, ray.train.ControllerError) else None
-            if not isinstance(failure, RayActorError) or restarts_left == 0:
-                raise RuntimeError(error_reason(error)) from error.with_traceback(None)
-            log.put(f"a worker failed: {error_reason(failure)}")
-            log.put(Presence(worker=name, is_here=False))
-    raise AssertionError("the last attempt returns or raises")
-
-
 class _SendController(ControllerCallback):
     """Sends the handle of Ray Train's controller to the driver, which aborts it to stop a group."""
 
@@ -237,7 +238,7 @@ class _SendController(ControllerCallback):
 
 
 class _ReportFailures(ray.train.UserCallback):
-    """Reports why a group is restarted. Ray writes this to a log file only."""
+    """Reports which workers of a group have failed. Ray writes this to a log file only."""
 
     def __init__(self, log: WorkerLog, name: str) -> None:
         self.log, self.name = log, name
@@ -246,4 +247,3 @@ class _ReportFailures(ray.train.UserCallback):
         for rank, error in sorted(worker_exceptions.items()):
             group = f"{self.name}: " if self.name else ""
             self.log.put(f"{group}worker {rank} failed: {error_reason(error)}")
-        self.log.put(Presence(worker=self.name, is_here=False))

@@ -5,10 +5,11 @@ A group of Ray Train could do the same, but each has a controller and two other 
 neither Ray Train nor Ray Data: they would take a fifth of the time of its start.
 """
 
+from functools import partial
 from typing import Any
 
 import ray
-from ray.exceptions import RayError, RayTaskError
+from ray.exceptions import RayError
 
 from gblend.config import ComputeConfig
 from gblend.errors import InputError
@@ -16,8 +17,9 @@ from gblend.process.durations import Report
 from gblend.storage.outputs import find_unshared
 from gblend.workers.placement import count_fitting_workers, resources_of
 from gblend.workers.resources import OPEN_SETS, this_node
+from gblend.workers.restarts import with_restarts
 from gblend.workers.worker import WorkerTask, process_here, run_task
-from gblend.workers.worker_log import Listener, Presence, TaskProgress, WorkerLog, error_reason
+from gblend.workers.worker_log import Listener, Presence, TaskProgress, WorkerLog, task_error
 
 
 class RayWorker:
@@ -30,46 +32,39 @@ class RayWorker:
 
     def start(self) -> None:
         """Start the actor, and wait until a node has room for it. If it is lost meanwhile, another one starts."""
-        for restarts_left in range(self._compute.restarts, -1, -1):
-            self._actor = (
-                ray.remote(WorkerActor)
-                .options(num_cpus=self._compute.cpus_per_worker, num_gpus=self._compute.gpus_per_worker)
-                .remote(self._name, self._compute, self._listener.log)
-            )
-            if self._stopped:  # Before there was an actor to end.
-                self.stop()
-            try:
-                problem = ray.get(self._actor.arrive.remote())
-            except RayError as error:
-                if self._stopped or restarts_left == 0:
-                    raise RuntimeError(error_reason(error)) from error
-            else:
-                if problem is not None:
-                    raise InputError(problem)
-                return
-        raise AssertionError("the last attempt returns or raises")
+        with_restarts(self._start, restarts=self._compute.restarts, is_stopped=lambda: self._stopped)
 
     def run(self, task: WorkerTask, report: Report) -> Any:
-        """Return the result of a task. If the actor is lost, a new one repeats the task, ``compute.restarts`` times at
-        most. After a task that has failed, the next one gets a new actor.
-        """
-        for restarts_left in range(self._compute.restarts, -1, -1):
-            if self._actor is None:
-                self.start()
-            actor: Any = self._actor
-            try:
-                with self._listener.expect(report) as number:
-                    return ray.get(actor.run.remote(task, number))
-            except RayTaskError as error:
-                self._actor = None
-                ray.kill(actor)
-                raise RuntimeError(error_reason(error)) from error
-            except RayError as error:
-                self._actor = None
-                if self._stopped or restarts_left == 0:
-                    raise RuntimeError(error_reason(error)) from error
-                self._listener.log.put(f"{task.title}: {error_reason(error)}; it continues on a new worker")
-        raise AssertionError("the last attempt returns or raises")
+        """Return the result of a task. A new actor replaces one that is lost, or in which a task has failed."""
+        attempt = partial(self._run, task, report)
+        return with_restarts(attempt, task=task, restarts=self._compute.restarts, is_stopped=lambda: self._stopped)
+
+    def _start(self) -> None:
+        self._actor = (
+            ray.remote(WorkerActor)
+            .options(num_cpus=self._compute.cpus_per_worker, num_gpus=self._compute.gpus_per_worker)
+            .remote(self._name, self._compute, self._listener.log)
+        )
+        if self._stopped:  # Before there was an actor to end.
+            self.stop()
+        if (problem := self._get(self._actor.arrive.remote())) is not None:
+            raise InputError(problem)
+
+    def _run(self, task: WorkerTask, report: Report) -> Any:
+        if self._actor is None:
+            self._start()
+        actor: Any = self._actor
+        with self._listener.expect(report) as number:
+            return self._get(actor.run.remote(task, number))
+
+    def _get(self, call: Any) -> Any:
+        try:
+            return ray.get(call)
+        except RayError as error:
+            actor, self._actor = self._actor, None
+            ray.kill(actor)
+            self._listener.hear(Presence(worker=self._name, is_here=False))
+            raise task_error(error) from error
 
     def request_stop(self) -> None:
         """Ask the actor to save its run and stop."""

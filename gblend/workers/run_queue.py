@@ -8,6 +8,7 @@ comes first: its own, and that of the tasks that wait for it. So all workers fin
 
 import logging
 import threading
+import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -16,9 +17,14 @@ from typing import Any, Protocol, runtime_checkable
 
 from gblend.process.termination import grace_left_s, is_stop_requested
 from gblend.storage.shared_memory import remove_unused_memory
+from gblend.workers.restarts import TaskError, failure_kind
 from gblend.workers.worker import Worker, WorkerTask
 
 logger = logging.getLogger(__name__)
+
+
+class TimeLimitError(Exception):
+    """The time of a job is over before its tasks are finished. They can continue from their last checkpoints."""
 
 
 @runtime_checkable
@@ -122,11 +128,16 @@ class RunQueue:
             self._complete = True
             self._changed.notify_all()
 
-    def wait(self) -> None:
-        """Wait until every task of a complete queue has finished or failed, or raise the error that closed it."""
+    def wait(self, deadline_s: float | None = None) -> None:
+        """Wait until every task of a complete queue has finished or failed, or raise the error that closed it.
+
+        At ``deadline_s``, on the monotonic clock, it raises `TimeLimitError`.
+        """
         self.complete()
+        left_s = None if deadline_s is None else deadline_s - time.monotonic()
         with self._changed:
-            self._changed.wait_for(lambda: self._closed or not (self._waiting or self._current))
+            if not self._changed.wait_for(lambda: self._closed or not (self._waiting or self._current), left_s):
+                raise TimeLimitError
         self.check()
 
     def check(self) -> None:
@@ -161,7 +172,7 @@ def at_work(
     queue: RunQueue,
     *,
     finish: Callable[[int, Any], object],
-    fail: Callable[[int, str], object],
+    fail: Callable[[int, TaskError], object],
     report: Callable[[int, float, str], object] = lambda *_: None,
 ) -> Iterator[None]:
     """Let workers, which have not started yet, carry out the tasks of a queue during a ``with`` block, then stop them.
@@ -185,7 +196,8 @@ def at_work(
                     logger.debug(f"traceback of {queue.tasks[index].title}", exc_info=error)
                     queue.first_error = queue.first_error or error
                     for lost in queue.fail(index, str(error)):
-                        fail(lost, str(error) if lost == index else f"{queue.failures[lost]}, which failed: {error}")
+                        reason = str(error) if lost == index else f"{queue.failures[lost]}, which failed: {error}"
+                        fail(lost, TaskError(reason, failure_kind(error)))
                 else:
                     finish(index, result)
                     queue.finish(index)

@@ -23,7 +23,7 @@ from gblend.process.machine_limits import is_on_cluster
 from gblend.process.progress import progress
 from gblend.process.system import require_unix
 from gblend.runs.plan import Plan
-from gblend.runs.progress import BRANCH_EPOCH
+from gblend.runs.progress import BRANCH_EPOCH, with_label
 from gblend.runs.run_files import delete_ray_directories
 from gblend.schemas.heads import heads_by_task
 from gblend.schemas.run import RunResult
@@ -39,6 +39,7 @@ from gblend.workers.placement import (
     this_machine,
     workers_per_gpu,
 )
+from gblend.workers.restarts import TaskError
 from gblend.workers.run_queue import QueuedTask, RunQueue, at_work
 from gblend.workers.session import connect
 from gblend.workers.worker import TrainRun, Worker, WorkerProcess
@@ -50,8 +51,13 @@ NAMED_RUNS = 2
 """Number of runs that the progress names. It counts the others."""
 
 
-def train_plans(plans: Sequence[Plan], compute: ComputeConfig, *, storage: str) -> None:
-    """Train the unfinished runs of several plans. Without any, no process is started."""
+def train_plans(
+    plans: Sequence[Plan], compute: ComputeConfig, *, storage: str, deadline_s: float | None = None
+) -> None:
+    """Train the unfinished runs of several plans. Without any, no process is started.
+
+    Workers are stopped at ``deadline_s`` (`RunQueue.wait`).
+    """
     delete_ray_directories(storage)  # A driver that was killed may have left some.
     plans = [plan for plan in plans if plan.pending]
     if not plans:
@@ -70,10 +76,10 @@ def train_plans(plans: Sequence[Plan], compute: ComputeConfig, *, storage: str) 
     with progress("train", "branch epochs", total=cost) as bar:
         try:
             if can_train_here(plans, compute):
-                train_here(plans, compute, report=bar.report)
+                train_here(plans, compute, report=bar.report, deadline_s=deadline_s)
             else:
                 with connect():
-                    train_on_cluster(plans, compute, storage=storage, report=bar.report)
+                    train_on_cluster(plans, compute, storage=storage, report=bar.report, deadline_s=deadline_s)
         except RuntimeError as error:
             raise JobError(f"training failed: {error}") from error
 
@@ -102,7 +108,9 @@ def can_train_here(plans: Sequence[Plan], compute: ComputeConfig) -> bool:
     )
 
 
-def train_here(plans: Sequence[Plan], compute: ComputeConfig, *, report: Report) -> None:
+def train_here(
+    plans: Sequence[Plan], compute: ComputeConfig, *, report: Report, deadline_s: float | None = None
+) -> None:
     """Train all unfinished runs in processes of this machine, as many at the same time as it has room for.
 
     The log gets a line for every finished, resumed or failed run, and ``report`` the progress of all runs together. If
@@ -120,7 +128,7 @@ def train_here(plans: Sequence[Plan], compute: ComputeConfig, *, report: Report)
     for line in filter(None, (idle_gpus([machine], compute), clips_in_memory_text([machine], compute, plans), hint)):
         logger.info(line)
     workers = [LocalWorker(number, sharers=count, compute=compute) for number in range(count)]
-    train_on_workers(plans, workers, report=report)
+    train_on_workers(plans, workers, report=report, deadline_s=deadline_s)
 
 
 def train_on_cluster(
@@ -129,6 +137,7 @@ def train_on_cluster(
     *,
     storage: str,
     report: Report = lambda *_: None,
+    deadline_s: float | None = None,
 ) -> None:
     """Train all unfinished runs on a Ray cluster, as `train_here` does. The plans are on the same data.
 
@@ -169,7 +178,7 @@ def train_on_cluster(
         else nullcontext() as submit_probes,
     ):
         workers = make_ray_workers(count, compute=compute, listener=listener, storage=storage)
-        train_on_workers(plans, workers, report=report, submit_probes=submit_probes)
+        train_on_workers(plans, workers, report=report, submit_probes=submit_probes, deadline_s=deadline_s)
 
 
 def train_on_workers(
@@ -178,12 +187,13 @@ def train_on_workers(
     *,
     report: Report,
     submit_probes: SubmitProbes | None = None,
+    deadline_s: float | None = None,
 ) -> None:
     """Train all unfinished runs of these plans, and stop the workers. ``submit_probes`` starts ``spread`` probes."""
     runs = [TrainRun(plan=plan, run=run, submit_probes=submit_probes) for plan in plans for run in plan.unfinished]
     queue, reporter = RunQueue(runs), RunsReport(runs=runs, report=report)
     with at_work(workers, queue, finish=reporter.finish, fail=reporter.fail, report=reporter.update):
-        queue.wait()
+        queue.wait(deadline_s)
     raise_failures(queue.tasks, queue.failures, queue.first_error)
 
 
@@ -208,10 +218,11 @@ class RunsReport:
         """Show the scores of a finished run."""
         with self._lock:
             self.finished += 1
-            logger.info(f"[{self.finished}/{len(self.runs)}] {result_text(result)}")
+            text = with_label(self.runs[index].plan.label, result_text(result))
+            logger.info(f"[{self.finished}/{len(self.runs)}] {text}")
             self._end(index)
 
-    def fail(self, index: int, reason: str) -> None:
+    def fail(self, index: int, reason: TaskError) -> None:
         """Explain why a run has failed."""
         with self._lock:
             if len(self.runs) > 1:  # Otherwise the error follows at once.

@@ -36,8 +36,10 @@ from gblend.estimation.probes import SubmitProbes
 from gblend.networks import distributed
 from gblend.process.durations import Report
 from gblend.runs.plan import Plan, PlannedRun
+from gblend.runs.progress import with_label
 from gblend.runs.runner import Runner
 from gblend.schemas.run import RunResult
+from gblend.workers.restarts import KIND_ATTRIBUTE, failure_kind
 
 logger = logging.getLogger(__name__)
 
@@ -76,6 +78,7 @@ class WorkerProcess:
                 compute=self.compute,
                 elsewhere=submit_probes,
                 step=self.report,
+                label=plan.label,
             )
             self._opened = plan, runner
         return self._opened[1]
@@ -125,10 +128,11 @@ USER_FRAME = "raised in "
 
 
 def run_task(task: "WorkerTask", process: WorkerProcess) -> Any:
-    """Return the result of a task. An exception gets a note on the user's code, which reaches the driver."""
+    """Return the result of a task. An exception takes its kind and a note on the user's code to the driver."""
     try:
         return task.work(process)
     except Exception as error:
+        vars(error)[KIND_ATTRIBUTE] = failure_kind(error)
         frames = [frame for frame in traceback.extract_tb(error.__traceback__) if is_user_file(frame.filename)]
         if frames:
             error.add_note(f"{USER_FRAME}{frames[-1].filename}, line {frames[-1].lineno}")
@@ -169,7 +173,7 @@ class Worker(Protocol):
         ...
 
     def run(self, task: WorkerTask, report: Report) -> Any:
-        """Return the result of a task. Raises ``RuntimeError`` if it fails for good."""
+        """Return the result of a task. Raises ``RuntimeError`` if it fails for good (`gblend.workers.restarts`)."""
         ...
 
     def request_stop(self) -> None:
@@ -193,7 +197,7 @@ class TrainRun:
     @property
     def title(self) -> str:
         """Name in messages."""
-        return f"{self.run.spec.method} seed {self.run.spec.seed}"
+        return with_label(self.plan.label, f"{self.run.spec.method} seed {self.run.spec.seed}")
 
     @property
     def directory(self) -> str:

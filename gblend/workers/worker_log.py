@@ -26,6 +26,7 @@ from gblend.process.durations import LINE_EVERY_S, Report, Timer
 from gblend.process.termination import exit_after, is_stop_requested, request_stop
 from gblend.storage.outputs import held_claims
 from gblend.workers.placement import amounts_text, resources_of
+from gblend.workers.restarts import TaskError, failure_kind
 from gblend.workers.worker import error_text
 from gblend.workers.worker_output import Output, forward_output, log_levels
 
@@ -73,6 +74,13 @@ def error_reason(error: BaseException) -> str:
     if type(cause) is RayError:  # The error could not be pickled. Ray sends its traceback instead.
         return str(cause).strip().splitlines()[-1]
     return PROCESS_LOST if isinstance(cause, RayError) else error_text(cause)
+
+
+def task_error(error: BaseException) -> TaskError:
+    """Return an error of Ray as the failure of a task."""
+    cause = root_cause(error)
+    is_lost = isinstance(cause, RayError) and type(cause) is not RayError
+    return TaskError(error_reason(error), "lost" if is_lost else failure_kind(cause))
 
 
 class PickledQueue(Queue):

@@ -3,6 +3,9 @@
 #   kubectl apply -f jobs/cluster/rayjob-tune.yaml
 #   kubectl logs -f job/gblend-tune
 #
+# It is the search of docs/guides/kinetics.md, which has its cost. A dataset in a bucket is copied to each node if it
+# fits --cache-gib (100); then add its size to ephemeral-storage.
+#
 # Yours to fill in: image (jobs/cluster/Dockerfile), sizes, paths, and a claim `gblend` of storage that many nodes can
 # write (ReadWriteMany); or s3:// in place of the paths, no volumes, and in every pod the service account that may use
 # the bucket (the lines with serviceAccountName).
@@ -15,7 +18,7 @@ metadata:
   name: gblend-tune
 spec:
   entrypoint: >-
-    gblend tune paper-r3d50 --data /shared/data --out /shared/search --num-samples 32 --search optuna
+    gblend tune paper-r3d50 --data /shared/data --out /shared/search --space schedules --num-samples 16 --final-seeds 1
     --workers 8 --gpus-per-worker 1 --cpus-per-worker 11 --loader-processes 10
     --micro-batches 8 --precision bf16 --batch-norm sync
   shutdownAfterJobFinishes: true
@@ -59,9 +62,9 @@ spec:
             containers:
               - name: ray-worker
                 image: REGISTRY/gblend:gpu
-                resources:  # The disk is the cache of a dataset in a bucket (--cache-gib).
-                  requests: {cpu: "44", memory: 128Gi, ephemeral-storage: 120Gi, nvidia.com/gpu: 4}
-                  limits: {cpu: "44", memory: 128Gi, ephemeral-storage: 120Gi, nvidia.com/gpu: 4}
+                resources:  # The disk is for Ray's logs, and the 1 GB of indexes if Kinetics is in a bucket.
+                  requests: {cpu: "44", memory: 128Gi, ephemeral-storage: 4Gi, nvidia.com/gpu: 4}
+                  limits: {cpu: "44", memory: 128Gi, nvidia.com/gpu: 4}
                 volumeMounts:
                   - {name: shared, mountPath: /shared}
             volumes:

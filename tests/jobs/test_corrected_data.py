@@ -54,7 +54,7 @@ def test_a_correction_does_not_reach_the_trials_of_a_search_that_has_begun(tmp_p
     table = table.assign(id=[f"c{i}" for i in range(80)], label=["cat", "dog"] * 40)
     data, compute = make_data(tmp_path, table), ComputeConfig(workers=1)
     config = resolve_config(features(), data=data, out=data)
-    search, *_ = open_search(data, str(tmp_path / "out"), config, compute, space="blends", seed=0, samples=2)
+    search, *_ = open_search(data, str(tmp_path / "out"), config, compute, space="blends", seed=0)
     make_data(tmp_path, table.assign(label=["cat", "dog", "eel", "ant"] * 20))
     assert load_run_data(search.data, config).classes == {"": 4}
     assert load_run_data(search.data, search.recipe).classes == {"": 2}

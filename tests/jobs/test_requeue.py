@@ -16,13 +16,14 @@ from pathlib import Path
 import pytest
 
 import gblend
-from gblend.api.tuning import open_search
+from gblend.api.tuning import identifying_settings, open_search
 from gblend.config import ComputeConfig
 from gblend.config.settings import flatten_settings
 from gblend.errors import InputError
 from gblend.jobs.cli import main
 from gblend.process.termination import Terminated
 from gblend.schemas import FeatureSpec, RgbSpec
+from gblend.search.search_config import SearchOptions
 from gblend.search.trial_files import require_same_search, write_search
 from gblend.search.trial_task import shared_runs_id
 from tests.support.other_systems import MACOS, NO_LOCKS, environment_with
@@ -173,7 +174,8 @@ def test_without_proc_videos_become_a_dataset_a_run_and_predictions(tmp_path):
 def test_a_search_goes_on_with_its_shared_runs_after_its_dataset_has_moved(tmp_path):
     def begin(data: str) -> str:
         out = f"{tmp_path}/search"
-        search, settings, _ = open_search(data, out, CONFIG, ComputeConfig(), space="weights", seed=0, samples=1)
+        search, *_ = open_search(data, out, CONFIG, ComputeConfig(), space="weights", seed=0)
+        settings = identifying_settings(search, SearchOptions(search="random", scheduler="none", samples=1))
         require_same_search(out, flatten_settings(settings), search.checksums)
         write_search(out, flatten_settings(settings), search.checksums)
         return shared_runs_id(CONFIG, search)

@@ -1,175 +1,121 @@
-"""A search that is submitted, and writes to S3; its driver is killed on the way, and the same command continues it."""
+"""One dataset goes through all commands of the Kinetics guide, on two nodes with S3.
+
+During the search, first a node is lost and then the driver. The search and its winner have the recipe's optimizer,
+schedule and 45 epochs. Nothing builds on the comparison, so it has one epoch, and is not submitted.
+"""
 
 import json
 import os
 import signal
 import subprocess
 import time
-from dataclasses import dataclass, replace
-from pathlib import Path
 
 import fsspec
+import pyarrow.parquet as pq
 import pytest
 
+import gblend as gb
 from benchmarks.shared.processes import descendants
-from gblend.data.run_data import load_run_data, without_test
 from gblend.jobs.cli import main
-from gblend.methods import RunSpec
-from gblend.recipes import small_cpu
-from gblend.runs.finished_runs import read_run
-from gblend.runs.runner import Runner
-from gblend.search.trial_config import read_schedule
-from gblend.search.trial_files import REACHED_FILE, load_trials
-from tests.support.interrupted_runs import assert_same_run
-from tests.support.tiny_search import write_data
-
-EPOCHS = 6
-SEED = 17
-"""The first two points of its grid are of `online` with probes in every super-epoch, and of `tracked`."""
-RECIPE = replace(
-    small_cpu(),
-    modalities=("rgb", "logmel"),
-    epochs=EPOCHS,
-    batch_size=6,
-    input=replace(small_cpu().input, frames=2, crop_px=8, scale_px=8, mel_frames=8),
-    blend=replace(small_cpu().blend, refit_epochs=0),
-    model=replace(small_cpu().model, visual_layers=(1,), visual_width=4, audio_layers=(1,), audio_width=4),
-)
-SEARCH = (
-    f"--num-samples 2 --search grid --scheduler none --max-concurrent 1 --seed {SEED} --final-seeds 1 "
-    f"--epochs {EPOCHS} --modalities rgb logmel --batch-size 6 --input.frames 2 --input.crop-px 8 --input.scale-px 8 "
-    "--input.mel-frames 8 --model.visual-layers 1 --model.visual-width 4 --model.audio-layers 1 --model.audio-width 4 "
-    "--workers 1 --restarts 0"
-)
-"""The same on the command line, and what is searched."""
+from gblend.search.trial_files import load_trials, read_reached, trial_directory
+from tests.support.media import steady, tone, write_media
+from tests.support.small_classifiers import BLUE, RED, image
+from tests.test_guides import ONE_CPU, SMALL, guide_commands, with_flags, write_table
 
 pytestmark = pytest.mark.slow
 
+CLASSES = ("drumming", "juggling", "whistling", "yoga")
+COLOURS = (RED, BLUE, (40, 220, 40), (240, 240, 240))
 
-@pytest.fixture(scope="module")
-def data(tmp_path_factory) -> str:
-    return write_data(tmp_path_factory.mktemp("clips") / "data")
+NETWORKS = (
+    f"{ONE_CPU} --input.frames 2 --input.crop-px 8 --input.scale-px 8 --input.jitter-px 8 10 --input.mel-frames 8 "
+    "--model.visual-depth None --model.visual-layers 1 --model.visual-width 8 --model.audio-depth None "
+    "--model.audio-layers 1 --model.audio-width 8 --model.fused-hidden 32"
+)
 
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Interrupted:
-    """A search whose driver was killed, and that another cluster continued."""
-
-    line: str
-    """What was run, both times."""
-    before: dict[int, int]
-    """Epochs that each trial had come to when the driver was killed."""
-    status: int
-    """With which the first `ray job submit` ended."""
-    out: str
-    """Where the search is, on S3."""
-    copy: Path
-    """What lies there in the end."""
+FLAGS = {
+    **SMALL,
+    "preprocess": "--rgb.short-side-px 16",
+    # Four holdout clips give the fused head any weight, so it may hardly be trained.
+    "tune": f"{NETWORKS} --num-samples 2 --predict-by stack",
+    "train": ONE_CPU,  # The schedule has the networks.
+    "predict": "--device cpu",
+}
 
 
-def reached(s3_client) -> int:
-    """Epochs that the first trial has come to, at the price of one request: its epochs take less than a second."""
-    try:
-        found = s3_client.get_object(Bucket="search", Key=f"out/trials/0000/{REACHED_FILE}")
-    except s3_client.exceptions.NoSuchKey:
-        return 0
-    return len(json.loads(found["Body"].read())["reached"])
+def write_download(directory):
+    """Color, pitch and loudness follow the class. One file is damaged, and has a replacement."""
+    for split, numbers in (("train", range(48)), ("val", range(48, 60))):
+        ids = {at: f"-{split}_{at}_".ljust(11, "x") for at in numbers}
+        rows = [f"{CLASSES[at % 4]},{name},10,20,{split},0" for at, name in ids.items()]
+        write_table(directory / f"annotations/{split}.csv", "label,youtube_id,time_start,time_end,split,is_cc", rows)
+        for at, name in ids.items():
+            write_media(
+                directory / "videos" / split / f"{name}_000010_000020.mp4",
+                pts_s=steady(0.4),
+                image=lambda i, at=at: image(COLOURS[at % 4], seed=10 * at + i),
+                waveform=0.1 ** (at % 4) * tone(300.0 * 2.5 ** (at % 4) + at % 17, seconds=0.4),
+            )
+    damaged = min((directory / "videos/train").iterdir())
+    (directory / "videos/replacement").mkdir()
+    damaged.rename(directory / "videos/replacement" / damaged.name)
+    damaged.write_bytes(b"damaged")
 
 
-@pytest.fixture(scope="module")
-def search(job_server, data, s3_client, tmp_path_factory) -> Interrupted:
-    s3_client.create_bucket(Bucket="search")
-    out = "s3://search/out"
-    line = f"-m jobs.tune small-cpu --data {data} --out {out} {SEARCH}"
-    client = job_server.submit(*line.split(), stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
-    deadline = time.monotonic() + 500
-    try:
-        while reached(s3_client) < 1:
-            assert client.poll() is None, "the search ended before it could be killed"
+def disturb_search(job_server, command, out):
+    """Submit a search, replace the second node while both train, and kill the driver when both trials have gone on."""
+    client = job_server.submit("-m", "gblend", *command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+
+    def epochs():
+        return [len(read_reached(trial_directory(out, number))) for number in range(2)]
+
+    def wait_for(least):
+        deadline = time.monotonic() + 600
+        while any(now < min(wanted, 45) for now, wanted in zip(epochs(), least, strict=True)):
+            assert client.poll() is None
             assert time.monotonic() < deadline
-            time.sleep(0.02)
+            time.sleep(0.2)
+
+    try:
+        wait_for([1, 1])
+        job_server.replace_node()
+        wait_for([now + 2 for now in epochs()])
     finally:
         for process in descendants(os.getpid()):
-            if "jobs.tune" in process.command and process.kind == "driver" and process.pid != client.pid:
+            if "gblend tune" in process.command and process.kind == "driver" and process.pid != client.pid:
                 os.kill(process.pid, signal.SIGKILL)
         logged, _ = client.communicate()
         print(logged)
-    before = {trial.number: len(trial.reached) for trial in load_trials(out)}
-    assert main(line.removeprefix("-m jobs.").split()) == 0
-    copy = tmp_path_factory.mktemp("search")
-    fsspec.filesystem("s3", use_listings_cache=False).get("search/out/", str(copy), recursive=True)
-    return Interrupted(line=line, before=before, status=client.returncode, out=out, copy=copy)
+    assert client.returncode != 0
+    assert "it continues on a new worker" in logged
 
 
-def test_a_job_whose_driver_is_killed_has_failed(search):
-    assert search.status != 0
+def test_the_kinetics_guide_leads_from_the_download_to_predictions_of_a_searched_model(job_server, s3_bucket, tmp_path):
+    store, root = fsspec.filesystem("s3", use_listings_cache=False), f"s3://{s3_bucket}/k400"
+    write_download(tmp_path)
+    store.put(f"{tmp_path}/", root, recursive=True)
+    commands = guide_commands("kinetics", root)
+    assert " ".join(each[0] for each in commands) == "manifest preprocess inspect compare evaluate tune train predict"
+    for command in (with_flags(each, FLAGS.get(each[0], "")) for each in commands):
+        print("TIME", time.monotonic(), command[0])
+        if command[0] in ("manifest", "inspect", "compare", "evaluate"):
+            assert main(command) == 0
+            continue
+        if command[0] == "tune":
+            disturb_search(job_server, command, f"{root}/search")
+        print(job_server.done(f"gblend {' '.join(command)}"))
 
-
-def test_a_search_whose_driver_was_killed_goes_on_and_its_trials_end_as_if_nothing_had_been(search, data, tmp_path):
-    trials = load_trials(search.out)
-    assert [(trial.trial_config.method, trial.state) for trial in trials] == [
-        ("online", "finished"),
-        ("tracked", "finished"),
-    ]
-    assert 0 < search.before[0] < EPOCHS
-    for trial in trials:
-        assert [each.epoch for each in trial.reached] == list(range(1, EPOCHS + 1))
-        run, config = search.copy / "trials" / f"{trial.number:04d}" / "run", trial.trial_config.config(RECIPE)
-        loaded = without_test(load_run_data(data, config), data)
-        alone = Runner(data=loaded, config=config, data_path=data)
-        alone.run(RunSpec(method=trial.trial_config.method, seed=SEED), str(tmp_path / str(trial.number)))
-        assert_same_run(run, tmp_path / str(trial.number))
-
-
-def test_nothing_of_rays_own_is_left_there(search):
-    assert not list(search.copy.rglob("ray-*"))
-
-
-def test_no_trial_is_scored_on_test_and_the_objective_is_what_the_run_reaches_on_val(search):
-    for trial in load_trials(str(search.copy)):
-        result = read_run(str(search.copy / "trials" / f"{trial.number:04d}" / "run")).result
-        assert set(result.scores) == {"val"}
-        assert result.primary_score("val").value == trial.objective
-        assert result.branch_epochs == trial.branch_epochs
-
-
-def test_the_winner_and_its_controls_are_scored_on_test_at_a_seed_that_the_search_has_not_seen(search):
-    (table,) = json.loads((search.copy / "final.json").read_text())
-    assert {row["method"] for row in table["rows"]} == {"found", "online (10, 5)", "equal"}
-    assert table["split"] == "test"
-    assert all(row["seeds"] == [1] for row in table["rows"])
-    assert table["clips"] == 6
-
-
-def test_the_report_shows_every_trial_and_asks_nothing_of_the_network(search):
-    page = (search.copy / "report.html").read_text()
-    assert 'data-trial="0"' in page
-    assert 'data-trial="1"' in page
-    assert 'data-method="online (10, 5)"' in page
-    assert page.count("<svg") >= 3
-    assert "http://" not in page.replace("http://www.w3.org", "")
-
-
-def test_a_schedule_that_was_found_is_trained_with_by_name_and_flags_come_last(search, data, monkeypatch):
-    import gblend.api.training
-
-    seen = {}
-
-    def plan(data, config, methods, seeds, **_):
-        seen.update(config=config, methods=methods)
-        raise gblend.InputError("seen")
-
-    monkeypatch.setattr(gblend.api.training, "make_plan", plan)
-    line = f"train small-cpu --data {data} --out {search.out}-run --schedule {search.out}/best.json"
-    line += " --optim.learning-rate 0.5"
-    assert main(line.split()) == 1
-    found = read_schedule(f"{search.out}/best.json")
-    assert seen["methods"] == [found.method]
-    assert seen["config"].optim.learning_rate == 0.5
-    assert seen["config"].blend.first_epochs == found.settings["blend.first_epochs"]
-
-
-def test_another_search_in_the_same_directory_is_refused_with_the_difference(search, capsys):
-    line = [*search.line.split()[1:], "--optim.learning-rate", "0.1"]
-    assert main(["tune", *line[1:]]) == 1
-    assert "holds another search (optim.learning_rate: 0.003 there, 0.1 now)" in capsys.readouterr().err
+    assert gb.Dataset(f"{root}/data").splits == {"train": 48, "val": 12}
+    assert b"(10 windows)" in store.cat(f"{root}/comparison/report.html")
+    for trial in load_trials(f"{root}/search"):
+        assert trial.state in ("finished", "stopped")
+        assert [each.epoch for each in trial.reached] == list(range(1, max(len(trial.reached), 23) + 1))
+    assert not [name for name in store.find(f"{root}/search") if "/ray-" in name or "/state/" in name]
+    best, model = json.loads(store.cat(f"{root}/search/best.json")), gb.load_run(f"{root}/model")
+    # With the seed of the search, the schedule repeats its trial, which nothing has disturbed this time.
+    assert model.history == gb.load_run(f"{trial_directory(f'{root}/search', best['about']['trial'])}/run").history
+    assert gb.load_run(f"{root}/search").scores["val"] >= 0.75
+    rows = pq.read_table(f"{s3_bucket}/k400/predictions.parquet", filesystem=store).to_pylist()
+    right = [row["label"] == CLASSES[int(row["file"].split("-val_")[1].split("_")[0]) % 4] for row in rows]
+    assert len(right) == 12
+    assert sum(right) >= 9  # Guessing reaches that in one of 2,500 attempts.

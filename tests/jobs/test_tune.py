@@ -12,6 +12,7 @@ import ray
 from ray.tune.schedulers import FIFOScheduler, TrialScheduler
 
 from benchmarks.shared.processes import descendants
+from gblend.api.tuning import identifying_settings, open_search
 from gblend.config import EncodersConfig
 from gblend.data.run_data import load_run_data, without_test
 from gblend.jobs.cli import main
@@ -26,11 +27,16 @@ from gblend.search.final_comparison import plan_rows, winner_and_baselines
 from gblend.search.population_based_training import generation_ends
 from gblend.search.run_search import run_search
 from gblend.search.sampling import random_points
-from gblend.search.search_config import SearchOptions, require_not_drawn, require_settings_are_used
+from gblend.search.search_config import SearchOptions
 from gblend.search.trial_config import TrialConfig
+from gblend.search.trial_files import require_same_search, write_search
+from gblend.search.trial_points import draw_points, require_not_drawn, require_same_trials, require_usable_points
+from gblend.search.trial_task import shared_runs_id
 from gblend.workers.worker import WorkerTask, process_here
 from tests.support.interrupted_runs import assert_same_run
 from tests.support.tiny_search import COMPUTE, CONFIG, make_search, write_data
+
+OPTIONS = SearchOptions(search="random", scheduler="asha", samples=3)
 
 SMALL = "--modalities rgb logmel --input.crop-px 8 --input.scale-px 8 --input.frames 2 --input.mel-frames 8 --workers 1"
 
@@ -73,6 +79,8 @@ def test_the_worse_trial_of_a_population_copies_the_better_one_and_both_can_be_t
     assert copy["from"] == max((0, 1), key=lambda number: (objectives[number], -number)) != copy["trial"]
     assert trials[copy["trial"]].trial_config.settings["later"]
     run_data = without_test(load_run_data(data, config), data)
+    assert require_same_trials(search, options, draw_points(search, options), trials) == []
+    assert set(run_data.splits) == {"val"}
     for trial in trials:
         alone = Runner(data=run_data, config=trial.trial_config.config(config), data_path=data)
         alone.run(RunSpec(method="fixed", seed=0), str(tmp_path / str(trial.number)))
@@ -88,7 +96,7 @@ class StopAll(FIFOScheduler):
 
 @pytest.mark.slow
 def test_a_group_of_workers_goes_on_with_the_next_trial_when_one_is_stopped(data, tmp_path, monkeypatch, ray_session):
-    monkeypatch.setattr(module, "make_scheduler", lambda name, epochs: StopAll())
+    monkeypatch.setattr(module, "make_scheduler", lambda name: StopAll())
     config, compute = replace(CONFIG, epochs=10), replace(COMPUTE, workers=2)
     fingerprint = load_run_data(data, config).fingerprint
     search = make_search(tmp_path, data=data, fingerprint=fingerprint, recipe=config, space="weights", compute=compute)
@@ -116,7 +124,7 @@ def test_the_runs_of_each_winner_and_of_its_baselines_have_their_own_directories
 
     first, other = directories(0.05), directories(0.1)
     assert first == directories(0.05)
-    assert len({*first.values(), *other.values()}) == 6
+    assert len({*first.values(), *other.values()}) == 7  # That of the recipe is the same.
 
 
 @pytest.mark.parametrize(
@@ -129,6 +137,9 @@ def test_the_runs_of_each_winner_and_of_its_baselines_have_their_own_directories
         ),
         (["--blend.first-epochs", "2"], "--blend.first-epochs 2 would not be used: --space blends draws it"),
         (["--space", "mine"], "--space must be blends or schedules or weights or module:function, got 'mine'"),
+        (["--first-cut-epoch", "0"], "--first-cut-epoch must be a whole number of at least 1, got 0"),
+        (["--first-cut-epoch", "2", "--scheduler", "none"], "--first-cut-epoch 2 is for --scheduler asha or median"),
+        (["--time-limit-s", "0"], "--time-limit-s must be positive"),
         (["--later", "1 optim.learning_rate 0.1"], "--later is not for a search"),
         (
             ["--final-seeds", "0"],
@@ -155,17 +166,19 @@ def test_a_search_can_train_probes_sequentially_although_some_trials_have_none(t
     search = make_search(tmp_path, recipe=recipe)
     samples = random_points(search.draw_trial, seed=0, count=8)
     assert {sample.output.method for sample in samples} == {"online", "tracked"}
-    require_settings_are_used(search, 8, tasks_by_key((Task(name="action", kind="single", classes=("a", "b")),)))
+    require_usable_points(
+        search, OPTIONS, samples, tasks_by_key((Task(name="action", kind="single", classes=("a", "b")),))
+    )
     for sample in samples:
-        rows = winner_and_baselines(sample.output)
+        rows = winner_and_baselines(sample.output, recipe)
         probes = {name: row.config(recipe).blend.probes for name, row in rows.items()}
         winner_probes = "sequential" if sample.output.method == "online" else "shared"
-        assert probes == {"found": winner_probes, "online (10, 5)": "sequential", "equal": "shared"}
+        assert probes == {"found": winner_probes, "online (10, 5)": "sequential", "equal": "shared", "recipe": "shared"}
 
 
 def test_all_rows_of_the_final_comparison_start_alike_and_step_as_far():
     recipe = replace(CONFIG, blend=replace(CONFIG.blend, start="uni", scale="heads"))
-    rows = winner_and_baselines(TrialConfig(method="tracked", settings={"blend.first_epochs": 2}))
+    rows = winner_and_baselines(TrialConfig(method="tracked", settings={"blend.first_epochs": 2}), recipe)
     blends = {name: row.config(recipe).blend for name, row in rows.items()}
     assert {blend.start for blend in blends.values()} == {"uni"}
     assert blends["equal"].scale == blends["found"].scale == "heads"
@@ -174,15 +187,44 @@ def test_all_rows_of_the_final_comparison_start_alike_and_step_as_far():
 def test_a_search_accepts_custom_modalities(tmp_path):
     recipe = small_cpu()
     touched = replace(recipe, model=replace(recipe.model, encoders=TOUCH))
-    require_not_drawn(make_search(tmp_path, recipe=touched), 3, recipe=recipe)
+    search = make_search(tmp_path, recipe=touched)
+    require_not_drawn(search, draw_points(search, OPTIONS), recipe=recipe)
 
 
 def test_a_custom_recipe_may_set_what_the_space_draws(tmp_path):
     mine = replace(CONFIG, name="mine", blend=replace(CONFIG.blend, first_epochs=2))
-    require_not_drawn(make_search(tmp_path, recipe=mine), 3, recipe=mine)
+    search = make_search(tmp_path, recipe=mine)
+    require_not_drawn(search, draw_points(search, OPTIONS), recipe=mine)
 
 
-def test_a_dataset_without_a_test_split_is_refused(tmp_path, capsys):
-    data = write_data(tmp_path / "data", splits=("train", "val"))
+def test_a_dataset_without_val_and_test_is_refused(tmp_path, capsys):
+    data = write_data(tmp_path / "data", splits=("train",))
     assert main(f"tune small-cpu --data {data} --out {tmp_path}/out {SMALL}".split()) == 1
-    assert "has no clip in split 'test', on which the winner of a search is compared" in capsys.readouterr().err
+    assert "has no labelled clip in val or test, on which the winner of a search is compared" in capsys.readouterr().err
+
+
+def test_a_dry_run_prints_the_cost_and_writes_nothing(data, tmp_path, capsys):
+    line = f"tune small-cpu --data {data} --out {tmp_path}/out {SMALL} --space weights --num-samples 4 --dry-run"
+    assert main(line.split()) == 0
+    # 10 epochs, and three times 5 or 10. Then three seeds of three plain runs, and of one with three probes.
+    assert capsys.readouterr().out.splitlines()[-2:] == [
+        "search: 4 trials, 25 to 40 branch epochs, first cut after epoch 5",
+        "final comparison: 210 branch epochs",
+    ]
+    assert not (tmp_path / "out").exists()
+
+
+def test_a_search_continues_with_more_micro_batches_and_accepts_what_its_recipe_sets(data, tmp_path):
+    recipe, ids = CONFIG.with_settings({"blend.ogm_alpha": 0.8, "batch_size": 9}), set()
+    for count in (1, 2, 3):
+        config = replace(recipe, micro_batches=count)
+        search, tasks, _ = open_search(data, str(tmp_path), config, COMPUTE, space="weights", seed=0, defaults=recipe)
+        require_usable_points(search, OPTIONS, draw_points(search, OPTIONS), tasks)
+        for step in (require_same_search, write_search):
+            step(search.out, identifying_settings(search, OPTIONS))
+        ids.add(shared_runs_id(config, search))
+    assert len(ids) == 1
+
+
+def test_the_controls_get_the_settings_in_the_name_of_the_winners_method():
+    assert winner_and_baselines(TrialConfig(method="naive(epochs=7)"), CONFIG)["equal"].config(CONFIG).epochs == 7

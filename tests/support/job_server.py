@@ -10,7 +10,7 @@ import sys
 import tempfile
 import time
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -31,6 +31,8 @@ class JobServer:
     """Of its head, for clients."""
     environment: dict[str, str]
     """Of its clients."""
+    replace_node: Callable[[], None]
+    """Kills all processes of the second node, and starts another node."""
 
     def submit(self, *command: str, cwd: Path = ROOT, **options) -> subprocess.Popen[str]:
         """`ray job submit` of a Python command, with the files below ``cwd``; it prints what the job prints."""
@@ -65,6 +67,15 @@ def responds(url: str, token: str) -> bool:
         return False
 
 
+def kill(node: subprocess.Popen) -> None:
+    """Asked to end, `ray start --block` takes half a minute to take leave of its parts."""
+    for process in descendants(node.pid) if node.poll() is None else ():
+        with suppress(ProcessLookupError):
+            os.kill(process.pid, signal.SIGKILL)
+    node.kill()
+    node.wait()
+
+
 @contextmanager
 def cluster_of_two() -> Iterator[JobServer]:
     """Two nodes of one core each."""
@@ -89,6 +100,10 @@ def cluster_of_two() -> Iterator[JobServer]:
             quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
             nodes.append(subprocess.Popen(line, env=environment, start_new_session=True, **quiet))
 
+        def replace_node() -> None:
+            kill(nodes[-1])
+            start(f"--address=127.0.0.1:{port}")
+
         try:
             start("--head", f"--port={port}", "--include-dashboard=true", f"--dashboard-port={dashboard}")
             deadline = time.monotonic() + 120
@@ -98,12 +113,7 @@ def cluster_of_two() -> Iterator[JobServer]:
                 time.sleep(0.2)
             start(f"--address=127.0.0.1:{port}")
             # The first job waits for it: asking the cluster from here would cost another process.
-            yield JobServer(address=f"http://127.0.0.1:{dashboard}", environment=environment)
+            yield JobServer(address=f"http://127.0.0.1:{dashboard}", environment=environment, replace_node=replace_node)
         finally:
-            # Asked to end, `ray start --block` takes half a minute to take leave of its parts.
             for node in nodes:
-                for process in descendants(node.pid):
-                    with suppress(ProcessLookupError):
-                        os.kill(process.pid, signal.SIGKILL)
-                node.kill()
-                node.wait()
+                kill(node)

@@ -1,6 +1,5 @@
 """Searches with Ray Tune whose trials report given objectives instead of training."""
 
-import math
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -10,39 +9,50 @@ import pytest
 import ray
 
 from gblend.config import ComputeConfig
+from gblend.errors import JobError
 from gblend.process.durations import Report
 from gblend.runs.plan import Plan
-from gblend.search import run_search as module
 from gblend.search.run_search import max_parallel_trials, run_search
-from gblend.search.sampling import random_point, random_points
+from gblend.search.sampling import random_points
 from gblend.search.search_config import SearchOptions
-from gblend.search.trial_config import TrialConfig
-from gblend.search.trial_files import begin_trial, end_trial, load_trials, trial_directory, write_reached
-from gblend.search.trial_results import TrialEpoch
-from gblend.search.trial_task import epoch_result
+from gblend.search.trial_files import (
+    begin_trial,
+    collect_trials,
+    end_trial,
+    load_trials,
+    trial_directory,
+    write_reached,
+)
+from gblend.search.trial_relay import epoch_result
+from gblend.search.trial_results import TrialEpoch, require_storage, search_notes
+from gblend.workers.restarts import TaskError
 from tests.support.tiny_search import CONFIG, make_search
 
 EPOCHS = 9
 
 
 class FakeWorker:
-    """Gives every epoch of trial n objective n. None: the second epoch fails. Trains nothing."""
+    """Gives every epoch of trial n outcome n as its objective, or raises it. Trains nothing."""
 
-    def __init__(self, *objectives: float | None, failure: str = "out of memory") -> None:
-        self.objectives, self.failure = objectives, failure
+    def __init__(self, *outcomes: float | TaskError | None) -> None:
+        self.outcomes, self.checkpoints = outcomes, list[Path]()
 
     def start(self) -> None:
         """Start at once."""
 
     def run(self, task: Any, report: Report) -> bool:
-        objective, epochs = self.objectives[task.number], list[TrialEpoch]()
+        self.kept = [each.exists() for each in self.checkpoints]
+        self.checkpoints.append(Path(task.directory, "state"))
+        self.checkpoints[-1].mkdir(parents=True, exist_ok=True)
+        value, epochs = self.outcomes[task.number], list[TrialEpoch]()
+        if isinstance(value, TaskError):
+            raise value
+        assert value is not None, "it has ended before"
         for epoch in range(1, EPOCHS + 1):
-            if objective is None and epoch == 2:
-                raise RuntimeError(self.failure)
-            value = 0.99 if objective is None else objective
             epochs.append(TrialEpoch(epoch=epoch, super_epoch=1, value=value, branch_epochs=float(epoch), seconds=0.1))
-            write_reached(task.directory, "accuracy", epochs)
-            if epoch < EPOCHS and not ray.get(task.relay.report.remote(task.number, epoch_result(epochs[-1]))):
+            write_reached(task.trial_directory, "accuracy", epochs)
+            result = epoch_result(epoch, value, first_cut=task.first_cut)
+            if epoch < EPOCHS and not ray.get(task.relay.report.remote(task.number, result)):
                 return False
         return True
 
@@ -53,43 +63,26 @@ class FakeWorker:
         """End at once."""
 
 
-@pytest.mark.slow
-def test_asha_stops_a_bad_trial_and_a_failed_trial_does_not_end_the_search(tmp_path, ray_session, lines):
-    options = SearchOptions(search="random", scheduler="asha", samples=3, max_concurrent=1)
-    workers = [FakeWorker(0.9, None, 0.2)]
-    trials = run_search(make_search(tmp_path), options, workers=workers)
-    assert [trial.state for trial in trials] == ["finished", "failed", "stopped"]
-    assert [trial.last.epoch for trial in trials] == [EPOCHS, 1, 1]
-    assert trials[1].reason == "out of memory"
-    assert pq.read_table(tmp_path / "trials.parquet")["state"].to_pylist() == ["finished", "failed", "stopped"]
-    assert any("trial 1 failed after 1 epochs" in line and "out of memory" in line for line in lines)
-    assert not list(tmp_path.glob("ray-*"))
-
-
-@pytest.mark.slow
-def test_a_trial_whose_store_was_away_is_continued_by_the_same_command(tmp_path, ray_session, lines):
+def test_a_bad_trial_stops_and_failed_ones_are_named_and_continued_by_the_same_call(tmp_path, ray_session, lines):
     search, options = (
-        make_search(tmp_path),
-        SearchOptions(search="random", scheduler="none", samples=2, max_concurrent=1),
+        make_search(tmp_path, space="weights"),
+        SearchOptions(search="random", scheduler="asha", samples=4),
     )
-    away = "reading failed: s3://b/data cannot be used, 4 attempts failed: EndpointConnectionError"
-    with pytest.raises(RuntimeError, match="1 of 2 trials have not ended; run the same command again to continue them"):
-        run_search(search, options, workers=[FakeWorker(None, 0.5, failure=away)])
-    assert any(line.startswith("trial 0 is interrupted: reading failed: s3://b/data") for line in lines)
-    trials = run_search(search, options, workers=[FakeWorker(0.9, None)])
-    assert [(trial.state, trial.objective) for trial in trials] == [("finished", 0.9), ("finished", 0.5)]
+    worker = FakeWorker(0.9, TaskError("out of memory"), 0.2, TaskError("no response", "storage"))
+    trials = run_search(search, options, workers=[worker])
+    table = pq.read_table(tmp_path / "trials.parquet").to_pydict()
+    assert table["state"] == ["finished", "failed", "stopped", "failed"]
+    assert (table["epochs"], table["failure"]) == ([EPOCHS, 0, 5, 0], ["", "error", "", "storage"])
+    assert worker.kept[1:] == [True, False]  # When the next trial began, the stopped one had no checkpoint any more.
+    assert "[2/4] trial 1 failed: out of memory" in lines
+    assert search_notes(trials, 4)[0].startswith("Failed: 2 of 4 trials, which could not win (trial 1: out of memory)")
+    with pytest.raises(JobError, match="trial 3 is interrupted: no response"):
+        require_storage(trials)
 
-
-@pytest.mark.slow
-def test_optuna_continues_a_search_whose_first_trial_was_interrupted(tmp_path, ray_session):
-    pytest.importorskip("optuna")
-    search = make_search(tmp_path)
-    first = random_point(search.draw_trial, seed=0, number=7)
-    begin_trial(trial_directory(search.out, 0), number=0, point=first.point, trial_config=first.output, seed=0)
-    options = SearchOptions(search="optuna", scheduler="none", samples=2, max_concurrent=1)
-    trials = run_search(search, options, workers=[FakeWorker(0.9, 0.8)])
-    assert [(trial.state, trial.last.epoch) for trial in trials] == [("finished", EPOCHS)] * 2
-    assert trials[0].point == first.point != trials[1].point
+    trials = run_search(search, options, workers=[FakeWorker(None, 0.95, None, 0.3)])
+    assert [trial.state for trial in trials] == ["finished", "finished", "stopped", "stopped"]
+    assert search_notes(trials, 4) == []
+    assert not list(tmp_path.glob("ray-*"))
 
 
 def test_a_search_whose_trials_have_all_ended_starts_nothing(tmp_path, monkeypatch):
@@ -105,38 +98,6 @@ def test_a_search_whose_trials_have_all_ended_starts_nothing(tmp_path, monkeypat
     assert pq.read_table(tmp_path / "trials.parquet")["trial"].to_pylist() == [0, 1]
 
 
-def test_a_search_is_not_finished_if_some_trials_have_not_begun(tmp_path):
-    with pytest.raises(RuntimeError, match="3 of 3 trials have not ended; run the same command again to continue them"):
-        module._finish_search(make_search(tmp_path), 3)
-
-
-@pytest.mark.parametrize(
-    ("algorithm", "message"), [("random", "is not trial 0 of this search"), ("optuna", "another space")]
-)
-def test_trials_of_another_search_are_refused(tmp_path, algorithm, message):
-    search = make_search(tmp_path)
-    point = {"method": "online"} if algorithm == "optuna" else random_point(search.draw_trial, seed=5, number=3).point
-    trial_config = TrialConfig(method="online", settings={})
-    begin_trial(trial_directory(str(tmp_path), 0), number=0, point=point, trial_config=trial_config, seed=0)
-    options = SearchOptions(search=algorithm, scheduler="none", samples=2, max_concurrent=1)
-    with pytest.raises(ValueError, match=message):
-        run_search(search, options)
-
-
-def test_a_search_continues_on_a_processor_whose_last_digits_differ(tmp_path):
-    search = make_search(tmp_path)
-    samples = random_points(search.draw_trial, seed=search.seed, count=4)
-    for number, sample in enumerate(samples):
-        real = {name for name, domain in sample.domains.items() if domain.kind == "real"}
-        point = {name: math.nextafter(value, 0) if name in real else value for name, value in sample.point.items()}
-        directory = trial_directory(search.out, number)
-        begin_trial(directory, number=number, point=point, trial_config=search.at(point).output, seed=0)
-    begun = load_trials(search.out)
-    options = SearchOptions(search="random", scheduler="none", samples=4, max_concurrent=1)
-    points, _ = module.choose_points(search, options, begun)
-    assert [sample.point for sample in points] == [trial.point for trial in begun] != [s.point for s in samples]
-
-
 @pytest.mark.parametrize(("ending", "is_kept"), [("failed", True), ("stopped", False)])
 def test_a_failed_trial_keeps_its_checkpoint_and_a_stopped_one_does_not(tmp_path, ending, is_kept):
     search = make_search(tmp_path)
@@ -146,7 +107,7 @@ def test_a_failed_trial_keeps_its_checkpoint_and_a_stopped_one_does_not(tmp_path
     end_trial(directory, ending)
     state = Path(directory, "run", "state")
     state.mkdir(parents=True)
-    assert [trial.state for trial in module._finish_search(search, 1)] == [ending]
+    assert [trial.state for trial in collect_trials(search.out)] == [ending]
     assert state.exists() == is_kept
 
 

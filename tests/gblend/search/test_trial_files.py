@@ -3,6 +3,7 @@ import pytest
 from gblend.search.trial_config import TrialConfig
 from gblend.search.trial_files import (
     begin_trial,
+    begun_first_cut,
     end_trial,
     load_trial,
     load_trials,
@@ -52,11 +53,11 @@ def test_the_reason_of_a_failure_is_one_line_and_is_not_overwritten(tmp_path):
     assert (load_trial(directory).state, load_trial(directory).reason) == ("failed", "RuntimeError: out of memory")
 
 
-def test_the_same_trial_can_begin_again_and_another_is_refused_with_the_difference(tmp_path):
-    begin(tmp_path, 1)
-    begin(tmp_path, 1)
-    with pytest.raises(ValueError, match=r"0001 holds another trial: seed: 0 there, 4 now; choose another --out"):
-        begin(tmp_path, 1, seed=4)
+@pytest.mark.parametrize(("scheduler", "cut"), [("asha", 5), ("median", 5), ("none", None)])
+def test_a_search_of_an_earlier_release_keeps_its_first_cut_at_a_ninth(tmp_path, scheduler, cut):
+    write_search(str(tmp_path), {"epochs": 45, "scheduler": scheduler})
+    assert begun_first_cut(str(tmp_path)) == cut
+    require_same_search(str(tmp_path), {"epochs": 45, "scheduler": scheduler, "first_cut_epoch": cut})
 
 
 def test_trials_are_sorted_by_number(tmp_path):

@@ -2,8 +2,6 @@
 
 from concurrent.futures import ThreadPoolExecutor
 
-import pytest
-
 from gblend.search.trial_relay import EPOCH, TrialRelay
 
 
@@ -36,9 +34,17 @@ def test_a_worker_learns_that_tune_has_stopped_the_trial():
         assert not goes_on.result(5.0)
 
 
-def test_tune_learns_why_a_trial_has_failed():
+def test_a_request_of_a_process_that_tune_has_lost_takes_no_result_from_its_successor():
     relay = TrialRelay()
-    relay.begin(0, [])
-    relay.end(0, failure="out of memory")
-    with pytest.raises(RuntimeError, match="out of memory"):
-        relay.next_result(0)
+    relay.begin(0, [result(1)])
+    relay.next_result(0)
+    with ThreadPoolExecutor() as threads:
+        try:
+            lost = threads.submit(relay.next_result, 0)
+            assert relay.report(0, result(1))  # This returns when the request waits.
+            successor = threads.submit(relay.next_result, 0)
+            assert lost.result(30.0) is None
+            threads.submit(relay.report, 0, result(2))
+            assert successor.result(30.0) == result(2)
+        finally:
+            relay.end_all()

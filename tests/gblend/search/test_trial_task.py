@@ -4,14 +4,17 @@ import math
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import MagicMock
 
 import pytest
 
 from gblend.schemas.run import HeadScore
 from gblend.search.search_config import Search
 from gblend.search.trial_config import TrialConfig
+from gblend.search.trial_files import read_reached, trial_directory
 from gblend.search.trial_task import TrialEvaluator, add_trial, shared_config, shared_runs_id
 from gblend.workers.run_queue import RunQueue
+from gblend.workers.worker import WorkerProcess
 from tests.support.tiny_search import CONFIG, make_search, write_data
 
 REUSE = TrialConfig(method="online", settings={"blend.reuse": "offline"})
@@ -60,7 +63,8 @@ def test_after_a_failure_the_next_trial_trains_them_again(search):
 def test_a_trial_without_an_objective_says_why(tmp_path, loss_nats, count, reason):
     score = HeadScore(loss_nats=loss_nats, metrics={"mAP": math.nan}, count=count)
     trainer: Any = SimpleNamespace(train_state=SimpleNamespace(epoch=1), score_main_predictor=lambda _split: score)
-    task: Any = SimpleNamespace(directory=str(tmp_path))
+    trainer.data = SimpleNamespace(splits={"val": ()})
+    task: Any = SimpleNamespace(trial_directory=str(tmp_path))
     with pytest.raises(RuntimeError, match=f"after epoch 1, the mAP is not a number: .*{reason}"):
         TrialEvaluator(task=task)(trainer)
 
@@ -77,3 +81,22 @@ def test_shared_runs_depend_only_on_settings_that_they_read(tmp_path):
     faster = replace(CONFIG, optim=replace(CONFIG.optim, learning_rate=0.1))
     assert shared_runs_id(shared_config(faster), search) != runs_id()
     assert shared_runs_id(shared_config(CONFIG), replace(search, seed=1)) != runs_id()
+
+
+@pytest.mark.slow
+def test_trials_have_their_number_and_objective_in_mlflow_also_after_a_pause(search, tmp_path, monkeypatch):
+    monkeypatch.setenv("MLFLOW_TRACKING_URI", (tmp_path / "mlruns").as_uri())
+    for name in ("MLFLOW_ALLOW_FILE_STORE", "MLFLOW_DISABLE_TELEMETRY"):
+        monkeypatch.setenv(name, "true")
+    client = pytest.importorskip("mlflow").MlflowClient()
+    monkeypatch.setattr("gblend.search.trial_task.ray", MagicMock())  # Tune lets every trial go on.
+    queue, process = RunQueue(), WorkerProcess.alone(replace(search.compute, log=("mlflow",)), sharers=1)
+    for number, pause_epoch in ((0, 1), (1, 1), (0, 2)):
+        add_trial(queue, search, TrialConfig(method="equal"), number=number, pause_epoch=pause_epoch, relay=MagicMock())
+        queue.tasks[-1].work(process)
+    curves = {
+        run.info.run_name: [(each.step, each.value) for each in client.get_metric_history(run.info.run_id, "objective")]
+        for run in client.search_runs(["0"])
+    }
+    first, second = ((each.epoch, each.value) for each in read_reached(trial_directory(search.out, 0)))
+    assert curves == {"trial 0: equal-s0": [first, second], "trial 1: equal-s0": [first]}

@@ -1,45 +1,72 @@
-from unittest.mock import MagicMock
+"""Ray Tune's schedulers and Optuna, without a cluster."""
 
 import pytest
-from ray.tune.schedulers import ASHAScheduler, MedianStoppingRule, TrialScheduler
 
-from gblend.search.run_search import make_scheduler
-from gblend.search.trial_relay import OBJECTIVE
-from gblend.search.trial_results import TrialEpoch
-from gblend.search.trial_task import epoch_result
-
-
-@pytest.mark.parametrize("epochs", [2, 3, 9, 10, 45])
-def test_no_trial_stops_before_a_ninth_of_its_epochs_or_after_the_last(epochs):
-    asha, median = make_scheduler("asha", epochs), make_scheduler("median", epochs)
-    assert isinstance(asha, ASHAScheduler)
-    assert isinstance(median, MedianStoppingRule)
-    (bracket,) = asha._brackets
-    ninth = -(-epochs // 9)
-    assert sorted(rung for rung, _ in bracket._rungs if rung < epochs) == [e for e in (ninth, 3 * ninth) if e < epochs]
-    assert median._grace_period == ninth
+from benchmarks.studies.replay_cuts import TuneTrial, replay
+from gblend.recipes import paper_r3d50
+from gblend.search.sampling import random_points
+from gblend.search.schedulers import make_scheduler
+from gblend.search.trial_config import TrialConfig
+from gblend.search.trial_relay import OBJECTIVE, epoch_result
+from tests.support.tiny_search import make_search
 
 
+@pytest.mark.parametrize("scheduler", ["asha", "median"])
 @pytest.mark.parametrize(
-    ("name", "objectives", "last_epochs"),
+    ("method", "settings", "flag", "epochs"),
     [
-        ("asha", [0.9, 0.2, 0.95], [9, 1, 9]),
-        ("median", [0.9, 0.8, 0.85, 0.1], [9, 9, 9, 1]),
-        ("none", [0.9, 0.2], [9, 9]),
+        ("online", {}, None, 23),
+        ("online", {}, 5, 5),
+        ("equal", {"epochs": 100}, None, 50),
+        ("equal", {"epochs": 14}, None, 11),
+        ("equal", {"epochs": 9}, None, 9),
+        ("equal", {"optim.warmup_epochs": 29.5}, None, 31),
+        ("equal", {"optim.milestones": (20, 35, 40)}, None, 36),
+        ("equal", {"later": ("33 optim.learning_rate 0.1",)}, None, 34),
+        ("tracked", {"blend.first_epochs": 30}, None, 31),
+        ("online", {"blend.first_epochs": 45}, None, 23),
     ],
 )
-def test_bad_trials_are_stopped_after_a_ninth_of_their_epochs(name, objectives, last_epochs):
-    """Every epoch of a trial has the same objective, and one trial runs after another."""
-    scheduler = make_scheduler(name, 9)
-    scheduler.set_search_properties(OBJECTIVE, "max")
+def test_a_bad_trial_stops_only_when_its_settings_have_applied(tmp_path, scheduler, method, settings, flag, epochs):
+    search = make_search(tmp_path, recipe=paper_r3d50(), first_cut=flag)
+    trial = TrialConfig(method=method, settings=settings)
+    whole = search.epochs_of(trial)
+    curves = [[value] * whole for value in (0.7, 0.8, 0.9, 0.1)]
+    assert replay(scheduler, curves, [search.first_cut_of(trial)] * 4) == [whole, whole, whole, epochs]
 
-    def run(trial: MagicMock, objective: float) -> int:
-        scheduler.on_trial_add(MagicMock(), trial)
-        for epoch in range(1, 10):
-            results = TrialEpoch(epoch=epoch, super_epoch=1, value=objective, branch_epochs=1.0, seconds=0.1)
-            if scheduler.on_trial_result(MagicMock(), trial, epoch_result(results)) == TrialScheduler.STOP:
-                break
-        return epoch
 
-    trials = [MagicMock(trial_id=str(number)) for number in range(len(objectives))]
-    assert [run(trial, objective) for trial, objective in zip(trials, objectives, strict=True)] == last_epochs
+def test_the_second_cut_of_asha_is_at_three_times_the_first():
+    assert replay("asha", [[0.5] * 45, [0.9] * 5 + [0.1] * 40], [5, 5]) == [45, 15]
+
+
+@pytest.mark.parametrize("name", ["asha", "median"])
+def test_a_trial_that_has_passed_its_cut_is_not_stopped_by_a_restart_of_the_search(name):
+    scheduler, decisions = make_scheduler(name), set()
+    for value in (0.7, 0.8, 0.9, 0.1):
+        trial = TuneTrial(trial_id=str(value))
+        scheduler.on_trial_add(None, trial)
+        results = [epoch_result(epoch, value, first_cut=2, is_decided=epoch < 4) for epoch in range(1, 6)]
+        decisions |= {scheduler.on_trial_result(None, trial, result) for result in results}
+    assert decisions == {scheduler.CONTINUE}
+
+
+def nested_choices(draw, config, heads):
+    """Has 15 points, and a choice whose values depend on another draw."""
+    width = draw.integer("width", 1, 5)
+    draw.choice("layers", [None, (width,), [width, width]])
+    return TrialConfig(method="equal")
+
+
+def test_optuna_suggests_begun_points_first_and_then_every_other_point_once(tmp_path):
+    pytest.importorskip("optuna")
+    from gblend.search.optuna_search import OptunaPoints
+
+    search = make_search(tmp_path, space=f"{__name__}:nested_choices")
+    spare = random_points(search.draw_trial, seed=0, count=99)
+    points = {0: spare[7]}
+    searcher = OptunaPoints(search, points, spare=spare)
+    for number in range(15):
+        assert searcher.suggest(str(number)) == {"number": number}
+        searcher.on_trial_complete(str(number), {OBJECTIVE: points[number].point["width"]})
+    assert points[0] == spare[7]
+    assert len({str(sample.point) for sample in points.values()}) == len(spare) == 15

@@ -1,4 +1,4 @@
-"""What gblend adds to Ray Train: tasks one after another, stopping, restarts after a worker is lost at the start, and
+"""What gblend adds to Ray Train: tasks one after another, stopping, restarts, and
 deleting its directories.
 """
 
@@ -6,93 +6,21 @@ import os
 import signal
 import threading
 import time
-import weakref
 from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
 import ray.train
-from ray.exceptions import ActorDiedError, RayTaskError
 from ray.train.torch import TorchTrainer
 
 from gblend.config import ComputeConfig
 from gblend.networks import distributed
 from gblend.runs.run_files import delete_ray_directories
 from gblend.workers.local_worker import LocalWorker
-from gblend.workers.ray_group import GroupTrainer, RayGroup, fit_with_restarts
+from gblend.workers.ray_group import GroupTrainer, RayGroup
 from gblend.workers.ray_worker import RayWorker
 from gblend.workers.worker import Worker, WorkerProcess
-from gblend.workers.worker_log import Presence, WorkerLog, listen_to_workers
-
-
-class FakeLog(WorkerLog):
-    """Keeps the lines."""
-
-    def __init__(self) -> None:
-        object.__setattr__(self, "lines", [])
-
-    def put(self, line: str) -> None:
-        self.lines.append(line)
-
-
-def failing(*errors: Exception):
-    """Return a ``fit`` function that raises these errors one after another and then succeeds, and its arguments."""
-    waiting, calls = list(errors), []
-
-    def fit(restarts: int) -> None:
-        calls.append(restarts)
-        if waiting:
-            raise waiting.pop(0)
-
-    return fit, calls
-
-
-def worker_lost() -> Exception:
-    """Return the error as it comes from the process of Ray's controller."""
-    return RayTaskError("run", "", ray.train.ControllerError(ActorDiedError())).as_instanceof_cause()
-
-
-def test_group_restarts_after_a_worker_is_lost_at_the_start():
-    (fit, calls), log = failing(worker_lost(), worker_lost()), FakeLog()
-    fit_with_restarts(fit, restarts=2, name="a", log=log)
-    assert calls == [2, 1, 0]
-    lost = "a worker failed: its process was lost: killed, out of memory, or with its node"
-    assert log.lines == [lost, Presence(worker="a", is_here=False)] * 2
-
-
-@pytest.mark.parametrize("restarts", [0, 1])
-def test_number_of_restarts_is_limited(restarts):
-    fit, calls = failing(worker_lost(), worker_lost())
-    with pytest.raises(RuntimeError):
-        fit_with_restarts(fit, restarts=restarts, name="a", log=FakeLog())
-    assert len(calls) == restarts + 1
-
-
-@pytest.mark.parametrize(
-    "error", [ray.train.ControllerError(ValueError("a mistake")), ray.train.WorkerGroupError("it fails", {})]
-)
-def test_other_errors_are_raised_at_once(error):
-    fit, calls = failing(error)
-    with pytest.raises(RuntimeError, match=r"a mistake|it fails"):
-        fit_with_restarts(fit, restarts=3, name="a", log=FakeLog())
-    assert len(calls) == 1
-
-
-def test_error_does_not_keep_the_controller_alive():
-    class Controller:
-        pass
-
-    references: list[weakref.ref] = []
-
-    def fit(_: int) -> None:
-        controller = Controller()
-        references.append(weakref.ref(controller))
-        raise ray.train.WorkerGroupError("it fails", {})
-
-    with pytest.raises(RuntimeError, match="it fails") as raised:
-        fit_with_restarts(fit, restarts=0, name="a", log=FakeLog())
-    assert raised.value.__cause__ is not None
-    assert references[0]() is None
+from gblend.workers.worker_log import listen_to_workers
 
 
 @dataclass(frozen=True, kw_only=True)

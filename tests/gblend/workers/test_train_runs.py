@@ -103,7 +103,7 @@ def test_killed_workers_cost_no_bit(data, alone, tmp_path, lines):
     killing = once_saved(tmp_path, kill)
     train_here([plan_runs(data, tmp_path)], TWO, report=lambda *_: None)
     killing.join(1.0)
-    assert any("its process was killed" in line and "it continues in a new process" in line for line in lines), lines
+    assert any("its process was killed" in line and "it continues on a new worker" in line for line in lines), lines
     assert_same_runs(tmp_path, alone)
 
 

@@ -1,0 +1,149 @@
+"""What a search will cost, and how much of its time it has used."""
+
+import logging
+import threading
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Any
+
+from gblend.config import TrainConfig
+from gblend.methods import RunSpec, find_method, with_needed_runs
+from gblend.runs.progress import branch_epochs
+from gblend.search.final_comparison import EQUAL, RECIPE, winner_and_baselines
+from gblend.search.search_config import CUTTING, Search, SearchOptions
+from gblend.search.trial_config import TrialConfig
+from gblend.search.trial_task import shared_config, shared_runs_id
+from gblend.storage.documents import read_object, write_json
+from gblend.storage.files import exists
+
+logger = logging.getLogger(__name__)
+
+BUDGET_FILE = "budget.json"
+
+RECORD_EVERY_S = 60.0
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class SearchCost:
+    """The cost of a whole search, from ``tune(..., dry_run=True)``. Each pair is the least and the most."""
+
+    trials: int
+    """Number of trials."""
+    first_cut_epochs: tuple[int, int] | None
+    """Epochs after which trials may first stop. None: none stops."""
+    search_branch_epochs: tuple[float, float]
+    """Cost of the trials: if all but one stop at their first cut, and if none stops."""
+    final_branch_epochs: tuple[float, float]
+    """Cost of the final comparison, which depends on the winner."""
+
+    def __str__(self) -> str:
+        cuts = f"first cut after epoch {_span(self.first_cut_epochs)}" if self.first_cut_epochs else "none stops early"
+        return (
+            f"search: {self.trials} trials, {_span(self.search_branch_epochs)} branch epochs, {cuts}\n"
+            f"final comparison: {_span(self.final_branch_epochs)} branch epochs"
+        )
+
+
+def _span(ends: Sequence[float]) -> str:
+    return " to ".join(dict.fromkeys(f"{end:,.0f}" for end in ends))
+
+
+def search_cost(search: Search, options: SearchOptions, trials: Sequence[TrialConfig], *, seeds: int) -> SearchCost:
+    """Count the branch epochs of these trials, and of a final comparison with this number of seeds."""
+    shared: dict[tuple[str, str], float] = {}
+    whole, savings, cuts = 0.0, list[float](), list[int]()
+    for trial in trials:
+        config = trial.config(search.recipe)
+        costs = _run_costs(search, trial.method, config)
+        whole += costs.pop(trial.method)
+        shared |= {(shared_runs_id(shared_config(config), search), name): cost for name, cost in costs.items()}
+        cut = search.first_cut_of(trial)
+        may_stop = options.scheduler in CUTTING and cut < search.epochs_of(trial)
+        savings.append(_cost_after(search, trial, cut) if may_stop else 0.0)
+        cuts += [cut] * may_stop
+    whole += sum(shared.values())
+    finals = [seeds * _final_cost(search, trial) for trial in trials]
+    return SearchCost(
+        trials=len(trials),
+        first_cut_epochs=(min(cuts), max(cuts)) if cuts else None,
+        search_branch_epochs=(whole - sum(savings) + min(savings), whole),
+        final_branch_epochs=(min(finals), max(finals)),
+    )
+
+
+def _run_costs(search: Search, method: str, config: TrainConfig) -> dict[str, float]:
+    """Return the cost of a run and of those that it builds on, by method."""
+    names, fraction = search.modalities_of(config), config.blend.probe_fraction
+    runs = with_needed_runs([RunSpec(method=method, seed=0)], names, config)
+    return {run.method: branch_epochs(run.method, config, modalities=len(names), probe_share=fraction) for run in runs}
+
+
+def _cost_after(search: Search, trial: TrialConfig, epoch: int) -> float:
+    method = find_method(trial.method)
+    config = method.configure(trial.config(search.recipe))
+    modalities = len(search.modalities_of(config))
+    probes = (modalities + 1) * config.blend.probe_fraction * method.probe_epochs(config, epoch)
+    return method.count_models(modalities) * (config.epochs - epoch) + probes
+
+
+def _final_cost(search: Search, winner: TrialConfig) -> float:
+    rows = winner_and_baselines(winner, search.recipe)
+    if rows[RECIPE].config(search.recipe) == rows[EQUAL].config(search.recipe):
+        del rows[RECIPE]
+    return sum(sum(_run_costs(search, row.method, row.config(search.recipe)).values()) for row in rows.values())
+
+
+class Budget:
+    """The time of all starts of a search together. So a job that is submitted again gets no new time by that."""
+
+    def __init__(self, out: str, *, samples: int, limit_s: float | None = None) -> None:
+        self._out, self._samples = out, samples
+        self._started_s = time.monotonic() - _read(out).get("seconds", 0.0)
+        self.deadline_s = None if limit_s is None else self._started_s + limit_s
+        """When the time is over, on the monotonic clock."""
+
+    @property
+    def used_s(self) -> float:
+        """Time so far."""
+        return time.monotonic() - self._started_s
+
+    @property
+    def is_over(self) -> bool:
+        """Whether there is no time left."""
+        return self.deadline_s is not None and time.monotonic() >= self.deadline_s
+
+    @contextmanager
+    def recorded(self) -> Iterator[None]:
+        """Keep ``budget.json`` up to date during a ``with`` block, because the driver may be killed at any time."""
+        ended = threading.Event()
+
+        def write() -> None:
+            try:
+                write_json(f"{self._out}/{BUDGET_FILE}", {"trials": self._samples, "seconds": self.used_s})
+            except OSError as error:  # It must not hide the error with which the same fault ends the search.
+                logger.warning(f"warning: the time of the search is not recorded: {error}")
+
+        def keep_writing() -> None:
+            while not ended.wait(RECORD_EVERY_S):
+                write()
+
+        write()
+        thread = threading.Thread(target=keep_writing, daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            ended.set()
+            thread.join()
+            write()
+
+
+def planned_trials(out: str) -> int:
+    """Return the number of trials that the last start of a search asked for; 0 for one of an earlier release."""
+    return _read(out).get("trials", 0)
+
+
+def _read(out: str) -> dict[str, Any]:
+    return read_object(f"{out}/{BUDGET_FILE}") if exists(f"{out}/{BUDGET_FILE}") else {}

@@ -1,0 +1,42 @@
+"""When a scheduler may first stop a trial. docs/tuning.md has the replay by which the default was chosen.
+
+Early scores rank trials by how fast they start, and during a warm-up even in reverse. So every trial is first judged at
+the same stage of its own training, which is a later epoch if it has more epochs or a longer first super-epoch.
+"""
+
+import math
+
+from gblend.config import TrainConfig
+from gblend.config.settings import change_epochs
+from gblend.methods import find_method
+
+FIRST_CUT_FRACTION = 0.5
+"""Fraction of its epochs that every trial trains by default."""
+
+
+def default_first_cut(
+    method: str, config: TrainConfig, recipe: TrainConfig, *, fraction: float = FIRST_CUT_FRACTION
+) -> int:
+    """Return the first epoch after which a trial with these settings may stop.
+
+    By then, it has trained at least one epoch after its warm-up, with its second loss weights, and with every searched
+    setting that applies only from some epoch on.
+
+    >>> from gblend.recipes import paper_r3d50
+    >>> late = paper_r3d50().with_settings({"blend.first_epochs": 30})
+    >>> [default_first_cut("online", config, paper_r3d50()) for config in (paper_r3d50(), late)]
+    [23, 31]
+    """
+    found = find_method(method)
+    config = found.configure(config)
+    starts = [math.ceil(config.optim.warmup_epochs), *change_epochs(config)]
+    if len(lengths := found.super_epochs(config)) > 1:
+        starts.append(sum(lengths[: 1 + config.blend.staleness]))
+    moved = {*config.optim.milestones} ^ {*recipe.optim.milestones}
+    starts += sorted(epoch for epoch in config.optim.milestones if moved and min(moved) <= epoch < config.epochs)[:1]
+    return max(math.ceil(fraction * config.epochs), 1 + max(starts))
+
+
+def former_first_cut(epochs: int) -> int:
+    """Return the first cut of searches that release 0.3.0 or an earlier one has begun."""
+    return math.ceil(epochs / 9)
