@@ -17,7 +17,7 @@ from gblend.jobs.cli import MinDurationFlag, Positional, StrideFlag, main, print
 from gblend.jobs.terminal import Result, print_log
 from gblend.pipelines.annotations.events.videos import LABEL_STUDIO_RATE
 from gblend.pipelines.decoding.clip_types import DecodeLimits
-from gblend.pipelines.settings import is_table
+from gblend.pipelines.settings import is_clip_table
 from gblend.schemas.checks import require
 from gblend.storage.outputs import require_writable_file
 from gblend.storage.paths import absolute, require_suffix
@@ -47,6 +47,7 @@ def predict(
     device: Literal["cpu", "cuda"] = "cpu",
     raft_weights: str | None = None,
     follow_links: bool = False,
+    max_error_rate: float | None = None,
     limits: DecodeLimits = LIMITS,
 ) -> Result:
     """Decode video files like the run's dataset, and print the most likely classes by every head of the run.
@@ -85,6 +86,7 @@ def predict(
         device: Device of the model.
         raft_weights: Path or URL of RAFT's weights, for a run on RAFT flow if this machine cannot download them.
         follow_links: Follow links that lead out of a folder in FILES.
+        max_error_rate: With Parquet, the job fails if a larger share of the clips fails. Default: 0.05, or two clips.
         limits: Limits for one file. A file that exceeds one gives an error.
     """
     # Not at the top, so that `--help` responds at once.
@@ -99,6 +101,8 @@ def predict(
     require(top >= 1, "top", "at least 1", top)
     given = _with_standard_input(files) if "-" in files else files
     options: dict[str, Any] = {"device": device, "data": data, "limits": limits, "raft_weights": raft_weights}
+    if every is not None or not _is_parquet(out):
+        refuse_unused(predict, "without an --out that ends with .parquet", max_error_rate=max_error_rate)
     if every is None:
         _require_flags_for_files(page=page, format=format, out=out)
         refuse_unused(predict, "without --stride-s", threshold=threshold, smooth=smooth, shortest=shortest)
@@ -107,7 +111,7 @@ def predict(
         if _is_parquet(out):
             refuse_unused(predict, "for Parquet, which has all classes", top=top, format=format)
             with gblend.load_run(run) as model:
-                written = model.write_predictions(given, out=out, **options)
+                written = model.write_predictions(given, out=out, max_error_rate=max_error_rate, **options)
             return Result(
                 path=written.path, data={"predicted": written.predicted, "failed": sum(written.failed.values())}
             )
@@ -115,7 +119,7 @@ def predict(
             require_writable_file(absolute(out))
         with gblend.load_run(run) as model:
             predictions = model.iter_predictions(given, **options)
-            is_single = len(files) == 1 and files[0] != "-" and not is_table(files[0]) and not is_folder(files[0])
+            is_single = len(files) == 1 and files[0] != "-" and not is_clip_table(files[0]) and not is_folder(files[0])
             return print_predictions(
                 predictions, top=top, out=out and absolute(out), format=format, is_single=is_single
             )

@@ -17,9 +17,11 @@ An autoscaler starts machines for tasks that wait. These settings keep it from s
 
 import logging
 import math
+import os
 import threading
 from collections import Counter
 from collections.abc import Generator, Iterable, Sequence
+from functools import cache
 from typing import Any, Literal, cast
 
 import ray
@@ -125,9 +127,34 @@ def count_gpus(*, can_be_added: bool = False) -> int:
 
 def actor_pool(places: int, *, most: int) -> ActorPoolStrategy:
     """Return a pool of actors that grows with the cluster, which has room for so many ``places`` now."""
+    _skip_restart_warning()
     # With fewer tasks for each actor, Ray Data would never add one.
     initial = max(1, min(places, most))
     return ActorPoolStrategy(min_size=1, initial_size=initial, max_size=max(1, most), max_tasks_in_flight_per_actor=2)
+
+
+class _Unused:
+    """An actor that is killed before it starts."""
+
+    def __init__(self, _: object) -> None: ...
+
+
+@cache
+def _skip_restart_warning() -> None:
+    """Work around https://github.com/ray-project/ray/issues/53727 in Ray 2.60.
+
+    Ray Data passes object references to the constructors of all its actors, and keeps them alive. Ray's C++ core still
+    prints an error that their restart may fail, once in a process. So cause that line now, while nobody sees it.
+    """
+    actor, argument, stderr = ray.remote(_Unused).options(num_cpus=0, max_restarts=1), ray.put(None), os.dup(2)
+    try:
+        with open(os.devnull, "w") as nowhere:
+            os.dup2(nowhere.fileno(), 2)
+            handle: Any = actor.remote(argument)
+    finally:
+        os.dup2(stderr, 2)
+        os.close(stderr)
+    ray.kill(handle)
 
 
 def make_rows(rows: Iterable[dict[str, Any]], *, label_selector: dict[str, str] | None = None) -> ray.data.Dataset:

@@ -14,6 +14,11 @@ TENSOR_EXTENSIONS = (".npz", ".npy")
 TABLE_EXTENSIONS = (".parquet", ".feather", ".arrow", ".csv", ".tsv")
 
 
+def is_clip_table(path: str) -> bool:
+    """Whether a file may list clips, by its name."""
+    return is_table(path) or path.lower().endswith((".json", ".jsonl", ".ndjson"))
+
+
 def is_table(root: str) -> bool:
     """Whether the root of a dataset is a table of features instead of a directory.
 

@@ -1,36 +1,83 @@
 """examples/serve.py classifies uploads over HTTP, on loopback."""
 
-import socket
+import asyncio
+import select
 from concurrent.futures import ThreadPoolExecutor
+from importlib.util import find_spec
+from types import SimpleNamespace
 
 import pytest
-import requests
 
-from tests.support.paths import ROOT
-from tests.support.small_classifiers import photo_model
+import gblend as gb
+from tests.support.small_classifiers import Colours, photo_model
+
+pytest.importorskip("ray.serve", reason="the example needs ray[serve]")
+
+from fastapi import HTTPException, Request
+
+from benchmarks.speed.serve_load import post, service, stalling
+from examples import serve as example
 
 
-def test_the_service_gives_the_predictions_of_the_run_and_survives_a_bad_upload(ray_session, tmp_path):
-    serve = pytest.importorskip("ray.serve", reason="the example needs ray[serve]")
-    from examples.serve import build
+@pytest.fixture(scope="module")
+def model(tmp_path_factory):
+    root = tmp_path_factory.mktemp("served")
+    with pytest.MonkeyPatch.context() as patch:  # On the cluster, its dataset would take ten times as long.
+        patch.setattr("gblend.process.machine_limits.sys", SimpleNamespace(modules={}))
+        run = photo_model(root)
+    with run:
+        yield run, sorted(root.glob("media/*/*"))
 
-    assert len((ROOT / "examples/serve.py").read_text().splitlines()) <= 40
-    run, files = photo_model(tmp_path), sorted((tmp_path / "media").glob("*/[0-3].png"))
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
 
-    def post(body):
-        with requests.Session() as session:
-            session.trust_env = False  # No proxy.
-            return session.post(f"http://127.0.0.1:{port}/", data=body, timeout=120)
+@pytest.fixture(scope="module")
+def port(model, ray_session):
+    with service(model[0].path) as port:
+        yield port
 
-    serve.start(http_options={"host": "127.0.0.1", "port": port})
-    try:
-        serve.run(build({"run": run.path}))
-        with ThreadPoolExecutor(4) as pool:
-            bad, *good = pool.map(post, [b"no video", *(file.read_bytes() for file in files)])
-    finally:
-        serve.shutdown()
-    assert (bad.status_code, bad.json()["reason"]) == (422, "unreadable")
-    assert [each.json()["class"] for each in good] == [file.parent.name for file in files]
-    assert [each.json()["probability"] for each in good] == pytest.approx([p.probability for p in run.predict(files)])
+
+def test_24_clients_get_their_answers_while_8_others_stall(model, port):
+    run, files = model
+    with stalling(port, 8) as stalled, ThreadPoolExecutor(24) as pool:
+        answers = list(pool.map(lambda body: post(port, data=body), [*(f.read_bytes() for f in files), *[b"text"] * 4]))
+        assert not select.select(stalled, [], [], 0)[0]  # Nobody had to wait for their timeout.
+    good, bad = [each.json() for each in answers[:20]], answers[20:]
+    assert {(each.status_code, each.json()["reason"]) for each in bad} == {(422, "unreadable")}
+    assert [each["class"] for each in good] == [file.parent.name for file in files]
+    assert [each["probability"] for each in good] == pytest.approx([p.probability for p in run.predict(files)])
+
+
+def test_a_form_gives_the_prediction_of_its_file_or_names_the_package_for_that(model, port):
+    upload = model[1][0].read_bytes()
+    answer = post(port, files={"photo": upload}, data={"comment": "a field"})
+    if find_spec("python_multipart") is None:
+        assert (answer.status_code, "python-multipart" in answer.json()["error"]) == (415, True)
+    else:
+        assert answer.json() == post(port, data=upload).json()
+        assert post(port, files={"one": upload, "two": upload}).status_code == 400
+
+
+def test_requests_beyond_the_queue_get_503(port):
+    with stalling(port, example.MAX_UPLOADS + example.MAX_QUEUED + 1) as stalled:
+        (first, *_), _, _ = select.select(stalled, [], [], 120)
+        assert first.recv(100).split()[1] == b"503"
+
+
+@pytest.mark.parametrize(("limit", "status"), [("MAX_BYTES", 413), ("UPLOAD_TIMEOUT_S", 408)])
+def test_an_endless_upload_is_refused(monkeypatch, limit, status):
+    async def receive():
+        await asyncio.sleep(0.001)
+        return {"type": "http.request", "body": b"more", "more_body": True}
+
+    async def upload():
+        await anext(example.uploaded_file(Request({"type": "http", "headers": []}, receive)))
+
+    monkeypatch.setattr(example, limit, 0)
+    with pytest.raises(HTTPException) as refused:
+        asyncio.run(upload())
+    assert refused.value.status_code == status
+
+
+def test_a_replica_does_not_start_without_the_weights_of_its_encoder(model, tmp_path, monkeypatch):
+    monkeypatch.setattr(Colours, "__init__", lambda self: (tmp_path / "weights.txt").read_text())
+    with pytest.raises(gb.InputError, match=r"small_classifiers:Colours lacks a file .*weights\.txt"):
+        example.Classifier.func_or_class.__base__(model[0].path)

@@ -3,6 +3,7 @@
 import os
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from itertools import islice
 from typing import Any
 
 import pyarrow as pa
@@ -21,9 +22,10 @@ from gblend.inference.feature_prediction import (
 )
 from gblend.inference.sources import Source, find_sources
 from gblend.pipelines.annotations.table_files import open_table
+from gblend.pipelines.annotations.user_table import Cells, read_cells, unlabelled_cells
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.pipelines.feature_table import FeatureTable
-from gblend.pipelines.settings import is_table
+from gblend.pipelines.settings import is_clip_table, is_table
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas import TensorSpec
 from gblend.storage.files import is_directory
@@ -48,7 +50,8 @@ def open_inputs(
         (given,) = given
     is_records = isinstance(given, list | tuple) and bool(given) and all(isinstance(row, Mapping) for row in given)
     if isinstance(given, Manifest):
-        inputs = _of_table(given.table, trained, videos or given.videos, "the manifest", limits, follow_links)
+        root = videos or given.videos
+        inputs = _of_table(given.table, trained, root, "the manifest", limits, follow_links, is_matched=True)
     elif _is_table_file(given):
         inputs = _of_table_file(absolute(given), trained, videos, limits, follow_links)
     elif is_records or hasattr(given, "columns") or isinstance(given, pa.RecordBatch):
@@ -68,7 +71,9 @@ def open_inputs(
 
 
 def _is_table_file(given: Any) -> bool:
-    return isinstance(given, str | os.PathLike) and is_table(os.fspath(given)) and not is_directory(absolute(given))
+    return (
+        isinstance(given, str | os.PathLike) and is_clip_table(os.fspath(given)) and not is_directory(absolute(given))
+    )
 
 
 def _is_numbers(given: Any) -> bool:
@@ -123,15 +128,19 @@ def _has_features(schema: pa.Schema, trained: TrainedNetwork, what: str) -> bool
 def _of_table_file(
     path: str, trained: TrainedNetwork, videos: PathLike | None, limits: DecodeLimits, follow_links: bool
 ) -> Inputs:
-    with open_table(path) as file:
-        has_features = not videos and _has_features(file.schema, trained, path)
-        if not has_features or find_column(file.schema, "id") is None:
-            batches = [*file.read([name for name in file.schema.names if name])]
-            table = pa.concat_tables(batches) if batches else file.schema.empty_table()
-            root = videos or (None if has_features else path.rpartition("/")[0])
-            return _of_table(table, trained, root, path, limits, follow_links)
-    features = FeatureTable(path, limits)  # It may be larger than the memory.
-    return Inputs(features=clips_of_table(features, features.clips), total=len(features.clips))
+    if is_table(path):  # JSON has no features.
+        with open_table(path) as file:
+            if not videos and _has_features(file.schema, trained, path):
+                if find_column(file.schema, "id") is not None:
+                    features = FeatureTable(path, limits)  # It may be larger than the memory.
+                    return Inputs(features=clips_of_table(features, features.clips), total=len(features.clips))
+                batches = [*file.read([name for name in file.schema.names if name])]
+                table = pa.concat_tables(batches) if batches else file.schema.empty_table()
+                return _of_table(table, trained, None, path, limits, follow_links)
+            if not [*islice(file.read([name for name in file.schema.names if name][:1]), 1)]:
+                return Inputs(total=0)
+    root = videos or path.rpartition("/")[0]
+    return _of_cells(read_cells(path, labelled=False), trained, root, path, limits, follow_links)
 
 
 def _of_table(
@@ -141,16 +150,35 @@ def _of_table(
     what: str,
     limits: DecodeLimits,
     follow_links: bool,
+    *,
+    is_matched: bool = False,
 ) -> Inputs:
     if not table.num_rows:
         return Inputs(total=0)
     if not videos and _has_features(table.schema, trained, what):
         features = open_table_in_memory(table, limits)
         return Inputs(features=clips_of_table(features, features.clips), total=len(features.clips))
+    return _of_cells(
+        unlabelled_cells(table, what=what), trained, videos, what, limits, follow_links, is_matched=is_matched
+    )
+
+
+def _of_cells(
+    cells: Cells,
+    trained: TrainedNetwork,
+    videos: PathLike | None,
+    what: str,
+    limits: DecodeLimits,
+    follow_links: bool,
+    *,
+    is_matched: bool = False,
+) -> Inputs:
     encoders = [trained.inputs.encoders.get(name) for name in trained.model.modalities]
     text = next((each.column for each in encoders if each is not None and each.reads == "text"), "")
     root = absolute(videos or ".")
-    sources = [*sources_of_table(table, videos=root, what=what, text_column=text, follow_links=follow_links)]
+    sources = sources_of_table(
+        cells, videos=root, what=what, text_column=text, follow_links=follow_links, is_matched=is_matched
+    )
     if is_table(root):  # The paths of such a manifest are the ids of a table of features.
         _feature_specs(trained)
         return Inputs(features=clips_of_table(FeatureTable(root, limits), [s.uri for s in sources]), total=len(sources))

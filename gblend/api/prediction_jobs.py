@@ -9,16 +9,18 @@ import torch
 from gblend.api.prediction_inputs import Inputs
 from gblend.api.predictions import PredictionFiles
 from gblend.data.choose_window import Views
-from gblend.errors import InputError, JobError
+from gblend.errors import InputError
 from gblend.inference.clip_prediction import required_modalities
 from gblend.inference.feature_prediction import predict_features
 from gblend.inference.file_prediction import predict_files, with_progress
 from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.prediction import Prediction
+from gblend.inference.prediction_directory import PredictionDirectory, reasons_text
 from gblend.inference.prediction_parts import PartWriter, write_in_order, write_parts
 from gblend.pipelines.decoding.clip_types import DecodeJob
 from gblend.process.machine_limits import is_on_cluster
 from gblend.process.progress import progress
+from gblend.schemas.checks import require
 from gblend.storage.outputs import claim_output
 from gblend.workers.session import connect
 
@@ -35,27 +37,30 @@ def predict_inputs(inputs: Inputs, model: LoadedModel, job: DecodeJob, views: Vi
     return with_progress(predictions, model.trained.model.modalities, inputs.total)
 
 
-def write_predictions(inputs: Inputs, model: LoadedModel, job: DecodeJob, views: Views, *, out: str) -> PredictionFiles:
+def write_predictions(
+    inputs: Inputs, model: LoadedModel, job: DecodeJob, views: Views, *, out: str, max_error_rate: float | None
+) -> PredictionFiles:
     """Write the predictions to a directory. Only files go to a cluster; what is in memory is predicted here."""
+    require(max_error_rate is None or 0 <= max_error_rate <= 1, "max_error_rate", "in [0, 1]", max_error_rate)
     sources = [] if inputs.sources is None else [*inputs.sources]
     total = len(sources) or inputs.total
     if not total:
         raise InputError("there is no clip to predict")
     with claim_output(out):
+        directory = PredictionDirectory(out, model.trained, views, clips=total, max_error_rate=max_error_rate)
         if inputs.sources is None or any(source.contents is not None for source in sources):
             listed = inputs if inputs.sources is None else Inputs(sources=sources, total=total)
-            failed = write_in_order(predict_inputs(listed, model, job, views), model.trained, views=views, out=out)
+            failed = write_in_order(predict_inputs(listed, model, job, views), model.trained, directory)
         else:
             uses_ray = is_on_cluster() or (model.device == "cuda" and torch.cuda.device_count() > 1)
             _check_crops(inputs, model, views)
             writer = PartWriter(model=model, job=job, views=views, out=out)
             with connect() if uses_ray else nullcontext(), progress("predict", "clips", total=total) as bar:
-                failed = write_parts(sources, writer, step=bar.step, on_cluster=model.device if uses_ray else None)
-    reasons = ", ".join(f"{count} {reason}" for reason, count in sorted(failed.items()))
-    if failed.total() == total:
-        raise JobError(f"none of the {total} clips could be predicted ({reasons}); the column error in {out} has why")
+                failed = write_parts(
+                    sources, writer, directory, step=bar.step, on_cluster=model.device if uses_ray else None
+                )
     if failed:
-        logger.warning(f"{failed.total()} of {total} clips failed ({reasons}); the column error has why")
+        logger.warning(f"{failed.total()} of {total} clips failed ({reasons_text(failed)}); the column error has why")
     return PredictionFiles(path=out, predicted=total - failed.total(), failed=dict(failed))
 
 

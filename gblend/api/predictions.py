@@ -8,8 +8,8 @@ import pyarrow as pa
 from gblend.aliases import old_names
 from gblend.api.tabular import Tabular, TabularList
 from gblend.inference.prediction import Prediction
+from gblend.inference.prediction_directory import read_parts
 from gblend.inference.prediction_files import NUMBER, TEXT, clip_columns
-from gblend.inference.prediction_parts import read_parts
 
 __getattr__ = old_names(__name__)
 

@@ -18,7 +18,7 @@ from gblend.data.choose_window import Crops, Views
 from gblend.errors import InputError, JobError
 from gblend.inference.clip_classifier import ClipClassifier, load_network
 from gblend.inference.computing import computing
-from gblend.inference.file_prediction import decode_job
+from gblend.inference.file_prediction import decode_job, require_working
 from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.prediction import Prediction
 from gblend.inference.sources import find_sources
@@ -157,6 +157,15 @@ class Run:
         task = EvaluationTask(run=self.path, data=data, split=split, views=windows, missing=missing, without=without)
         return evaluate_and_save(task, compute, out=out)
 
+    def warm_up(self, *, device: Literal["cpu", "cuda"] = "cpu", raft_weights: PathLike | None = None) -> Self:
+        """Load the model, its encoders and a decoder now, and predict an example clip. It raises if any of that fails.
+
+        A service calls it before it reports that it is ready. The arguments are those of `iter_predictions`.
+        """
+        _require_device(device, may_be_remote=False)
+        require_working(*self._load(device, None, LIMITS, raft_weights))
+        return self
+
     def predict(self, files: Any, **options: Any) -> Predictions:
         """Classify media files or features. A clip that fails is logged, and has an ``error``.
 
@@ -212,17 +221,19 @@ class Run:
         limits: DecodeLimits = LIMITS,
         raft_weights: PathLike | None = None,
         follow_links: bool = False,
+        max_error_rate: float | None = None,
     ) -> PredictionFiles:
         """Write a row for every clip into a directory of Parquet files: with Ray Data if a cluster is connected.
 
-        A clip that fails has a row with the reason. The same call resumes, and retries clips that may succeed now. The
-        other arguments are those of `iter_predictions`.
+        A clip that fails has a row with the reason. It is a `JobError` if more than the fraction ``max_error_rate``
+        fail: by default 0.05, or two clips. The same call predicts only clips that are new, changed or may succeed now.
+        The other arguments are those of `iter_predictions`.
         """
         windows = Views(windows_in_time=views, crops=crops)
         _require_device(device, may_be_remote=True)
         model, job = self._load(device, data, limits, raft_weights)
         inputs = open_inputs(files, model.trained, videos=videos, limits=limits, follow_links=follow_links)
-        return write_predictions(inputs, model, job, windows, out=absolute(out))
+        return write_predictions(inputs, model, job, windows, out=absolute(out), max_error_rate=max_error_rate)
 
     def detect_events(self, files: Files, **options: Any) -> "gblend.api.detections.Detections":
         """Find when the classes happen in videos. A video that fails is logged, and has an ``error``.

@@ -86,11 +86,15 @@ def _computed_from(name: str, trained: TrainedNetwork) -> str:
 def load_encoders(trained: TrainedNetwork, *, device: str) -> dict[str, ClipEncoder]:
     """Load the encoders that made the modalities of a model, by modality. Their weights must be the same as then."""
     sources, features = trained.inputs.encoders, trained.inputs.features
-    return {
-        name: load_stored_encoder(sources[name], features, modality=name, device=device)
-        for name in trained.model.modalities
-        if name in sources
-    }
+    encoders = {}
+    for name in (name for name in trained.model.modalities if name in sources):
+        try:
+            encoders[name] = load_stored_encoder(sources[name], features, modality=name, device=device)
+        except FileNotFoundError as error:
+            raise InputError(
+                f"the encoder {sources[name].encoder} lacks a file ({error}); copy it here, too"
+            ) from error
+    return encoders
 
 
 def clip_from_rows(

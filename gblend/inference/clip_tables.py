@@ -1,19 +1,31 @@
-"""The clips that a manifest or a user's table lists, as sources to predict. They need neither labels nor splits."""
+"""The clips that a manifest or a user's table lists, as sources to predict. They need neither labels nor splits.
 
-import os
-from collections.abc import Iterator
+Columns, times, paths and audio files are read by the functions that make a manifest. Unlike there, every row stays: one
+with a missing file or an empty span fails when it is predicted.
+"""
+
+import logging
+from dataclasses import replace
 from typing import Any
 
+import numpy as np
 import pyarrow as pa
 
 from gblend.errors import InputError
 from gblend.inference.sources import Source
+from gblend.pipelines.annotations.audio_files import pair_audio
 from gblend.pipelines.annotations.column_names import COMMON_NAMES
-from gblend.pipelines.annotations.table_files import to_text
+from gblend.pipelines.annotations.columns import empty_to_null, pc, to_array
+from gblend.pipelines.annotations.files import list_files
+from gblend.pipelines.annotations.match_files import match_files, without_root
+from gblend.pipelines.annotations.table import OWN_PREFIX, AnnotationRows, Annotations
 from gblend.pipelines.annotations.text_files import plain_name
-from gblend.pipelines.annotations.times import find_times, to_seconds
-from gblend.pipelines.shards.finished_shards import audio_file
+from gblend.pipelines.annotations.user_table import Cells, read_spans
+from gblend.pipelines.decoding.clip_types import AudioFile
+from gblend.pipelines.settings import is_table
 from gblend.schemas.tables import AUDIO_REPLACES, AUDIO_URI
+
+logger = logging.getLogger(__name__)
 
 
 def find_column(schema: pa.Schema, meaning: str) -> str | None:
@@ -23,33 +35,27 @@ def find_column(schema: pa.Schema, meaning: str) -> str | None:
 
 
 def sources_of_table(
-    table: pa.Table, *, videos: str, what: str, text_column: str = "", follow_links: bool = False
-) -> Iterator[Source]:
-    """Yield a source for every row. Its path is below ``videos``, and ``what`` names the table in errors."""
-    path, identifier = find_column(table.schema, "path"), find_column(table.schema, "id")
-    if path is None:
-        raise InputError(f"{what} has no column 'path'; add one with the path of each file below the video root")
-    empty, prefix = [None] * table.num_rows, f"{videos.rstrip('/')}/"
-    ids, texts = (
-        to_text(table[name]).to_pylist() if name in table.column_names else empty for name in (identifier, text_column)
-    )
-    times = _read_times(table, what)
-    audio = table.select([name for name in (AUDIO_URI, AUDIO_REPLACES) if name in table.column_names])
-    audio_files = map(audio_file, audio.to_pylist()) if audio.num_columns == 2 else empty
-    rows = zip(to_text(table[path]).to_pylist(), ids, texts, audio_files, strict=True)
-    for at, (uri, clip_id, text, paired) in enumerate(rows):
-        if not uri:
-            raise InputError(f"{what}: row {at} has no {path}; fill it in, or remove the row")
-        start_s, end_s, duration_s = (
-            times[role][at] if role in times else None for role in ("start", "end", "duration")
-        )
-        if end_s is None and duration_s is not None:
-            end_s = (start_s or 0.0) + duration_s
-        uri = uri.removeprefix(prefix)
-        if os.path.isabs(uri) or "://" in uri:
-            raise InputError(f"{what}: row {at} has {uri!r}, which is not below {videos}; name its root with --videos")
-        yield Source(
-            name=prefix + uri,
+    cells: Cells, *, videos: str, what: str, text_column: str = "", follow_links: bool = False, is_matched: bool = False
+) -> list[Source]:
+    """Return a source for every row. Its path is below ``videos``, and ``what`` names the table in errors.
+
+    A manifest ``is_matched``: its files and their audio have been found already.
+    """
+    clips = _read_clips(cells, videos=videos, what=what)
+
+    def column(name: str) -> list[Any]:
+        return clips.table[name].to_pylist() if name in clips.table.column_names else [None] * clips.table.num_rows
+
+    if is_matched or is_table(videos) or OWN_PREFIX + AUDIO_REPLACES in clips.table.column_names:
+        pairs = zip(column(OWN_PREFIX + AUDIO_URI), column(OWN_PREFIX + AUDIO_REPLACES), strict=True)
+        audio = [uri and AudioFile(uri=uri, replaces_track=str(flag).lower() in ("true", "1")) for uri, flag in pairs]
+        uris = column("name")
+    else:
+        uris, audio = _match_files(clips, follow_links=follow_links)
+    rows = zip(uris, audio, *map(column, ("clip_id", "start_s", "end_s", OWN_PREFIX + text_column)), strict=True)
+    return [
+        Source(
+            name=f"{videos.rstrip('/')}/{uri}",
             root=videos,
             uri=uri,
             audio=paired,
@@ -57,20 +63,59 @@ def sources_of_table(
             clip_id=clip_id or str(at),
             start_s=start_s,
             end_s=end_s,
-            text=text or None,
+            text=text,
         )
+        for at, (uri, paired, clip_id, start_s, end_s, text) in enumerate(rows)
+    ]
 
 
-def _read_times(table: pa.Table, what: str) -> dict[str, list[Any]]:
-    """Return the seconds in the columns for start, end and duration, as far as there are such."""
-    times = {}
-    for role, (at, unit_s) in find_times(table.column_names, what=what).items():
-        cells = to_text(table.column(at)).to_pylist()
-        times[role] = [to_seconds(cell, unit_s=unit_s) if cell else None for cell in cells]
-        for row, (cell, seconds) in enumerate(zip(cells, times[role], strict=True)):
-            if cell and seconds is None:
-                raise InputError(
-                    f"{what}: row {row} has {cell!r} in {table.column_names[at]!r}; allowed: seconds from 0 on, a time "
-                    "such as 0:01:02.5, or nothing"
-                )
-    return times
+def _read_clips(cells: Cells, *, videos: str, what: str) -> Annotations:
+    table, columns, bad = cells
+    rows = AnnotationRows([table], sources=[what], bad=bad, bad_rows="report")
+    path = _relative(rows["path"], videos)
+    rows.reject(pc.equal(path, ""), lambda _: "path is empty; fill it in, or remove the row")
+    rows.reject(
+        pc.match_substring_regex(path, "^/|://"),
+        lambda row: f"{row['path']!r} is not below {videos}; name its root with --videos",
+    )
+    start_s, end_s = read_spans(rows, columns)
+    if rows.bad:
+        raise InputError(f"{rows.check_bad_rows()[0]}; bad rows: {len(rows.bad)}")
+    own = {name: empty_to_null(rows[name]) for name in table.column_names if name.startswith(OWN_PREFIX)}
+    audio_column = columns.details.get("audio", "")
+    own |= {name: _relative(own[name], videos) for name in own.keys() & {OWN_PREFIX + audio_column}}
+    read = {"name": path, "start_s": start_s, "end_s": end_s, "clip_id": empty_to_null(rows["id"]), **own}
+    clips = rows.to_annotations(read, [], matched_by="path", root=videos)
+    return replace(clips, audio_column=audio_column)
+
+
+def _relative(paths: Any, root: str) -> Any:
+    return without_root(paths, root) if root.strip("/") else pc.utf8_ltrim(paths, "/")
+
+
+def _match_files(clips: Annotations, *, follow_links: bool) -> tuple[list[Any], list[Any]]:
+    """Return the path of every clip as it is stored, and its audio file or None."""
+    names, files = to_array(clips.table["name"]), _files_below(clips, follow_links=follow_links)
+    position = match_files(clips, files).position
+    uris = pc.coalesce(files.take(pa.array(position, mask=position < 0)), names)
+    paired = pair_audio(clips, np.arange(len(uris)), uris, files)
+    for note in paired.notes:
+        logger.warning(f"note: {note}")
+    audio = files.take(pa.array(paired.position, mask=paired.position < 0)).to_pylist()
+    return uris.to_pylist(), [uri and AudioFile(uri=uri, replaces_track=paired.replace_track) for uri in audio]
+
+
+def _files_below(clips: Annotations, *, follow_links: bool) -> Any:
+    """List the root. If that is not possible, as on most web servers, return the files that the table names."""
+    problem = "it is the whole file system"
+    if clips.root.strip("/"):
+        try:
+            if len(files := list_files(clips.root, follow_links=follow_links)):
+                return files
+            problem = "it shows no files"
+        except OSError as error:
+            problem = str(error)
+    logger.warning(f"note: the root is not listed ({problem}), so only audio files that the table names are used")
+    columns = [name for name in ("name", OWN_PREFIX + clips.audio_column) if name in clips.table.column_names]
+    named = pa.concat_arrays([to_array(clips.table[name]) for name in columns]).drop_null()
+    return pc.unique(named)

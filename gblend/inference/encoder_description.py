@@ -1,13 +1,15 @@
-"""How the embeddings of a run are computed, in enough detail for a program without gblend."""
+"""How the frames and the embeddings of a run are computed, in enough detail for a program without gblend."""
 
 import logging
 import math
 from collections.abc import Mapping
 from typing import Any
 
+from gblend.data.choose_window import Views
 from gblend.data.embedding_source import EmbeddingSource
 from gblend.embedding.stored_encoder import load_stored_encoder
 from gblend.errors import InputError
+from gblend.inference.video_parts import count_frames
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas import FeatureSpec
 
@@ -19,21 +21,14 @@ LIBRARIES = ("timm", "torchaudio", "torchvision", "transformers")
 def describe_encoders(trained: TrainedNetwork) -> dict[str, dict[str, Any]]:
     """Return JSON values for every embedded modality of a model: the encoder, its settings, and the steps in words."""
     inputs, described = trained.inputs, {}
-    usual_s = inputs.clip_lengths_s(trained.model.modalities)[0]
-    longest_s = inputs.longest_uncut_s(trained.model.modalities)
     for name in (name for name in trained.model.modalities if name in inputs.encoders):
         source, shape = inputs.encoders[name], inputs.columns[name].shape
         recipe = _recipe(source, inputs.features, name)
-        steps = _steps(source, inputs.features, recipe)
+        steps = _steps(source, inputs.features, recipe, _window_steps(trained))
         if len(shape) > 1:
             mean = f"; but if n is larger, step i is the mean of the vectors from floor(i n / {shape[0]}) to the next's"
             how = f"interpolate linearly with aligned ends{mean if inputs.columns[name].averaged else ''}"
             steps.append(f"Bring the n vectors to {shape[0]} steps: {how}.")
-        if math.isfinite(longest_s) and not source.column:
-            steps.append(
-                f"Cut a file of more than {longest_s:.3g} s into windows of {usual_s:.3g} s first, and "
-                "average their probabilities."
-            )
         steps.append("Do not standardize the result; the graph does.")
         described[name] = {**source.to_json(), "reads": source.reads, "preprocessing": recipe, "steps": steps}
     return described
@@ -50,7 +45,7 @@ def _recipe(source: EmbeddingSource, features: FeatureSpec, modality: str) -> di
         return {}
 
 
-def _steps(source: EmbeddingSource, features: FeatureSpec, recipe: Mapping[str, Any]) -> list[str]:
+def _steps(source: EmbeddingSource, features: FeatureSpec, recipe: Mapping[str, Any], windows: list[str]) -> list[str]:
     is_custom = source.encoder.partition(":")[0] not in LIBRARIES
     if source.column:
         speech = [f"Transcribe the audio with {source.recogniser}, decoding greedily."] if source.recogniser else []
@@ -61,22 +56,90 @@ def _steps(source: EmbeddingSource, features: FeatureSpec, recipe: Mapping[str, 
         return [*speech, f"Encode the text {source.column!r} with {source.encoder}{'' if is_custom else f', {how}'}."]
     if source.extracts_from:
         return [
-            f"Call the custom extractor {source.encoder} with the {source.extracts_from} that 'features' describes."
+            *(_decoding_steps(features) if source.extracts_from == "rgb" else ()),
+            *windows,
+            f"Call the custom extractor {source.encoder} with the {source.extracts_from} that 'features' describes.",
         ]
     if source.reads == "waveform":
-        return _audio_steps(source, features, recipe)
+        return [*windows, *_audio_steps(source, features, recipe)]
     custom = [f"Call the custom encoder {source.encoder} with uint8 images (n, 3, height, width)."]
-    return [*_frame_steps(source, features), *(custom if is_custom else _image_steps(source, recipe))]
+    frames = [*_decoding_steps(features), *windows, *_choosing_steps(source, features)]
+    return [*frames, *(custom if is_custom else _image_steps(source, recipe))]
 
 
-def _frame_steps(source: EmbeddingSource, features: FeatureSpec) -> list[str]:
-    rgb, most = features.rgb, source.options.frames
-    size = f"{rgb.fixed_size_px}" if rgb.fixed_size_px else f"a short side of {rgb.short_side_px}"
-    steps = [
-        f"Take the RGB frames that are on screen every 1 / {min(source.fps, rgb.fps):g} s from 0 on; an image is one "
-        f"frame. Scale them to {size} px with antialiasing."
+def _decoding_steps(features: FeatureSpec) -> list[str]:
+    """Describe the frames that a dataset stores. Every step changes their pixels enough to move a probability."""
+    rgb = features.rgb
+    size = f"a short side of {rgb.short_side_px} px, with square pixels and the longer side rounded to an even number"
+    if rgb.fixed_size_px:
+        size = f"a height of {rgb.fixed_size_px[0]} px and a width of {rgb.fixed_size_px[1]} px"
+    compression = {
+        "raw": [],
+        "jpeg": [f"Compress each as a JPEG of quality {rgb.jpeg_quality} with 4:2:0 chroma (libjpeg), and decode it."],
+        "h264": [f"Compress them with x264 at CRF {rgb.h264_crf} in yuv420p, and decode them."],
+    }
+    return [
+        f"Take the upright frames that are on screen at i / {rgb.fps:.10g} s, for i = 0, 1, ... before the end of the "
+        "file; an image is one frame. HD video that names no color space is BT.709.",
+        f"Scale them to {size}. Use FFmpeg's scaler with area interpolation, from the decoded frame to bgr24 in one "
+        "pass, and then order the channels as RGB.",
+        *compression[rgb.codec],
     ]
+
+
+def _window_steps(trained: TrainedNetwork) -> list[str]:
+    """Describe how `gblend.inference.clip_windows` cuts a long file by default; nothing if it cuts none."""
+    inputs, fps = trained.inputs, trained.inputs.features.rgb.fps
+    longest_s = inputs.longest_uncut_s(trained.model.modalities)
+    if not math.isfinite(longest_s):
+        return []
+    length_s = max(inputs.clip_lengths_s(trained.model.modalities)[0], 1 / fps)
+    return [
+        "A video lasts until the end of its last frame. "
+        f"If the file lasts d > {longest_s:.10g} s, cut it into k = min({Views().windows_in_time}, "
+        f"ceil(d / w - 0.001)) windows of {length_s:.10g} s = w. "
+        "Window j, from 0, starts at (j + 0.5) d / k - w / 2, kept within 0 and d - w. "
+        f"Round that down to a multiple of 1 / {fps:.10g} s, but up for the last window. From there on, it has up to "
+        f"{count_frames(length_s, fps)} frames and w seconds of audio.",
+        "Do the other steps for each window. Average the probabilities of the windows, without those that are NaN or "
+        "whose window is empty.",
+    ]
+
+
+def _choosing_steps(source: EmbeddingSource, features: FeatureSpec) -> list[str]:
+    stride, most, steps = features.rgb.fps / source.fps, source.options.frames, []
+    if stride > 1:
+        steps.append(f"Keep the frames at floor({stride:.10g} i + 1e-6).")
+    if stride > 1 and not most:
+        steps.append(
+            "Count these from the start of the file, also for windows: one that starts at t, before rounding down, "
+            f"takes max(1, round({source.fps:.10g} w)) of the kept frames from number floor({source.fps:.10g} t) on."
+        )
     return steps + [f"Of n > {most} frames, keep those at floor((2 i + 1) n / {2 * (most or 0)})."] * bool(most)
+
+
+def describe_frames(trained: TrainedNetwork) -> list[str]:
+    """Return the steps from a file to the input of a model that reads frames itself."""
+    window, views = trained.config.input, Views().windows_in_time
+    resize = f"Resize them to a short side of {window.scale_px} px with OpenCV's INTER_AREA; round the longer side."
+    sampling = (
+        f"Their stride is {window.frame_step}, and after the end, the last frame repeats. With m as the last frame at "
+        f"which a whole window can start, or 0, window j starts at floor(j m / {views - 1})."
+    )
+    if window.frame_sampling == "segments":
+        sampling = f"Of n frames, frame i of window j is number floor((i + (j + 0.5) / {views}) n / {window.frames})."
+    audio = {
+        "stretch": f"the window's time, interpolated linearly to {window.mel_frames} frames",
+        "exact": f"{window.mel_frames} hops from the start of the window",
+        "clip": f"{window.mel_frames} hops from the start of the file, which repeats if it is shorter",
+    }[window.mel_alignment]
+    return [
+        *_decoding_steps(trained.inputs.features),
+        *([resize] if window.scale_px else []),
+        f"Crop the central {window.crop_px} x {window.crop_px} px, at a rounded offset.",
+        f"Cut {views} windows of {window.frames} frames. {sampling}",
+        f"Log-mel is that of {audio}. Average the probabilities of the windows.",
+    ]
 
 
 def _image_steps(source: EmbeddingSource, recipe: Mapping[str, Any]) -> list[str]:
@@ -85,8 +148,9 @@ def _image_steps(source: EmbeddingSource, recipe: Mapping[str, Any]) -> list[str
         squeezed = " x ".join(map(str, recipe["squeezed_px"] or ())) or size
         scaled = f"a short side of {recipe['short_side_px']}" if recipe["short_side_px"] else squeezed
         prepare = (
-            f"Resize each frame to {scaled} px ({recipe['interpolation']}, with antialiasing), and crop the central "
-            f"{size} px. Divide by 255, subtract {[*recipe['mean']]} and divide by {[*recipe['sd']]}."
+            f"Resize each frame to {scaled} px ({recipe['interpolation']}, with antialiasing, in uint8; a longer side "
+            f"is rounded down), and crop the central {size} px, at a rounded offset. "
+            f"Divide by 255, subtract {[*recipe['mean']]} and divide by {[*recipe['sd']]}."
         )
     else:
         size = f", at {source.options.size_px} px" if source.options.size_px else ""

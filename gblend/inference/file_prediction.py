@@ -7,10 +7,14 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import replace
 from itertools import groupby
 
-from gblend.data.choose_window import Views
+import numpy as np
+
+from gblend.data.choose_window import CENTRAL, Views
+from gblend.errors import JobError
 from gblend.inference.clip_prediction import predict_windows, required_modalities, without_speech
 from gblend.inference.clip_windows import embed_windows
 from gblend.inference.computing import computing
+from gblend.inference.example_clip import example_source
 from gblend.inference.feature_prediction import FeatureClip, predict_features
 from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.prediction import Prediction, prediction_of
@@ -64,7 +68,7 @@ def predict_files(
     """Yield the prediction for every source. Each is computed alone, so it does not depend on the others.
 
     With ``looks_ahead``, the next files are decoded meanwhile. Of standard input, no file waits for the next one. With
-    ``catches``, an exception of a model costs only its clip, and has no traceback.
+    ``catches``, an exception of a model costs only its clip, if the model still works afterwards.
     """
     if not isinstance(sources, Sequence) or not all(source.is_tensors for source in sources):
         model.encoders(start_decoder=bool(job.features.modalities))
@@ -76,9 +80,42 @@ def predict_files(
         except Exception as error:
             if not catches:
                 raise
+            require_working(model, job, on_features=source.is_tensors)
             message = one_line(f"{type(error).__name__}: {error}")
             prediction = Prediction(file=source.name, error=message, reason="internal-error")
         yield replace(prediction, clip_id=source.clip_id, start_s=source.start_s, end_s=source.end_s)
+
+
+def require_working(model: LoadedModel, job: DecodeJob, *, on_features: bool = False) -> None:
+    """Load all that a model needs, and raise `JobError` unless it predicts an example clip.
+
+    After an exception, that tells a fault of the model or its device from one of a clip. The type of the exception
+    cannot: after some errors of CUDA, every later call fails, and after others none.
+    """
+    trained = model.trained
+    columns = {name: spec for name, spec in trained.inputs.columns.items() if name in trained.model.modalities}
+    on_features = on_features or not columns.keys().isdisjoint(trained.inputs.not_in_videos)
+    if not on_features:
+        model.encoders(start_decoder=True)
+    try:
+        if on_features:
+            means = {name: np.full(spec.shape, spec.mean, np.float32) for name, spec in columns.items()}
+            (prediction,) = predict_features([FeatureClip(name="example", tensors=means)], model)
+        else:  # The user's limits may not allow it, and the paused caller may hold the last decoder.
+            with model.decoders.borrow(wait=False) as decoder:
+                (decoded,) = decode([example_source()], replace(job, limits=LIMITS), decoder)
+            prediction = _predict_source(example_source(), decoded, model, CENTRAL)
+    except Exception as error:  # Custom code and devices raise anything.
+        raise _broken(model, one_line(f"{type(error).__name__}: {error}")) from error
+    if prediction.error is not None and prediction.reason != "missing-modality":  # An extractor may find nothing in it.
+        raise _broken(model, prediction.error)
+
+
+def _broken(model: LoadedModel, why: str) -> JobError:
+    return JobError(
+        f"the model in {model.trained.directory} does not work on {model.device}, whatever the clip ({why}); "
+        "remove the cause, and start a new process"
+    )
 
 
 def with_progress(

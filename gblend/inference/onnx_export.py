@@ -20,7 +20,7 @@ from torch.overrides import TorchFunctionMode
 from gblend.data.torch_dataset import single_or_dict
 from gblend.errors import InputError
 from gblend.inference.clip_classifier import ClipClassifier
-from gblend.inference.encoder_description import describe_encoders
+from gblend.inference.encoder_description import describe_encoders, describe_frames
 
 logger = logging.getLogger(__name__)
 
@@ -110,6 +110,7 @@ def describe(network: ClipClassifier) -> dict[str, Any]:
         "inputs": texts | masks,
         "window": asdict(network.window),
         "features": {name: features.describe(name) for name in features.modalities if name in read},
+        **({"frame_steps": describe_frames(network.trained)} if "rgb" in texts else {}),
         **({"encoders": encoders} if encoders else {}),
     }
 

@@ -16,6 +16,10 @@ LONG_CLIP = "longer than the training clips"
 """Start of the note on a clip that was cut into windows."""
 
 
+THRESHOLD = 0.5
+"""Probability from which a clip has a class of a multi-label task."""
+
+
 @dataclass(frozen=True, kw_only=True, repr=False, eq=False)
 class Prediction:
     """The prediction for one media file or clip. If it cannot be predicted, `error` has the reason."""
@@ -47,16 +51,23 @@ class Prediction:
 
     @property
     def label(self) -> str | None:
-        """The most probable class; with several tasks, those of all tasks, joined by spaces. None if there is none."""
-        best = [self.top(1, task=key) for key in self.tasks]
-        return " ".join(label for ((label, _),) in best) if best and all(best) else None
+        """The most probable class; with several tasks, those of all tasks, joined by spaces. None if there is none.
+
+        A multi-label task has one only if its probability is at least 0.5.
+        """
+        best = self._best
+        return " ".join(label for label, _ in best) if best else None
 
     @property
     def probability(self) -> float | None:
         """The probability of `label`; with several tasks, the product."""
-        if self.label is None:
-            return None
-        return float(np.prod([self.top(1, task=key)[0][1] for key in self.tasks]))
+        best = self._best
+        return float(np.prod([probability for _, probability in best])) if best else None
+
+    @property
+    def _best(self) -> list[tuple[str, float]]:
+        has_all = all(self.top(1, task=key) for key in self.tasks)
+        return [pair for key in self.tasks for pair in predicted_class(self, key)] if has_all else []
 
     def top(self, k: int | None = 5, *, task: str = "", by: str = "") -> list[tuple[str, float]]:
         """Return the ``k`` most probable classes with their probabilities, or all for None. Empty without a prediction.
@@ -79,7 +90,7 @@ class Prediction:
         clip = {} if self.clip_id is None else {"clip_id": self.clip_id, "start_s": self.start_s, "end_s": self.end_s}
         if self.error is not None:
             return {"file": self.file, **clip, "error": self.error, "reason": self.reason}
-        best = {key: next(iter(self.top(1, task=key)), (None, None)) for key in self.tasks}
+        best = {key: next(iter(predicted_class(self, key)), (None, None)) for key in self.tasks}
         by_task = {
             name: {key: pair[at] for key, pair in best.items()} for at, name in enumerate(("class", "probability"))
         }
@@ -102,8 +113,15 @@ class Prediction:
 
     def __repr__(self) -> str:
         if self.label is None:
-            return f"Prediction({self.file!r}, no label: {self.error or ', '.join({*self.missing.values()})})"
+            why = self.error or ", ".join({*self.missing.values()}) or f"no class reaches {THRESHOLD}"
+            return f"Prediction({self.file!r}, no label: {why})"
         return f"Prediction({self.file!r}, label={self.label!r}, probability={self.probability:.3f})"
+
+
+def predicted_class(prediction: Prediction, task: str) -> list[tuple[str, float]]:
+    """Return in a list the most probable class of a task and its probability, unless the clip has none."""
+    best = prediction.top(1, task=task)
+    return [pair for pair in best if prediction.tasks[task].kind == "single" or pair[1] >= THRESHOLD]
 
 
 def prediction_of(

@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from gblend.inference.prediction import LONG_CLIP, Prediction
+from gblend.inference.prediction import LONG_CLIP, Prediction, predicted_class
 from gblend.results.text_format import aligned, decimal
 from gblend.schemas import Task
 from gblend.schemas.heads import branch_of, head_name, task_key_of
@@ -48,7 +48,8 @@ def prediction_rows(predictions: Sequence[Prediction]) -> list[list[Any]]:
         row: list[Any] = ["" if (cell := getattr(prediction, name)) is None else cell for name in names]
         for key, task in tasks.items():
             probabilities = dict(prediction.top(None, task=key))
-            row += [next(iter(probabilities), ""), *(probabilities.get(name, "") for name in task.classes)]
+            best = next(iter(dict(predicted_class(prediction, key))), "")
+            row += [best, *(probabilities.get(name, "") for name in task.classes)]
         rows.append([*row, prediction.error or ""])
     return rows
 

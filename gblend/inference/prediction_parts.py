@@ -1,55 +1,57 @@
 """Predictions of many clips as a directory of Parquet files, written on this machine or with Ray Data.
 
-Clips are divided into parts as `gblend preprocess` divides them into shards. The name of a part ends with a checksum of
-its clips and their local files, so the same job keeps the parts that exist and removes all others. Of a kept part, only
-the failed clips that may succeed now are predicted again. Readers of Parquet ignore the other files in the directory,
-whose names begin with ``_`` or ``.``.
+As in `gblend preprocess`, and by its planner, the clips that no part holds go into new parts. Only when these are
+written do the former parts lose their outdated rows, so a job that fails costs no finished prediction.
 """
 
 import json
-import os
+import logging
 import pickle
-import re
-from collections import Counter, defaultdict
-from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
+from collections import Counter
+from collections.abc import Generator, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import asdict, dataclass, replace
 from hashlib import sha256
-from itertools import chain, islice
+from itertools import islice
 from typing import Any, Literal
 
 import cv2
+import numpy as np
 import pyarrow as pa
-import pyarrow.parquet as pq
 
 from gblend.data.choose_window import Views
-from gblend.errors import InputError, JobError
+from gblend.errors import GblendError, JobError
 from gblend.inference.file_prediction import predict_files
 from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.prediction import Prediction
+from gblend.inference.prediction_directory import PredictionDirectory, count_reasons, write_part
 from gblend.inference.prediction_files import prediction_table
-from gblend.inference.sources import Source
-from gblend.networks.backbones.identity import checksum_of
+from gblend.inference.sources import UNNAMED, Source
+from gblend.inference.stored_predictions import (
+    LIMITS_KEY,
+    Clip,
+    identify_clips,
+    keys_metadata,
+    match_parts,
+    update_part,
+)
 from gblend.pipelines.decoding.clip_types import DecodeJob
 from gblend.pipelines.manifest import CheckedManifest
-from gblend.pipelines.shards.media_digests import digest_media
-from gblend.pipelines.shards.plan import largest_first, plan_shards
+from gblend.pipelines.shards.plan import largest_first, plan_shards, shard_index
 from gblend.process.durations import Step
 from gblend.runs.trained_network import TrainedNetwork
-from gblend.schemas.tables import REASONS
-from gblend.storage.documents import read_object, reading, write_json
-from gblend.storage.files import REQUESTS_IN_FLIGHT, Store, is_local
-from gblend.storage.open_file import open_file
-from gblend.storage.paths import absolute
+from gblend.schemas.layout import shard_name
+from gblend.schemas.tables import pc
+from gblend.storage.files import Store
 
-SETTINGS_FILE, SUCCESS_FILE = "_settings.json", "_SUCCESS"
-"""The model and the views of the predictions; and Hadoop's mark of a complete directory."""
+logger = logging.getLogger(__name__)
 
-PART_NAME = re.compile(r"part-\d{5,}-[0-9a-f]{16}\.parquet")
+UPDATES_IN_FLIGHT = 8
+"""Former parts that are in memory at a time, while their rows are numbered again."""
 
-LIMITS_KEY = b"gblend.limits"
-"""Key of the schema metadata with the limits of decoding under which the clips of a part have failed."""
+ROUNDING = 1e-3
+"""Relative difference of a probability that another batch size or device explains."""
 
 ROWS_OF_FEATURES = 1 << 16
 """Rows of a part for features that this process holds."""
@@ -62,7 +64,7 @@ class Part:
     name: str
     rows: list[int]
     """Positions of the clips among all."""
-    sources: list[Source]
+    clips: list[Clip]
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -75,153 +77,69 @@ class PartWriter:
     out: str
 
     def write(self, part: Part, step: Step = lambda *_: None) -> Counter[str]:
-        """Write what a part lacks, and return the numbers of its failed clips by reason."""
-        store = Store(self.out)
-        stored = self.read(part) if store.size(part.name) is not None else None
-        todo = [*range(len(part.rows))] if stored is None else self.to_retry(part, stored)
-        if stored is not None and not todo:
-            return count_reasons(stored)
-        predictions = []
-        sources = [part.sources[at] for at in todo]
-        for prediction in predict_files(
-            sources, self.model, self.job, views=self.views, looks_ahead=True, catches=True
-        ):
-            predictions.append(prediction)
-            step(len(predictions), len(todo), "")
-        table = prediction_table(predictions, self.model.trained.inputs.by_key, rows=[part.rows[at] for at in todo])
-        if stored is not None:
-            kept = sorted({*range(stored.num_rows)} - {*todo})
-            table = pa.concat_tables([stored.take(pa.array(kept, pa.int64())).cast(table.schema), table])
-        _write_part(store, part.name, table.sort_by("row"), {LIMITS_KEY: self._limits})
+        """Predict and write a part, and return the numbers of its failed clips by reason."""
+        predictions, sources = [], [clip.source for clip in part.clips]
+        for each in predict_files(sources, self.model, self.job, views=self.views, looks_ahead=True, catches=True):
+            predictions.append(each)
+            step(len(predictions), len(sources), "")
+        table = prediction_table(predictions, self.model.trained.inputs.by_key, rows=part.rows)
+        metadata = {LIMITS_KEY: self.limits, **keys_metadata(clip.key for clip in part.clips)}
+        write_part(Store(self.out), part.name, table, metadata)
         return count_reasons(table)
 
-    def read(self, part: Part, columns: list[str] | None = None) -> pa.Table:
-        """Read the file of a part."""
-        return _read_part(f"{self.out}/{part.name}", columns)
-
-    def to_retry(self, part: Part, stored: pa.Table) -> list[int]:
-        """Return the positions of a part's failed clips that may succeed now. A remote file may have been replaced."""
-        cases = {
-            "always": lambda _: True,
-            "with other limits": lambda _: stored.schema.metadata.get(LIMITS_KEY) != self._limits,
-            "if changed": lambda source: not is_local(source.root),
-        }
-        failed = ((at, REASONS[reason]) for at, reason in enumerate(stored["reason"].to_pylist()) if reason in REASONS)
-        return [at for at, reason in failed if cases[reason.tried_again](part.sources[at])]
-
     @property
-    def _limits(self) -> bytes:
+    def limits(self) -> bytes:
+        """The limits of decoding, as a part stores them."""
         return json.dumps(asdict(self.job.limits)).encode()
 
 
-def count_reasons(table: pa.Table) -> Counter[str]:
-    """Count the failed clips of a part by reason."""
-    return Counter(filter(None, table["reason"].to_pylist()))
+def plan_parts(clips: Sequence[Clip], *, held: np.ndarray, taken: Iterable[str]) -> list[Part]:
+    """Divide the clips that are not ``held`` into parts, the largest first. ``taken`` are the names of existing ones.
 
-
-def plan_parts(sources: Sequence[Source], *, with_text: bool) -> list[Part]:
-    """Divide clips into parts, the largest first. The segments of a file stay together, so it is decoded once."""
-    located = [replace(source, root=absolute(source.root)) for source in sources]
+    The segments of a file stay together, so it is decoded once.
+    """
+    sources = [clip.source for clip in clips]
     columns = {
-        "uri": pa.array([repr((source.root, source.uri)) for source in located], pa.string()),
-        "split": pa.repeat("test", len(located)),
-        **{name: pa.array([getattr(each, name) for each in located], pa.float64()) for name in ("start_s", "end_s")},
+        "uri": pa.array([repr((source.root, source.uri)) for source in sources], pa.string()),
+        "split": pa.repeat("test", len(sources)),
+        **{name: pa.array([getattr(each, name) for each in sources], pa.float64()) for name in ("start_s", "end_s")},
     }
-    manifest, files = (
-        CheckedManifest(table=pa.table(columns), tasks=()),
-        [s.files(with_text=with_text) for s in located],
-    )
-    versions = _versions(files, follow_links=located[0].follow_links)
-    plans = plan_shards(manifest)
-    numbers, parts = {plan.name: number for number, plan in enumerate(plans)}, []
-    for plan in largest_first(plans, manifest):
+    manifest, parts = CheckedManifest(table=pa.table(columns), tasks=()), []
+    shards = [shard_name("test", int(name.split("-")[1])) for name in taken]
+    for plan in largest_first(plan_shards(manifest, held=held, taken=shards), manifest):
         rows = sorted(plan.positions.tolist())
-        clips = [(row, located[row], [versions.get(file) for file in files[row]]) for row in rows]
-        name = f"part-{numbers[plan.name]:05}-{sha256(repr(clips).encode()).hexdigest()[:16]}.parquet"
-        parts.append(Part(name=name, rows=rows, sources=[located[row] for row in rows]))
+        # A worker of a killed job may still write a part of this number.
+        checksum = sha256(repr([(row, clips[row].key) for row in rows]).encode()).hexdigest()[:16]
+        name = f"part-{shard_index(plan.name):05}-{checksum}.parquet"
+        parts.append(Part(name=name, rows=rows, clips=[clips[row] for row in rows]))
     return parts
-
-
-def _versions(files: Iterable[Iterable[tuple[str, str]]], *, follow_links: bool) -> dict[tuple[str, str], str]:
-    """Return the digest and the modification time of those files of all clips that are local, by root and path."""
-    by_root: dict[str, list[str]] = defaultdict(list)
-    for root, uri in chain.from_iterable(files):
-        by_root[root].append(uri)
-    versions = {}
-    for root, uris in by_root.items():
-        folder = Store(root)
-        for uri, digest in digest_media(root, uris, follow_links=follow_links).items():
-            versions[root, uri] = f"{digest} {os.stat(folder.path(uri)).st_mtime_ns}"
-    return versions
-
-
-def begin_directory(out: str, trained: TrainedNetwork, views: Views) -> set[str]:
-    """Return the parts that a directory has, after checking that they come from this model and these views."""
-    store, model = Store(out), json.dumps([checksum_of(trained.model), trained.inputs.to_json()]).encode()
-    settings = {"model_sha256": sha256(model).hexdigest(), "predict_by": trained.result.primary, "views": views.name}
-    names = {name for name in store.entries() if not name.startswith(".")}
-    parts = set(filter(PART_NAME.fullmatch, names))
-    if names and SETTINGS_FILE not in names:
-        raise InputError(f"{out} exists, and `gblend predict` did not make it; choose a new directory for --out")
-    if parts and read_object(f"{out}/{SETTINGS_FILE}") != settings:
-        raise InputError(
-            f"{out} has the predictions of another model, or with other --clips or --crops; choose another --out, or "
-            "delete it"
-        )
-    store.clear_unfinished("")
-    write_json(f"{out}/{SETTINGS_FILE}", settings)
-    return parts
-
-
-def _require_same_files(out: str, parts: Iterable[str], files: set[str]) -> None:
-    """Refuse to replace the predictions of other files, if these are all that the directory has."""
-    example = None
-    for name in parts:
-        stored = _read_part(f"{out}/{name}", ["file", "error"])
-        predicted = stored["file"].filter(stored["error"].is_null()).to_pylist()
-        if not files.isdisjoint(predicted):
-            return
-        example = example or next(iter(predicted), None)
-    if example is not None:
-        raise InputError(
-            f"{out} has the predictions of other files, such as {example}; choose another --out, or delete it"
-        )
-
-
-def finish_directory(out: str, parts: Iterable[str]) -> None:
-    """Remove all parts but these, and mark the directory as complete."""
-    _remove_parts(out, parts)
-    Store(out).put(SUCCESS_FILE, b"")
-
-
-def _remove_parts(out: str, keeping: Iterable[str]) -> None:
-    store = Store(out)
-    for name in {*filter(PART_NAME.fullmatch, store.entries())} - {*keeping}:
-        store.remove(name)
 
 
 def write_parts(
-    sources: Sequence[Source], writer: PartWriter, *, step: Step, on_cluster: Literal["cpu", "cuda"] | None
+    sources: Sequence[Source],
+    writer: PartWriter,
+    directory: PredictionDirectory,
+    *,
+    step: Step,
+    on_cluster: Literal["cpu", "cuda"] | None,
 ) -> Counter[str]:
     """Predict all clips that the directory lacks, and return the numbers of failed ones by reason.
 
     ``on_cluster`` is the device of the workers; None: this process predicts.
     """
     reads_text = any(source.reads == "text" for source in writer.model.trained.inputs.encoders.values())
-    parts, existing = (
-        plan_parts(sources, with_text=reads_text),
-        begin_directory(writer.out, writer.model.trained, writer.views),
-    )
-    kept, store = [part for part in parts if part.name in existing], Store(writer.out)
-    if not kept:
-        _require_same_files(writer.out, existing, {source.name for source in sources})
-    was_complete = store.size(SUCCESS_FILE) is not None
-    store.remove(SUCCESS_FILE)
-    with ThreadPoolExecutor(REQUESTS_IN_FLIGHT) as pool:
-        stored = zip(kept, pool.map(lambda part: writer.read(part, ["reason"]), kept), strict=True)
-        finished = {part.name: count_reasons(table) for part, table in stored if not writer.to_retry(part, table)}
-    todo, failed = [part for part in parts if part.name not in finished], sum(finished.values(), Counter[str]())
-    done = len(sources) - sum(len(part.rows) for part in todo)
+    clips = identify_clips(sources, with_text=reads_text)
+    stored, held = match_parts(directory, clips, limits=writer.limits), np.zeros(len(clips), bool)
+    held[[position for part in stored for position in part.positions if position >= 0]] = True
+    done, failed = int(held.sum()), sum((part.failed for part in stored), Counter[str]())
+    if done == failed.total():
+        directory.require_same_files({source.name for source in sources})
+    if stored:
+        outdated = sum(part.positions.count(-1) for part in stored)
+        logger.info(f"{done} rows are kept, {outdated} are outdated, and {len(clips) - done} clips are to predict")
+    directory.require_few(failed)
+    directory.begin()
+    todo = plan_parts(clips, held=held, taken=directory.parts)
 
     def step_within(clips: float, *_: object) -> None:
         step(done + int(clips), len(sources), f"{failed.total()} failed" if failed else "")
@@ -232,53 +150,56 @@ def write_parts(
             done += len(part.rows)
             failed.update(reasons)
             step_within(0)
-    names = {part.name for part in parts}
-    if failed.total() == len(sources) and existing - names:  # A wrong root must not cost finished predictions.
-        (finish_directory if was_complete else _remove_parts)(writer.out, existing)
-        raise _all_failed(failed, writer.out)
-    finish_directory(writer.out, names)
+            if directory.has_too_many(failed):
+                break
+    directory.require_few(failed, restores=failed.total() == done)  # As after a wrong root.
+    kept = [part for part in stored if max(part.positions) >= 0]
+    with ThreadPoolExecutor(UPDATES_IN_FLIGHT) as pool:
+        list(pool.map(lambda part: update_part(directory, part, clips), [part for part in kept if not part.is_current]))
+    directory.finish(part.name for part in (*kept, *todo))
     return failed
 
 
 def write_in_order(
-    predictions: Iterator[Prediction], trained: TrainedNetwork, *, views: Views, out: str
+    predictions: Iterator[Prediction], trained: TrainedNetwork, directory: PredictionDirectory
 ) -> Counter[str]:
     """Write predictions that this process makes, and return the numbers of failed ones by reason. Nothing is kept."""
-    existing, names, failed = begin_directory(out, trained, views), list[str](), Counter[str]()
+    names, failed = list[str](), Counter[str]()
+    stored_rows = sum(directory.read(name, ["row"]).num_rows for name in directory.parts)
     while batch := list(islice(predictions, ROWS_OF_FEATURES)):
-        first = len(names) * ROWS_OF_FEATURES
+        first, name = len(names) * ROWS_OF_FEATURES, f"part-{len(names):05}-{0:016}.parquet"
         table = prediction_table(batch, trained.inputs.by_key, rows=range(first, first + len(batch)))
         failed.update(count_reasons(table))
-        if existing and not names:
-            if failed.total() == len(batch):
-                raise _all_failed(failed, out)
-            _require_same_files(out, existing, {each.file for each in batch})
-            Store(out).remove(SUCCESS_FILE)
-        names.append(f"part-{len(names):05}-{0:016}.parquet")
-        _write_part(Store(out), names[-1], table, {})
-    finish_directory(out, names)
+        if directory.parts:
+            directory.require_few(failed, restores=not names)
+        if not names:
+            directory.require_same_files({each.file for each in batch})
+        if name in directory.parts and _loses_unnamed(
+            directory.read(name), table, has_fewer=directory.clips < stored_rows
+        ):
+            raise directory.refusal(f"other arrays or bytes, in {stored_rows} rows")
+        directory.begin()
+        write_part(directory.store, name, table, {})
+        names.append(name)
+        directory.require_few(failed)
+    directory.finish(names)
     return failed
 
 
-def _all_failed(failed: Counter[str], out: str) -> JobError:
-    reasons = ", ".join(sorted(failed))
-    return JobError(f"none of the {failed.total()} clips could be predicted ({reasons}); {out} keeps its rows")
+def _loses_unnamed(stored: pa.Table, new: pa.Table, *, has_fewer: bool) -> bool:
+    """Whether a new part lacks a stored prediction of a clip that only its position names.
 
-
-def read_parts(out: str) -> pa.Table:
-    """Read all rows of a directory, in the order of the clips."""
-    names = filter(PART_NAME.fullmatch, Store(out).entries())
-    return pa.concat_tables([_read_part(f"{out}/{name}") for name in names]).sort_by("row")
-
-
-def _read_part(path: str, columns: list[str] | None = None) -> pa.Table:
-    with reading(path), open_file(path) as file:
-        return pq.ParquetFile(file).read(columns, use_threads=False)
-
-
-def _write_part(store: Store, name: str, table: pa.Table, metadata: Mapping[bytes, bytes]) -> None:
-    with store.publish([name]) as paths:
-        pq.write_table(table.replace_schema_metadata({**table.schema.metadata, **metadata}), paths[name])
+    The model is the same, so the probabilities serve as a checksum of the input, also in parts of earlier releases.
+    """
+    rows = enumerate(stored.select(["row", "file", "error"]).to_pylist())
+    unnamed = [at for at, row in rows if row["file"] in (str(row["row"]), UNNAMED) and row["error"] is None]
+    if not unnamed or has_fewer:
+        return bool(unnamed)
+    for name in (field.name for field in stored.schema if pa.types.is_list(field.type)):
+        before, now = (pc.list_flatten(table[name].take(unnamed)).to_numpy() for table in (stored, new))
+        if before.shape != now.shape or not np.allclose(before, now, rtol=ROUNDING, atol=np.finfo(np.float32).tiny):
+            return True
+    return False
 
 
 def _write_on_cluster(
@@ -314,5 +235,5 @@ class PredictPart:
             if problem is None:
                 reasons = self.writer.write(pickle.loads(row["part"]))
         except Exception as error:
-            problem = str(error) if isinstance(error, ValueError) else f"{type(error).__name__}: {error}"
+            problem = str(error) if isinstance(error, ValueError | GblendError) else f"{type(error).__name__}: {error}"
         return {"at": row["at"], "reasons": json.dumps(reasons), "error": problem or ""}

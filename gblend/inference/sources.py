@@ -7,21 +7,35 @@ import os
 import re
 import shutil
 import tempfile
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
-from functools import lru_cache
+from functools import cache, lru_cache
 from typing import Any
 
 import pyarrow as pa
 
-from gblend.errors import InputError
+from gblend.errors import InputError, StoreError
 from gblend.pipelines.annotations.audio_files import audio_beside, lie_beside_video
-from gblend.pipelines.annotations.files import are_media, clip_paths, explain_left_out, is_utf8, list_files
+from gblend.pipelines.annotations.columns import pc
+from gblend.pipelines.annotations.files import (
+    IMAGES_AND_GIF,
+    MEDIA_EXTENSIONS,
+    VIDEO_EXTENSIONS,
+    are_hidden,
+    are_media,
+    clip_paths,
+    explain_files,
+    is_utf8,
+    list_files,
+)
+from gblend.pipelines.annotations.match_files import index_in
 from gblend.pipelines.annotations.text_beside import ENDINGS
+from gblend.pipelines.annotations.text_files import shorten
 from gblend.pipelines.decoding.clip_types import AudioFile, ClipFailure, DecodeJob
 from gblend.pipelines.settings import TENSOR_EXTENSIONS
-from gblend.storage.files import is_directory, one_line_no_space
+from gblend.storage.files import Store, is_directory, list_directory, one_line_no_space
 from gblend.storage.paths import absolute
 from gblend.storage.scratch import process_scratch
 from gblend.storage.store_errors import refuse_credentials
@@ -30,6 +44,9 @@ logger = logging.getLogger(__name__)
 
 EMPTY_FOLDER = ClipFailure(stage="open", reason="missing-file", message="the folder holds no media file")
 """Outcome of a `Source` without ``uri``."""
+
+UNNAMED = "<bytes>"
+"""Name of contents that come without one."""
 
 UPLOAD = "upload"
 """Name of the temporary file for bytes."""
@@ -136,6 +153,7 @@ def sources_below(root: str, uris: list[str], files: pa.Array, *, follow_links: 
 
 def sources_of(files: Iterable[Any], *, follow_links: bool = False, tensors: bool = False) -> Iterator[Source]:
     """Yield every file, those of a folder in the order of their paths. ``tensors``: folders may have features."""
+    audio_in_store = cache(_audio_in_store)
     for file in files:
         if isinstance(file, Source):
             yield file
@@ -154,7 +172,10 @@ def sources_of(files: Iterable[Any], *, follow_links: bool = False, tensors: boo
         # A link that the user names may lead anywhere. A link found in a folder must stay in it.
         root, _, uri = (name if remote else os.path.realpath(name)).rpartition("/")
         folder, own_name = os.path.split(os.path.abspath(name))
-        audio = None if remote else _audio_in(folder, _changed_ns(folder)).get(own_name)
+        if remote:
+            audio = audio_in_store(root).get(uri) if uri.lower().endswith(VIDEO_EXTENSIONS) else None
+        else:
+            audio = _audio_in(folder, _changed_ns(folder)).get(own_name)
         yield Source(name=name, root=root or "/", uri=uri, audio=audio, follow_links=follow_links)
 
 
@@ -183,7 +204,7 @@ def _source_of_contents(contents: Any) -> Source:
             f"a file must be open in binary mode, and not asynchronous; got a {type(contents).__name__}: pass its bytes"
         )
     name = getattr(contents, "name", None)
-    name = name if isinstance(name, str) else "<bytes>"
+    name = name if isinstance(name, str) else UNNAMED
     extension = re.search(r"\.[A-Za-z0-9]{1,5}$", name)
     return Source(name=name, root="", uri=UPLOAD + (extension[0] if extension else ""), contents=contents)
 
@@ -200,13 +221,38 @@ def _sources_in(folder: str, *, follow_links: bool, tensors: bool) -> Iterator[S
     beside_video = lie_beside_video(clips)  # As for `gblend manifest folder`, these are no clips.
     if beside_video.any():
         notes.append(f"{beside_video.sum()} audio files beside a video of the same name are used where it has no audio")
-    for note in (*notes, *(() if has_tensors else explain_left_out(files))):
+    for note in (*notes, *_left_out_notes(folder, files, clips)):
         logger.warning(f"note: {note}")
     uris = clips.filter(pa.array(~beside_video)).to_pylist()
     if not uris:
         yield Source(name=folder, root=folder, uri="")
     for source in sources_below(folder, uris, clips, follow_links=follow_links):
         yield replace(source, name=f"{folder.rstrip('/')}/{source.uri}")
+
+
+def _left_out_notes(folder: str, files: Any, clips: Any) -> list[str]:
+    """Count the files of a folder that get no prediction, except hidden ones and the texts beside clips."""
+    others = files.filter(pa.array(~are_hidden(files) & (index_in(files, clips) < 0)))
+    stems = [pc.replace_substring_regex(paths, r"\.[^./]*$", "") for paths in (others, clips)]
+    others = others.filter(pa.array(~(are_media(others, ENDINGS) & (index_in(*stems) >= 0))))
+    if not len(others):
+        return []
+    counts = Counter(os.path.splitext(path)[1].lower() or "no extension" for path in others.to_pylist())
+    kinds = shorten([f"{count} {extension}" for extension, count in counts.most_common()])
+    why = explain_files(others)
+    if are_media(others, (*IMAGES_AND_GIF, *MEDIA_EXTENSIONS, *TENSOR_EXTENSIONS)).any():
+        why = "a folder gives either videos and audio, or images, or features; name the others, or list them in a table"
+    return [f"{len(others)} files of {folder} are left out ({kinds}), such as {others[0]}{why and f': {why}'}"]
+
+
+def _audio_in_store(folder: str) -> dict[str, AudioFile]:
+    """Return the audio file of each video in a remote folder. Web servers list none."""
+    try:
+        names = pa.array([] if Store(folder).is_web else [*list_directory(folder)], pa.string())
+    except StoreError as error:  # Reading a file may be allowed all the same.
+        logger.warning(f"note: audio files beside the videos are not looked for: {error}")
+        return {}
+    return {video: AudioFile(uri=audio) for video, audio in audio_beside(names, names).items()}
 
 
 def _changed_ns(folder: str) -> int:

@@ -16,8 +16,10 @@ from typing import Any
 
 import cv2
 
+from gblend.errors import GblendError, JobError
 from gblend.inference.curves import Curves, predict_curves
 from gblend.inference.event_files import clock
+from gblend.inference.file_prediction import require_working
 from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.sources import EMPTY_FOLDER, Source
 from gblend.inference.timeline_page import Timeline
@@ -154,6 +156,8 @@ def _predict_on_cluster(
     waiting, following = dict[int, VideoPrediction](), 0
     with closing(results):
         for done, row in enumerate(results, start=1):
+            if row["error"]:
+                raise JobError(row["error"])
             waiting[row["at"]] = pickle.loads(row["prediction"])
             step(done, len(sources), "")
             while following in waiting:
@@ -178,7 +182,11 @@ class PredictVideo:
         else:
             try:
                 prediction = self.predictor.predict(pickle.loads(row["source"]))
-            except (RuntimeError, ValueError) as error:  # Such as an encoder that this machine lacks.
+            except (RuntimeError, ValueError) as error:
+                try:
+                    require_working(self.predictor.model, self.predictor.job)
+                except GblendError as fault:  # Such as an encoder that this machine lacks.
+                    return {"at": row["at"], "prediction": b"", "error": str(fault)}
                 failure = ClipFailure(stage="encode", reason="internal-error", message=str(error))
                 prediction = VideoPrediction(curves=failure, timeline=None)
-        return {"at": row["at"], "prediction": pickle.dumps(prediction)}
+        return {"at": row["at"], "prediction": pickle.dumps(prediction), "error": ""}

@@ -40,11 +40,15 @@ def compute_threads(*, torch_threads: int, opencv_threads: int = 1) -> Iterator[
     import cv2  # Only here, because some callers of this module need neither.
     import torch
 
+    def set_opencv(threads: int) -> None:
+        # 0 also means this thread alone. With 1, OpenCV waits for its pool to end: for ever in a forked child.
+        cv2.setNumThreads(0 if threads == 1 else threads)
+
     before = torch.get_num_threads(), cv2.getNumThreads()
     torch.set_num_threads(torch_threads)
-    cv2.setNumThreads(opencv_threads)
+    set_opencv(opencv_threads)
     try:
         yield
     finally:
         torch.set_num_threads(before[0])
-        cv2.setNumThreads(before[1])
+        set_opencv(before[1])

@@ -123,11 +123,18 @@ def is_column_name(name: str) -> bool:
 
 
 def find_columns(
-    header: Sequence[str], *, default_task: str, what: str, events: bool = False, lists: Sequence[str] = ()
+    header: Sequence[str],
+    *,
+    default_task: str,
+    what: str,
+    events: bool = False,
+    lists: Sequence[str] = (),
+    labelled: bool = True,
 ) -> Columns:
     """Return what the columns of a header mean.
 
     ``what`` names the file in errors. ``events`` says that it lists these, and ``lists`` are its `list_columns`.
+    Clips to predict are not ``labelled``: their labels, splits and groups are columns like any other.
 
     >>> find_columns(["Video File", "set", "class", "begin_ms", "stop_ms"], default_task="label", what="x.csv").names
     ('path', 'split', 'label', 'start', 'end')
@@ -135,19 +142,20 @@ def find_columns(
     repeated = [name for name in header if name and list(header).count(name) > 1]
     if repeated:
         raise InputError(f"{what} has two columns {repeated[0]!r}; keep one")
-    names = [_task_column(name) for name in header]
+    names = [_task_column(name) if labelled else "" for name in header]
     has_tasks = any(names)
     # Lists may be called audio or video, as columns with paths are.
     plain = ["" if task or name in lists else plain_name(name) for name, task in zip(header, names, strict=True)]
-    for column, common in COMMON_NAMES.items():
-        common = f"{common} {EVENT_NAMES.get(column, '')}" if events else common
+    for column in COMMON_NAMES if labelled else ("path", "id"):
+        common = f"{COMMON_NAMES[column]} {EVENT_NAMES.get(column, '') if events else ''}"
         candidates = [name for name in common.split() if name in plain]
         if candidates and not (column == "label" and has_tasks and candidates[0] != "label"):
             names[plain.index(candidates[0])] = column
     units_s = {}
     for role, (at, unit_s) in find_times(header, what=what).items():
         names[at], units_s[role] = role, unit_s
-    _refuse_unclear_names(header, names, what)
+    if labelled:
+        _refuse_unclear_names(header, names, what)
     tasks = {name: name.removeprefix(LABEL_PREFIX) for name in names if name.startswith(LABEL_PREFIX)}
     if "label" in names:
         if default_task in tasks.values():
@@ -161,7 +169,7 @@ def find_columns(
     has_path = "path" in names or (events and "start" in units_s)  # Events may be those of one video.
     lacks_split = ""
     for column, needed in (("path", has_path), ("split", events or "split" in names), ("label", tasks)):
-        if not needed:
+        if not needed and (labelled or column == "path"):
             or_task = " or 'label.TASK'" if column == "label" else ""
             hint = (
                 MISSING_COLUMN[column]
@@ -181,7 +189,7 @@ def find_columns(
             if column != "split" or not tasks:
                 raise InputError(problem)
             lacks_split = problem
-    taken = {"", *annotations_schema(()).names}
+    taken = {"", *(annotations_schema(()).names if labelled else ())}
     own = ["" if given in taken or given.startswith(LABEL_PREFIX) else OWN_PREFIX + given for given in header]
     unread = {
         plain_name(given): given for given, name, kept in zip(header, names, own, strict=True) if kept and not name

@@ -8,8 +8,9 @@ The video root can be a table of features (`gblend.pipelines.feature_table`). It
 
 import json
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 import pyarrow as pa
@@ -35,6 +36,7 @@ from gblend.pipelines.annotations.labels import (
 from gblend.pipelines.annotations.match_files import without_root
 from gblend.pipelines.annotations.table import OWN_PREFIX, AnnotationRows, Annotations, BadRows, Labels
 from gblend.pipelines.annotations.table_files import (
+    TableFile,
     annotation_cells,
     is_typed_table,
     json_rows,
@@ -93,14 +95,27 @@ def from_csv(
     return _to_annotations(cells, columns, bad, what=path, bad_rows=bad_rows, videos=videos)
 
 
-def read_cells(path: str, *, default_task: str = "label", videos: str = "", events: bool = False) -> Cells:
-    """Read a table as text. Rows that are ``events`` need no split, and may name files as an annotation tool does."""
+def read_cells(
+    path: str, *, default_task: str = "label", videos: str = "", events: bool = False, labelled: bool = True
+) -> Cells:
+    """Read a table as text. Rows that are ``events`` need no split, and may name files as an annotation tool does.
+
+    Rows that are not ``labelled`` need only a path.
+    """
+    find = partial(_find_columns, default_task=default_task, what=path, videos=videos, events=events, labelled=labelled)
     if is_typed_table(path):
         with open_table(path) as table:
-            columns = _find_columns(table.schema, default_task=default_task, what=path, videos=videos, events=events)
+            columns = find(table.schema)
             return annotation_cells(table, columns, what=path), columns, []
     with open_texts([path]) as texts:
-        return _text_cells(texts[path], what=path, default_task=default_task, videos=videos, events=events)
+        return _text_cells(texts[path], find, what=path)
+
+
+def unlabelled_cells(table: pa.Table, *, what: str) -> Cells:
+    """Return what `read_cells` does for clips without labels, of a table in memory."""
+    columns = _find_columns(table.schema, default_task="label", what=what, videos="", labelled=False)
+    file = TableFile(schema=table.schema, read=lambda names: iter([table.select(list(names))]))
+    return annotation_cells(file, columns, what=what), columns, []
 
 
 def parse_table(
@@ -117,11 +132,11 @@ def parse_table(
     >>> parse_table('{"path": "a.mp4", "split": "val", "label": [1, 2]}', what="x.jsonl").tasks[0].classes
     ('1', '2')
     """
-    cells = _text_cells(text, what=what, default_task=default_task, videos=videos, events=False)
+    cells = _text_cells(text, partial(_find_columns, default_task=default_task, what=what, videos=videos), what=what)
     return _to_annotations(*cells, what=what, bad_rows=bad_rows, videos=videos)
 
 
-def _text_cells(text: Text, *, what: str, default_task: str, videos: str, events: bool) -> Cells:
+def _text_cells(text: Text, find: Callable[[pa.Schema], Columns], *, what: str) -> Cells:
     bad: list[BadRow] = []
     _, first = next(text_lines(text, what=what), (0, ""))
     if not isinstance(text, str):
@@ -136,7 +151,7 @@ def _text_cells(text: Text, *, what: str, default_task: str, videos: str, events
     else:
         names, rows, skipped = table_rows(text, what=what, is_name=is_column_name)
     header = pa.schema([(name, pa.string()) for name in names])
-    columns = _find_columns(header, default_task=default_task, what=what, videos=videos, events=events)
+    columns = find(header)
     if is_json:
         rows = _json_cells(entries, dict(zip(names, columns.kept, strict=True)), columns, what=what, bad=bad)
     if skipped:
@@ -146,11 +161,15 @@ def _text_cells(text: Text, *, what: str, default_task: str, videos: str, events
     return to_columns(rows, columns.kept, what=what, source=0, bad=bad), columns, bad
 
 
-def _find_columns(schema: pa.Schema, *, default_task: str, what: str, videos: str, events: bool) -> Columns:
+def _find_columns(
+    schema: pa.Schema, *, default_task: str, what: str, videos: str, events: bool = False, labelled: bool = True
+) -> Columns:
     if is_table(videos):
         return find_annotation_columns(schema, default_task=default_task, what=what)
     lists = list_columns(schema)
-    return find_columns(schema.names, default_task=default_task, what=what, events=events, lists=lists)
+    return find_columns(
+        schema.names, default_task=default_task, what=what, events=events, lists=lists, labelled=labelled
+    )
 
 
 def _json_cells(
@@ -210,13 +229,10 @@ def check_cells(rows: AnnotationRows, columns: Columns, *, videos: str = "") -> 
             ),
         )
     split = rows.splits() if "split" in columns.names else pa.nulls(len(path), pa.string())
-    seconds = seconds_columns(rows, columns.units_s)
-    start_s, end_s = (seconds.get(name, pa.nulls(len(path), pa.float64())) for name in ("start", "end"))
-    if "duration" in seconds:
-        rows.reject(
-            pc.equal(seconds["duration"], 0.0), lambda row: f"duration must be above 0, got {row['duration']!r}"
-        )
-        end_s = pc.add(pc.fill_null(start_s, 0.0), seconds["duration"])
+    start_s, end_s = read_spans(rows, columns)
+    if "duration" in columns.units_s:
+        is_empty = pc.equal(end_s, pc.fill_null(start_s, 0.0))
+        rows.reject(is_empty, lambda row: f"duration must be above 0, got {row['duration']!r}")
     rows.require_spans(start_s, end_s)
     length_s = pc.subtract(end_s, pc.fill_null(start_s, 0.0))
     longest_s = pc.max(length_s).as_py()
@@ -237,6 +253,13 @@ def check_cells(rows: AnnotationRows, columns: Columns, *, videos: str = "") -> 
         **{name: empty_to_null(rows[name]) for name in rows.cells.column_names if name.startswith(OWN_PREFIX)},
     }
     return table, notes
+
+
+def read_spans(rows: AnnotationRows, columns: Columns) -> tuple[Any, Any]:
+    """Return start and end of every row in seconds, and reject rows whose cells are no times."""
+    seconds = seconds_columns(rows, columns.units_s)
+    start_s, end_s = (seconds.get(name, pa.nulls(len(rows.good), pa.float64())) for name in ("start", "end"))
+    return start_s, pc.add(pc.fill_null(start_s, 0.0), seconds["duration"]) if "duration" in seconds else end_s
 
 
 def _time_notes(start_s: Any, end_s: Any, length_s: Any) -> list[str]:

@@ -4,6 +4,7 @@
 samples of its bytes. Reading whole files would take as long as decoding them.
 """
 
+import logging
 import os
 from collections.abc import Collection, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -12,11 +13,17 @@ from hashlib import blake2b
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from gblend.errors import InputError
+from gblend.errors import InputError, StoreError
 from gblend.pipelines.settings import is_table
 from gblend.storage.files import Store
+from gblend.storage.store_errors import is_about_credentials
+
+logger = logging.getLogger(__name__)
 
 MEDIA_FILE = "media.parquet"
+
+STAMPS = ("ETag", "etag", "CRC", "mtime", "created")
+"""What file systems of fsspec list of a file that tells its versions apart, the best first."""
 
 SAMPLE_BYTES, THREADS, FILES_PER_TASK = 16 << 10, 16, 256
 
@@ -47,6 +54,38 @@ def digest_media(videos: str, uris: Iterable[str], *, follow_links: bool) -> dic
     with ThreadPoolExecutor(THREADS) as pool:
         digests = [each for part in pool.map(lambda part: [*map(digest, part)], parts) for each in part]
     return {uri: each for uri, each in zip(names, digests, strict=True) if each}
+
+
+def media_versions(videos: str, uris: Iterable[str], *, follow_links: bool) -> dict[str, str]:
+    """Return a text for each existing file below a root that changes with the file. Web servers give none.
+
+    That of a local file is its digest and its time. That of a remote one comes from the store, without a download.
+    """
+    media = Store(videos)
+    if media.is_local:
+        digests = digest_media(videos, uris, follow_links=follow_links)
+        return {uri: f"{digest} {os.stat(media.path(uri)).st_mtime_ns}" for uri, digest in digests.items()}
+    by_folder: dict[str, list[str]] = {}
+    for uri in () if media.is_web else dict.fromkeys(uris):
+        if ".." not in uri.split("/") and not uri.startswith("/"):
+            by_folder.setdefault(uri.rpartition("/")[0], []).append(uri)
+
+    def versions(folder: str) -> dict[str, str]:
+        try:
+            listed = media.request(folder, lambda fs, path: fs.ls(path, detail=True))
+        except (FileNotFoundError, NotADirectoryError):
+            return {}
+        except StoreError as error:
+            if error.__cause__ is None or not is_about_credentials(error.__cause__):
+                raise
+            logger.warning(f"note: replaced files are not noticed, because their folder cannot be listed: {error}")
+            return {}
+        by_name = {entry["name"].rpartition("/")[2]: entry for entry in listed}
+        entries = {uri: by_name[name] for uri in by_folder[folder] if (name := uri.rpartition("/")[2]) in by_name}
+        return {uri: f"{each['size']} {next(filter(None, map(each.get, STAMPS)), '')}" for uri, each in entries.items()}
+
+    with ThreadPoolExecutor(THREADS) as pool:
+        return {uri: version for of_folder in pool.map(versions, by_folder) for uri, version in of_folder.items()}
 
 
 def read_digests(store: Store) -> dict[str, str]:

@@ -180,7 +180,8 @@ def test_a_line_begins_with_the_prediction_of_the_main_predictor_for_every_task(
     assert list(line)[:3] == ["class", "probability", "file"]
     for task in ("action", "event"):
         best = line["predictions"][f"{task}/stack"][0]
-        assert (line["class"][task], line["probability"][task]) == (best["class"], best["probability"])
+        is_named = task == "action" or best["probability"] >= 0.5
+        assert (line["class"][task], line["probability"][task]) == (tuple(best.values()) if is_named else (None, None))
 
 
 def test_events_of_every_task_go_to_a_table_and_a_broken_video_costs_only_itself(made, equal, tmp_path, capsys):

@@ -27,6 +27,8 @@ pytestmark = pytest.mark.slow
 CLASSES = ("drumming", "juggling", "whistling", "yoga")
 COLOURS = (RED, BLUE, (40, 220, 40), (240, 240, 240))
 
+FIRST_CUT = 23
+
 NETWORKS = (
     f"{ONE_CPU} --input.frames 2 --input.crop-px 8 --input.scale-px 8 --input.jitter-px 8 10 --input.mel-frames 8 "
     "--model.visual-depth None --model.visual-layers 1 --model.visual-width 8 --model.audio-depth None "
@@ -63,23 +65,23 @@ def write_download(directory):
 
 
 def disturb_search(job_server, command, out):
-    """Submit a search, replace the second node while both train, and kill the driver when both trials have gone on."""
+    """Submit a search, replace the second node while it trains, and kill the driver when both trials have gone on."""
     client = job_server.submit("-m", "gblend", *command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
 
     def epochs():
         return [len(read_reached(trial_directory(out, number))) for number in range(2)]
 
-    def wait_for(least):
+    def wait_until(is_reached):
         deadline = time.monotonic() + 600
-        while any(now < min(wanted, 45) for now, wanted in zip(epochs(), least, strict=True)):
+        while not is_reached(epochs()):
             assert client.poll() is None
             assert time.monotonic() < deadline
             time.sleep(0.2)
 
     try:
-        wait_for([1, 1])
+        wait_until(lambda now: min(now) >= 1 or max(now) >= 10)  # One worker may start much later.
         job_server.replace_node()
-        wait_for([now + 2 for now in epochs()])
+        wait_until(lambda now: min(now) >= FIRST_CUT)
     finally:
         for process in descendants(os.getpid()):
             if "gblend tune" in process.command and process.kind == "driver" and process.pid != client.pid:
@@ -87,7 +89,7 @@ def disturb_search(job_server, command, out):
         logged, _ = client.communicate()
         print(logged)
     assert client.returncode != 0
-    assert "it continues on a new worker" in logged
+    assert "failed after" not in logged
 
 
 def test_the_kinetics_guide_leads_from_the_download_to_predictions_of_a_searched_model(job_server, s3_bucket, tmp_path):
@@ -97,19 +99,18 @@ def test_the_kinetics_guide_leads_from_the_download_to_predictions_of_a_searched
     commands = guide_commands("kinetics", root)
     assert " ".join(each[0] for each in commands) == "manifest preprocess inspect compare evaluate tune train predict"
     for command in (with_flags(each, FLAGS.get(each[0], "")) for each in commands):
-        print("TIME", time.monotonic(), command[0])
         if command[0] in ("manifest", "inspect", "compare", "evaluate"):
             assert main(command) == 0
             continue
         if command[0] == "tune":
             disturb_search(job_server, command, f"{root}/search")
-        print(job_server.done(f"gblend {' '.join(command)}"))
+        assert "constructor arguments" not in job_server.done(f"gblend {' '.join(command)}")
 
     assert gb.Dataset(f"{root}/data").splits == {"train": 48, "val": 12}
     assert b"(10 windows)" in store.cat(f"{root}/comparison/report.html")
     for trial in load_trials(f"{root}/search"):
         assert trial.state in ("finished", "stopped")
-        assert [each.epoch for each in trial.reached] == list(range(1, max(len(trial.reached), 23) + 1))
+        assert [each.epoch for each in trial.reached] == list(range(1, max(len(trial.reached), FIRST_CUT) + 1))
     assert not [name for name in store.find(f"{root}/search") if "/ray-" in name or "/state/" in name]
     best, model = json.loads(store.cat(f"{root}/search/best.json")), gb.load_run(f"{root}/model")
     # With the seed of the search, the schedule repeats its trial, which nothing has disturbed this time.

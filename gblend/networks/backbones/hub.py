@@ -7,6 +7,7 @@ from its folder there.
 
 import os
 import re
+import tempfile
 from collections.abc import Sequence
 from contextlib import suppress
 from importlib import import_module
@@ -42,6 +43,7 @@ def local_folder(model: str, *needs: FileNames) -> Path | None:
     repository, revision = split_revision(model)
     try:
         find = import_module("huggingface_hub").try_to_load_from_cache
+        revision = _full_revision(repository, revision)
         files = [find(repository, name, revision=revision) for name in (*CONFIG, *WEIGHTS)]
     except (ImportError, ValueError):  # The library that loads the model reports what is missing or invalid.
         return None
@@ -49,6 +51,35 @@ def local_folder(model: str, *needs: FileNames) -> Path | None:
     if folder is None or not all(any(file for pattern in names for file in folder.glob(pattern)) for names in needs):
         return None
     return folder
+
+
+def _cache_of(repository: str) -> Path:
+    return Path(import_module("huggingface_hub.constants").HF_HUB_CACHE, f"models--{repository.replace('/', '--')}")
+
+
+def _full_revision(repository: str, revision: str | None) -> str | None:
+    """Return the only cached commit that begins with a short hash. Otherwise only the hub could resolve it."""
+    root = _cache_of(repository)
+    if revision is None or not re.fullmatch("[0-9a-f]{5,39}", revision) or (root / "refs" / revision).exists():
+        return revision
+    commits = [folder.name for folder in root.glob(f"snapshots/{revision}*")]
+    return commits[0] if len(commits) == 1 else revision
+
+
+def _converted_files(model: str, *needs: FileNames) -> list[Path]:
+    """Return the cached files of a model that has only pickled weights, with those that the hub has converted.
+
+    Transformers takes the safetensors of a pull request for these, and nothing else of it. A pull request that somebody
+    has loaded for its own sake also has its configuration in the cache.
+    """
+    folder = local_folder(model, CONFIG, *(names for names in needs if names != WEIGHTS))
+    if folder is None or WEIGHTS not in needs or folder != local_folder(split_revision(model)[0]):
+        return []
+    requests = (folder.with_name(ref.read_text().strip()) for ref in folder.parents[1].glob("refs/refs/pr/*"))
+    converted = [
+        each for each in requests if any((each / name).exists() for name in WEIGHTS) and not (each / CONFIG[0]).exists()
+    ]
+    return [*folder.iterdir(), *converted[0].glob("*.safetensors*")] if len(converted) == 1 else []
 
 
 def hub_model(name: str) -> str:
@@ -83,4 +114,9 @@ def from_pretrained(kind: Any, model: str, *needs: FileNames, **options: Any) ->
     if not os.path.isdir(model) and (folder := local_folder(model, *needs)) is not None:
         with suppress(OSError):  # A download was interrupted, and the hub has the other files.
             return kind.from_pretrained(str(folder), trust_remote_code=False, **options)
+    elif not os.path.isdir(model) and (files := _converted_files(model, *needs)):
+        with tempfile.TemporaryDirectory() as joined, suppress(OSError):
+            for file in files:
+                Path(joined, file.name).symlink_to(file.absolute())
+            return kind.from_pretrained(joined, trust_remote_code=False, **options)
     return kind.from_pretrained(repository, revision=revision or "main", trust_remote_code=False, **options)

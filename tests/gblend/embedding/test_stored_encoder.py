@@ -9,6 +9,7 @@ import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
+import torch
 from safetensors.torch import load_file, save_file
 
 import gblend as gb
@@ -167,3 +168,19 @@ def test_no_kind_of_encoder_asks_the_hub_for_what_the_cache_has(cache, tmp_path)
         done = subprocess.run(command, env=os.environ | variables, capture_output=True, text=True, check=False)
         hub.shutdown()
     assert (done.returncode, requests) == (0, []), done.stderr
+
+
+@pytest.mark.slow
+def test_a_short_revision_and_a_converted_model_load_from_the_cache(cache, tmp_path, monkeypatch):
+    monkeypatch.setattr("huggingface_hub.constants.HF_HUB_OFFLINE", True)
+    folder, converted = write_dinov2(tmp_path / "dinov2"), cache / "models--lab--converted"
+    for name in ("plain", "converted"):
+        add_to_cache(cache, f"lab/{name}", folder, OLD)
+    for part in (f"snapshots/{NEW}", "refs/refs/pr"):
+        (converted / part).mkdir(parents=True)
+    (converted / "refs/refs/pr/1").write_text(NEW)
+    (converted / f"snapshots/{OLD}/model.safetensors").rename(converted / f"snapshots/{NEW}/model.safetensors")
+    encoders = [load_encoder(f"transformers:{name}") for name in (folder, f"lab/plain@{OLD[:7]}", "lab/converted")]
+    expected, *others = (each.encode(each.prepare(torch.ones(1, 3, 32, 32, dtype=torch.uint8))) for each in encoders)
+    assert all(torch.equal(each, expected) for each in others)
+    assert encoders[1].identity.revision == OLD

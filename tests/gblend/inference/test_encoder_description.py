@@ -5,13 +5,14 @@ import json
 import numpy as np
 import onnxruntime
 import pytest
-import torch
-import transformers
-from PIL import Image
 
+import gblend as gb
+from gblend.schemas import RgbSpec
 from tests.support.audio_models import write_whisper
 from tests.support.image_models import write_dinov2
-from tests.support.small_classifiers import alarm_model, photo_model
+from tests.support.media import write_media
+from tests.support.onnx_program import classify
+from tests.support.small_classifiers import BLUE, GREY, HERE, RED, alarm_model
 
 pytestmark = pytest.mark.slow
 
@@ -22,26 +23,31 @@ def exported(run, path):
     return session, {key: json.loads(text) for key, text in session.get_modelmeta().custom_metadata_map.items()}
 
 
-def test_the_metadata_of_an_image_encoder_give_the_prediction_of_the_run(tmp_path, lines):
-    run = photo_model(tmp_path, f"transformers:{write_dinov2(tmp_path / 'dinov2')}", layers=[1, 3], frames=4)
+def write_colours(path, *, seconds, seed, colours):
+    """Write a wide video whose color changes at random with every frame, under fine noise."""
+    rng = np.random.default_rng(seed)
+
+    def frame(_):
+        return np.clip(rng.choice(colours) + rng.normal(0, 40, (54, 130, 3)), 0, 255).astype(np.uint8)
+
+    return write_media(path, pts_s=[at / 5 for at in range(round(5 * seconds))], image=frame)
+
+
+def test_a_program_that_follows_the_metadata_has_the_prediction_for_a_long_wide_video(tmp_path, lines):
+    for seed, (name, colour) in enumerate([("red", RED), ("blue", BLUE)] * 8):
+        write_colours(tmp_path / f"media/{name}/{seed}.mkv", seconds=1.6, seed=seed, colours=[colour, colour, GREY])
+    clips, rgb = gb.Manifest.from_folder(tmp_path / "media"), RgbSpec(fps=2, short_side_px=24)
+    data = gb.preprocess(clips, out=tmp_path / "data", modalities=["rgb"], rgb=rgb)
+    data = data.embed(f"transformers:{write_dinov2(tmp_path / 'dinov2')}", name="visual", layers=[1, 3], frames=2)
+    run = gb.fit(data, "features", method="linear", out=tmp_path / "run", compute=HERE)
     session, metadata = exported(run, tmp_path / "model.onnx")
     assert any(line.startswith("the ONNX file lacks transformers:") for line in lines)
     assert "embeddings by transformers:" in metadata["inputs"]["visual"]
-    encoder, file = metadata["encoders"]["visual"], tmp_path / "gray.png"
-    assert "blocks [1, 3]" in " ".join(encoder["steps"])
-    Image.new("RGB", (32, 32), (128, 128, 128)).save(file)  # JPEG keeps it exactly, and it is of neither class.
-
-    format = encoder["preprocessing"]
-    pixels = (
-        np.array(Image.open(file).resize((format["width_px"], format["height_px"]))) / 255 - format["mean"]
-    ) / format["sd"]
-    model = transformers.AutoModelForImageClassification.from_pretrained(encoder["encoder"].partition(":")[2])
-    model.classifier = torch.nn.Identity()
-    with torch.no_grad():
-        outputs = model(torch.tensor(pixels).float().permute(2, 0, 1)[None], output_hidden_states=True)
-    visual = torch.cat([outputs.hidden_states[encoder["options"]["layers"][0]].mean(1), outputs.logits], 1)[None]
-    (probabilities,) = session.run([metadata["predict_by"]], {"visual": visual.numpy(), "has_visual": np.ones(1, bool)})
-    np.testing.assert_allclose(probabilities[0], run.predict(file)[0].outputs["fused"], atol=1e-4)
+    for seconds in (5.4, 23.4):
+        video = write_colours(tmp_path / f"{seconds}.mkv", seconds=seconds, seed=99, colours=[RED, BLUE, GREY])
+        expected = run.predict(video)[0].outputs["fused"]
+        assert 0.05 < expected[0] < 0.95  # Otherwise, any frames would do.
+        np.testing.assert_allclose(classify(session, metadata, video), expected, atol=0.01)
 
 
 def test_the_metadata_of_an_audio_encoder_name_rate_bins_and_windows(tmp_path):

@@ -122,3 +122,7 @@ def test_the_command_predicts_a_table_into_lines_and_into_parquet(run, tmp_path,
     assert [line["file"] for line in lines] == IDS
     assert main([*command, "--out", str(tmp_path / "out.parquet")]) == 0
     assert pd.read_parquet(tmp_path / "out.parquet")["label"].tolist() == [line["class"] for line in lines]
+
+
+def test_a_run_on_features_warms_up_without_media(run):
+    assert run.warm_up() is run

@@ -76,13 +76,17 @@ def test_a_thousand_calls_from_four_threads_equal_single_calls_and_use_no_more_t
 
 
 FORK = """
-import os, sys, torch, gblend
+import os, signal, sys, time, cv2, numpy, torch, gblend
 torch.set_num_threads(2)
 run = gblend.load_run(sys.argv[1])
 upload = open(sys.argv[2], "rb").read()
 label = run.predict(upload)[0].label
 torch.ones(2000, 2000).exp()  # OpenMP now has threads, which a child lacks.
+cv2.setNumThreads(8)
+cv2.resize(numpy.zeros((1080, 1920, 3), numpy.uint8), (1280, 720))  # So has OpenCV,
+time.sleep(0.3)  # and they go to sleep.
 if (child := os.fork()) == 0:
+    signal.alarm(150)
     print(run.predict(upload)[0].label, flush=True)
     sys.exit()
 os.waitpid(child, 0)

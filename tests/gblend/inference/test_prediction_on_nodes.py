@@ -8,7 +8,7 @@ import gblend as gb
 from benchmarks.shared.job import environment
 from benchmarks.shared.nodes import simulated_nodes
 from benchmarks.shared.processes import descendants
-from gblend.inference.prediction_parts import read_parts
+from gblend.inference.prediction_directory import read_parts
 from tests.support.paths import ROOT
 from tests.support.small_classifiers import photo_model, write_photos
 

@@ -2,14 +2,21 @@
 
 import json
 import shutil
+from hashlib import sha256
 
+import numpy as np
 import pandas as pd
+import pyarrow.parquet as pq
 import pytest
+import torch
 from PIL import Image
 
 import gblend as gb
+from gblend.inference import prediction_parts
 from gblend.jobs.cli import main
 from gblend.pipelines.decoding.clip_types import DecodeLimits
+from gblend.pipelines.shards.media_digests import digest_media
+from gblend.storage.files import Store
 from tests.support.media import steady, write_media
 from tests.support.small_classifiers import BLUE, RED, image, photo_model
 
@@ -52,9 +59,101 @@ def test_the_same_call_writes_only_what_is_missing_or_has_changed(run, media, tm
     (out / lost).rename(tmp_path / "lost")
     assert run.write_predictions(media, out=out).to_arrow() == first
     assert [name for name, inode in inodes(out).items() if inode != before[name]] == [lost]
-    shutil.copy2(media / "red/0.png", media / "blue/0.png")
-    assert run.write_predictions(media, out=out).to_arrow()["label"].to_pylist()[:2] == ["red", "blue"]
-    assert len(inodes(out)) == len(before) == len(inodes(out).keys() & before.keys()) + 1 > 2
+
+
+@pytest.fixture
+def predicted(monkeypatch):
+    """The names of the files that are predicted."""
+    names, predict_files = [], prediction_parts.predict_files
+
+    def counting(sources, *arguments, **options):
+        names.extend(source.uri.rpartition("/")[2] for source in sources)
+        return predict_files(sources, *arguments, **options)
+
+    monkeypatch.setattr(prediction_parts, "predict_files", counting)
+    return names
+
+
+def change_some_files(run, photos, root, out, predicted, *, count, step):
+    """Predict red photos. Then add, replace and delete some, all over the folder, and predict again."""
+    store, (red, blue) = Store(root), ((photos / f"media/{name}/0.png").read_bytes() for name in ("red", "blue"))
+    labels = {f"{number:04}.png": "red" for number in range(count)}
+    for name in labels:
+        store.put(name, red)
+    run.write_predictions(root, out=out)
+    for number in range(0, count, step):
+        store.remove(f"{number + 2:04}.png")
+        del labels[f"{number + 2:04}.png"]
+        for name in (f"{number:04}-new.png", f"{number + step // 2:04}.png"):
+            store.put(name, blue)
+            labels[name] = "blue"
+    predicted.clear()
+    rows = run.write_predictions(root, out=out).to_arrow().to_pydict()
+    assert sorted(predicted) == sorted(name for name in labels if labels[name] == "blue")
+    assert [*zip(rows["file"], rows["label"], strict=True)] == [(f"{root}/{n}", labels[n]) for n in sorted(labels)]
+    assert rows["row"] == list(range(len(labels)))
+    predicted.clear()
+    run.write_predictions(root, out=out)
+    assert not predicted
+
+
+def test_only_added_and_replaced_files_are_predicted_again(run, photos, tmp_path, predicted):
+    change_some_files(run, photos, f"{tmp_path}/new", tmp_path / "out", predicted, count=60, step=20)
+
+
+def test_the_same_holds_in_a_bucket(run, photos, s3_bucket, predicted):
+    change_some_files(run, photos, f"s3://{s3_bucket}/new", f"s3://{s3_bucket}/out", predicted, count=8, step=8)
+
+
+def test_a_directory_of_release_0_3_0_keeps_its_rows_when_a_file_is_added(run, photos, tmp_path, predicted):
+    media, out = tmp_path / "media", tmp_path / "out"
+    media.mkdir()
+    shutil.copy(photos / "media/red/0.png", media / "b.png")
+    table = run.write_predictions(media, out=out).to_arrow()
+    next(out.glob("part-*")).unlink()
+    version = (
+        f"{digest_media(str(media), ['b.png'], follow_links=False)['b.png']} {(media / 'b.png').stat().st_mtime_ns}"
+    )
+    hashed = (
+        f"[(0, Source(name='{media}/b.png', root='{media}', uri='b.png', audio=None, follow_links=False, "
+        f"contents=None, clip_id=None, start_s=None, end_s=None, text=None), ['{version}'])]"
+    )
+    former = table.replace_schema_metadata({b"gblend.classes": table.schema.metadata[b"gblend.classes"]})
+    pq.write_table(former, out / f"part-00000-{sha256(hashed.encode()).hexdigest()[:16]}.parquet")
+    shutil.copy(photos / "media/blue/0.png", media / "a.png")
+    assert run.write_predictions(media, out=out).to_arrow()["label"].to_pylist() == ["blue", "red"]
+    assert predicted == ["b.png", "a.png"]
+
+
+def test_too_many_failed_clips_fail_the_job_until_a_higher_rate_allows_them(run, media, tmp_path, predicted):
+    for name in "cd":
+        (media / f"{name}.png").write_bytes(b"\1" * 3000)
+    with pytest.raises(gb.JobError, match=r"3 of 23 clips failed \(3 unreadable\), and --max-error-rate allows 2"):
+        run.write_predictions(media, out=tmp_path / "out")
+    assert not (tmp_path / "out/_SUCCESS").exists()
+    assert run.write_predictions(media, out=tmp_path / "out", max_error_rate=0.2).predicted == 20
+    assert len(predicted) == 23
+
+
+def test_arrays_and_bytes_replace_only_their_own_predictions(run, photos, tmp_path):
+    arrays = np.random.default_rng(0).random((20, 1, 3))
+    uploads = [file.read_bytes() for file in sorted(photos.glob("media/*/*"))]
+    for out, clips in ((tmp_path / "arrays", arrays), (tmp_path / "bytes", uploads)):
+        written = run.write_predictions(clips[:10], out=out)
+        before = written.to_arrow()
+        for others in (clips[10:], clips[:2]):
+            with pytest.raises(gb.InputError, match="has the predictions of other arrays or bytes, in 10 rows"):
+                run.write_predictions(others, out=out)
+        assert (written.to_arrow(), (out / "_SUCCESS").exists()) == (before, True)
+        assert run.write_predictions(clips, out=out).predicted == 20
+
+
+def test_files_of_a_folder_without_a_row_are_counted(run, tmp_path, lines):
+    write_media(tmp_path / "a.mkv", pts_s=steady(0.2), image=lambda _: image(RED))
+    for name in ("b.jpg", "c.jpg", "d.heic", "a.txt", ".hidden"):
+        (tmp_path / name).touch()
+    assert len(run.predict(tmp_path)) == 1
+    assert any(f"3 files of {tmp_path} are left out (2 .jpg, 1 .heic), such as b.jpg" in line for line in lines)
 
 
 def test_clips_that_exceeded_a_limit_are_predicted_with_a_higher_one(run, media, tmp_path):
@@ -108,21 +207,36 @@ def test_a_wrong_path_or_other_files_cost_no_finished_row(run, photos, tmp_path)
             run.write_predictions(others, out=tmp_path / "out")
     shutil.rmtree(media)
     for failing, reason in ((files, "missing-file"), ([b"<html></html>"], "unreadable")):
-        with pytest.raises(gb.JobError, match=rf"none of the .* could be predicted \({reason}\); .* keeps its rows"):
+        with pytest.raises(gb.JobError, match=rf"\(\d+ {reason}\).* keeps its rows"):
             run.write_predictions(failing, out=tmp_path / "out")
     assert written.to_arrow() == before
     assert (tmp_path / "out/_SUCCESS").exists()
 
 
-def fail_on_black(images):
-    if images.shape[3] < 64 and images.max() == 0:
-        raise RuntimeError("too dark")
-    return images.float().mean(dim=(2, 3))
+class Fragile(torch.nn.Module):
+    """Fails on a black image. After a white one, it fails on all, as CUDA does after an illegal memory access."""
+
+    is_broken = False
+
+    def forward(self, images):
+        self.is_broken |= bool(images.min() == 255)
+        if self.is_broken or (images.shape[3] < 64 and images.max() == 0):
+            raise RuntimeError("it fails")
+        return images.float().mean(dim=(2, 3))
 
 
-def test_an_error_of_the_encoder_costs_only_its_clip(tmp_path):
-    run = photo_model(tmp_path, f"{__name__}:fail_on_black")
-    Image.new("RGB", (32, 32)).save(tmp_path / "media/black.png")
-    written = run.write_predictions(tmp_path / "media", out=tmp_path / "out")
+def test_an_error_of_the_encoder_costs_only_its_clip_but_a_lasting_one_stops_the_job(tmp_path, predicted):
+    run, media, out = photo_model(tmp_path, f"{__name__}:Fragile"), tmp_path / "media", tmp_path / "out"
+    for name in ("black", "white"):
+        Image.new("RGB", (32, 32), name).save(media / f"{name}.png")
+    with pytest.raises(gb.JobError, match=r"does not work on cpu, whatever the clip \(RuntimeError: it fails\)"):
+        run.write_predictions(media, out=out)
+    assert not (out / "_SUCCESS").exists()
+    with pytest.raises(gb.JobError, match="does not work"):
+        run.warm_up()
+    (media / "white.png").unlink()
+    predicted.clear()
+    written = gb.load_run(run).warm_up().write_predictions(media, out=out)
     assert (written.predicted, written.failed) == (20, {"internal-error": 1})
-    assert written.to_arrow()["error"][0].as_py() == "RuntimeError: too dark"
+    assert written.to_arrow()["error"][0].as_py() == "RuntimeError: it fails"
+    assert len(predicted) < 10

@@ -1,0 +1,139 @@
+"""A directory of predictions: its Parquet files, what they may be replaced by, and when it is complete.
+
+Pandas, Arrow, Spark and Ray Data ignore its other files, whose names begin with ``_`` or ``.``.
+"""
+
+import json
+import re
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from hashlib import sha256
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from gblend.data.choose_window import Views
+from gblend.errors import InputError, JobError
+from gblend.networks.backbones.identity import checksum_of
+from gblend.runs.trained_network import TrainedNetwork
+from gblend.storage.documents import read_object, reading, write_json
+from gblend.storage.files import Store
+from gblend.storage.open_file import open_file
+
+SETTINGS_FILE, SUCCESS_FILE = "_settings.json", "_SUCCESS"
+"""The model and the views of the predictions; and Hadoop's mark of a complete directory."""
+
+FORMAT = 2
+"""Format 1, of release 0.3.0, wrote no number. It had no limit on failed clips, and no checksum of each row's input."""
+
+PART_NAME = re.compile(r"part-(\d{5,})-([0-9a-f]{16})\.parquet")
+
+MAX_ERROR_RATE, TOLERATED_CLIPS = 0.05, 2
+"""By default, the fraction of `gblend preprocess` may fail. In a small job, a few clips say nothing about a rate."""
+
+
+class PredictionDirectory:
+    """The output of a job. Opening it checks that its parts come from this model and these views."""
+
+    def __init__(
+        self, path: str, trained: TrainedNetwork, views: Views, *, clips: int, max_error_rate: float | None
+    ) -> None:
+        self.path, self.store, self.clips = path, Store(path), clips
+        model = json.dumps([checksum_of(trained.model), trained.inputs.to_json()]).encode()
+        settings = {
+            "model_sha256": sha256(model).hexdigest(),
+            "predict_by": trained.result.primary,
+            "views": views.name,
+        }
+        names = {name for name in self.store.entries() if not name.startswith(".")}
+        self.parts = sorted(filter(PART_NAME.fullmatch, names))
+        """Names of the parts from before this job."""
+        if names and SETTINGS_FILE not in names:
+            raise InputError(f"{path} exists, and `gblend predict` did not make it; choose a new directory for --out")
+        stored = read_object(f"{path}/{SETTINGS_FILE}") if self.parts else {**settings, "format": FORMAT}
+        if not settings.items() <= stored.items():
+            raise self.refusal("another model, or with other --clips or --crops")
+        if stored.get("format", 1) > FORMAT:
+            raise self.refusal("a later release of gblend")
+        self.store.clear_unfinished("")
+        write_json(f"{path}/{SETTINGS_FILE}", stored)
+        self._was_complete = SUCCESS_FILE in names
+        by_default = max(MAX_ERROR_RATE * clips, TOLERATED_CLIPS) if "format" in stored else clips
+        self._allowed = int(by_default if max_error_rate is None else max_error_rate * clips + 1e-9)
+
+    def read(self, name: str, columns: list[str] | None = None) -> pa.Table:
+        """Read a part."""
+        return _read_part(f"{self.path}/{name}", columns)
+
+    def refusal(self, of: str) -> InputError:
+        """Return the error for predictions that this job must not replace."""
+        return InputError(f"{self.path} has the predictions of {of}; choose another --out, or delete it")
+
+    def require_same_files(self, files: set[str]) -> None:
+        """Refuse to replace the predictions of other files, if these are all that the directory has."""
+        example = None
+        for name in self.parts:
+            stored = self.read(name, ["file", "error"])
+            predicted = stored["file"].filter(stored["error"].is_null()).to_pylist()
+            if not files.isdisjoint(predicted):
+                return
+            example = example or next(iter(predicted), None)
+        if example is not None:
+            raise self.refusal(f"other files, such as {example}")
+
+    def begin(self) -> None:
+        """Mark the directory as incomplete."""
+        self.store.remove(SUCCESS_FILE)
+
+    def has_too_many(self, failed: Counter[str]) -> bool:
+        """Whether the job fails for these clips, by reason."""
+        return failed.total() > self._allowed or failed.total() == self.clips
+
+    def require_few(self, failed: Counter[str], *, restores: bool = False) -> None:
+        """Raise `JobError` if too many clips have failed. If it ``restores``, the directory is then as it was."""
+        if not self.has_too_many(failed):
+            return
+        rows = f"the column error in {self.path} has why"
+        if restores and self.parts:
+            self.finish(self.parts, is_complete=self._was_complete)
+            rows = f"{self.path} keeps its rows"
+        if failed.total() == self.clips:
+            raise JobError(f"none of the {self.clips} clips could be predicted ({reasons_text(failed)}); {rows}")
+        raise JobError(
+            f"{failed.total()} of {self.clips} clips failed ({reasons_text(failed)}), and --max-error-rate allows "
+            f"{self._allowed}; {rows}; the same command continues with repaired files or a higher rate"
+        )
+
+    def finish(self, parts: Iterable[str], *, is_complete: bool = True) -> None:
+        """Remove all parts but these, and mark the directory as complete."""
+        for name in {*filter(PART_NAME.fullmatch, self.store.entries())} - {*parts}:
+            self.store.remove(name)
+        if is_complete:
+            self.store.put(SUCCESS_FILE, b"")
+
+
+def count_reasons(table: pa.Table) -> Counter[str]:
+    """Count the failed clips of a part by reason."""
+    return Counter(filter(None, table["reason"].to_pylist()))
+
+
+def reasons_text(failed: Counter[str]) -> str:
+    """Name the numbers of failed clips by reason."""
+    return ", ".join(f"{count} {reason}" for reason, count in sorted(failed.items()))
+
+
+def read_parts(out: str) -> pa.Table:
+    """Read all rows of a directory, in the order of the clips."""
+    names = filter(PART_NAME.fullmatch, Store(out).entries())
+    return pa.concat_tables([_read_part(f"{out}/{name}") for name in names]).sort_by("row")
+
+
+def _read_part(path: str, columns: list[str] | None = None) -> pa.Table:
+    with reading(path), open_file(path) as file:
+        return pq.ParquetFile(file).read(columns, use_threads=False)
+
+
+def write_part(store: Store, name: str, table: pa.Table, metadata: Mapping[bytes, bytes]) -> None:
+    """Write a part atomically, with further schema metadata."""
+    with store.publish([name]) as paths:
+        pq.write_table(table.replace_schema_metadata({**table.schema.metadata, **metadata}), paths[name])
