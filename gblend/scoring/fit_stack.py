@@ -186,7 +186,8 @@ def _gap(point: Point, model: QuadraticModel) -> float:
 def _quadratic_minimum(point: Point, model: QuadraticModel) -> Point:
     """Minimise the quadratic model over the simplex, by accelerated projected gradient steps with restarts."""
     curvature = float(np.linalg.eigvalsh(model.hessian)[-1])
-    if curvature <= 0:  # Without curvature, the minimum is a corner.
+    # Without curvature, the minimum is a corner. Saturated heads have so little that a step would overflow.
+    if curvature <= 1e-100:
         return np.eye(point.size)[np.argmin(model.gradient)]
     best = extrapolated = point
     momentum = 1.0

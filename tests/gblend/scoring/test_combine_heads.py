@@ -134,3 +134,8 @@ def test_tensors_give_what_arrays_give(multilabel):
     for name, expected in arrays.items():
         np.testing.assert_allclose(tensors[name].log_probs, expected.log_probs, rtol=1e-6)
         np.testing.assert_array_equal(tensors[name].has_prediction, expected.has_prediction)
+
+
+def test_saturated_heads_of_a_diverged_run_get_weights():
+    wrong = np.array([[[0.0, -700.0]], [[0.0, -740.0]]])  # The curvature is a subnormal number.
+    assert fit_stack(wrong, np.ones((2, 1), dtype=bool), np.array([1])).weights.tolist() == [1.0, 0.0]
