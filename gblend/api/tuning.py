@@ -49,6 +49,7 @@ from gblend.search.trial_files import (
     begun_first_cut,
     begun_workers,
     collect_trials,
+    discard_trial,
     final_runs,
     first_settings,
     load_trials,
@@ -64,6 +65,7 @@ from gblend.search.trial_results import (
     require_storage,
     search_notes,
 )
+from gblend.search.trial_task import SHARED_DIRECTORY
 from gblend.storage.documents import write_json
 from gblend.storage.files import delete
 from gblend.storage.outputs import claim_output
@@ -157,7 +159,7 @@ def tune(  # pyright: ignore[reportInconsistentOverload]
             return cost
         logger.info(str(cost))
         for trial in outdated:
-            delete(trial.directory)
+            discard_trial(trial, shared=f"{out}/{SHARED_DIRECTORY}")
         budget = Budget(out, samples=options.samples, limit_s=time_limit_s)
         with budget.recorded():
             trials = run_trials(searched, options, identity, plan, budget, max_concurrent=max_concurrent)

@@ -24,6 +24,8 @@ from gblend.pipelines.annotations.user_table import Cells, read_spans
 from gblend.pipelines.decoding.clip_types import AudioFile
 from gblend.pipelines.settings import is_table
 from gblend.schemas.tables import AUDIO_REPLACES, AUDIO_URI
+from gblend.storage.files import Store
+from gblend.storage.store_errors import is_missing, is_refused
 
 logger = logging.getLogger(__name__)
 
@@ -114,6 +116,8 @@ def _files_below(clips: Annotations, *, follow_links: bool) -> Any:
                 return files
             problem = "it shows no files"
         except OSError as error:
+            if not (Store(clips.root).is_web or is_refused(error) or is_missing(error)):
+                raise  # An outage must not take the audio files from the clips.
             problem = str(error)
     logger.warning(f"note: the root is not listed ({problem}), so only audio files that the table names are used")
     columns = [name for name in ("name", OWN_PREFIX + clips.audio_column) if name in clips.table.column_names]

@@ -137,8 +137,8 @@ def write_parts(
     if stored:
         outdated = sum(part.positions.count(-1) for part in stored)
         logger.info(f"{done} rows are kept, {outdated} are outdated, and {len(clips) - done} clips are to predict")
-    directory.require_few(failed)
     directory.begin()
+    directory.require_few(failed)
     todo = plan_parts(clips, held=held, taken=directory.parts)
 
     def step_within(clips: float, *_: object) -> None:
@@ -191,8 +191,9 @@ def _loses_unnamed(stored: pa.Table, new: pa.Table, *, has_fewer: bool) -> bool:
 
     The model is the same, so the probabilities serve as a checksum of the input, also in parts of earlier releases.
     """
-    rows = enumerate(stored.select(["row", "file", "error"]).to_pylist())
-    unnamed = [at for at, row in rows if row["file"] in (str(row["row"]), UNNAMED) and row["error"] is None]
+    rows = stored.select(["row", "file", "error"]).to_pylist()
+    is_numbered = all(row["file"] == str(row["row"]) for row in rows)  # Some ids of a table may be so by chance.
+    unnamed = [at for at, row in enumerate(rows) if (is_numbered or row["file"] == UNNAMED) and row["error"] is None]
     if not unnamed or has_fewer:
         return bool(unnamed)
     for name in (field.name for field in stored.schema if pa.types.is_list(field.type)):

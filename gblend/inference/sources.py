@@ -38,7 +38,7 @@ from gblend.pipelines.settings import TENSOR_EXTENSIONS
 from gblend.storage.files import Store, is_directory, list_directory, one_line_no_space
 from gblend.storage.paths import absolute
 from gblend.storage.scratch import process_scratch
-from gblend.storage.store_errors import refuse_credentials
+from gblend.storage.store_errors import is_refused, refuse_credentials
 
 logger = logging.getLogger(__name__)
 
@@ -249,7 +249,9 @@ def _audio_in_store(folder: str) -> dict[str, AudioFile]:
     """Return the audio file of each video in a remote folder. Web servers list none."""
     try:
         names = pa.array([] if Store(folder).is_web else [*list_directory(folder)], pa.string())
-    except StoreError as error:  # Reading a file may be allowed all the same.
+    except StoreError as error:
+        if not is_refused(error):  # Otherwise, reading a file may be allowed all the same.
+            raise
         logger.warning(f"note: audio files beside the videos are not looked for: {error}")
         return {}
     return {video: AudioFile(uri=audio) for video, audio in audio_beside(names, names).items()}

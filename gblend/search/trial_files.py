@@ -38,7 +38,7 @@ from gblend.runs.run_files import (
 )
 from gblend.schemas.run import CHECKPOINT_FILE, CONFIG_FILE, STATE_DIRECTORY
 from gblend.search.cuts import former_first_cut
-from gblend.search.final_comparison import WINNER
+from gblend.search.final_comparison import WINNER, former_final_runs
 from gblend.search.sampling import Point, plain_value
 from gblend.search.search_config import CUTTING
 from gblend.search.trial_config import BEST_FILE, SEARCH_FILE, TrialConfig, search_version
@@ -205,6 +205,13 @@ def retry_trial(directory: str) -> None:
     delete(f"{directory}/{END_FILE}")
 
 
+def discard_trial(trial: Trial, *, shared: str) -> None:
+    """Delete a trial that starts anew. If it has custom code, the ``shared`` runs may have its former version."""
+    if read_json(f"{trial.directory}/{TRIAL_FILE}").get("code"):
+        delete(shared)
+    delete(trial.directory)
+
+
 def delete_checkpoints(directory: str) -> None:
     """Delete the checkpoints of a stopped trial, which nothing continues."""
     delete(f"{directory}/{RUN_DIRECTORY}/{STATE_DIRECTORY}")
@@ -262,6 +269,8 @@ def final_runs(out: str, best: Trial | None) -> dict[str, list[str]]:
     about = read_about(out)
     if best is not None and best.number != about.get("trial"):
         return {}
+    if about and "split" not in about:
+        return former_final_runs(out, read_json(f"{out}/{BEST_FILE}")["method"])
     return {row: [f"{out}/{run}" for run in runs] for row, runs in about.get("runs", {}).items()}
 
 

@@ -149,9 +149,12 @@ def best_trial(trials: Iterable[Trial]) -> Trial | None:
 
 
 def best_so_far(trials: Sequence[Trial]) -> Trial | None:
-    """Return `best_trial`, or before any trial is finished, the unfinished one with the highest objective."""
-    running = [trial for trial in trials if trial.state == "running" and trial.reached]
-    return best_trial(trials) or max(running, key=lambda t: (t.objective, -t.number), default=None)
+    """Return `best_trial`, or else the best running trial, or else the best stopped one.
+
+    The trial for which all others were stopped may diverge later.
+    """
+    others = [trial for trial in trials if trial.state in ("running", "stopped") and trial.reached]
+    return best_trial(trials) or max(others, key=lambda t: (t.state == "running", t.objective, -t.number), default=None)
 
 
 def scored_split(trials: Iterable[Trial]) -> str:
@@ -181,6 +184,8 @@ def search_notes(trials: Sequence[Trial], samples: int) -> list[str]:
             f"Failed: {len(failed)} of {total} trials, which could not win (trial {failed[0].number}: "
             f"{failed[0].reason}). The same command tries them again."
         )
+    if (best := best_so_far(trials)) is not None and best.state == "stopped":
+        notes.append("No trial has finished, so the winner is the best one that was stopped early.")
     if scored_split(trials) != "val":
         notes.append(
             "Trials were scored on the holdout set, which is taken from train, because val or test is missing."

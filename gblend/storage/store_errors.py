@@ -21,6 +21,11 @@ within seconds; other file systems of fsspec do not."""
 PROGRAM_ERRORS = (TypeError, AttributeError, NotImplementedError, MemoryError)
 """Errors that are not retried, because they lie in gblend or in a client and would occur again."""
 
+DISK_FAULTS = frozenset(
+    {errno.EIO, errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.ESTALE, errno.EROFS, errno.ENOTCONN, errno.ETIMEDOUT}
+)
+"""Codes of a full or failing disk, or of a lost mount."""
+
 OBJECT_STORES = frozenset({"s3", "s3a", "gs", "gcs", "abfs", "abfss", "az"})
 """URL schemes of object stores. They have no directories, and creating one would create a bucket."""
 
@@ -135,7 +140,12 @@ def is_missing(error: BaseException) -> bool:
 
 def is_storage_fault(error: BaseException) -> bool:
     """Whether a disk or a store has failed, and may work again later. A missing file stays missing."""
-    return isinstance(error, StoreError) or (isinstance(error, OSError) and error.errno not in (None, errno.ENOENT))
+    return isinstance(error, StoreError) or (isinstance(error, OSError) and error.errno in DISK_FAULTS)
+
+
+def is_refused(error: BaseException) -> bool:
+    """Whether a disk or a store denies access, unlike one that fails for a while."""
+    return isinstance(error, PermissionError) or (error.__cause__ is not None and is_about_credentials(error.__cause__))
 
 
 def http_status(error: BaseException) -> int | None:

@@ -16,7 +16,7 @@ import pyarrow.parquet as pq
 from gblend.errors import InputError, StoreError
 from gblend.pipelines.settings import is_table
 from gblend.storage.files import Store
-from gblend.storage.store_errors import is_about_credentials
+from gblend.storage.store_errors import is_refused
 
 logger = logging.getLogger(__name__)
 
@@ -76,7 +76,7 @@ def media_versions(videos: str, uris: Iterable[str], *, follow_links: bool) -> d
         except (FileNotFoundError, NotADirectoryError):
             return {}
         except StoreError as error:
-            if error.__cause__ is None or not is_about_credentials(error.__cause__):
+            if not is_refused(error):
                 raise
             logger.warning(f"note: replaced files are not noticed, because their folder cannot be listed: {error}")
             return {}

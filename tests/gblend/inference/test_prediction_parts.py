@@ -6,9 +6,11 @@ from hashlib import sha256
 
 import numpy as np
 import pandas as pd
+import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 import torch
+from fsspec.implementations.memory import MemoryFileSystem
 from PIL import Image
 
 import gblend as gb
@@ -133,6 +135,30 @@ def test_too_many_failed_clips_fail_the_job_until_a_higher_rate_allows_them(run,
     assert not (tmp_path / "out/_SUCCESS").exists()
     assert run.write_predictions(media, out=tmp_path / "out", max_error_rate=0.2).predicted == 20
     assert len(predicted) == 23
+    shutil.rmtree(media / "red")
+    with pytest.raises(gb.JobError, match="3 of 13 clips failed"):
+        run.write_predictions(media, out=tmp_path / "out", max_error_rate=0.2)
+    assert not (tmp_path / "out/_SUCCESS").exists()
+
+
+def test_ids_of_which_one_equals_its_row_are_no_positions():
+    stored = pa.table({"row": [0, 1, 2], "file": ["7", "1", "9"], "error": [None] * 3})
+    assert not prediction_parts._loses_unnamed(stored, stored[:2], has_fewer=True)
+
+
+def test_an_outage_of_the_listing_stops_the_job_but_a_refusal_does_not(run, photos, tmp_path, monkeypatch):
+    def fail(*_, **__):
+        raise error
+
+    root, table = f"memory://{tmp_path.name}", pa.table({"path": ["a.png"]})
+    Store(root).put("a.png", (photos / "media/red/0.png").read_bytes())
+    monkeypatch.setattr(MemoryFileSystem, "find", fail)
+    monkeypatch.setattr("gblend.storage.store_errors.WAITS_S", ())
+    error = ConnectionError()
+    with pytest.raises(OSError, match="attempts failed"):
+        run.predict(table, videos=root)
+    error = PermissionError()
+    assert run.predict(table, videos=root).to_arrow()["label"].to_pylist() == ["red"]
 
 
 def test_arrays_and_bytes_replace_only_their_own_predictions(run, photos, tmp_path):

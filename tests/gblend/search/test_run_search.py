@@ -18,13 +18,16 @@ from gblend.search.search_config import SearchOptions
 from gblend.search.trial_files import (
     begin_trial,
     collect_trials,
+    discard_trial,
     end_trial,
+    final_runs,
     load_trials,
     trial_directory,
     write_reached,
 )
 from gblend.search.trial_relay import epoch_result
-from gblend.search.trial_results import TrialEpoch, require_storage, search_notes
+from gblend.search.trial_results import TrialEpoch, best_so_far, require_storage, search_notes
+from gblend.storage.documents import write_json
 from gblend.workers.restarts import TaskError
 from tests.support.tiny_search import CONFIG, make_search
 
@@ -78,6 +81,9 @@ def test_a_bad_trial_stops_and_failed_ones_are_named_and_continued_by_the_same_c
     assert search_notes(trials, 4)[0].startswith("Failed: 2 of 4 trials, which could not win (trial 1: out of memory)")
     with pytest.raises(JobError, match="trial 3 is interrupted: no response"):
         require_storage(trials)
+    diverged = [replace(trials[0], state="failed"), *trials[1:]]
+    assert best_so_far(diverged) == trials[2]
+    assert "stopped early" in search_notes(diverged, 4)[1]
 
     trials = run_search(search, options, workers=[FakeWorker(None, 0.95, None, 0.3)])
     assert [trial.state for trial in trials] == ["finished", "finished", "stopped", "stopped"]
@@ -131,3 +137,23 @@ def test_parallel_trials_obey_parallel_runs_and_memory():
     assert max_parallel_trials(nodes, ComputeConfig(), None, replace(plan, memory_bytes=500_000_000))[0] == 8
     assert max_parallel_trials(nodes, ComputeConfig(parallel_runs=1), None, plan)[0] == 1
     assert max_parallel_trials(nodes, ComputeConfig(parallel_runs=1), 5, plan)[0] == 5
+
+
+@pytest.mark.parametrize("code", [{}, {"my:Encoder": "5f"}])
+def test_a_repaired_trial_does_not_build_on_runs_of_its_former_code(tmp_path, code):
+    (sample,) = random_points(make_search(tmp_path).draw_trial, seed=0, count=1)
+    directory = trial_directory(str(tmp_path), 0)
+    begin_trial(directory, number=0, point=sample.point, trial_config=sample.output, seed=0, code=code)
+    (tmp_path / "shared").mkdir()
+    discard_trial(load_trials(str(tmp_path))[0], shared=f"{tmp_path}/shared")
+    assert (load_trials(str(tmp_path)), (tmp_path / "shared").exists()) == ([], not code)
+
+
+def test_the_final_runs_of_release_0_3_0_are_found_unless_there_were_several_winners(tmp_path):
+    write_json(f"{tmp_path}/best.json", {"method": "offline", "about": {"trial": 0}})
+    for run in ("found-1/offline", "found-1/naive", "online-10-5-2/online", "equal-3/equal"):
+        for file in ("config", "result"):
+            write_json(f"{tmp_path}/final/{run}-s1/{file}.json", {"method": run.split("/")[1]})
+    assert final_runs(str(tmp_path), None)["found"] == [f"{tmp_path}/final/found-1/offline-s1"]
+    (tmp_path / "final/found-4").mkdir()
+    assert final_runs(str(tmp_path), None) == {}

@@ -47,6 +47,7 @@ def test_only_losses_without_progress_end_a_task(tmp_path, saved_steps, kind, re
         (StoreError("any words"), "storage"),
         (OSError(errno.ENOSPC, "any words"), "storage"),
         (Failure.of(StoreError("in a loader process")).as_error(), "storage"),
+        (OSError(errno.ENOMEM, "any words"), "error"),
         (FileNotFoundError(errno.ENOENT, "any words"), "error"),
         (ValueError("[Errno 5] s3://b cannot be used: its process was lost"), "error"),
     ],
