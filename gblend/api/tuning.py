@@ -153,7 +153,10 @@ def tune(  # pyright: ignore[reportInconsistentOverload]
         require_usable_points(searched, options, [each for at, each in enumerate(points) if at not in kept], tasks)
         if len(points) < num_samples:
             logger.info(f"this space has only {len(points)} different points for {num_samples} trials")
-        options = replace(options, samples=len(points))
+        # Earlier releases let Optuna repeat points, so their searches may have more trials than points.
+        tried = [trial.point for trial in begun if search == "optuna"]
+        repeats = sum(point in tried[:at] for at, point in enumerate(tried))
+        options = replace(options, samples=min(num_samples, len(points) + repeats))
         cost = search_cost(searched, options, [each.output for each in points], seeds=len(set(final_seeds)))
         if dry_run:
             return cost

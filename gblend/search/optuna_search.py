@@ -4,15 +4,19 @@ Ray's own adapter would pass on points that Optuna suggests again. All trials ha
 repeat a result.
 """
 
+import logging
 from collections.abc import Mapping, Sequence
 from typing import Any
 
 import optuna
 from ray.tune.search import Searcher
 
+from gblend.errors import InputError
 from gblend.search.sampling import Domain, Sample, sample_space
-from gblend.search.search_config import Search
+from gblend.search.search_config import Search, require_usable_settings
 from gblend.search.trial_relay import OBJECTIVE
+
+logger = logging.getLogger(__name__)
 
 MAX_SUGGESTIONS = 10
 """After this many known points in a row, a random new one is taken. TPE keeps returning to the best one."""
@@ -53,10 +57,19 @@ class OptunaPoints(Searcher):
         known = [sample.point for sample in self._points.values()]
         for _ in range(MAX_SUGGESTIONS):
             trial, sample = self._ask()
-            if sample.point not in known:
+            if sample.point not in known and self._is_valid(sample):
                 return trial, sample
             self._tell(trial, None)
         return self._ask(min(self._spare, key=lambda sample: sample.point in known))
+
+    def _is_valid(self, sample: Sample) -> bool:
+        """The examples that were checked before the search may have missed an invalid corner of the space."""
+        try:
+            require_usable_settings(sample.output.config(self._search.recipe))
+        except InputError as error:
+            logger.warning(f"note: Optuna's point {sample.point} is left out: {error}")
+            return False
+        return True
 
     def _ask(self, given: Sample | None = None) -> tuple[optuna.Trial, Sample]:
         if given is not None:

@@ -1,7 +1,7 @@
 """One dataset goes through all commands of the Kinetics guide, on two nodes with S3.
 
 During the search, first a node is lost and then the driver. The search and its winner have the recipe's optimizer,
-schedule and 45 epochs. Nothing builds on the comparison, so it has one epoch, and is not submitted.
+schedule and 45 epochs. Nothing builds on the comparison, so it has one epoch and two methods.
 """
 
 import json
@@ -37,6 +37,7 @@ NETWORKS = (
 
 FLAGS = {
     **SMALL,
+    "compare": f"{SMALL['compare']} --methods naive gblend-online",
     "preprocess": "--rgb.short-side-px 16",
     # Four holdout clips give the fused head any weight, so it may hardly be trained.
     "tune": f"{NETWORKS} --num-samples 2 --predict-by stack",
@@ -99,7 +100,7 @@ def test_the_kinetics_guide_leads_from_the_download_to_predictions_of_a_searched
     commands = guide_commands("kinetics", root)
     assert " ".join(each[0] for each in commands) == "manifest preprocess inspect compare evaluate tune train predict"
     for command in (with_flags(each, FLAGS.get(each[0], "")) for each in commands):
-        if command[0] in ("manifest", "inspect", "compare", "evaluate"):
+        if command[0] in ("manifest", "inspect"):  # The guide does not submit these.
             assert main(command) == 0
             continue
         if command[0] == "tune":
