@@ -48,7 +48,6 @@ COMMON_FLAGS = {
         "--out DIR": "search directory",
         "--num-samples N": "number of trials",
         "--space NAME": "hyperparameters to search: blends, schedules, weights or module:function",
-        "--scheduler NAME": "asha, median, pbt or none",
         "--time-limit-s SECONDS": "end with the best trial so far",
         "--dry-run": "print the cost, and train nothing",
         **_TRAINING,

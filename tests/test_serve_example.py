@@ -3,6 +3,7 @@
 import asyncio
 import select
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from importlib.util import find_spec
 from types import SimpleNamespace
 
@@ -57,9 +58,14 @@ def test_a_form_gives_the_prediction_of_its_file_or_names_the_package_for_that(m
 
 
 def test_requests_beyond_the_queue_get_503(port):
-    with stalling(port, example.MAX_UPLOADS + example.MAX_QUEUED + 1) as stalled:
-        (first, *_), _, _ = select.select(stalled, [], [], 120)
-        assert first.recv(100).split()[1] == b"503"
+    """Ray does not count a request while it offers it to a replica, so a burst may exceed the limit unnoticed."""
+    with ExitStack() as stack:
+        stalled = [*stack.enter_context(stalling(port, example.MAX_UPLOADS + example.MAX_QUEUED))]
+        for _ in range(50):
+            stalled += stack.enter_context(stalling(port, 2))
+            if answered := select.select(stalled, [], [], 1)[0]:
+                break
+        assert answered[0].recv(100).split()[1] == b"503"
 
 
 @pytest.mark.parametrize(("limit", "status"), [("MAX_BYTES", 413), ("UPLOAD_TIMEOUT_S", 408)])

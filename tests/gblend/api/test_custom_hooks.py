@@ -90,7 +90,8 @@ def test_so_it_does_on_ray(workers, data, ray_session, tmp_path):
 
 def test_workers_of_a_private_cluster_listen_on_loopback_alone(data, ray_session, tmp_path):
     compute = gb.ComputeConfig(workers=2, restarts=0)
-    run = gb.fit(data, CONFIG, out=tmp_path, method="tests.support.custom_code:OnlyLoopback", compute=compute)
+    config = CONFIG.with_settings({"epochs": 6, "optim.learning_rate": 0.2})
+    run = gb.fit(data, config, out=tmp_path, method="tests.support.custom_code:OnlyLoopback", compute=compute)
     assert run.scores["test"] > 0.45
 
 

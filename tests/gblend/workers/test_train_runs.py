@@ -21,6 +21,7 @@ from gblend.data.run_data import load_run_data
 from gblend.methods import RunSpec
 from gblend.runs.plan import Plan, PlannedRun, make_plan
 from gblend.runs.runner import Runner
+from gblend.workers.restarts import TaskError
 from gblend.workers.train_runs import RunsReport, raise_failures, train_here, train_on_cluster
 from gblend.workers.worker import TrainRun
 from tests.support.interrupted_runs import assert_same_run
@@ -216,7 +217,7 @@ def test_progress_counts_every_run_by_the_size_of_its_network(report, reports):
 
 
 def test_the_lines_count_finished_runs_and_say_why_a_run_has_failed(report, lines):
-    report.fail(1, "out of memory")
+    report.fail(1, TaskError("out of memory"))
     report.finish(0, result("uni:rgb", 0, {"fused": 0.5}, seconds=30.0))
     assert lines[0] == "naive seed 0 failed: out of memory"
     assert lines[1].startswith("[1/3] uni:rgb seed 0: ")
