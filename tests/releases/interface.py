@@ -8,7 +8,7 @@ import os
 import pkgutil
 import re
 import sys
-from contextlib import redirect_stdout
+from contextlib import redirect_stdout, suppress
 from pathlib import Path
 from unittest import mock
 
@@ -87,4 +87,11 @@ def flags(command):
 if __name__ == "__main__":
     pages = "".join(page.read_text() for page in sorted(Path(sys.argv[1], "docs/api").glob("*.md")))
     names = dict(each for root in re.findall(r"^::: (\S+)", pages, re.MULTILINE) for each in describe_names(root))
+    prose = "".join(
+        page.read_text() for pattern in ("README.md", "docs/*.md") for page in Path(sys.argv[1]).glob(pattern)
+    )
+    for path in re.findall(r"`((?:gblend|jobs)(?:\.\w+)+)`", prose):
+        with suppress(ImportError, AttributeError):  # Keys of metadata look like names.
+            resolve(path)
+            names.setdefault(path, None)  # Outside the reference, only the name is promised.
     json.dump({"names": names, "flags": {command: flags(command) for command in commands()}}, sys.stdout, indent=1)

@@ -53,6 +53,8 @@ def test_documented_names_take_the_same_arguments(release):
         except (ImportError, AttributeError):
             broken.append(f"{path} is gone")
             continue
+        if before is None:
+            continue
         broken += [f"{path} needs {name}" for name in now.keys() - before if now[name]["default"] == interface.REQUIRED]
         for name, was in before.items():
             may_change = name == "format_version" or is_declared(f"{path}.{name}", release)
