@@ -128,7 +128,6 @@ def _start(num_cpus: int | None) -> Scratch | None:
                 **_memory_of_allocation(),
                 **quiet,
             )
-        os.chmod(directory, 0o700)
     return scratch
 
 
