@@ -80,17 +80,22 @@ def write_digits(recordings: Path, mnist: MNIST, *, snr_db: tuple[float, float],
         csv.writer(file).writerows(rows)
 
 
+def compose(recordings: Path, *, mnist: Path, out: Path) -> None:
+    """Write the folder of every level of noise, unless it is complete."""
+    if not (first := recordings / f"0_{SPEAKERS[0]}_0.wav").exists():
+        raise SystemExit(f"there is no {first}; give the folder recordings of the Free Spoken Digit Dataset")
+    for folder, snr_db in SNR_DB.items():
+        if not (out / folder / "manifest.csv").exists():
+            write_digits(recordings, MNIST(mnist, train=False, download=True), snr_db=snr_db, out=out / folder)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
     parser.add_argument("recordings", type=Path, help="folder with the WAV files of the Free Spoken Digit Dataset")
     parser.add_argument("--mnist", type=Path, required=True, help="root of torchvision's MNIST")
     parser.add_argument("--out", type=Path, required=True)
     args = parser.parse_args()
-    if not (first := args.recordings / f"0_{SPEAKERS[0]}_0.wav").exists():
-        parser.error(f"there is no {first}; give the folder recordings of the Free Spoken Digit Dataset")
-    mnist = MNIST(args.mnist, train=False, download=True)
-    for folder, snr_db in SNR_DB.items():
-        write_digits(args.recordings, mnist, snr_db=snr_db, out=args.out / folder)
+    compose(args.recordings, mnist=args.mnist, out=args.out)
     print(args.out)
 
 

@@ -52,15 +52,13 @@ def _keep_variance(network: nn.Module) -> None:
             nn.init.kaiming_uniform_(layer.weight, nonlinearity="linear")
 
 
-def digit_dataset(folder: Path, *, noise: float, out: Path) -> gb.Dataset:
-    """Write gray frames and log-mel of the clips in ``manifest.csv``, with white noise of this times a clip's RMS."""
+def digit_dataset(folder: Path, *, out: Path) -> gb.Dataset:
+    """Write gray frames and log-mel of the clips in ``manifest.csv``."""
     if (out / "dataset.json").exists():
         return gb.Dataset(out)
     with (folder / "manifest.csv").open() as file:
         rows = list(csv.DictReader(file))
     frames, audio = map(torch.stack, zip(*(_decode(folder / row["path"]) for row in rows), strict=True))
-    white = torch.randn(audio.shape, generator=torch.Generator().manual_seed(0))
-    audio = audio + noise * audio.square().mean(dim=1, keepdim=True).sqrt() * white
     mel = torchaudio.transforms.MelSpectrogram(RATE_HZ, 512, hop_length=160, f_min=100, f_max=4000, n_mels=BANDS)
     log_mel = F.adaptive_avg_pool1d(mel(audio), STEPS).add(1e-6).log().flatten(1)
     labels, splits = ([row[name] for row in rows] for name in ("label", "split"))

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import gblend as gb
-from benchmarks.studies import when_blending
+from benchmarks.studies import digit_runs
 from gblend.api.settings import resolve_config
 from gblend.data.run_data import load_run_data, without_test
 from gblend.methods import RunSpec
@@ -30,7 +30,7 @@ SCHEDULES = {"step": STEP, "cosine": {}}
 
 def recipe(data: str, schedule: str, *, is_digits: bool) -> gb.TrainConfig:
     """Return the settings around which trials are drawn."""
-    base = when_blending.recipe("sgd", 0.08) if is_digits else gb.recipes.features()
+    base = digit_runs.recipe("sgd", 0.08) if is_digits else gb.recipes.features()
     config = base.with_settings({"epochs": 18, "min_epoch_steps": 0, **SCHEDULES[schedule]})
     return resolve_config(config, data=data, out=data)
 

@@ -2,7 +2,7 @@
 
     python -m benchmarks.replay_cuts DIGITS FEATURES... --out DIR [--check]
 
-DIGITS is the folder of `benchmarks.studies.when_blending`, and FEATURES are datasets of feature vectors with val and
+DIGITS is the folder of `benchmarks.studies.digit_clips`, and FEATURES are datasets of feature vectors with val and
 test. The trials of each task and schedule run one after another, in many random orders. The loss is how far the final
 score of the winner is below that of the winner without cuts, on val. The test split is not read.
 """
@@ -90,7 +90,7 @@ def main() -> int:
     args = parser.parse_args()
     torch.set_num_threads(1)
     logging.getLogger("gblend").setLevel(logging.ERROR)
-    digits = Path(digit_dataset(args.digits / "weak-audio", noise=0.0, out=args.out / "digits"))
+    digits = Path(digit_dataset(args.digits / "weak-audio", out=args.out / "digits"))
     names, sds, results = [], [], {rule: list[tuple[float, float]]() for rule in RULES}
     for data in (digits, *(each.resolve() for each in args.features)):
         for schedule in SCHEDULES:

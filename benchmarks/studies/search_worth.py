@@ -15,10 +15,9 @@ from functools import partial
 from pathlib import Path
 
 import gblend as gb
-from benchmarks.shared.table import table
+from benchmarks.shared.table import paired, table
 from benchmarks.studies.digit_models import digit_dataset
-from benchmarks.studies.paper_effect import paired
-from benchmarks.studies.when_blending import RATES, recipe
+from benchmarks.studies.digit_runs import RATES, recipe
 from gblend.search.final_comparison import WINNER
 from gblend.search.trial_files import final_runs
 
@@ -37,7 +36,7 @@ def main() -> None:
     parser.add_argument("--out", type=Path, required=True, help="directory that keeps the searches")
     args = parser.parse_args()
     logging.getLogger("gblend").setLevel(logging.ERROR)
-    data, config = digit_dataset(args.digits / "weak-audio", noise=0.0, out=args.out / "digits"), recipe("sgd", 0.08)
+    data, config = digit_dataset(args.digits / "weak-audio", out=args.out / "digits"), recipe("sgd", 0.08)
     tune = partial(gb.tune, data, config, final_seeds=SEEDS, compute=gb.ComputeConfig(parallel_runs=1))
     blends = tune(out=args.out / "blends")
     samples = math.ceil(sum(blends.trials["branch_epochs"].to_pylist()) / config.epochs)
