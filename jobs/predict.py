@@ -90,7 +90,7 @@ def predict(
         limits: Limits for one file. A file that exceeds one gives an error.
     """
     # Not at the top, so that `--help` responds at once.
-    from gblend.inference.event_writer import EventWriter, event_format
+    from gblend.detection.event_writer import EventWriter, event_format
     from gblend.inference.sources import find_sources, is_folder
     from gblend.jobs.predict_output import print_events, print_predictions
 

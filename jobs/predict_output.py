@@ -5,10 +5,10 @@ import sys
 from collections.abc import Iterable
 from typing import Any
 
+from gblend.detection.event_detection import Detection
+from gblend.detection.event_files import format_events
+from gblend.detection.event_writer import EventWriter, events_text
 from gblend.errors import JobError
-from gblend.inference.event_detection import Detection
-from gblend.inference.event_files import format_events
-from gblend.inference.event_writer import EventWriter, events_text
 from gblend.inference.prediction import Prediction
 from gblend.inference.prediction_files import line_text, prediction_rows
 from gblend.jobs.terminal import Result, asks_for_document, echo, echo_stderr

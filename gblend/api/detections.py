@@ -6,8 +6,8 @@ from dataclasses import asdict
 import pyarrow as pa
 
 from gblend.api.tabular import TabularList
-from gblend.inference.event_detection import Detection
-from gblend.inference.event_writer import EventWriter
+from gblend.detection.event_detection import Detection
+from gblend.detection.event_writer import EventWriter
 from gblend.inference.prediction_files import NUMBER, TEXT
 from gblend.pipelines.annotations.events.videos import LABEL_STUDIO_RATE
 from gblend.storage.paths import PathLike

@@ -43,8 +43,8 @@ from gblend.workers.train_runs import result_text
 
 if TYPE_CHECKING:  # Event detection and ONNX are imported where they are used, so that other jobs start sooner.
     import gblend.api.detections
-    import gblend.inference.event_detection
-    import gblend.inference.event_evaluation
+    import gblend.detection.event_detection
+    import gblend.detection.event_evaluation
 
 logger = logging.getLogger(__name__)
 
@@ -258,7 +258,7 @@ class Run:
         limits: DecodeLimits = LIMITS,
         raft_weights: PathLike | None = None,
         follow_links: bool = False,
-    ) -> Iterator["gblend.inference.event_detection.Detection"]:
+    ) -> Iterator["gblend.detection.event_detection.Detection"]:
         """Slide a window over each video, and yield its events. On a cluster, videos are predicted in parallel.
 
         Args:
@@ -275,10 +275,10 @@ class Run:
             raft_weights: As for `iter_predictions`.
             follow_links: As for `iter_predictions`.
         """
-        from gblend.inference.curves import window_s
-        from gblend.inference.event_detection import detect_events
-        from gblend.inference.find_events import rules_for
-        from gblend.inference.video_workers import VideoPredictor
+        from gblend.detection.curves import window_s
+        from gblend.detection.event_detection import detect_events
+        from gblend.detection.find_events import rules_for
+        from gblend.detection.video_workers import VideoPredictor
 
         require(0 < stride_s < float("inf"), "stride_s", "a positive number of seconds", stride_s)
         require_suffix(os.fspath(page or ""), ".html", ".htm", holds="a page")
@@ -309,7 +309,7 @@ class Run:
         device: Literal["cpu", "cuda"] = "cpu",
         out: PathLike | None = None,
         follow_links: bool = False,
-    ) -> "gblend.inference.event_evaluation.EventEvaluation":
+    ) -> "gblend.detection.event_evaluation.EventEvaluation":
         """Detect events in the annotated videos of a split, and score them by average precision.
 
         Without ``threshold``, ``smooth`` and ``min_duration_s`` (`iter_detections`), all three are chosen on the videos
@@ -328,7 +328,7 @@ class Run:
             out: JSON file to write. Default: in ``evaluation/`` of the run directory.
             follow_links: Follow links that lead out of ``videos``.
         """
-        from gblend.inference.event_evaluation import evaluate_events
+        from gblend.detection.event_evaluation import evaluate_events
 
         require_suffix(os.fspath(out or ""), ".json", holds="JSON")
         require_useful(self._finished)

@@ -1,23 +1,14 @@
-"""Inference with a finished run: classify media files, detect events in videos, or use the model in other programs.
+"""Inference with a finished run: classify media files, or use the model in other programs.
 
 sources.py            the files that the user gives, also in folders; clip_tables.py those that a table lists
 loaded_model.py       the model, its encoders and its decoders, which threads share by computing.py
 file_prediction.py    decodes a file; clip_windows.py embeds it, and clip_prediction.py applies heads and predictors
-feature_prediction.py the same for arrays and tables of features
+video_parts.py        decodes a long video part by part, in one pass, and cuts windows from it
+feature_prediction.py predictions for arrays and tables of features
 prediction.py         the result; prediction_files.py has it as Arrow, CSV and text
 prediction_parts.py   many clips to Parquet files, also on a cluster
 prediction_directory.py those files; stored_predictions.py finds the rows in them that still hold
 example_clip.py       a clip that shows whether a model works at all
 clip_classifier.py    the model with its preprocessing, as a ``torch.nn.Module``; onnx_export.py writes it
 encoder_description.py how a program without gblend computes the embeddings that such a file reads
-
-Temporal event detection:
-
-event_detection.py    from files to events, with video_workers.py for several videos at once
-video_parts.py        decodes a video part by part, in one pass, and cuts a window for every step
-curves.py             a probability per class and step
-find_events.py        curves to events (`gblend.schemas.task`)
-event_files.py        events as tables, subtitles and labels; event_writer.py chooses the files
-timeline_page.py      events beside the frames and the audio of their video
-event_evaluation.py   detected events against annotated ones
 """

@@ -80,7 +80,7 @@ def test_videos_on_a_cluster_have_the_same_events_in_the_same_order(ray_session,
     ]
     written = []
     for on_cluster in (False, True):
-        monkeypatch.setattr("gblend.inference.video_workers.is_on_cluster", lambda on_cluster=on_cluster: on_cluster)
+        monkeypatch.setattr("gblend.detection.video_workers.is_on_cluster", lambda on_cluster=on_cluster: on_cluster)
         out, page = tmp_path / f"{on_cluster}.csv", tmp_path / f"{on_cluster}.html"
         always = ["--stride-s", "0.2", "--threshold", "0", "--out", str(out), "--page", str(page)]
         assert main(["predict", "--run", run, *always, *videos]) == 0

@@ -19,11 +19,11 @@ from gblend.data.choose_window import Views
 from gblend.data.embedding_options import EmbeddingOptions
 from gblend.data.embedding_source import read_embedding_sources
 from gblend.data.shard_reader import ClipReader
+from gblend.detection.curves import predict_curves, window_s
 from gblend.embedding.audio_encoder import load_audio_encoder
 from gblend.embedding.image_encoder import load_encoder
 from gblend.embedding.precision import has_fast_bf16
 from gblend.inference.clip_prediction import load_encoders
-from gblend.inference.curves import predict_curves, window_s
 from gblend.jobs.cli import main
 from gblend.pipelines.decoding.clip_types import DecodeJob
 from gblend.runs.evaluation import measure_views, open_evaluation

@@ -3,8 +3,8 @@
 import pytest
 
 from gblend.config import InputConfig
+from gblend.detection.timeline_page import Timeline
 from gblend.inference import video_parts
-from gblend.inference.timeline_page import Timeline
 from gblend.inference.video_parts import SlidingWindow, decode_video, frames_read
 from gblend.pipelines.decoding.clip_types import ClipFailure, DecodeJob, DecodeLimits, EncodedClip, VideoLength
 from gblend.schemas import FeatureSpec, RgbSpec

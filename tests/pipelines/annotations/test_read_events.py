@@ -6,7 +6,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from gblend.inference.event_files import FORMAT_OF, format_events
+from gblend.detection.event_files import FORMAT_OF, format_events
 from gblend.pipelines.annotations import SourceVideos, read_events
 from gblend.pipelines.decoding.clip_types import VideoLength
 from gblend.schemas.task import Event

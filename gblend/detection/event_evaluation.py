@@ -10,13 +10,13 @@ from typing import Any, Literal
 import numpy as np
 import torch
 
+from gblend.detection.curves import Curves, window_s
+from gblend.detection.find_events import ChosenRules, choose_rules, find_events, rules_for
+from gblend.detection.video_workers import VideoPredictor, predict_videos
 from gblend.errors import InputError, JobError
-from gblend.inference.curves import Curves, window_s
 from gblend.inference.file_prediction import LIMITS, decode_job
-from gblend.inference.find_events import ChosenRules, choose_rules, find_events, rules_for
 from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.sources import sources_below
-from gblend.inference.video_workers import VideoPredictor, predict_videos
 from gblend.pipelines.annotations import BadRows, events_by_video, read_events
 from gblend.pipelines.annotations.text_files import counted, shorten
 from gblend.pipelines.decoding.clip_types import ClipFailure

@@ -13,8 +13,8 @@ from typing import Any
 import numpy as np
 from jaxtyping import Bool, Float32
 
+from gblend.detection.curves import Curves
 from gblend.errors import InputError
-from gblend.inference.curves import Curves
 from gblend.schemas.checks import require
 from gblend.schemas.heads import head_name
 from gblend.schemas.task import NO_EVENT, Event

@@ -3,9 +3,9 @@
 import numpy as np
 import pyarrow as pa
 
-from gblend.inference.curves import Curves
-from gblend.inference.find_events import find_events
-from gblend.inference.timeline_page import MAX_IMAGES, Timeline, video_values, write_timeline_page
+from gblend.detection.curves import Curves
+from gblend.detection.find_events import find_events
+from gblend.detection.timeline_page import MAX_IMAGES, Timeline, video_values, write_timeline_page
 from gblend.inference.video_parts import VideoPart
 from gblend.pipelines.decoding.clip_types import EncodedClip
 from gblend.schemas import FeatureSpec, RgbSpec, Task

@@ -3,8 +3,8 @@
 import numpy as np
 import pytest
 
-from gblend.inference.curves import Curves
-from gblend.inference.find_events import (
+from gblend.detection.curves import Curves
+from gblend.detection.find_events import (
     RULES,
     ChosenRules,
     EventRules,

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
-from gblend.inference import event_evaluation
-from gblend.inference.curves import Curves
+from gblend.detection import event_evaluation
+from gblend.detection.curves import Curves
 from gblend.jobs.evaluate import evaluate as evaluate_job
 from gblend.pipelines.annotations import SourceVideos
 from gblend.pipelines.decoding.clip_types import VideoLength

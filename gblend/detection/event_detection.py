@@ -6,11 +6,11 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from gblend.inference.event_files import event_row
-from gblend.inference.find_events import EventRules, find_events
+from gblend.detection.event_files import event_row
+from gblend.detection.find_events import EventRules, find_events
+from gblend.detection.timeline_page import link_to, video_values, write_timeline_page
+from gblend.detection.video_workers import VideoPredictor, predict_videos
 from gblend.inference.sources import Source
-from gblend.inference.timeline_page import link_to, video_values, write_timeline_page
-from gblend.inference.video_workers import VideoPredictor, predict_videos
 from gblend.pipelines.decoding.clip_types import ClipFailure
 from gblend.process.progress import progress
 from gblend.schemas.features import STORED_MODALITIES

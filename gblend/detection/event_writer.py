@@ -2,9 +2,9 @@
 
 import os
 
+from gblend.detection.event_detection import Detection
+from gblend.detection.event_files import FORMAT_OF, OF_ONE_VIDEO, clock, format_events
 from gblend.errors import InputError
-from gblend.inference.event_detection import Detection
-from gblend.inference.event_files import FORMAT_OF, OF_ONE_VIDEO, clock, format_events
 from gblend.results.text_format import aligned, decimal
 from gblend.schemas.task import Event
 from gblend.storage.documents import write_text

@@ -16,9 +16,9 @@ from jaxtyping import Float, UInt8
 
 from gblend.data.image_reader import ImageReader
 from gblend.data.stored_clip import StoredClip, decode_clip_rows
-from gblend.inference.curves import Curves
-from gblend.inference.event_files import clock
-from gblend.inference.find_events import smoothed
+from gblend.detection.curves import Curves
+from gblend.detection.event_files import clock
+from gblend.detection.find_events import smoothed
 from gblend.inference.video_parts import VideoPart
 from gblend.pipelines.decoding.clip_types import ClipFailure
 from gblend.results.text_format import decimal

@@ -10,11 +10,11 @@ import pytest
 from gblend.config import OptimConfig
 from gblend.data.choose_window import Views, choose_window
 from gblend.data.stored_clip import StoredClip
+from gblend.detection.curves import Curves, predict_curves, window_s
+from gblend.detection.find_events import EventRules, find_events
 from gblend.inference import video_parts
 from gblend.inference.clip_prediction import clip_from_rows, load_encoders, predict_windows
-from gblend.inference.curves import Curves, predict_curves, window_s
 from gblend.inference.file_prediction import decode_job
-from gblend.inference.find_events import EventRules, find_events
 from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest, DecodeLimits, SourceRequest, VideoLength
 from gblend.pipelines.decoding.subprocess_client import shared_decoder
 from gblend.runs.trained_network import TrainedNetwork, load_trained

@@ -13,7 +13,7 @@ from typing import Any
 import av
 import pytest
 
-from gblend.inference.event_files import FORMAT_OF, format_events
+from gblend.detection.event_files import FORMAT_OF, format_events
 from gblend.pipelines.annotations.events.read_events import read_events
 from gblend.pipelines.annotations.events.videos import SourceVideos
 from gblend.schemas.task import Event
