@@ -14,7 +14,7 @@ from dataclasses import replace
 
 from gblend.errors import InputError
 from gblend.pipelines.decoding.local_media import no_root_text
-from gblend.pipelines.engines import Engine, ShardError, ShardTask, open_engine
+from gblend.pipelines.engines import Engine, open_engine
 from gblend.pipelines.job_estimate import JobEstimate, estimate_job
 from gblend.pipelines.manifest import CheckedManifest, read_manifest
 from gblend.pipelines.settings import TENSOR_EXTENSIONS, PreprocessConfig, PreprocessSummary, is_table
@@ -29,6 +29,7 @@ from gblend.pipelines.shards.finalize import Tally, TooManyFailuresError, finali
 from gblend.pipelines.shards.finished_shards import is_made_of, stored_modalities
 from gblend.pipelines.shards.media_digests import write_digests
 from gblend.pipelines.shards.plan import group_by_source, largest_first
+from gblend.pipelines.shards.shard_task import ShardError, ShardTask
 from gblend.pipelines.shards.tensors import choose_shard_size
 from gblend.process.durations import Step, periodic_log
 from gblend.process.logs import PROGRESS, redirect_log

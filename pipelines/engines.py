@@ -8,60 +8,20 @@ clips.
 
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
-from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, nullcontext
-from dataclasses import dataclass, replace
-from itertools import groupby, islice
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
+from itertools import islice
 from typing import Protocol, runtime_checkable
 
-import pyarrow as pa
-
-from gblend.errors import JobError, StoreError
-from gblend.pipelines.decoding.downloads import keep_download
 from gblend.pipelines.decoding.subprocess_client import DecoderClient, shared_decoder
 from gblend.pipelines.settings import PreprocessConfig, is_table
 from gblend.pipelines.shards.finished_shards import FinishedShard
-from gblend.pipelines.shards.write_shard import LostClipError, extend_shard, write_shard
+from gblend.pipelines.shards.shard_task import DECODERS_PER_GPU, ShardTask, group_tasks, hold_source, write_task
 from gblend.process.machine_limits import count_cores, is_on_cluster, visible_gpus
 from gblend.schemas.features import FeatureSpec
 from gblend.storage.scratch import process_scratch
 
 MAX_THREADS = 16
 """With more cores, Ray's processes are used. Threads compute for a thirtieth of the time, one of them at once."""
-
-DECODERS_PER_GPU = 4
-"""Decoders that share a GPU for optical flow. It computes flow faster than one CPU core decodes."""
-
-
-class ShardError(JobError, RuntimeError):
-    """A shard could not be written for a reason other than its clips, such as a full disk or workers that died."""
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class ShardTask:
-    """A shard to write or to complete."""
-
-    name: str
-    """Directory of the shard, relative to the dataset."""
-    rows: pa.Table
-    in_dataset: bool
-    """Whether ``dataset.json`` names it. Otherwise it has no readers, and may be made again at will."""
-    only_grows: bool = False
-    """Whether it is finished and was made from other rows, so that it only gets modalities."""
-    shared_source: str = ""
-    """A remote video that neighbouring tasks read too, so that one download serves all. Empty if there is none."""
-
-
-def group_tasks(tasks: Iterable[ShardTask]) -> Iterator[tuple[str, Iterator[ShardTask]]]:
-    """Group the tasks that share a source file. Any other task is a group of its own, whose source is empty."""
-    for (source, _), group in groupby(
-        tasks, lambda task: (task.shared_source, "" if task.shared_source else task.name)
-    ):
-        yield source, group
-
-
-def hold_source(source: str, config: PreprocessConfig) -> AbstractContextManager[object]:
-    """Keep the download of a shared source during a ``with`` block."""
-    return keep_download(config.videos, source) if source else nullcontext()
 
 
 @runtime_checkable
@@ -95,7 +55,7 @@ def open_engine(config: PreprocessConfig, *, cluster: Callable[[], AbstractConte
         with LocalEngine(features, threads=1) as engine:
             yield engine
     elif uses_ray():
-        from gblend.pipelines.ray_writer import RayEngine
+        from gblend.pipelines.ray_writer import RayEngine  # Only here, because importing Ray takes a second.
 
         with cluster():
             yield RayEngine(features=features)
@@ -104,20 +64,6 @@ def open_engine(config: PreprocessConfig, *, cluster: Callable[[], AbstractConte
         threads = min(cores, DECODERS_PER_GPU * len(gpus)) if gpus else cores
         with LocalEngine(features, threads=threads, gpus=gpus) as engine:
             yield engine
-
-
-def write_task(task: ShardTask, config: PreprocessConfig) -> FinishedShard:
-    """Write or complete a shard. Any error is a `ShardError` that names the shard and the reason."""
-    if not task.in_dataset:
-        config = replace(config, on_change="redo")
-    try:
-        if task.only_grows:
-            return extend_shard(task.name, task.rows, config)
-        return write_shard(task.name, task.rows, config)
-    except Exception as error:
-        readable = isinstance(error, StoreError | LostClipError)
-        problem = str(error) if readable else f"{type(error).__name__}: {error}"
-        raise ShardError(f"shard {task.name} could not be written: {problem}") from error
 
 
 class LocalEngine:

@@ -24,7 +24,6 @@ import ray
 from ray.data import TaskPoolStrategy
 
 from gblend.pipelines.decoding.subprocess_client import shared_decoder
-from gblend.pipelines.engines import DECODERS_PER_GPU, ShardError, ShardTask, group_tasks, hold_source, write_task
 from gblend.pipelines.ray_rows import (
     WorkerError,
     actor_pool,
@@ -38,6 +37,14 @@ from gblend.pipelines.ray_rows import (
 )
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.finished_shards import FinishedShard
+from gblend.pipelines.shards.shard_task import (
+    DECODERS_PER_GPU,
+    ShardError,
+    ShardTask,
+    group_tasks,
+    hold_source,
+    write_task,
+)
 from gblend.process.machine_limits import can_add_nodes
 from gblend.schemas.features import FeatureSpec
 from gblend.schemas.layout import ShardDone

@@ -8,33 +8,39 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from gblend.api.dataset import Dataset
+from gblend.api.dataset_writing import write_dataset
 from gblend.api.manifest import Manifest
-from gblend.api.preprocessing import preprocess
 from gblend.errors import InputError
 from gblend.pipelines.annotations.column_names import is_annotation
 from gblend.pipelines.annotations.splits import draw_splits
+from gblend.pipelines.shards.dataset_plan import ChangedDatasetError
+from gblend.schemas import FeatureSpec
 from gblend.schemas.tables import pc
 from gblend.schemas.task import LABEL_PREFIX
 
 DRAWN_COLUMN = "drawn_with_seed"
 """Column by which `gblend.auto` knows that the splits are not the user's."""
 
+OTHER_OUT = "choose another out= or delete it"
+
 VAL, TEST = 0.2, 0.2
 """Fractions of every class for val and test. Of the few clips that fit in memory, a tenth is too noisy."""
 
 
-def write_arrays(features: Mapping[str, Any], labels: Any, *, out: str, groups: Any, splits: Any, seed: int) -> Dataset:
-    """Write the dataset of `gblend.Dataset.from_arrays`."""
+def write_arrays(
+    features: Mapping[str, Any], labels: Any, *, out: str, groups: Any, splits: Any, seed: int
+) -> dict[str, Any]:
+    """Write the dataset of `gblend.Dataset.from_arrays`, and return its counts."""
     table = table_of_arrays(features, labels, groups=groups, splits=splits, seed=seed)
     with tempfile.TemporaryDirectory(prefix="gblend-") as directory:
         file = f"{directory}/arrays.parquet"
         pq.write_table(table, file)
         try:
-            return preprocess(Manifest.from_table(file, videos=file), out=out, max_error_rate=0.0)
+            manifest = Manifest.from_table(file, videos=file)
+            return write_dataset(manifest, out=out, videos=file, features=FeatureSpec(), max_error_rate=0.0)
         except InputError as error:  # It names the temporary file, and may advise a flag of `preprocess`.
-            problem, *advice = str(error).replace(file, "the arrays").split("; write to another directory")
-            raise InputError(f"{problem}; choose another out= or delete it" if advice else problem) from error
+            message = f"{error.problem}; {OTHER_OUT}" if isinstance(error, ChangedDatasetError) else str(error)
+            raise InputError(message.replace(file, "the arrays")) from error
 
 
 def table_of_arrays(features: Mapping[str, Any], labels: Any, *, groups: Any, splits: Any, seed: int) -> pa.Table:

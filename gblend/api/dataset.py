@@ -71,7 +71,8 @@ class Dataset:
         """
         from gblend.api.arrays import write_arrays
 
-        return write_arrays(features, labels, out=absolute(out), groups=groups, splits=splits, seed=int(seed))
+        counts = write_arrays(features, labels, out=absolute(out), groups=groups, splits=splits, seed=int(seed))
+        return cls(out, counts=counts)
 
     @property
     def modalities(self) -> tuple[str, ...]:

@@ -12,61 +12,14 @@ Up to the first change, the run is identical to one without changes. So a trial 
 result is a run that anybody can repeat from the start.
 """
 
-import difflib
-import inspect
 import json
-import os
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, fields, is_dataclass, replace
-from typing import Any, TypeVar
+from dataclasses import dataclass
+from typing import Any
 
-import numpy as np
-
-from gblend.config.custom_code import name_of
+from gblend.config.dotted_names import Settings, checked_name, setting_names, with_settings
 from gblend.config.train_config import Auto, TrainConfig
 from gblend.errors import InputError
-
-Settings = Mapping[str, Any]
-"""Values of settings, by dotted name or nested."""
-
-Config = TypeVar("Config")
-
-
-def with_settings(config: Config, settings: Settings, prefix: str = "") -> Config:
-    """Return the configuration with some settings changed. All changes to a section are checked together.
-
-    A name or value that is not allowed is an `InputError`, in which ``prefix`` comes before the names.
-
-    >>> with_settings(TrainConfig(name="doc"), {"epochs": 20, "blend.first_epochs": 4}).blend.first_epochs
-    4
-    >>> with_settings(TrainConfig(name="doc"), {"input": {"jitter_px": [48, 64]}}).input.jitter_px
-    (48, 64)
-    """
-    part: Any = config
-    changes: dict[str, Any] = {}
-    sections: dict[str, dict[str, Any]] = {}
-    for name, value in settings.items():
-        first, _, rest = name.partition(".")
-        if is_dataclass(getattr(part, first, None)) and (rest or isinstance(value, Mapping)):
-            sections.setdefault(first, {}).update({rest: value} if rest else value)
-        else:
-            changes[_checked(part, name, prefix)] = _plain(value, f"{prefix}{name}")
-    for name, section_settings in sections.items():
-        changes[name] = with_settings(getattr(part, name), section_settings, f"{prefix}{name}.")
-    return replace(part, **changes)
-
-
-def _plain(value: Any, setting: str) -> Any:
-    """Return a value as a configuration holds it: tuples, Python's numbers, paths as text, and code by its name."""
-    if isinstance(value, os.PathLike):
-        return os.fspath(value)
-    if inspect.isclass(value) or inspect.isfunction(value):
-        return name_of(value, setting=setting)
-    if isinstance(value, np.floating):
-        return float(str(value))  # 0.01 in single precision is not 0.009999999776482582 to the user.
-    if isinstance(value, np.generic | np.ndarray):
-        value = value.tolist()
-    return tuple(_plain(item, setting) for item in value) if isinstance(value, list | tuple) else value
 
 
 def setting_of(config: TrainConfig, name: str) -> Any:
@@ -76,7 +29,7 @@ def setting_of(config: TrainConfig, name: str) -> Any:
     0.01
     """
     part: Any = config
-    for field in _checked(config, name).split("."):
+    for field in checked_name(config, name).split("."):
         part = getattr(part, field)
     return part
 
@@ -197,25 +150,6 @@ def setting_differences(before: Settings, now: Settings, *, places: tuple[str, s
     old, new = flatten_settings(before), flatten_settings(now)
     differing = sorted(name for name in {*old, *new} if old.get(name) != new.get(name))
     return [f"{name}: {old.get(name)} {places[0]}, {new.get(name)} {places[1]}" for name in differing]
-
-
-def _checked(part: Any, name: str, prefix: str = "") -> str:
-    """Return ``name`` if it is a setting of ``part``. Otherwise, raise an error that suggests a similar name."""
-    known = setting_names(part)
-    if name not in known:
-        close = difflib.get_close_matches(name, known, n=1)
-        hint = f"; did you mean {prefix}{close[0]}?" if close else ""
-        raise InputError(f"there is no setting {prefix}{name}{hint}")
-    return name
-
-
-def setting_names(config: Any, prefix: str = "") -> list[str]:
-    """Return the dotted names of all settings."""
-    names = []
-    for field in fields(config):
-        value = getattr(config, field.name)
-        names += setting_names(value, f"{prefix}{field.name}.") if is_dataclass(value) else [f"{prefix}{field.name}"]
-    return names
 
 
 CHANGEABLE = (

@@ -17,6 +17,7 @@ from dataclasses import asdict, dataclass, field
 from typing import Any, Literal
 
 from gblend.config.blend_config import BlendConfig
+from gblend.config.dotted_names import with_settings
 from gblend.config.model_config import ModelConfig
 from gblend.errors import InputError
 from gblend.schemas.checks import require, require_choices, require_one_of
@@ -283,8 +284,6 @@ class TrainConfig:
         >>> TrainConfig(name="doc").with_settings({"epochs": 20, "optim.learning_rate": 0.1}).optim.learning_rate
         0.1
         """
-        from gblend.config.settings import with_settings  # That module imports this one.
-
         return with_settings(self, settings)
 
     def custom_code(self) -> dict[str, str]:

@@ -54,7 +54,18 @@ from gblend.storage.files import Store
 
 
 class ChangedDatasetError(InputError):
-    """The output directory holds another dataset: its shards were made with other settings, or from other clips."""
+    """The output directory holds another dataset: its shards were made with other settings, or from other clips.
+
+    Its arguments are the problem, and the remedy for users of `preprocess`.
+    """
+
+    @property
+    def problem(self) -> str:
+        """The message without the remedy."""
+        return self.args[0]
+
+    def __str__(self) -> str:
+        return "; ".join(self.args)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -111,7 +122,7 @@ def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig) -> Dataset
             hint = "write to another directory, or make such shards again with --on-change redo"
         name, differences = next(iter(conflicts.items()))
         more = f" (and {len(conflicts) - 1} more shards)" if len(conflicts) > 1 else ""
-        raise ChangedDatasetError(f"{config.out} was made {how}: shard {name}{more}: {'; '.join(differences)}; {hint}")
+        raise ChangedDatasetError(f"{config.out} was made {how}: shard {name}{more}: {'; '.join(differences)}", hint)
     finished = read_ledgers(store, {name: done for name, done in documents.items() if name not in conflicts})
     paired = AUDIO_URI in manifest.table.column_names
     digests, newer = _changed_media(store, manifest, config, finished) if config.features.modalities else ({}, {})
@@ -134,8 +145,8 @@ def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig) -> Dataset
     if held and config.on_change == "refuse" and not any((plan.positions >= 0).any() for plan in held):
         audio = " with their audio files" if paired else ""
         raise ChangedDatasetError(
-            f"{config.out} has none of the clips of {config.manifest}{audio}; write to another directory, or "
-            "replace it with --on-change redo"
+            f"{config.out} has none of the clips of {config.manifest}{audio}",
+            "write to another directory, or replace it with --on-change redo",
         )
     shards = [*held]
     for plan in plans:
@@ -178,8 +189,8 @@ def _changed_media(
         stale -= {*ledger["uri"].filter(pa.array(~is_whole(ledger))).to_pylist()}
     if config.on_change == "refuse" and stale:
         raise ChangedDatasetError(
-            f"{config.out} was made from other files with the same names: {len(stale)}, such as {min(stale)}; write to "
-            "another directory, or make their shards again with --on-change redo"
+            f"{config.out} was made from other files with the same names: {len(stale)}, such as {min(stale)}",
+            "write to another directory, or make their shards again with --on-change redo",
         )
     return digests, newer
 

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pyarrow.parquet as pq
 import pytest
 
-from gblend.pipelines import engines, job_estimate as estimate_module
+from gblend.pipelines import job_estimate as estimate_module
 from gblend.pipelines.annotations import parse_table
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.dataset import (
@@ -18,6 +18,7 @@ from gblend.pipelines.dataset import (
     preview,
 )
 from gblend.pipelines.manifest import read_manifest, write_manifest
+from gblend.pipelines.shards import shard_task
 from gblend.pipelines.shards.plan import plan_shards
 from gblend.pipelines.shards.write_shard import write_shard
 from gblend.schemas.features import FeatureSpec, RgbSpec
@@ -140,7 +141,7 @@ def test_whatever_a_shard_raises_names_it(one_process, monkeypatch, videos, tmp_
     def broken(*_):
         raise ValueError("no such column")
 
-    monkeypatch.setattr(engines, "write_shard", broken)
+    monkeypatch.setattr(shard_task, "write_shard", broken)
     with pytest.raises(ShardError, match=r"^shard train/00000 could not be written: ValueError: no such column$"):
         run(config(videos, tmp_path, GOOD))
 

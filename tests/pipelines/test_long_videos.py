@@ -17,6 +17,7 @@ from gblend.pipelines.decoding.clip_types import ClipRequest, DecodeJob, DecodeL
 from gblend.pipelines.decoding.errors import DecoderStartError
 from gblend.pipelines.decoding.subprocess_client import DecoderClient
 from gblend.pipelines.manifest import write_manifest
+from gblend.pipelines.shards import shard_task
 from gblend.storage.scratch import process_scratch
 from tests.support.media import ordinary_clip
 from tests.support.small_jobs import FEATURES, contents, run
@@ -78,9 +79,9 @@ def test_a_stopped_job_downloads_only_the_video_that_it_still_needs(root, expect
             raise OSError("stopped")
         return write_shard(name, rows, config)
 
-    begun, write_shard = [], engines.write_shard
+    begun, write_shard = [], shard_task.write_shard
     monkeypatch.setattr(engines, "count_cores", lambda: 1)
-    monkeypatch.setattr(engines, "write_shard", stop_at_sixth)
+    monkeypatch.setattr(shard_task, "write_shard", stop_at_sixth)
     with pytest.raises(ShardError):
         run(settings(root, tmp_path))
     assert not glob.glob(f"{process_scratch()}/*/media.mp4")

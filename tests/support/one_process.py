@@ -3,7 +3,7 @@
 from contextlib import nullcontext
 
 from gblend.pipelines import dataset
-from gblend.pipelines.engines import write_task
+from gblend.pipelines.shards.shard_task import write_task
 
 
 class ThisThread:

@@ -1,0 +1,63 @@
+"""The work on one shard, which is the same for every engine (`gblend.pipelines.engines`)."""
+
+from collections.abc import Iterable, Iterator
+from contextlib import AbstractContextManager, nullcontext
+from dataclasses import dataclass, replace
+from itertools import groupby
+
+import pyarrow as pa
+
+from gblend.errors import JobError, StoreError
+from gblend.pipelines.decoding.downloads import keep_download
+from gblend.pipelines.settings import PreprocessConfig
+from gblend.pipelines.shards.finished_shards import FinishedShard
+from gblend.pipelines.shards.write_shard import LostClipError, extend_shard, write_shard
+
+DECODERS_PER_GPU = 4
+"""Decoders that share a GPU for optical flow. It computes flow faster than one CPU core decodes."""
+
+
+class ShardError(JobError, RuntimeError):
+    """A shard could not be written for a reason other than its clips, such as a full disk or workers that died."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class ShardTask:
+    """A shard to write or to complete."""
+
+    name: str
+    """Directory of the shard, relative to the dataset."""
+    rows: pa.Table
+    in_dataset: bool
+    """Whether ``dataset.json`` names it. Otherwise it has no readers, and may be made again at will."""
+    only_grows: bool = False
+    """Whether it is finished and was made from other rows, so that it only gets modalities."""
+    shared_source: str = ""
+    """A remote video that neighbouring tasks read too, so that one download serves all. Empty if there is none."""
+
+
+def group_tasks(tasks: Iterable[ShardTask]) -> Iterator[tuple[str, Iterator[ShardTask]]]:
+    """Group the tasks that share a source file. Any other task is a group of its own, whose source is empty."""
+    for (source, _), group in groupby(
+        tasks, lambda task: (task.shared_source, "" if task.shared_source else task.name)
+    ):
+        yield source, group
+
+
+def hold_source(source: str, config: PreprocessConfig) -> AbstractContextManager[object]:
+    """Keep the download of a shared source during a ``with`` block."""
+    return keep_download(config.videos, source) if source else nullcontext()
+
+
+def write_task(task: ShardTask, config: PreprocessConfig) -> FinishedShard:
+    """Write or complete a shard. Any error is a `ShardError` that names the shard and the reason."""
+    if not task.in_dataset:
+        config = replace(config, on_change="redo")
+    try:
+        if task.only_grows:
+            return extend_shard(task.name, task.rows, config)
+        return write_shard(task.name, task.rows, config)
+    except Exception as error:
+        readable = isinstance(error, StoreError | LostClipError)
+        problem = str(error) if readable else f"{type(error).__name__}: {error}"
+        raise ShardError(f"shard {task.name} could not be written: {problem}") from error
