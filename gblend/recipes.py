@@ -17,6 +17,7 @@ def small_cpu() -> TrainConfig:
     """
     return TrainConfig(
         name="small-cpu",
+        base_recipe="small-cpu",
         epochs=10,
         batch_size=16,
         input=InputConfig(frames=8, frame_step=2, crop_px=32, scale_px=36, mel_frames=100),
@@ -30,7 +31,7 @@ def small_cpu() -> TrainConfig:
 def demo() -> TrainConfig:
     """Train `small_cpu` without random crops, because positions on an Atari screen tell the action."""
     base = small_cpu()
-    return replace(base, name="demo", input=replace(base.input, scale_px=32))
+    return replace(base, name="demo", base_recipe="demo", input=replace(base.input, scale_px=32))
 
 
 UNTIL_LEARNED = {"epochs": 40, "patience": 8}
@@ -48,6 +49,7 @@ def features() -> TrainConfig:
     return replace(
         base,
         name="features",
+        base_recipe="features",
         epochs=20,
         min_epoch_steps=50,
         batch_size=Auto(32),
@@ -67,6 +69,7 @@ def paper_r3d50() -> TrainConfig:
     """
     return TrainConfig(
         name="paper-r3d50",
+        base_recipe="paper-r3d50",
         epochs=45,
         batch_size=192,  # 24 for each of 8 GPUs
         input=InputConfig(
@@ -106,6 +109,7 @@ def ogm_resnet18() -> TrainConfig:
     """
     return TrainConfig(
         name="ogm-resnet18",
+        base_recipe="ogm-resnet18",
         modalities=("rgb", "logmel"),
         epochs=100,
         batch_size=64,
@@ -200,5 +204,19 @@ def defaults_of(recipe: Recipe) -> TrainConfig | None:
 
 
 def recipe_of(config: TrainConfig) -> TrainConfig:
-    """Return the built-in recipe that a configuration was made from, by its name; otherwise the configuration."""
+    """Return the built-in recipe that a configuration was made from, with its label; otherwise the configuration."""
+    return built_in_defaults(config) if config.base_recipe in RECIPES else config
+
+
+def built_in_defaults(config: TrainConfig) -> TrainConfig:
+    """Return `recipe_of`, or the defaults of `TrainConfig` if a configuration was made from no built-in recipe."""
+    make = RECIPES.get(config.base_recipe)
+    return replace(make(), name=config.name) if make else TrainConfig(name=config.name)
+
+
+def recipe_to_tune(config: TrainConfig) -> TrainConfig:
+    """Return the settings that a search or its schedule may replace.
+
+    As `gblend.tune` documents, a program declares all of them open by giving a configuration a name of its own.
+    """
     return RECIPES[config.name]() if config.name in RECIPES else config

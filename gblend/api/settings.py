@@ -13,13 +13,22 @@ from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.custom_code import parse_keywords
 from gblend.config.settings import flatten_settings, settings_to_repeat
 from gblend.config.train_config import Auto
-from gblend.config.versions import HOLDOUT_LIMIT, RIVALS, VERSION_KEY, former_defaults, upgrade_settings
+from gblend.config.versions import BASE_RECIPE, HOLDOUT_LIMIT, RIVALS, VERSION_KEY, former_defaults, upgrade_settings
 from gblend.data.clip_index import resolve_modalities
 from gblend.errors import InputError
 from gblend.methods import method_name, method_of_row
 from gblend.methods.own_settings import TRAIN_ON, join_settings
 from gblend.methods.planning import needing_holdout
-from gblend.recipes import RECIPES, Recipe, WithFlags, features, for_dataset, load_recipe, recipe_of
+from gblend.recipes import (
+    Recipe,
+    WithFlags,
+    built_in_defaults,
+    features,
+    for_dataset,
+    load_recipe,
+    recipe_of,
+    recipe_to_tune,
+)
 from gblend.schedule import last_estimate, late_changes
 from gblend.schemas.run import CONFIG_FILE
 from gblend.search.trial_config import SEARCH_FILE, TrialConfig, read_schedule
@@ -50,7 +59,7 @@ def load_tuned_recipe(recipe: Recipe, schedule: TrialConfig | None) -> TrainConf
 def resolve_config(config: TrainConfig, *, data: str, out: str, schedule: TrialConfig | None = None) -> TrainConfig:
     """Return the settings for the work in ``out`` on a dataset."""
     if schedule is not None:
-        recipe = recipe_of(config)
+        recipe = recipe_to_tune(config)
         config = schedule.config(recipe).with_settings(settings_to_repeat(recipe, config))
     info = read_dataset_info(data)
     has_multi_label = any(task.kind == "multi" for task in info.tasks)
@@ -59,9 +68,10 @@ def resolve_config(config: TrainConfig, *, data: str, out: str, schedule: TrialC
     if isinstance(config.batch_size, Auto) and "batch_size" in started:
         config = replace(config, batch_size=started["batch_size"])
     if started:
+        config = replace(config, base_recipe=started[BASE_RECIPE])
         config = _with_former_defaults(config, started, has_multi_label=has_multi_label)
     config = for_dataset(config, clips=clips)
-    if config.name == features().name and not config.modalities:
+    if config.base_recipe == features().base_recipe and not config.modalities:
         if not info.columns:
             raise InputError(
                 f"the recipe features needs feature vectors, which {data} lacks; add some with `gblend embed`"
@@ -116,11 +126,10 @@ def _with_former_defaults(config: TrainConfig, started: dict[str, Any], *, has_m
 
     Settings that the user has chosen stay, so that the run directories reject them.
     """
-    former = former_defaults(started[VERSION_KEY], recipe=config.name, has_multi_label=has_multi_label)
+    former = former_defaults(started[VERSION_KEY], recipe=config.base_recipe, has_multi_label=has_multi_label)
     # Releases that wrote no version may have continued the work of an earlier one, without a limit on V.
     names = {*former, *([HOLDOUT_LIMIT] if started.get(HOLDOUT_LIMIT) == 0 else [])}
-    defaults = recipe_of(config) if config.name in RECIPES else TrainConfig(name=config.name)
-    unchosen = names - settings_to_repeat(defaults, config).keys()
+    unchosen = names - settings_to_repeat(built_in_defaults(config), config).keys()
     return config.with_settings({name: started[name] for name in unchosen & started.keys()})
 
 

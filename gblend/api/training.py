@@ -33,7 +33,7 @@ from gblend.methods.planning import (
     repeated_methods,
     with_controls,
 )
-from gblend.recipes import RECIPES, Recipe, defaults_of, recipe_of
+from gblend.recipes import RECIPES, Recipe, built_in_defaults, defaults_of, recipe_of
 from gblend.report.commands import next_commands
 from gblend.report.freshness import import_figures, update_report
 from gblend.results.comparison import compare_runs
@@ -138,12 +138,9 @@ def _default_method(data: str, out: str, config: TrainConfig, schedule: TrialCon
     stored = read_json(f"{out}/{CONFIG_FILE}") if exists(f"{out}/{CONFIG_FILE}") else None
     if isinstance(stored, dict) and "method" in stored:
         return str(stored["method"])
-    return default_method(resolve_modalities(read_dataset_info(data), config.modalities), config, _usual(config))
-
-
-def _usual(config: TrainConfig) -> TrainConfig:
-    """Return the unchanged recipe. If ``blend`` differs from it, the user wants Gradient-Blending."""
-    return recipe_of(config) if config.name in RECIPES else TrainConfig(name=config.name)
+    return default_method(
+        resolve_modalities(read_dataset_info(data), config.modalities), config, built_in_defaults(config)
+    )
 
 
 def compare(
@@ -229,7 +226,7 @@ def _choose_methods(
         started = {name.rpartition("-s")[0] for name in run_names(out)}
         names += [each.name for each in FORMER_DEFAULTS if each.name.replace("+", "-") in started]
         # A custom recipe may have super-epochs of any length.
-        if asks_for_online(config, _usual(config), names, lengths=config.name in RECIPES):
+        if asks_for_online(config, built_in_defaults(config), names, lengths=config.base_recipe in RECIPES):
             names.append(Online().name)
     names = [*with_controls(names, modalities, config)]
     repeated = repeated_methods(names, modalities, config)

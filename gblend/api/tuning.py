@@ -16,7 +16,7 @@ from gblend.data.run_data import HOLDOUT_SPLIT, load_run_data, without_test
 from gblend.errors import InputError, JobError
 from gblend.methods import Equal, Online
 from gblend.process.progress import progress
-from gblend.recipes import Recipe, load_recipe, recipe_of
+from gblend.recipes import Recipe, load_recipe, recipe_to_tune
 from gblend.report.search_page import trial_row, write_search_report
 from gblend.report.trial_figures import importance, why_no_importance
 from gblend.results.text_format import aligned
@@ -127,7 +127,7 @@ def tune(  # pyright: ignore[reportInconsistentOverload]
     """
     data, out, final_seeds = absolute(data), absolute(out), tuple(final_seeds)
     compute, given = resolve_compute(compute, data), load_recipe(config)
-    plain = resolve_config(recipe_of(given) if recipe is None else load_recipe(recipe), data=data, out=out)
+    plain = resolve_config(recipe_to_tune(given) if recipe is None else load_recipe(recipe), data=data, out=out)
     config = resolve_config(given, data=data, out=out)
     if compute.in_process:
         raise InputError("in_process: the trials of a search need Ray's workers; debug with `fit` or `compare`")

@@ -82,6 +82,7 @@ LATER_SETTINGS = (
 def settings_to_hash(config: TrainConfig) -> dict[str, Any]:
     """Return the nested settings without those of `LATER_SETTINGS` that have their defaults, so that hashes stay."""
     settings = config.to_json()
+    del settings["base_recipe"]
     del settings["loss"]["multi_label"]  # All runs in a directory have the same value, which was "mean" before it.
     del settings["blend"]["rivals"]  # Likewise.
     for name in LATER_SETTINGS:

@@ -14,7 +14,7 @@ import json
 import math
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field
-from typing import Any, Literal
+from typing import Any, Literal, LiteralString
 
 from gblend.config.blend_config import BlendConfig
 from gblend.config.dotted_names import with_settings
@@ -197,7 +197,9 @@ class TrainConfig:
     """All settings of an experiment except method and seed."""
 
     name: str
-    """Name of the recipe."""
+    """A label for these settings."""
+    base_recipe: LiteralString = ""  # tyro makes no flag of this type.
+    """The built-in recipe that they were made from, if any. It tells which of them the user has changed."""
     modalities: tuple[str, ...] = ()
     """Modalities of the model: rgb, flow, logmel, waveform or your own columns.
     Empty uses all modalities of the dataset but waveform, which needs ``model.encoders.waveform``."""

@@ -22,6 +22,9 @@ VERSION_KEY = "settings_version"
 MULTI_LABEL_LOSS, HOLDOUT_LIMIT = "loss.multi_label", "blend.holdout_max_clips"
 RIVALS = "blend.rivals"
 
+BASE_RECIPE = "base_recipe"
+"""It identifies no work, because the settings that follow from it do. Up to version 3, ``name`` stood for it."""
+
 FEATURES_OF_VERSION_1 = {
     "min_epoch_steps": 0,
     "model.tensor_encoder": "conv",
@@ -71,11 +74,12 @@ def upgrade_settings(stored: Settings, *, has_multi_label: bool) -> dict[str, An
     """Return stored settings, nested, with their version and all that it implied. Other settings have their defaults.
 
     >>> upgrade_settings({"name": "doc", "blend": {"probe_pass": "spread"}}, has_multi_label=False)
-    {'name': 'doc', 'blend': {'holdout_max_clips': 0, 'rivals': 'former'}, 'settings_version': 1}
+    {'name': 'doc', 'blend': {'holdout_max_clips': 0, 'rivals': 'former'}, 'base_recipe': 'doc', 'settings_version': 1}
     """
     version, upgraded = version_of(stored), nest_settings(stored)
     flat = flatten_settings(stored)
-    former = former_defaults(version, recipe=flat.get("name", ""), has_multi_label=has_multi_label)
+    recipe = upgraded.setdefault(BASE_RECIPE, flat.get("name", ""))
+    former = former_defaults(version, recipe=recipe, has_multi_label=has_multi_label)
     implied = {name: list(v) if isinstance(v, tuple) else v for name, v in former.items() if name not in flat}
     upgraded.get("blend", {}).pop("probe_pass", None)  # It decided where probes train, which changes no result.
     return nest_settings({**upgraded, **implied, VERSION_KEY: version})

@@ -21,7 +21,7 @@ from gblend.methods.own_settings import (
     split_settings,
     with_own_settings,
 )
-from gblend.recipes import RECIPES
+from gblend.recipes import built_in_defaults
 from gblend.schemas import Task
 
 METHOD_SETTINGS = tuple(
@@ -211,7 +211,7 @@ def unread_settings(
     >>> unread_settings(["equal"], config)
     {'blend.staleness': ('online',), 'blend.smoothing': ('tracked', 'online')}
     """
-    recipe = recipe or (RECIPES[config.name]() if config.name in RECIPES else TrainConfig(name=config.name))
+    recipe = recipe or built_in_defaults(config)
     defaults = {name: (*RECIPE_VALUES[name], getattr(recipe.blend, name)) for name in METHOD_SETTINGS}
     is_scheduled = {f"blend.{name}": False for name in defaults if getattr(config.blend, name) not in defaults[name]}
     is_scheduled |= {each.name: True for each in changes_of(config) if each not in changes_of(recipe)}

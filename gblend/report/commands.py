@@ -8,7 +8,7 @@ from typing import Any
 
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.settings import changed_settings, parse_change, to_flags, with_defaults, with_settings
-from gblend.config.versions import RIVALS, VERSION_KEY
+from gblend.config.versions import BASE_RECIPE, RIVALS, VERSION_KEY
 from gblend.data.clip_index import resolve_modalities
 from gblend.data.split import open_split, strata
 from gblend.estimation.estimate_weights import MIN_CLIPS
@@ -44,7 +44,7 @@ def train_commands(runs: Sequence[FinishedRun]) -> list[str]:
         flags = changed_flags(run.config)
         if flags is not None and run.config.get("data"):
             workers = () if run.result.workers == ComputeConfig().world_size else ("--workers", str(run.result.workers))
-            groups.setdefault((run.config["name"], run.config["data"], tuple(flags), workers), []).append(run)
+            groups.setdefault((run.config[BASE_RECIPE], run.config["data"], tuple(flags), workers), []).append(run)
     lines = []
     for (recipe, data, _, workers), group in groups.items():
         methods = list(dict.fromkeys(name_in_row(run.result.method) for run in group))
@@ -64,11 +64,11 @@ def changed_flags(config: Mapping[str, Any], methods: Sequence[str] = ()) -> lis
     >>> changed_flags({**small_cpu().to_json(), "epochs": 15, "method": "equal"})
     ['--epochs', '15']
     """
-    if config.get("name") not in RECIPES:
+    if config.get(BASE_RECIPE) not in RECIPES:
         return None
-    changed = changed_settings(RECIPES[config["name"]]().to_json(), with_defaults(config))
+    changed = changed_settings(RECIPES[config[BASE_RECIPE]]().to_json(), with_defaults(config))
     changed = {name: value for name, value in changed.items() if name not in ABOUT_THE_RUN}
-    if config["name"] == "features":  # Its batch size depends on the number of clips.
+    if config[BASE_RECIPE] == "features":  # Its batch size depends on the number of clips.
         changed["batch_size"] = with_defaults(config)["batch_size"]
     if any(name.startswith("model.encoders.other.") for name in changed):
         return None
@@ -110,14 +110,14 @@ def next_commands(run: FinishedRun, *, data: str, out: str, compute: ComputeConf
     """
     method = name_in_row(run.result.method)
     if averaged := _average_flags(run, data):
-        train = ["gblend", "train", run.config["name"], "--data", data, "--out", out, *averaged]
+        train = ["gblend", "train", run.config[BASE_RECIPE], "--data", data, "--out", out, *averaged]
         return [shlex.join([*train, *compute_flags(compute)]), use_command(run, directory=out, data=data)]
     is_final = run.config.get("blend", {}).get("holdout_share") == 0.0 and not run.result.fold
     flags = None if is_final else changed_flags(final_settings(run, data), [method])
     if flags is None:
         beside = f"{out.rpartition('/')[0]}/runs/{run.name}"  # As the user spells the comparison.
         return [use_command(run, directory=beside if absolute(beside) == run.directory else run.directory, data=data)]
-    train = ["gblend", "train", run.config["name"], "--data", data, "--out", out, "--method", method]
+    train = ["gblend", "train", run.config[BASE_RECIPE], "--data", data, "--out", out, "--method", method]
     return [
         shlex.join([*train, *flags, *compute_flags(compute)]),
         use_command(run, directory=out, data=data),
@@ -131,7 +131,7 @@ def _average_flags(run: FinishedRun, data: str) -> list[str]:
     """
     method, settings = name_in_row(run.result.method), with_defaults(run.config)
     modalities = settings["modalities"]
-    if settings["name"] != "features" or settings["model"]["tensor_encoder"] != "mlp" or is_custom(method):
+    if settings[BASE_RECIPE] != "features" or settings["model"]["tensor_encoder"] != "mlp" or is_custom(method):
         return []
     if any(name in STORED_MODALITIES for name in modalities) or (modality_of_row(method) and len(modalities) > 1):
         return []
@@ -160,7 +160,7 @@ def final_settings(run: FinishedRun, data: str) -> dict[str, Any]:
         return settings
     has_val = info is not None and "val" in info.splits and "val" in run.result.scores
     is_short = settings["epochs"] == small_cpu().epochs and not settings["patience"] and not settings["later"]
-    if is_short and settings["name"] in ("small-cpu", "demo") and has_val:
+    if is_short and settings[BASE_RECIPE] in ("small-cpu", "demo") and has_val:
         settings |= UNTIL_LEARNED
     try:
         data_set, blend = read_dataset_info(data), settings["blend"]

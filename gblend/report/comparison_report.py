@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from gblend.config import ComputeConfig, InputConfig
 from gblend.config.settings import differing_settings, with_settings
-from gblend.config.versions import VERSION_KEY
+from gblend.config.versions import BASE_RECIPE, VERSION_KEY
 from gblend.data.dataset_summary import summarize_dataset
 from gblend.errors import InputError
 from gblend.process.invocation import current_invocation
@@ -116,6 +116,7 @@ def _difference_notes(runs: Sequence[FinishedRun]) -> list[str]:
         "fold",
         METHOD_CODE,
         VERSION_KEY,
+        BASE_RECIPE,
         PREDICT_BY,
         MEASURE_BY,
         ANNOTATIONS,

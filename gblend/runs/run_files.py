@@ -7,7 +7,15 @@ from typing import Any, TypeVar
 from gblend.config import TrainConfig
 from gblend.config.code_checksum import checksum_of_code, checksum_of_imports
 from gblend.config.settings import flatten_settings, setting_differences, with_defaults
-from gblend.config.versions import MULTI_LABEL_LOSS, RIVALS, VERSION, VERSION_KEY, upgrade_settings, version_of
+from gblend.config.versions import (
+    BASE_RECIPE,
+    MULTI_LABEL_LOSS,
+    RIVALS,
+    VERSION,
+    VERSION_KEY,
+    upgrade_settings,
+    version_of,
+)
 from gblend.data.run_data import RunData
 from gblend.errors import InputError
 from gblend.methods import RunSpec, find_method, is_custom
@@ -75,6 +83,7 @@ def identifying_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
     """
     others = (
         VERSION_KEY,
+        BASE_RECIPE,
         ANNOTATIONS,
         ANNOTATIONS_FILE,
         *(() if settings.get("patience") else (PREDICT_BY, MEASURE_BY)),

@@ -22,7 +22,7 @@ from gblend.config import TrainConfig
 from gblend.config.code_checksum import checksum_of_code, checksum_of_imports
 from gblend.config.custom_code import import_object
 from gblend.config.settings import flatten_settings, setting_differences, with_defaults
-from gblend.config.versions import VERSION, VERSION_KEY
+from gblend.config.versions import BASE_RECIPE, VERSION, VERSION_KEY
 from gblend.errors import InputError
 from gblend.runs.checkpoints import copy_checkpoint
 from gblend.runs.dataset_location import DatasetLocation, write_location
@@ -67,7 +67,7 @@ def require_same_search(out: str, settings: Mapping[str, Any], checksums: Mappin
     written = read_object(path)
     stored = {**defaults, **written, **({FIRST_CUT: begun_first_cut(out)} if FIRST_CUT in current else {})}
     data_change, hint = describe_data_change(out.rstrip("/"), written, current, checksums or {})
-    ignored = ("data", "data_fingerprint", ANNOTATIONS_FILE, f"blend.{HOLDOUT_LIMIT}", VERSION_KEY)
+    ignored = ("data", "data_fingerprint", ANNOTATIONS_FILE, f"blend.{HOLDOUT_LIMIT}", VERSION_KEY, BASE_RECIPE)
     for settings in (stored, current):
         for name in (*ignored, *unchosen_settings(written)):
             settings.pop(name, None)
