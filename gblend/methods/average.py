@@ -7,7 +7,7 @@ from typing import cast
 import torch
 
 from gblend.config import TrainConfig
-from gblend.data.run_data import RunData, join_clips, with_training_clips
+from gblend.data.run_data import RunData, with_training_clips
 from gblend.data.stored_clip_dataset import WindowDataset
 from gblend.errors import InputError
 from gblend.methods.base import Method
@@ -19,9 +19,10 @@ from gblend.schemas import Task
 from gblend.schemas.heads import FUSED, head_name
 from gblend.scoring.temperature import fit_temperature
 from gblend.training.feature_pass import fit_pooling, start_at_class_frequencies
-from gblend.training.loop import EpochRange, train
+from gblend.training.loop import EpochRange, make_optimizer, train_networks
 from gblend.training.loss import labelled
 from gblend.training.measure import measure_features
+from gblend.training.train_state import Learner, TrainState
 
 
 class Average(Method, name="linear+equal"):
@@ -29,6 +30,7 @@ class Average(Method, name="linear+equal"):
 
     Both are fitted on train. The log loss on val chooses the regularization, the pooling, and one temperature for the
     average. With ``blend.refit_on``, both are then fitted again on more clips, with these choices.
+    `gblend.runs.average_trainer` trains its runs.
     """
 
     label = "the average of logistic regression and equal weights"
@@ -46,25 +48,20 @@ class Average(Method, name="linear+equal"):
             )
 
     def configure(self, config: TrainConfig) -> TrainConfig:
-        """Call `solve` once. The epochs of the network go to ``blend.refit_epochs``, as no head is refitted."""
-        return replace(config, epochs=1, patience=0, later=(), blend=replace(config.blend, refit_epochs=config.epochs))
+        """Let ``patience`` follow the fused head of the network, which is the one that is averaged."""
+        return replace(super().configure(config), predict_by="fused")
 
     def build_model(self, joint: BlendModel) -> BlendModel:
         """Return the model that contains both members."""
         return average_model(joint)
 
-    def solver_epochs(self, config: TrainConfig) -> int:
-        """Count the epochs of the network, for each of its fits."""
-        return config.blend.refit_epochs * (2 if config.blend.refit_splits else 1)
+    def final_epochs(self, config: TrainConfig) -> int:
+        """Count the second fit of the network, and the regression as one epoch."""
+        return config.epochs * bool(config.blend.refit_splits) + 1
 
-    def solve(self, model: BlendModel, data: RunData, config: TrainConfig) -> None:
-        """Fit, calibrate, and fit again."""
-        config = replace(config, epochs=config.blend.refit_epochs)
-        added = [data.splits[name] for name in config.blend.refit_splits if name in data.splits]
-        # Where test is trained on anyway, it also makes the choices less noisy.
-        val = join_clips(added) if added else data.splits.get("val", data.heldout)
-        final = join_clips([data.train, data.heldout, *added]) if config.blend.refit_splits else None
-        fit_average(model, data, config, val=val, final=final, seed=int(torch.randint(2**31, ())))
+    def needs_holdout(self, config: TrainConfig) -> bool:
+        """Without val, V makes its choices."""
+        return True
 
 
 def fit_average(
@@ -77,38 +74,63 @@ def fit_average(
     seed: int,
     calibrates: bool = True,
 ) -> None:
-    """Set the parameters of an `average_model`. ``final`` are the clips of the second fit, if there is one.
+    """Fit an `average_model` outside a run, as for a fold. ``final`` are the clips of the second fit, if there is one.
 
-    The temperature changes no predicted class. Without ``calibrates``, it stays 1, which saves one fit of the network.
+    The temperature changes no prediction. Without ``calibrates``, a second fit leaves it at 1, and saves the first.
+    """
+
+    def trained_network(clips: RunData) -> BlendModel:
+        learner = network_learner(data, clips, config, seed=seed, device=next(model.parameters()).device)
+        epochs = EpochRange(start_epoch=0, epochs=config.epochs)
+        train_networks(TrainState(learners=[learner]), clips, config, epoch_range=epochs, seed=seed)
+        return learner.model
+
+    first = trained_network(data) if calibrates or final is None else None
+    more = None if final is None else with_training_clips(data, final)
+    join_members(model, data, config, val=val, first=first, second=more and (more, trained_network(more)))
+
+
+def network_learner(data: RunData, clips: RunData, config: TrainConfig, *, seed: int, device: torch.device) -> Learner:
+    """Return a new network to train on ``clips``. Its pooling is fitted on ``data``, as that of the regression is."""
+    network = _new_member(data, config, seed=seed)
+    start_at_class_frequencies(network, clips, config.loss)
+    weights = dict.fromkeys(network.head_names, config.blend.total(len(network.branches)) / len(network.branches))
+    return Learner(model=network.to(device), weights=weights, optimizer=make_optimizer(network, config))
+
+
+def join_members(
+    model: BlendModel,
+    data: RunData,
+    config: TrainConfig,
+    *,
+    val: WindowDataset,
+    first: BlendModel | None,
+    second: tuple[RunData, BlendModel] | None,
+) -> None:
+    """Fit the regression, and write it and a trained network into an `average_model`.
+
+    The ``first`` network has not seen ``val``, so it serves to calibrate. ``second`` are the clips and the network of
+    the second fit.
     """
     device, head = next(model.parameters()).device, cast(MeanProbability, model.heads[FUSED])
     head.is_multi_label.copy_(torch.tensor([task.kind == "multi" for task in data.tasks.values()]))
-
-    def new_model(settings: TrainConfig) -> BlendModel:
-        member = make_model(data.modalities, data.classes, settings.model, seed=seed, shapes=data.shapes)
-        fit_pooling(member, data)
-        return member
-
-    def trained_network(clips: RunData) -> BlendModel:
-        network = new_model(config)
-        start_at_class_frequencies(network, clips, config.loss)
-        weights = dict.fromkeys(network.head_names, config.blend.total(len(network.branches)) / len(network.branches))
-        epochs = EpochRange(start_epoch=0, epochs=config.epochs)
-        train(network.to(device), clips, config, weights=weights, position=epochs, seed=seed)
-        return network
-
     linear_config = Linear().configure(config)
-    linear = new_model(linear_config).branch(FUSED).to(device)
+    linear = _new_member(data, linear_config, seed=0).branch(FUSED).to(device)
     fits = choose_fits(linear, data, linear_config, val=val, by_loss=True)
-    if calibrates or final is None:
-        load_members(model, regression=regression_layer(linear), network=trained_network(data))
-    if calibrates:
+    if first is not None:
+        load_members(model, regression=regression_layer(linear), network=first)
         outputs = measure_features(model, val, spec=data.spec)
         for at, (key, labels) in enumerate(outputs.labels.items()):
             counted = labelled(labels)
             fitted = fit_temperature(outputs.logits[head_name(key, FUSED)][counted].cpu(), labels[counted].cpu())
             head.temperature[at] = distributed.broadcast_object(fitted, device=device)
-    if final is not None:
-        more = with_training_clips(data, final)
+    if second is not None:
+        more, network = second
         fit_again(linear, more, linear_config, fits)
-        load_members(model, regression=regression_layer(linear), network=trained_network(more))
+        load_members(model, regression=regression_layer(linear), network=network)
+
+
+def _new_member(data: RunData, config: TrainConfig, *, seed: int) -> BlendModel:
+    member = make_model(data.modalities, data.classes, config.model, seed=seed, shapes=data.shapes)
+    fit_pooling(member, data)
+    return member

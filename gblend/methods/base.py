@@ -149,6 +149,10 @@ class Method:
         """Return the epochs that one call of `solve` trains models for, which add to its cost."""
         return 0
 
+    def final_epochs(self, config: TrainConfig) -> int:
+        """Return the branch epochs that a built-in method trains after the epochs of its run."""
+        return 0
+
     def step_time(self, modalities: int) -> float:
         """Return the time of a training step relative to that of naive training, for progress reports."""
         return 1.0

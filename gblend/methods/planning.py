@@ -189,7 +189,7 @@ def ignored_by_solver(method: str, config: TrainConfig, recipe: TrainConfig) -> 
     They are no error, so that the flags of a comparison can be given to each of its methods.
     """
     found = find_method(method)
-    if is_custom(method) or not found.has_solver or found.solver_epochs(found.configure(config)):
+    if is_custom(method) or not found.has_solver:
         return []
     return [name for name in settings_to_repeat(recipe, config) if not name.startswith(SOLVER_SETTINGS)]
 

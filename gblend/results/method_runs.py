@@ -117,6 +117,7 @@ def loss_curves(runs: Sequence[FinishedRun], task: str = "") -> dict[str, LossCu
     histories = [{record.epoch: record for record in run.history} for run in runs]
     epochs = tuple(sorted(set.intersection(*(set(history) for history in histories))))
     heads = set.intersection(*(set(r.train) & set(r.heldout) for history in histories for r in history.values()))
+    heads &= set(runs[0].result.heads)  # The model of linear+equal keeps only the fused head of its network.
     if not epochs:
         return {}
 

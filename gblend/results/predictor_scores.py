@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from gblend.data.split import MODALITY_TEXTS
 from gblend.methods import label_of_row, method_of_row, method_order
+from gblend.methods.average import Average
 from gblend.results.noise import Spread, spread
 from gblend.results.table import ComparisonTable
 from gblend.results.text_format import PREDICTOR_NAMES, capitalize, decimal, join_words, verb_form
@@ -85,7 +86,8 @@ def left_without(
         pairs = zip(scores, complete, strict=True)
         if same := [score.value for score, full in pairs if score and full and score.count == full.count]:
             left[MODALITY_TEXTS.get(name, name)] = same
-    has_solver = method_of_row(method).has_solver  # Modality dropout needs gradient steps.
+    found = method_of_row(method)
+    has_solver = found.has_solver or isinstance(found, Average)  # Modality dropout needs gradient steps.
     if not predicts_all:
         return (
             f"{capitalize(label_of_row(method))} {verb_form(method, 'predicts', 'predict')} only for clips that have "
@@ -98,7 +100,7 @@ def left_without(
     reaches = f"{label_of_row(method)} {verb_form(method, 'reaches', 'reach')} {decimal(spread(values).mean)}"
     sentence = f"Without {first}, {join_words([f'{reaches} {table.metric_label}', *parts])}."
     loss = spread(score.value for score in complete if score).mean - min(spread(of).mean for of in left.values())
-    if loss < LARGE_LOSS or has_solver or method_of_row(method).is_ensemble or modality_dropout > 0:
+    if loss < LARGE_LOSS or has_solver or found.is_ensemble or modality_dropout > 0:
         return sentence
-    hint = "If clips may lack one, try `gblend train --modality-dropout 0.3`, which cost nothing on complete clips."
+    hint = "If clips may lack one, try `gblend train --modality-dropout 0.3`."
     return f"{sentence} {hint}"

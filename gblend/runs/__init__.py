@@ -13,5 +13,5 @@ Meanwhile, ``checkpoints.py`` saves the state, ``loggers.py`` the curves, and ``
 
 ``finished_runs.py`` reads the records of a run back, and ``trained_network.py`` its model. ``evaluation.py`` scores
 that with several views, for ``evaluation_files.py``. ``learning_check.py`` warns of a run that does not learn.
-`gblend.estimation` has the way of a loss weight.
+``average_trainer.py`` trains ``linear+equal``. `gblend.estimation` has the way of a loss weight.
 """

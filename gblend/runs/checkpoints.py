@@ -106,6 +106,10 @@ class CheckpointManager:
             logger.info(f"{self.directory} holds no state that can be used: the run starts anew")
         return None
 
+    def start_anew(self) -> None:
+        """Give up the checkpoint that `newest` has returned. The next save deletes it."""
+        self.usable, self.obsolete, self.appended = [], [*self.obsolete, *self.usable], []
+
     def write(self, state: State, *, at: str) -> None:
         """Save a checkpoint, then delete the obsolete ones. ``at`` says how far the run is."""
         self.number += 1

@@ -54,7 +54,7 @@ def branch_epochs(method: str, config: TrainConfig, *, modalities: int, probe_sh
     """
     found = find_method(method)
     config = found.configure(config)
-    own = (found.count_models(modalities) + found.solver_epochs(config)) * config.epochs
+    own = (found.count_models(modalities) + found.solver_epochs(config)) * config.epochs + found.final_epochs(config)
     return own + (modalities + 1) * probe_share * found.probe_epochs(config)
 
 
@@ -73,9 +73,21 @@ def network_epochs(method: str, config: TrainConfig, *, modalities: int, probe_s
     probes_step = 1.0 if config.blend.probes == "spread" else PROBES_STEP
     return (
         config.epochs * (found.step_time(modalities) + found.solver_epochs(config))
+        + found.final_epochs(config)
         + probes_step * probe_share * found.probe_epochs(config)
         + REFIT_STEP * (config.blend.refit_epochs if found.heads == "all" else 0)
     )
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Refit:
+    """What a run trains after its epochs."""
+
+    epochs: int
+    clips: int
+    title: str = "new fused head"
+    step_cost: float = REFIT_STEP
+    """Time of a step, in steps of the whole model."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -89,8 +101,7 @@ class RunStatus:
     clips: int
     probe_clips: int
     """Clips that its probes train on."""
-    refit_epochs: int
-    """Epochs of the refitted fused head; 0 if the head is not refitted."""
+    planned_refit: Refit | None
     train_state: TrainState
     """Epochs and steps of the run itself."""
     undecided_epoch: int
@@ -98,11 +109,11 @@ class RunStatus:
     probes: Probes | None
     """Probes that the run waits for, if any."""
     refit: TrainState | None
-    """Epochs and steps of the refitted fused head; None before its training starts."""
+    """Epochs and steps of ``planned_refit``; None before its training starts."""
 
     @property
     def steps_per_epoch(self) -> int:
-        """Steps in an epoch of the run, and of the refitted head."""
+        """Steps in an epoch of the run."""
         return steps_per_epoch(self.clips, self.config.batch_size) * passes_per_epoch(self.clips, self.config)
 
     @property
@@ -115,7 +126,7 @@ class RunStatus:
         """Work of the current step, in steps of the whole model."""
         if self.probes is not None:
             return PROBES_STEP * len(self.probes.group) / self.branches
-        return 1.0 if self.refit is None else REFIT_STEP
+        return self.planned_refit.step_cost if self.refit and self.planned_refit else 1.0
 
     @property
     def steps_left(self) -> float:
@@ -129,9 +140,11 @@ class RunStatus:
             if self.probes is not None:
                 epochs -= self.probes.epoch_range.epochs * self.probes.share_done(self.steps_of_probe_epoch)
             left += PROBES_STEP * self.steps_of_probe_epoch * epochs
-        if self.refit_epochs > 0:
+        if (planned := self.planned_refit) is not None:
             refit = self.refit or TrainState(learners=())
-            left += REFIT_STEP * ((self.refit_epochs - refit.epoch) * self.steps_per_epoch - refit.step)
+            passes = passes_per_epoch(planned.clips, self.config)
+            steps = steps_per_epoch(planned.clips, self.config.batch_size) * passes
+            left += planned.step_cost * ((planned.epochs - refit.epoch) * steps - refit.step)
         return left
 
     def __str__(self) -> str:
@@ -139,8 +152,8 @@ class RunStatus:
         parts = [self.train_state.progress_text(0, self.config.epochs)]
         if self.probes is not None:
             parts.append(self.probes.progress_text)
-        if self.refit is not None:
-            parts.append(f"new fused head {self.refit.progress_text(0, self.refit_epochs)}")
+        if self.refit and self.planned_refit:
+            parts.append(f"{self.planned_refit.title} {self.refit.progress_text(0, self.planned_refit.epochs)}")
         return ", ".join(parts)
 
 

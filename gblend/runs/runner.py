@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Mapping
 from contextlib import closing
 from dataclasses import asdict, dataclass, field, replace
+from functools import partial
 from typing import Any
 
 import torch
@@ -20,11 +21,13 @@ from gblend.data.run_data import RunData
 from gblend.errors import InputError
 from gblend.estimation.probes import SubmitProbes
 from gblend.methods import RunSpec, find_method, needed_runs
+from gblend.methods.average import Average
 from gblend.methods.own_settings import with_own_settings
 from gblend.networks import distributed
 from gblend.networks.checkpoint import save_checkpoint
 from gblend.process.durations import Report
 from gblend.process.logs import redirect_log
+from gblend.runs.average_trainer import AverageTrainer, begin_fit
 from gblend.runs.checkpoints import CheckpointManager
 from gblend.runs.dataset_location import DatasetLocation, write_location
 from gblend.runs.environment import describe_environments
@@ -157,7 +160,7 @@ class Runner:
             with closing(trainer):
                 self._train(trainer, checkpoints, directory, settings)
             scores = score_run(
-                trainer.model,
+                trainer.final_model,
                 replace(self.data, splits={k: v for k, v in self.data.splits.items() if k not in self._refitted(spec)}),
                 refitted=trainer.refitted,
                 untrained=trainer.untrained_heads,
@@ -192,16 +195,23 @@ class Runner:
     ) -> Trainer:
         method = find_method(spec.method)
         config = method.configure(config)
-        learner, fresh_head = make_learner(
-            method, self.data, config, needed, seed=spec.seed, compute=self.compute, device=self.device
-        )
-        return Trainer(
+        if isinstance(method, Average):
+            state = begin_fit(
+                self.data, self.data, config, run_seed=spec.seed, compute=self.compute, device=self.device
+            )
+            make_trainer = partial(AverageTrainer, compute=self.compute)
+        else:
+            learner, fresh_head = make_learner(
+                method, self.data, config, needed, seed=spec.seed, compute=self.compute, device=self.device
+            )
+            state, refits = TrainState(learners=[learner]), method.heads == "all" and config.blend.refit_epochs > 0
+            make_trainer = partial(Trainer, fresh_head=fresh_head if refits else None)
+        return make_trainer(
             data=self.data,
             config=config,
             spec=spec,
-            train_state=TrainState(learners=[learner]),
+            train_state=state,
             needed=needed,
-            fresh_head=fresh_head if method.heads == "all" and config.blend.refit_epochs > 0 else None,
             checkpoints=checkpoints,
             checkpoint_every=self.compute.checkpoint_every,
             submit_probes=self.elsewhere,
@@ -217,6 +227,10 @@ class Runner:
         whole = trainer.status.steps_left
         title = with_label(self.label, f"{trainer.spec.method} seed {trainer.spec.seed}")
         state = checkpoints.newest()
+        if state is not None and not trainer.can_resume(state):
+            logger.info(f"{title} starts anew, because the release that began it saved none of its epochs")
+            checkpoints.start_anew()
+            state = None
         if state is not None:
             trainer.load_state_dict(state)
         if distributed.rank() != 0:
@@ -264,7 +278,7 @@ class Runner:
         return RunResult(
             method=spec.method,
             seed=spec.seed,
-            heads=head_names(self.data.tasks, (MEAN,)) if trainer is None else trainer.model.head_names,
+            heads=head_names(self.data.tasks, (MEAN,)) if trainer is None else trainer.final_model.head_names,
             epochs=max(other.epochs for other in others) if trainer is None else trainer.train_state.epoch,
             scores=scores.scores,
             predictions=scores.predictions,
@@ -311,7 +325,7 @@ def _write_run(directory: str, data: RunData, scores: RunScores, trainer: Traine
     if trainer is not None:
         if trainer.method.is_probe:
             save_snapshots(f"{directory}/{LOSSES_FILE}", trainer.snapshots)
-        save_checkpoint(trainer.model, f"{directory}/{CHECKPOINT_FILE}")
+        save_checkpoint(trainer.final_model, f"{directory}/{CHECKPOINT_FILE}")
         if trainer.refitted is not None:
             save_checkpoint(trainer.refitted.heads[FUSED], f"{directory}/{REFIT_FILE}")
     write_json(f"{directory}/{RESULT_FILE}", to_json(result))

@@ -12,6 +12,7 @@ import math
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from typing import Literal
 
 from torch import Tensor
@@ -29,7 +30,7 @@ from gblend.process.termination import RunStoppedError, is_stop_requested
 from gblend.runs.checkpoints import CheckpointManager
 from gblend.runs.environment import UNRECORDED, distinct
 from gblend.runs.learning_check import LearningCheck, first_judged_epoch
-from gblend.runs.progress import ProgressReporter, RunStatus
+from gblend.runs.progress import ProgressReporter, Refit, RunStatus
 from gblend.runs.run_scores import best_epoch, score_heldout, score_split
 from gblend.schedule import super_epoch_at
 from gblend.schemas.heads import FUSED, branch_of, task_key_of
@@ -128,6 +129,22 @@ class Trainer:
         """The model that the run trains."""
         return self.train_state.learners[0].model
 
+    @cached_property
+    def final_model(self) -> BlendModel:
+        """The model to score and to store, once `train` has ended."""
+        return self.model
+
+    @property
+    def seed(self) -> int:
+        """Seed of the batches, windows and dropout."""
+        return self.spec.seed
+
+    @property
+    def planned_refit(self) -> Refit | None:
+        """What the stage ``refit`` trains, if the run has it."""
+        refit = Refit(epochs=self.config.blend.refit_epochs, clips=len(self.data.train))
+        return None if self.fresh_head is None else refit
+
     def train(self) -> None:
         """Train from the current state to the end of the run."""
         is_at_end_of_epoch = self.train_state.epoch > 0 and self.train_state.step == 0 and self.refit_state is None
@@ -186,7 +203,7 @@ class Trainer:
         if not self.is_trained:
             return "weights" if self.weights is None else "epochs"
         refitted_epochs = 0 if self.refit_state is None else self.refit_state.epoch
-        if self.fresh_head is not None and refitted_epochs < self.config.blend.refit_epochs:
+        if self.planned_refit is not None and refitted_epochs < self.planned_refit.epochs:
             return "refit"
         return "scores"
 
@@ -231,7 +248,7 @@ class Trainer:
             branches=len(self.model.branches),
             clips=len(self.data.train),
             probe_clips=len(self.data.train if self.data.probe_part is None else self.data.probe_part),
-            refit_epochs=0 if self.fresh_head is None else self.config.blend.refit_epochs,
+            planned_refit=self.planned_refit,
             train_state=self.train_state,
             undecided_epoch=undecided_epoch,
             probes=self.estimator.probes if self.weights is None else None,
@@ -257,6 +274,10 @@ class Trainer:
             **with_prefix("weights", self.estimator.state_dict()),
             **with_prefix("refit", {} if self.refit_state is None else self.refit_state.state_dict()),
         }
+
+    def can_resume(self, state: State) -> bool:
+        """Return whether a state that was saved with the same settings, perhaps by an earlier release, is of use."""
+        return True
 
     def load_state_dict(self, state: State) -> None:
         """Restore a saved state in a new trainer with the same settings."""
@@ -353,7 +374,7 @@ class Trainer:
             self.data,
             config_at(self.config, epoch),
             epoch_range=replace(super_epoch, epochs=end - super_epoch.start_epoch),
-            seed=self.spec.seed,
+            seed=self.seed,
             after_step=self._count_step,
             after_epoch=after_epoch,
         )
@@ -376,7 +397,7 @@ class Trainer:
             self.refit_state,
             self.data,
             self.config,
-            seed=self.spec.seed,
+            seed=self.seed,
             after_step=self._count_step,
             after_epoch=lambda _epoch, _learning_rate: self.save(),
         )

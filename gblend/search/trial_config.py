@@ -17,6 +17,7 @@ from gblend.config.settings import LATER_SETTINGS, with_settings
 from gblend.config.versions import HOLDOUT_LIMIT, RIVALS, VERSION, VERSION_KEY, former_defaults, version_of
 from gblend.errors import InputError
 from gblend.methods import MethodLike, find_method, method_name, method_of_row
+from gblend.methods.average import Average
 from gblend.methods.own_settings import split_settings
 from gblend.scoring.head_metrics import MEAN_OF_TASKS
 from gblend.storage.documents import read_object, write_json
@@ -44,7 +45,8 @@ class TrialConfig:
 
     def __init__(self, *, method: MethodLike, settings: Mapping[str, Any] | None = None) -> None:
         name, own = split_settings(method_name(method))  # The controls of a search must get these settings, too.
-        if (found := find_method(name)).heads not in ("all", "fused") or found.has_solver:
+        found = find_method(name)
+        if found.heads not in ("all", "fused") or found.has_solver or isinstance(found, Average):
             raise InputError(f"the method of a schedule must train a multimodal model by epochs, got {name!r}")
         object.__setattr__(self, "method", name)
         object.__setattr__(self, "settings", {**(settings or {}), **own})

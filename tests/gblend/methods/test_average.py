@@ -1,5 +1,8 @@
 """The method linear+equal, and the folds and intervals with which `auto` scores it."""
 
+import copy
+from functools import partial
+
 import numpy as np
 import pytest
 import torch
@@ -8,9 +11,14 @@ from sklearn.metrics import adjusted_rand_score
 
 import gblend as gb
 from gblend.data.folds import group_folds, similar_clusters
+from gblend.data.run_data import join_clips, load_run_data
+from gblend.methods.average import fit_average
 from gblend.networks.average import MeanProbability
 from gblend.results.model_score import bootstrap_variance, interval
+from gblend.runs.average_trainer import network_seed
+from gblend.runs.finished_runs import read_run
 from tests.support.feature_tables import CLASSES, SPLITS, noisy_vectors, write_features
+from tests.support.interrupted_runs import SAVED, stop_before, stop_when
 from tests.support.trained_runs import assert_same_parameters
 
 CONFIG = gb.recipes.features().with_settings({"epochs": 3, "model.tensor_width": 32})
@@ -18,8 +26,8 @@ HERE = gb.ComputeConfig(in_process=True)
 FEATURES = {"a": noisy_vectors(8, seed=0), "b": np.repeat(noisy_vectors(4, seed=1)[:, None], 3, axis=1)}
 
 
-def fit(data, out, refit_on="none"):
-    config = CONFIG.with_settings({"blend.refit_on": refit_on})
+def fit(data, out, refit_on="none", **settings):
+    config = CONFIG.with_settings({"blend.refit_on": refit_on, **settings})
     return gb.fit(data, config, method="linear+equal", out=out, compute=HERE)
 
 
@@ -57,6 +65,40 @@ def test_it_learns_several_tasks_and_labels_and_is_exported(tmp_path):
     assert min(run.scores.values()) > 0.75
     pytest.importorskip("onnxruntime")
     run.export_onnx(tmp_path / "model.onnx")  # It compares the outputs with those of PyTorch.
+
+
+def test_patience_ends_both_fits_and_every_epoch_has_a_record(tmp_path):
+    run = fit(write_features(tmp_path, FEATURES), tmp_path / "run", "val", epochs=40, patience=1, min_epoch_steps=0)
+    result = read_run(run.path).result
+    assert result.epochs == result.kept_epoch + 1 < 40
+    assert set(run.history["epoch"].to_pylist()) == set(range(result.epochs + 1))
+    assert result.branch_epochs == result.epochs + result.kept_epoch + 1
+
+
+@pytest.mark.guarantee("resume")
+def test_a_run_resumes_in_both_fits_and_has_the_model_of_a_fit_outside_a_run(tmp_path):
+    data = write_features(tmp_path, FEATURES)
+    train = partial(fit, data, tmp_path / "run", "val", min_epoch_steps=0)
+    stop_before(train, f"epochs: {SAVED}", times=2)
+    stop_before(train, f"refit: {SAVED}", times=2)
+    with stop_when(lambda _: False) as moments:
+        run = train()
+    assert "epochs: step" not in moments
+    clips, model = load_run_data(data.path, run.config), run.load_model().network
+    trained, val = copy.deepcopy(model.state_dict()), clips.splits["val"]
+    model.heads["fused"].temperature.fill_(1.0)
+    fit_average(model, clips, run.config, val=val, final=join_clips([clips.train, val]), seed=network_seed(0))
+    torch.testing.assert_close(trained, model.state_dict(), rtol=0, atol=0)
+
+
+def test_a_run_that_release_0_3_0_has_saved_starts_anew(tmp_path, monkeypatch):
+    train = partial(fit, write_features(tmp_path, FEATURES), min_epoch_steps=0)
+    with monkeypatch.context() as patch:  # As in that release, the plain trainer saves the average.
+        patch.setattr("gblend.runs.runner.Average", type(None))
+        stop_before(partial(train, tmp_path / "old"), f"epochs: {SAVED}")
+    stop_before(partial(train, tmp_path / "old"), f"epochs: {SAVED}", times=2)
+    assert train(tmp_path / "old").history == train(tmp_path / "new").history
+    assert_same_parameters(tmp_path / "old", tmp_path / "new")
 
 
 def test_a_comparison_refuses_a_refit_and_prints_the_command_for_it(tmp_path):
