@@ -13,7 +13,7 @@ import numpy as np
 
 from gblend.config import BlendConfig
 from gblend.errors import InputError
-from gblend.estimation.estimate_weights import BY_FLAG, ProbeLosses, estimate
+from gblend.estimation.estimate_weights import ProbeLosses, estimate
 from gblend.schemas.heads import FUSED
 from gblend.schemas.run import EstimateRecord
 from gblend.training.measure import HeadLosses
@@ -113,8 +113,7 @@ def gb_estimate(
         )
         for head in heads
     }
-    record = estimate(probes, blend, epoch=epoch, probe_epochs=probe_epochs, previous=previous)
-    record = replace(record, warnings=tuple(warning.replace(BY_FLAG, "") for warning in record.warnings))
+    record = estimate(probes, blend, epoch=epoch, probe_epochs=probe_epochs, previous=previous, holdout_hint="")
     if blend.fused_floor > 0 and heads[-1] != FUSED:
         warning = f"no head is called {FUSED!r}, so blend.fused_floor holds for the last one, {heads[-1]!r}"
         record = replace(record, warnings=(*record.warnings, warning))

@@ -226,6 +226,8 @@ class RunResult:
     untrained_classes: dict[str, int] = field(default_factory=dict)
     """Per task key (`gblend.schemas.heads`), number of classes that no clip of T has. Tasks without such classes are
     left out."""
+    untrained_class_names: dict[str, list[str]] = field(default_factory=dict)
+    """Their names. Empty in 0.3.0 and earlier releases."""
     refit_epochs: int = 0
     """Number of epochs that a new fused head was trained on the frozen trunks; 0 if there is none. They are not in
     ``branch_epochs``, because the trunks need only one forward pass per clip and no backward pass."""

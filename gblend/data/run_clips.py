@@ -21,13 +21,14 @@ from gblend.data.run_dataset_info import RunDatasetInfo
 from gblend.data.shard_reader import ClipReader
 from gblend.data.split import (
     MODALITY_TEXTS,
-    UNTRAINED,
     Split,
     count_classes,
     left_out_notes,
     name_some,
     open_split,
     strata,
+    untrained_classes,
+    untrained_note,
 )
 from gblend.errors import InputError
 from gblend.holdout import hold_out, sample_groups
@@ -188,10 +189,7 @@ def run_notes(
     notes += left_out_notes(opened, tasks)
     if not any(len(split.clips) for name, split in opened.items() if name != "train"):
         notes.append("There is no labelled clip in val or test, so the model is not scored.")
-    for key, task in tasks.items():
-        untrained = [name for name, count in zip(task.classes, class_counts[key], strict=True) if count == 0]
-        if untrained:
-            notes.append(f"{UNTRAINED} {task.name}: {name_some(untrained)}.")
+    notes += [untrained_note(tasks[key], names) for key, names in untrained_classes(tasks, class_counts).items()]
     return tuple(notes)
 
 

@@ -24,9 +24,6 @@ from gblend.storage.shard_files import ShardFiles
 SHOWN_NAMES = 5
 """Largest number of classes in a sentence."""
 
-UNTRAINED = "No clip to train on has these classes of"
-"""Begins the note of a run on classes that its model never names."""
-
 MODALITY_TEXTS = {"rgb": "frames (rgb)", "logmel": "audio (logmel)", "waveform": "audio (waveform)"}
 """Modalities with another name in sentences."""
 
@@ -126,7 +123,9 @@ def name_some(names: Sequence[str]) -> str:
     return ", ".join(names[:SHOWN_NAMES]) + (f" and {more} more" if more > 0 else "")
 
 
-def left_out_notes(splits: Mapping[str, Split], tasks: Mapping[str, Task]) -> tuple[str, ...]:
+def left_out_notes(
+    splits: Mapping[str, Split], tasks: Mapping[str, Task], *, lead: str = "Left out:"
+) -> tuple[str, ...]:
     """Report which stored clips are not used, why, whether that costs a whole class, and how to keep them."""
     counts: dict[tuple[str, tuple[str, ...], str], list[str]] = {}
     for name, split in splits.items():
@@ -145,13 +144,24 @@ def left_out_notes(splits: Mapping[str, Split], tasks: Mapping[str, Task]) -> tu
             "unknown": f"are of classes that the model does not know ({names})",
             "missing": f"lack {names}",
         }[reason]
-        notes.append(f"Left out: {', '.join(shares)} clips, which {why}.")
+        notes.append(f"{lead} {', '.join(shares)} clips, which {why}.")
     modalities = {name for split in splits.values() for name in split.stored.present}
     if any(reason == "missing" and set(lacks) != modalities for reason, lacks, _ in counts):
         gone = _lost_classes(splits, tasks)
         lost = f"So no clip is left of {name_some(gone)}. " if gone else ""
         notes.append(f"{lost}--missing zero keeps clips that lack a modality; --modalities chooses what they need.")
     return tuple(notes)
+
+
+def untrained_classes(tasks: Mapping[str, Task], counts: Mapping[str, Sequence[int]]) -> dict[str, list[str]]:
+    """Return the classes without a training clip, for the task keys that have some."""
+    names = {key: [tasks[key].classes[at] for at, count in enumerate(of) if not count] for key, of in counts.items()}
+    return {key: classes for key, classes in names.items() if classes}
+
+
+def untrained_note(task: Task, classes: Sequence[str]) -> str:
+    """Report classes that a model never predicts."""
+    return f"No clip to train on has these classes of {task.name}: {name_some(classes)}."
 
 
 def _lost_classes(splits: Mapping[str, Split], tasks: Mapping[str, Task]) -> list[str]:

@@ -100,6 +100,7 @@ def estimate(
     stale_epochs: int = 0,
     previous: Sequence[float] = (),
     groups: Mapping[str, Sequence[str]] | None = None,
+    holdout_hint: str = BY_FLAG,
 ) -> EstimateRecord:
     """Estimate the loss weights of all heads of a task from their probes, which are given by head, the fused head last.
 
@@ -167,7 +168,14 @@ def estimate(
         loss_total=config.total(len(heads)),
         stale_epochs=stale_epochs,
         reason="; ".join([*([by_formula.reason] if by_formula.reason else []), *final.reasons]),
-        warnings=_warnings(heads, clips, moved, estimate_moved=estimate_moved, shrinkage=float(config.shrinkage)),
+        warnings=_warnings(
+            heads,
+            clips,
+            moved,
+            estimate_moved=estimate_moved,
+            shrinkage=float(config.shrinkage),
+            holdout_hint=holdout_hint,
+        ),
     )
 
 
@@ -205,7 +213,13 @@ def _loss_changes(
 
 
 def _warnings(
-    heads: Sequence[str], clips: Sequence[int], moved: float, *, estimate_moved: float = 0.0, shrinkage: float = 0.0
+    heads: Sequence[str],
+    clips: Sequence[int],
+    moved: float,
+    *,
+    estimate_moved: float = 0.0,
+    shrinkage: float = 0.0,
+    holdout_hint: str = BY_FLAG,
 ) -> tuple[str, ...]:
     """Describe why the weights may be unreliable.
 
@@ -225,17 +239,17 @@ def _warnings(
     if few:
         warnings.append(
             f"V has fewer than {MIN_CLIPS} clips for {', '.join(few)}: neither the weights nor their errors are "
-            f"reliable; hold out more clips{BY_FLAG}"
+            f"reliable; hold out more clips{holdout_hint}"
         )
     if moved > UNSTABLE_SHARE:
         warnings.append(
             f"with another holdout sample of {min(clips)} clips, {moved:.0%} of the weight would go to other heads: "
-            f"these weights are mostly chance; hold out more clips{BY_FLAG} or use method equal"
+            f"these weights are mostly chance; hold out more clips{holdout_hint} or use method equal"
         )
     elif estimate_moved > UNSTABLE_SHARE and shrinkage > 0:
         warnings.append(
             f"with another holdout sample of {min(clips)} clips, {estimate_moved:.0%} of the estimated weight would "
             f"go to other heads: so the weights are {shrinkage:.0%} equal weights; to use more of the estimate, hold "
-            f"out more clips{BY_FLAG}"
+            f"out more clips{holdout_hint}"
         )
     return tuple(warnings)

@@ -157,7 +157,7 @@ def predict_features(clips: Iterable[FeatureClip], model: LoadedModel) -> Iterat
                 continue
             heads, parts = next(results)
             note = f"{LONG_CLIP}: mean of {len(parts)} windows" if len(parts) > 1 else ""
-            yield prediction_of(heads, trained, file=clip.name, note=note)
+            yield prediction_of(heads, trained, file=clip.name, note=note, note_kinds={"long-clip": len(parts) > 1})
 
 
 def _fitted(clip: FeatureClip, specs: Specs) -> FeatureClip:

@@ -43,6 +43,7 @@ logger = logging.getLogger(__name__)
 LIMITS = DecodeLimits()
 
 NO_SPEECH = "nobody speaks, so the transcript that is classified is empty"
+TOO_LONG = "the clip lasts longer than {:g} s; add --stride-s 1, or raise --limits.max-duration-s"
 
 Decoded = EncodedClip | FeatureClip | ClipFailure
 
@@ -83,6 +84,8 @@ def predict_files(
             require_working(model, job, on_features=source.is_tensors)
             message = one_line(f"{type(error).__name__}: {error}")
             prediction = Prediction(file=source.name, error=message, reason="internal-error")
+        if prediction.reason == TooLongError.reason:  # The decoder's remedy is for a manifest.
+            prediction = replace(prediction, error=TOO_LONG.format(job.limits.max_duration_s))
         yield replace(prediction, clip_id=source.clip_id, start_s=source.start_s, end_s=source.end_s)
 
 
@@ -128,7 +131,7 @@ def with_progress(
         for prediction in predictions:
             good, bad = good + (prediction.error is None), bad + (prediction.error is not None)
             lacking.update(f"{name}: {why}" for name, why in prediction.missing.items() if name in modalities)
-            speechless += NO_SPEECH in prediction.note
+            speechless += "no-speech" in prediction.note_kinds
             yield prediction
             bar.step(good + bad, total, f"{bad} failed" if bad else "")
     if speechless:
@@ -198,10 +201,7 @@ def _predict_source(source: Source, decoded: Decoded, model: LoadedModel, views:
     if isinstance(decoded, FeatureClip):
         return next(predict_features([decoded], model))
     if isinstance(decoded, ClipFailure):
-        error = source.error_text(decoded)
-        if decoded.reason == TooLongError.reason:
-            error = error.replace("give it spans", "add --stride-s 1, or raise --limits.max-duration-s")
-        return Prediction(file=source.name, error=error, reason=decoded.reason)
+        return Prediction(file=source.name, error=source.error_text(decoded), reason=decoded.reason)
     encoders, trained, text, notes = model.encoders(), model.trained, source.text, [decoded.note]
     if text is None and source.contents is None and any(encoder.reads == "text" for encoder in encoders.values()):
         try:
@@ -211,6 +211,14 @@ def _predict_source(source: Source, decoded: Decoded, model: LoadedModel, views:
     with computing():
         windows = embed_windows(decoded, trained, encoders, views=views, text=text)
         (heads,) = predict_windows(trained, [windows.clips], views=windows.views, spec=windows.spec)
-    notes += [windows.note, NO_SPEECH if without_speech(windows.clips[0], encoders) else ""]
+    is_speechless = without_speech(windows.clips[0], encoders)
+    notes += [windows.note, NO_SPEECH if is_speechless else ""]
     note = "; ".join(filter(None, notes))
-    return prediction_of(heads, trained, file=source.name, note=note, duration_s=decoded.presence["duration_s"])
+    return prediction_of(
+        heads,
+        trained,
+        file=source.name,
+        note=note,
+        note_kinds={"long-clip": bool(windows.note), "no-speech": is_speechless},
+        duration_s=decoded.presence["duration_s"],
+    )

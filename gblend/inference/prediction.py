@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, Literal
 
 import numpy as np
 
@@ -14,6 +14,8 @@ from gblend.schemas.heads import branch_of, head_name, task_key_of
 
 LONG_CLIP = "longer than the training clips"
 """Start of the note on a clip that was cut into windows."""
+
+NoteKind = Literal["long-clip", "no-speech"]
 
 
 THRESHOLD = 0.5
@@ -40,6 +42,8 @@ class Prediction:
     """Length of the file or the segment."""
     note: str = ""
     """What was left out or repaired in decoding, and how a long file was cut."""
+    note_kinds: tuple[NoteKind, ...] = ()
+    """What `note` reports, for programs: the clip is longer than the training clips, or nobody speaks in it."""
     predict_by: str = ""
     """The head or predictor whose prediction counts."""
     outputs: Mapping[str, np.ndarray] = field(default_factory=dict)
@@ -125,7 +129,13 @@ def predicted_class(prediction: Prediction, task: str) -> list[tuple[str, float]
 
 
 def prediction_of(
-    heads: HeadProbabilities, trained: TrainedNetwork, *, file: str, note: str, duration_s: float | None = None
+    heads: HeadProbabilities,
+    trained: TrainedNetwork,
+    *,
+    file: str,
+    note: str,
+    note_kinds: Mapping[NoteKind, bool],
+    duration_s: float | None = None,
 ) -> Prediction:
     """Return the prediction for a clip. It is an error if no head has one."""
     if not heads.probabilities:
@@ -135,6 +145,7 @@ def prediction_of(
         file=file,
         duration_s=duration_s,
         note=note,
+        note_kinds=tuple(kind for kind, applies in note_kinds.items() if applies),
         predict_by=trained.result.primary,
         outputs=heads.probabilities,
         missing=heads.missing,

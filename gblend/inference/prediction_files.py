@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from gblend.inference.prediction import LONG_CLIP, Prediction, predicted_class
+from gblend.inference.prediction import Prediction, predicted_class
 from gblend.results.text_format import aligned, decimal
 from gblend.schemas import Task
 from gblend.schemas.heads import branch_of, head_name, task_key_of
@@ -59,7 +59,7 @@ def clip_columns(predictions: Sequence[Prediction]) -> dict[str, pa.DataType]:
     return CLIP_COLUMNS if any(each.clip_id is not None for each in predictions) else {}
 
 
-def line_text(line: dict[str, Any], *, heads: bool) -> str:
+def line_text(line: dict[str, Any], *, heads: bool, with_note: bool = False) -> str:
     """Format the JSON line of one file as text: the main prediction and, if wanted, those of all heads."""
     file = f"{line['file']} (clip {line['clip_id']})" if "clip_id" in line else line["file"]
     if "error" in line:
@@ -71,7 +71,7 @@ def line_text(line: dict[str, Any], *, heads: bool) -> str:
         if branch_of(name) == line["predict_by"]
     ]
     prediction = f"{file}: {'; '.join(predicted) or 'no prediction by ' + line['predict_by']}"
-    if LONG_CLIP in line.get("note", ""):
+    if with_note:
         prediction += f" ({line['note']})"
     if not heads:
         return prediction

@@ -280,10 +280,8 @@ def _clips_to_drop(info: DatasetInfo, indexes: Mapping[str, ClipIndex]) -> tuple
     for split, index in indexes.items():
         read = replace(index, present={name: index.present[name] for name in resolve_modalities(info, ())})
         splits[split] = choose_clips(read, missing="drop", unlabelled="keep")
-    notes = left_out_notes(splits, tasks_by_key(info.tasks))
-    return tuple(
-        note.replace("Left out:", "training leaves out").replace("So no", "so no").removesuffix(".") for note in notes
-    )
+    notes = left_out_notes(splits, tasks_by_key(info.tasks), lead="Training leaves out")
+    return tuple(note[0].lower() + note[1:].removesuffix(".") for note in notes)
 
 
 def _name_leaks(indexes: Mapping[str, ClipIndex]) -> list[str]:

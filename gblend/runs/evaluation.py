@@ -15,7 +15,14 @@ from gblend.data.inputs import require_size
 from gblend.data.run_dataset_info import MUCH_LONGER, require_compatible
 from gblend.data.shard_reader import ClipReader
 from gblend.data.shared_loader import LoaderSettings, feed_from_loader
-from gblend.data.split import MODALITY_TEXTS, UNTRAINED, choose_clips, left_out_notes, open_split, unknown_class_notes
+from gblend.data.split import (
+    MODALITY_TEXTS,
+    choose_clips,
+    left_out_notes,
+    open_split,
+    unknown_class_notes,
+    untrained_note,
+)
 from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.errors import InputError
 from gblend.networks import distributed
@@ -100,7 +107,9 @@ def open_evaluation(
         notes += (f"The run was also trained on {split} (--blend.refit-on), so these scores are too high.",)
     notes += _embedding_notes(trained, info, views)
     notes += unknown_class_notes(tasks_by_key(info.tasks), inputs.by_key)
-    notes += tuple(note for note in trained.result.notes if note.startswith(UNTRAINED))
+    for key, count in trained.result.untrained_classes.items():
+        names = trained.result.untrained_class_names.get(key, [f"{count} of them, which the run's report names"])
+        notes += (untrained_note(inputs.by_key[key], names),)
     cache = None if loader is None else loader.cache
     files = ShardFiles.for_reading(data, info, inputs.modalities, cache, opened.clips.shards.counts())
     clips = StoredClipDataset(

@@ -18,6 +18,7 @@ import torch
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.data.batches import passes_per_epoch
 from gblend.data.run_data import RunData
+from gblend.data.split import untrained_classes
 from gblend.errors import InputError
 from gblend.estimation.probes import SubmitProbes
 from gblend.methods import RunSpec, find_method, needed_runs
@@ -275,6 +276,7 @@ class Runner:
         passes = 1 if trainer is None else passes_per_epoch(len(self.data.train), trainer.config)
         refitted = trainer is not None and trainer.refitted is not None
         warning = "" if trainer is None else trainer.learning_warning(trainer.kept_epoch or trainer.train_state.epoch)
+        untrained = untrained_classes(self.data.tasks, self.data.class_counts or {})
         return RunResult(
             method=spec.method,
             seed=spec.seed,
@@ -287,11 +289,8 @@ class Runner:
             heldout_clips=0 if self.data.trains_on_heldout else len(self.data.heldout),
             excluded_clips=dict(self.data.excluded or {}),
             unlabelled_clips={split: count for split, count in (self.data.unlabelled or {}).items() if count},
-            untrained_classes={
-                key: missing
-                for key, counts in (self.data.class_counts or {}).items()
-                if (missing := sum(count == 0 for count in counts))
-            },
+            untrained_classes={key: len(names) for key, names in untrained.items()},
+            untrained_class_names=untrained,
             branch_epochs=branch_epochs + borrowed_epochs,
             borrowed_epochs=float(borrowed_epochs),
             train_samples=round(branch_epochs * passes * len(self.data.train)),

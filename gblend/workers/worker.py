@@ -123,8 +123,8 @@ def set_up_process(compute: ComputeConfig) -> None:
         set_option(M_TRIM_THRESHOLD, 2**30)
 
 
-USER_FRAME = "raised in "
-"""Start of the note of an exception that names the user's file and line."""
+USER_FRAME = "gblend_user_frame"
+"""Attribute of an exception that names the user's file and line."""
 
 
 def run_task(task: "WorkerTask", process: WorkerProcess) -> Any:
@@ -135,7 +135,8 @@ def run_task(task: "WorkerTask", process: WorkerProcess) -> Any:
         vars(error)[KIND_ATTRIBUTE] = failure_kind(error)
         frames = [frame for frame in traceback.extract_tb(error.__traceback__) if is_user_file(frame.filename)]
         if frames:
-            error.add_note(f"{USER_FRAME}{frames[-1].filename}, line {frames[-1].lineno}")
+            vars(error)[USER_FRAME] = where = f"raised in {frames[-1].filename}, line {frames[-1].lineno}"
+            error.add_note(where)
         raise
 
 
@@ -146,7 +147,7 @@ def error_text(error: BaseException) -> str:
     ('no such clip', 'ValueError: shapes differ')
     """
     text, is_clear = " ".join(str(error).split()), isinstance(error, GblendError | OSError | RuntimeError)
-    where = "".join(f" ({note})" for note in getattr(error, "__notes__", ()) if note.startswith(USER_FRAME))
+    where = f" ({getattr(error, USER_FRAME)})" if hasattr(error, USER_FRAME) else ""
     return f"{text}{where}" if text and is_clear else f"{type(error).__name__}: {text}{where}"
 
 

@@ -252,7 +252,8 @@ def test_classes_that_the_network_never_saw_are_named_with_its_scores(equal, dat
     run = copy_run(equal, tmp_path / "rare")
     result = json.loads((run / "result.json").read_text())
     untrained = "No clip to train on has these classes of action: c."
-    (run / "result.json").write_text(json.dumps({**result, "notes": ["Left out: 3 of 9 train clips.", untrained]}))
+    result |= {"untrained_classes": {"": 1}, "untrained_class_names": {"": ["c"]}, "notes": ["In other words."]}
+    (run / "result.json").write_text(json.dumps(result))
     assert open_evaluation(str(run), data, "test", ONE)[1].notes == (untrained,)
 
 
