@@ -13,7 +13,15 @@ from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.custom_code import parse_keywords
 from gblend.config.settings import flatten_settings, settings_to_repeat
 from gblend.config.train_config import Auto
-from gblend.config.versions import BASE_RECIPE, HOLDOUT_LIMIT, RIVALS, VERSION_KEY, former_defaults, upgrade_settings
+from gblend.config.versions import (
+    BASE_RECIPE,
+    HOLDOUT_LIMIT,
+    RIVALS,
+    VERSION,
+    VERSION_KEY,
+    former_defaults,
+    upgrade_settings,
+)
 from gblend.data.clip_index import resolve_modalities
 from gblend.errors import InputError
 from gblend.methods import method_name, method_of_row
@@ -131,6 +139,11 @@ def _with_former_defaults(config: TrainConfig, started: dict[str, Any], *, has_m
     names = {*former, *([HOLDOUT_LIMIT] if started.get(HOLDOUT_LIMIT) == 0 else [])}
     unchosen = names - settings_to_repeat(built_in_defaults(config), config).keys()
     return config.with_settings({name: started[name] for name in unchosen & started.keys()})
+
+
+def started_version(out: str) -> int:
+    """Return the version of the settings that the work in a directory began with; today's if there is none."""
+    return _started_settings(out, has_multi_label=False).get(VERSION_KEY, VERSION)
 
 
 def _started_settings(out: str, *, has_multi_label: bool) -> dict[str, Any]:

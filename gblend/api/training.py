@@ -17,6 +17,7 @@ from gblend.api.settings import (
     resolve_compute,
     resolve_config,
     resolve_training_clips,
+    started_version,
     warn_of_late_changes,
 )
 from gblend.config import ComputeConfig, TrainConfig
@@ -74,7 +75,7 @@ def fit(
         config: A recipe, such as ``gblend.recipes.small_cpu()`` or its name.
         out: Run directory. Runs that the method builds on go to ``probes/`` in it. All nodes must share this storage.
         method: A name, such as ``"offline"``, or a custom `Method`. Default: the method of the schedule, or of the run
-            that has started in ``out``, or the one that does best on average.
+            that has started in ``out``, or ``equal``.
         seed: Seed of the initialization, batches, windows and dropout.
         schedule: ``best.json`` of a search. It replaces the settings of a recipe that is given by name or as a
             function. Of a `TrainConfig`, it replaces those that equal the built-in recipe.
@@ -138,9 +139,8 @@ def _default_method(data: str, out: str, config: TrainConfig, schedule: TrialCon
     stored = read_json(f"{out}/{CONFIG_FILE}") if exists(f"{out}/{CONFIG_FILE}") else None
     if isinstance(stored, dict) and "method" in stored:
         return str(stored["method"])
-    return default_method(
-        resolve_modalities(read_dataset_info(data), config.modalities), config, built_in_defaults(config)
-    )
+    modalities = resolve_modalities(read_dataset_info(data), config.modalities)
+    return default_method(modalities, config, built_in_defaults(config), version=started_version(out))
 
 
 def compare(

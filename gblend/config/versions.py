@@ -5,7 +5,7 @@
     1   releases before 0.2.0
     2   0.2.0: the recipe ``features`` has other models, and V has a limit
     3   the loss of a multi-label task is a sum over classes
-    4   ``ogm-ge`` and ``mmpareto`` follow their authors' code
+    4   ``ogm-ge`` and ``mmpareto`` follow their authors' code, and ``train`` defaults to ``equal``
 
 When a default changes what is trained, raise `VERSION` and add the former value to `former_defaults`.
 """

@@ -7,6 +7,7 @@ from gblend.config import BlendConfig, TrainConfig
 from gblend.config.blend_config import ROBUST
 from gblend.config.overrides import check_overrides
 from gblend.config.settings import change_epochs, changes_of, check_later, config_at, settings_to_repeat
+from gblend.config.versions import VERSION
 from gblend.errors import InputError
 from gblend.methods.base import Method, Unimodal, unimodal_methods
 from gblend.methods.baselines import Dropout, Ensemble, EnsembleWithNaive, Equal, Naive, PretrainEqual
@@ -44,8 +45,7 @@ ONE_TASK: Mapping[str, Task] = {}
 def default_methods(modalities: Sequence[str], config: TrainConfig) -> tuple[str, ...]:
     """Return the methods to compare if the user names none. Each of their models trains for the same epochs.
 
-    `online` is left out: it would take a third of the time, and did not beat `equal` by more than chance on any of our
-    datasets.
+    `online` is left out: it would take a third of the time, and has beaten `equal` only with SGD (docs/results.md).
     """
     joint = [Naive(), Equal(), Offline(), Ensemble(), EnsembleWithNaive()] if len(modalities) > 1 else []
     return with_controls([m.name for m in (*unimodal_methods(modalities).values(), *joint)], modalities, config)
@@ -56,14 +56,16 @@ def with_controls(methods: Sequence[str], modalities: Sequence[str], config: Tra
     return tuple(dict.fromkeys([*methods, *[Linear().name] * reads_features(modalities, config)]))
 
 
-def default_method(modalities: Sequence[str], config: TrainConfig, recipe: TrainConfig) -> str:
+def default_method(
+    modalities: Sequence[str], config: TrainConfig, recipe: TrainConfig, *, version: int = VERSION
+) -> str:
     """Return the method to train if the user names none. ``recipe`` is the configuration before the user's changes.
 
-    Encoders of frames and audio learn slowly, so they get the additional epochs of `pretrain+equal`.
+    ``version`` is that of the settings with which the work began.
     """
     if len(modalities) == 1:
         return Unimodal(modalities[0]).name
-    usual = Equal() if reads_features(modalities, config) else PretrainEqual()
+    usual = Equal() if version >= 4 or reads_features(modalities, config) else PretrainEqual()
     return (Online() if asks_for_online(config, recipe, [usual.name]) else usual).name
 
 

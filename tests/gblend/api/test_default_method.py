@@ -20,7 +20,7 @@ def default_method(folder, config):
 
 @pytest.mark.parametrize("recipe", RECIPES)
 def test_on_frames_and_audio_it_is_the_same_for_every_recipe(tmp_path, recipe):
-    assert default_method(tmp_path, RECIPES[recipe]()) == "pretrain+equal"
+    assert default_method(tmp_path, RECIPES[recipe]()) == "equal"
 
 
 @pytest.mark.parametrize(
@@ -38,9 +38,15 @@ def test_a_later_change_of_such_a_setting_does_so_too(tmp_path, change):
     assert default_method(tmp_path, config) == "online"
 
 
-@pytest.mark.parametrize(("stored", "method"), [({"method": "online"}, "online"), ({"hidden": 3}, "pretrain+equal")])
+@pytest.mark.parametrize(("stored", "method"), [({"method": "online"}, "online"), ({"hidden": 3}, "equal")])
 def test_a_run_that_has_begun_keeps_its_method(tmp_path, stored, method):
     write_json(f"{tmp_path}/config.json", stored)
+    assert default_method(tmp_path, small_cpu()) == method
+
+
+@pytest.mark.parametrize(("version", "method"), [(3, "pretrain+equal"), (4, "equal")])
+def test_a_run_that_stopped_in_its_unimodal_runs_keeps_the_default_of_its_release(tmp_path, version, method):
+    write_json(f"{tmp_path}/probes/uni-rgb-s0/config.json", {"method": "uni:rgb", "settings_version": version})
     assert default_method(tmp_path, small_cpu()) == method
 
 
