@@ -11,6 +11,7 @@ import functools
 import importlib
 import inspect
 import io
+import itertools
 import json
 import os
 import re
@@ -31,7 +32,7 @@ from gblend import __version__
 from gblend.aliases import old_names
 from gblend.errors import GblendError, InputError, JobError
 from gblend.jobs.early_start import start_workers_early
-from gblend.jobs.help import common_flags, unwrap_arguments
+from gblend.jobs.help import COMMON_FLAGS, metavar, short_help, unwrap_arguments
 from gblend.jobs.hints import did_you_mean, refuse_misspelt_methods, refuse_unknown_subcommand, shorten_complaint
 from gblend.jobs.terminal import (
     OutputOptions,
@@ -95,6 +96,8 @@ WITHOUT_PYTORCH = ("manifest", "preprocess", "column")
 minute."""
 
 
+HELP, HELP_ALL = frozenset({"-h", "--help"}), "--help-all"
+
 ANSI = re.compile(r"\x1b\[[0-9;]*[A-Za-z]")
 """Escape sequences for colors, which Ray puts into messages."""
 
@@ -114,15 +117,15 @@ def run(job: Job, argv: Sequence[str] | None = None, *, prog: str | None = None,
     so that the job can tell what flags have changed.
     """
     output_options, arguments = split_output_flags(sys.argv[1:] if argv is None else argv)
-    name = getattr(job, "__name__", "")
+    names_values = HELP_ALL in _flags(arguments)
+    if names_values:
+        arguments[arguments.index(HELP_ALL)] = "--help"
     try:
         if recipes is not None:
             assert callable(job)
             job, arguments, prog = _with_recipe(job, arguments, prog, recipes)
-        if {"-h", "--help"} & {*arguments}:
-            print(common_flags(name), end="")
         with stop_on_sigterm(), using_output_options(output_options) as out:
-            result = _call(job, arguments, prog)
+            result = _call(job, arguments, prog, names_values=names_values)
     except Terminated:
         print("error: stopped by SIGTERM; run the same command again to continue", file=sys.stderr, flush=True)
         return STATUS
@@ -150,13 +153,14 @@ def run(job: Job, argv: Sequence[str] | None = None, *, prog: str | None = None,
 def main(argv: Sequence[str] | None = None, *, job: str = "") -> int:
     """Run ``gblend JOB ...``; ``python -m gblend JOB ...`` is the same. With ``job``, the arguments do not name one.
 
-    Without ``argv``, the command is the whole process, and tunes its garbage collector.
+    Without ``argv``, the command is the whole process, and tunes its garbage collector. Only then is ``--help`` short.
+    For a program that passes ``argv``, it lists every flag with its type and default, as in all releases.
     """
     if argv is None:
         collect_rarely()
     accept_any_text()
     try:
-        return _main([*filter(None, [job]), *(sys.argv[1:] if argv is None else argv)])
+        return _main([*filter(None, [job]), *(sys.argv[1:] if argv is None else argv)], is_process=argv is None)
     except BrokenPipeError:
         if has_lost_reader():
             return 0
@@ -165,9 +169,9 @@ def main(argv: Sequence[str] | None = None, *, job: str = "") -> int:
         has_lost_reader()  # Python would report what is still in the buffer.
 
 
-def _main(given: list[str]) -> int:
+def _main(given: list[str], *, is_process: bool) -> int:
     output_options, arguments = split_output_flags(given)
-    if not arguments or arguments[0] in ("-h", "--help"):
+    if not arguments or arguments[0] in {*HELP, HELP_ALL}:
         print(_overview())
         return 0 if arguments else 2
     if arguments[0] == "--version":
@@ -181,17 +185,28 @@ def _main(given: list[str]) -> int:
     if (
         name not in WITHOUT_PYTORCH
         and "torch" not in sys.modules
-        and not (output_options.quiet or {"-h", "--help"} & {*rest})
+        and not (output_options.quiet or {*HELP, HELP_ALL} & _flags(rest))
     ):
         print(f"{name}: loading PyTorch", file=sys.stderr, flush=True)
     # So that settings can name your own modules in the current folder, as with `python -m gblend`.
     sys.path.append(os.getcwd())
     job = getattr(importlib.import_module(f"gblend.jobs.{name}"), name)
+    recipes = None
     if callable(job) and "config" in inspect.signature(job).parameters:
         from gblend.recipes import RECIPES  # Not at the top, so that `gblend --help` responds at once.
 
-        return run(job, rest, prog=f"gblend {name}", recipes=RECIPES)
-    return run(job, rest, prog=f"gblend {name}")
+        recipes = RECIPES
+    if is_process and HELP & _flags(rest):
+        if name in COMMON_FLAGS and HELP_ALL not in rest:
+            print(short_help(name, summary=str(job.__doc__).partition("\n")[0], recipes=recipes or ()))
+            return 0
+        rest = [*(word for word in rest if word not in {*HELP, HELP_ALL, "--"}), HELP_ALL]
+    return run(job, rest, prog=f"gblend {name}", recipes=recipes)
+
+
+def _flags(arguments: Sequence[str]) -> set[str]:
+    """Return the words that may be flags: those before ``--``."""
+    return set(itertools.takewhile(lambda word: word != "--", arguments))
 
 
 def split_output_flags(argv: Sequence[str]) -> tuple[OutputOptions, list[str]]:
@@ -224,7 +239,7 @@ def prints_log(job: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
     return call
 
 
-def _call(job: Job, arguments: list[str], prog: str | None) -> object:
+def _call(job: Job, arguments: list[str], prog: str | None, *, names_values: bool) -> object:
     """Parse the arguments and call the job. What tyro says about wrong ones is replaced by a shorter hint."""
     stderr, complaint = sys.stderr, io.StringIO()
 
@@ -237,10 +252,10 @@ def _call(job: Job, arguments: list[str], prog: str | None) -> object:
     try:
         with redirect_stderr(complaint):
             if callable(job):
-                return tyro.cli(_with_output_flags(job, begin), args=arguments, prog=prog)
+                return tyro.cli(_with_output_flags(job, begin, names_values=names_values), args=arguments, prog=prog)
             refuse_unknown_subcommand(job, arguments)
             subcommands: dict[str, Callable[..., Any]] = {
-                name: _with_output_flags(each, begin) for name, each in job.items()
+                name: _with_output_flags(each, begin, names_values=names_values) for name, each in job.items()
             }
             return tyro.extras.subcommand_cli_from_dict(subcommands, args=arguments, prog=prog)
     except SystemExit:
@@ -248,10 +263,12 @@ def _call(job: Job, arguments: list[str], prog: str | None) -> object:
         raise
 
 
-def _with_output_flags(job: Callable[..., object], begin: Callable[[], object]) -> Callable[..., object]:
+def _with_output_flags(
+    job: Callable[..., object], begin: Callable[[], object], *, names_values: bool
+) -> Callable[..., object]:
     """Add the output flags to a job, for its help and for hints on misspelt flags. `split_output_flags` has read them.
 
-    ``begin`` is called before the job.
+    ``begin`` is called before the job. With ``names_values``, the help shows DIR or SOURCE instead of the type STR.
     """
     signature = inspect.signature(job)
     added = inspect.Parameter(
@@ -268,10 +285,12 @@ def _with_output_flags(job: Callable[..., object], begin: Callable[[], object]) 
     plain: Any = inspect.unwrap(job.func if isinstance(job, functools.partial) else job)
     call.__doc__ = unwrap_arguments(plain.__doc__)
     call.__module__, call.__qualname__ = plain.__module__, plain.__qualname__
-    call.__annotations__ = {
-        **typing.get_type_hints(plain, include_extras=True),
-        "output_options": OutputFlags,
-    }
+    hints = typing.get_type_hints(plain, include_extras=True)
+    for name, kind in typing.get_type_hints(plain).items():
+        if names_values and kind in (str, str | None, tuple[str, ...]):
+            shown = tyro.conf.arg(metavar=metavar(name, is_repeated=kind == tuple[str, ...]))
+            hints[name] = Annotated[hints[name], shown]
+    call.__annotations__ = {**hints, "output_options": OutputFlags}
     call.__signature__ = signature.replace(parameters=[*signature.parameters.values(), added])  # pyright: ignore[reportFunctionMemberAccess]
     return call
 
@@ -282,7 +301,7 @@ def _with_recipe(
     """Return the job with a recipe as the default configuration, the remaining arguments, and the program's name."""
     names = ", ".join(recipes)
     name = arguments[0] if arguments else ""
-    if name in ("-h", "--help"):
+    if name in HELP:
         print(f"usage: {prog} RECIPE [options]; recipes: {names}\nThe options below show the defaults of the first.\n")
         return functools.partial(job, config=next(iter(recipes.values()))()), arguments, f"{prog} RECIPE"
     if name not in recipes and ":" not in name:

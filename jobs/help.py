@@ -1,6 +1,7 @@
-"""What ``--help`` shows before tyro's list of all flags, which has more than a hundred for some jobs."""
+"""The short text of ``--help``. tyro writes that of ``--help-all``, with more than a hundred flags for some jobs."""
 
 import re
+from collections.abc import Iterable
 
 _TRAINING = {
     "--modalities NAME...": "modalities to train on; default: all",
@@ -31,7 +32,7 @@ COMMON_FLAGS = {
     "train": {
         **_DATA,
         "--out DIR": "run directory",
-        "--method NAME": "such as equal, or gblend-offline for Gradient-Blending",
+        "--method NAME": "default: equal; or naive, linear+equal, gblend-offline and others",
         "--patience N": "stop after N epochs without a better score on val",
         **_TRAINING,
     },
@@ -68,14 +69,35 @@ COMMON_FLAGS = {
 """Job to its most used flags, each with a short description. Other jobs have few flags."""
 
 
-def common_flags(job: str) -> str:
-    """Return the most used flags of a job as a paragraph; empty if it has few flags."""
-    flags = COMMON_FLAGS.get(job)
-    if not flags:
-        return ""
-    width = max(map(len, flags))
-    lines = "".join(f"  {flag:<{width}}  {text}\n" for flag, text in flags.items())
-    return f"common flags (all flags and their defaults follow):\n{lines}\n"
+METAVARS = {
+    **dict.fromkeys(("data", "run", "runs", "videos"), "DIR"),
+    **dict.fromkeys(("files", "manifest", "annotations", "schedule", "page", "values", "contact_sheet"), "FILE"),
+    "out": "PATH",
+}
+"""What arguments of text take, unless their own name tells it."""
+
+
+def metavar(argument: str, *, is_repeated: bool) -> str:
+    """Name the value of an argument of text.
+
+    >>> metavar("data", is_repeated=False), metavar("methods", is_repeated=True)
+    ('DIR', 'METHODS...')
+    """
+    return METAVARS.get(argument, argument.upper()) + "..." * is_repeated
+
+
+def short_help(job: str, *, summary: str, recipes: Iterable[str]) -> str:
+    """Return the usage and the `COMMON_FLAGS` of a job."""
+    flags, names = COMMON_FLAGS[job], ", ".join(recipes)
+    width, command = max(map(len, flags)), f"gblend {job}{' RECIPE' * bool(names)}"
+    paragraphs = [
+        f"usage: {command}{' FILE...' * (job == 'predict')} [options]",
+        summary,
+        names and f"recipes: {names}, or module:function",
+        "\n".join(["common flags:", *(f"  {flag:<{width}}  {text}" for flag, text in flags.items())]),
+        f"all flags and their defaults: {command} --help-all",
+    ]
+    return "\n\n".join(filter(None, paragraphs))
 
 
 def unwrap_arguments(docstring: str | None) -> str | None:

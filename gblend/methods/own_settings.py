@@ -83,7 +83,9 @@ def with_own_settings(name: str, config: TrainConfig) -> TrainConfig:
     except InputError as error:
         raise InputError(f"method {name}: {error}") from None
     except TypeError as error:
-        raise InputError(f"method {name}: a value has the wrong type ({error}); see `gblend train --help`") from None
+        raise InputError(
+            f"method {name}: a value has the wrong type ({error}); see `gblend train --help-all`"
+        ) from None
 
 
 def _typed(value: Any, setting: str, method: str) -> Any:
@@ -104,7 +106,7 @@ def _matches(key: str) -> list[str]:
 def _setting(key: str, method: str) -> str:
     matches = _matches(key)
     if len(matches) != 1:
-        hint = f"write one of {', '.join(matches)}" if matches else "`gblend train --help` lists them"
+        hint = f"write one of {', '.join(matches)}" if matches else "`gblend train --help-all` lists them"
         raise InputError(f"method {method}: {key} names {'several settings' if matches else 'no setting'}; {hint}")
     if matches[0].startswith(SHARED_SETTINGS):
         raise InputError(f"method {method}: all methods share {matches[0]}; set it by its flag or in the recipe")

@@ -12,6 +12,8 @@ import gblend
 from gblend.errors import InputError, JobError
 from gblend.jobs.cli import JOBS, Flat, Unchanged, main, run
 from gblend.jobs.help import COMMON_FLAGS
+from gblend.methods.names import BUILT_IN
+from tests.releases import interface
 
 
 def work(*, clips: int, rate: float = 0.5) -> str:
@@ -207,9 +209,37 @@ def test_a_job_may_be_told_the_recipe_as_it_was_before_any_flag(capsys):
 
 
 @pytest.mark.parametrize("job", COMMON_FLAGS)
-def test_help_begins_with_common_flags_that_the_job_has(job, capsys):
-    assert main([job, "--help"]) == 0
-    common, _, listed = capsys.readouterr().out.rpartition("usage: ")
-    flags = re.findall(r"^  (--[\w.-]+)", common, flags=re.MULTILINE)
-    assert 3 <= len(flags) <= 12
-    assert set(flags) <= set(re.findall(r"--[\w.-]+", listed))
+def test_help_has_the_common_flags_and_help_all_has_every_one(job, help_of):
+    short, full = help_of(job, "--help"), help_of(job, "--help-all")
+    assert len(short.splitlines()) <= 24
+    assert "--help-all" in short
+    for flag in COMMON_FLAGS[job]:
+        assert flag in short
+        assert re.search(rf"{flag.split()[0]}[ ,]", full)
+    assert not re.search(r"--(data|out|run) STR", full)
+
+
+def test_a_program_gets_the_flags_and_defaults_of_help_all(help_of, monkeypatch):
+    """So the tests of releases, which call ``main([..., "--help"])``, check what users see."""
+    of_program = interface.flags("train small-cpu")
+    monkeypatch.setattr(interface, "help_text", lambda command: help_of(*command.split(), "--help-all"))
+    assert interface.flags("train small-cpu") == of_program
+
+
+@pytest.mark.parametrize("job", ["train", "compare"])
+def test_help_all_names_every_method(job, help_of):
+    assert BUILT_IN.keys() <= set(re.findall(r"([\w+-]+),", help_of(job, "--help-all")))
+
+
+@pytest.fixture
+def help_of(monkeypatch, capsys):
+    """Run gblend as a whole process does, and return what it prints."""
+    monkeypatch.setattr("gblend.jobs.cli.collect_rarely", lambda: None)
+    monkeypatch.setenv("COLUMNS", "100")
+
+    def call(*words):
+        monkeypatch.setattr("sys.argv", ["gblend", *words])
+        assert main() == 0
+        return capsys.readouterr().out
+
+    return call
