@@ -60,7 +60,7 @@ def compare(
         comparison = gblend.compare(
             data, given, out=out, methods=methods, seeds=seeds, folds=folds, schedule=below_flags, compute=compute
         )
-    echo(f"\n{comparison.to_text(columns=terminal_columns(), program=gblend_here())}")
+    echo(f"\n{comparison.to_text(columns=terminal_columns(), program=gblend_here(), brief=True)}")
     best = comparison.recommended
     return Result(
         path=f"{comparison.path}/report.html",

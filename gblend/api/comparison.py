@@ -32,7 +32,7 @@ TABLE_FILE, FIGURE_FILE = "table.json", "comparison.svg"
 class Comparison(Tabular):
     """Finished runs with their scores and a recommendation, from `compare` or `load_comparison`.
 
-    ``print`` shows it as the command does. In a notebook, it shows its figure and table.
+    ``print`` shows the verdict, the table and the reasons. In a notebook, it shows its figure and table.
     """
 
     def __init__(
@@ -88,10 +88,13 @@ class Comparison(Tabular):
         """Return the contents of ``table.json``, with the scores of every head, seed and task."""
         return self._result.to_json()
 
-    def to_text(self, *, columns: int | None = None, program: str = "gblend") -> str:
-        """Return the text that `gblend compare` prints, wrapped at a width. Its commands start with ``program``."""
+    def to_text(self, *, columns: int | None = None, program: str = "gblend", brief: bool = False) -> str:
+        """Return the verdict, the table and the reasons, wrapped at a width. Commands start with ``program``.
+
+        ``brief`` leaves the table and the reasons for a recommendation out, as `gblend compare` does.
+        """
         commands = [f"{program}{line.removeprefix('gblend')}" for line in self._next_steps or ()]
-        return self._result.to_text(columns=columns, next_steps=commands)
+        return self._result.to_text(columns=columns, next_steps=commands, brief=brief)
 
     def evaluate(
         self,

@@ -252,9 +252,19 @@ def write_page(out: str, template: str, *, names: tuple[str, ...], **values: Any
             lambda name: resources.files("gblend.report").joinpath("templates", name).read_text("utf-8")
         ),
     )
+    environment.filters["code"] = with_code
     palettes = tuple(Markup(palette_css(names, dark=dark)) for dark in (False, True))
     write_bytes(out, environment.get_template(template).render(palettes=palettes, **values).encode())
     return out
+
+
+def with_code(text: str) -> Markup:
+    """Escape a message, and show as code what it has in backticks.
+
+    >>> print(with_code("try `a <b>`"))
+    try <code>a &lt;b&gt;</code>
+    """
+    return Markup(re.sub(r"`([^`]+)`", r"<code>\1</code>", str(Markup.escape(text))))
 
 
 def settings(configs: Sequence[Mapping[str, Any]]) -> list[tuple[str, str]]:

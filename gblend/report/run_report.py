@@ -111,21 +111,24 @@ def _environments(runs: Sequence[FinishedRun]) -> list[tuple[str, dict[str, str]
     return described
 
 
-def _column_groups(table: ComparisonTable) -> list[tuple[str, list[Column]]]:
-    """Return the columns of a table with the titles of their groups.
+def _column_groups(table: ComparisonTable) -> list[list[tuple[str, list[Column]]]]:
+    """Return the columns of a table with the titles of their groups, in parts that each fit the width of the page.
 
     Those that matter most come first, so that they are visible on a phone and on paper.
     """
     columns = comparison_columns(table)
-    groups = [
+    main = [
         ("", columns["score"]),
         (f"difference, paired by {table.repeat}", columns["differences"]),
         ("cost of one run", columns["cost"]),
-        (f"{table.split} {table.metric_label} of each head", columns["other heads"]),
-        ("other metrics", columns["metrics"]),
         ("", [] if same_seeds(table) else columns["repeats"]),
     ]
-    return [(title, of_group) for title, of_group in groups if of_group]
+    details = [
+        (f"{table.split} {table.metric_label} of each head", columns["other heads"]),
+        ("other metrics", columns["metrics"]),
+    ]
+    parts = [[(title, of_group) for title, of_group in groups if of_group] for groups in (main, details)]
+    return [part for part in parts if part]
 
 
 def _figures(comparison: ComparisonResult, summary: DatasetCounts | None) -> dict[str, Section]:

@@ -15,6 +15,7 @@ from gblend.results.comparison_table import EQUAL, NAIVE
 from gblend.results.reasons import difference_text, explain_choice, noise_text
 from gblend.results.table import ComparisonTable, MethodRow
 from gblend.results.text_format import (
+    PREDICTOR_NAMES,
     capitalize,
     decimal,
     join_words,
@@ -51,7 +52,7 @@ class ShownScore:
     """A score in the figure below the first sentence."""
 
     name: str
-    """The method, as the sentence names it."""
+    """The method and, if it joins its heads, the predictor."""
     value: float
     """Mean over seeds, on the table's split."""
     branch_epochs: float
@@ -83,6 +84,10 @@ class Advice:
     """Score of guessing; None if unknown."""
     noise: float
     """Two scores that are closer to each other than this may differ by chance; 0 if unknown."""
+    headline: str = ""
+    """The core of a long ``sentence``, for the top of a page; otherwise empty."""
+    details: str = ""
+    """What ``sentence`` adds to ``headline``."""
 
     @property
     def sentences(self) -> list[str]:
@@ -95,7 +100,7 @@ def advise(table: ComparisonTable, guess: Guess | None) -> Advice:
     scored = [row for row in table.rows if math.isfinite(table.score(row))]
     chosen = _choose(table) if len(scored) > 1 else None
     best = max(scored, key=table.score, default=None)
-    method, explanation = None, ""
+    method, explanation, headline, details = None, "", "", ""
     if best is None:
         sentence = f"No run has a score on the {table.split} split."
     elif guess is not None and guess.score >= 1:
@@ -104,10 +109,13 @@ def advise(table: ComparisonTable, guess: Guess | None) -> Advice:
             f"{table.clips_text_of(best)} cannot show what a model has learned."
         )
         explanation = f"Give the {table.split} split clips of every class."
+        headline, details = "Only one class is scored", sentence
     elif guess is not None and not _beats_guessing(table, best, guess):
         sentence, explanation = _nothing_learned(table, scored, best, guess)
+        headline, details = "No model is clearly better than guessing", sentence
     elif chosen is not None:
-        method, sentence = chosen.method, _recommendation(table, chosen, guess)
+        method, (sentence, details) = chosen.method, _recommendation(table, chosen, guess)
+        headline = f"Use {label_of_row(method)}: {decimal(table.score(chosen))} {table.metric_label}"
         explanation = " ".join(_explanations(table, chosen, guess))
     else:
         reaches = verb_form(best.method, "reaches", "reach")
@@ -125,6 +133,8 @@ def advise(table: ComparisonTable, guess: Guess | None) -> Advice:
         scores=() if chosen is None else _shown_scores(table, chosen, method),
         guess=None if guess is None else guess.score,
         noise=table.known_noise,
+        headline=headline,
+        details=details,
     )
 
 
@@ -215,8 +225,8 @@ def _beats_guessing(table: ComparisonTable, row: MethodRow, guess: Guess | None)
     return guess is None or table.score(row) > guess.limit
 
 
-def _recommendation(table: ComparisonTable, chosen: MethodRow, guess: Guess | None) -> str:
-    """Describe what to use, how good it is, and how it compares with the baselines."""
+def _recommendation(table: ComparisonTable, chosen: MethodRow, guess: Guess | None) -> tuple[str, str]:
+    """Return `Advice.sentence` and `Advice.details`: what to use, how good it is, and how it compares."""
     single = "the best unimodal model that all clips have" if _on_fewer_clips(table) else "the best unimodal model"
     baselines = (
         ("best single", single, modality_of_row(table.best_single or "")),
@@ -243,9 +253,13 @@ def _recommendation(table: ComparisonTable, chosen: MethodRow, guess: Guess | No
     ):
         doubts.append(f"only {table.heldout_clips} holdout clips decided how much each of its heads counts")
     use, comparison = f"Use {_with_predictor(chosen)}: {_score_text(table, chosen)}", join_words(parts) if parts else ""
-    if comparison and _with_predictor(chosen) != label_of_row(chosen.method):
-        return "; ".join([use, f"its fused head alone is {comparison}", *doubts]) + "."
-    return "; ".join([", ".join(filter(None, [use, comparison])), *doubts]) + "."
+    joins_heads = _with_predictor(chosen) != label_of_row(chosen.method)
+    clauses = [f"{'its fused head alone' if joins_heads else 'it'} is {comparison}"] if comparison else []
+    predictor = f", with {PREDICTOR_NAMES[chosen.primary]}" if joins_heads else ""
+    scored = f"Scored on {table.clips_text_of(chosen)}{predictor}"
+    details = " ".join(f"{capitalize(clause)}." for clause in (scored, *clauses, *doubts))
+    first = [f"{use}, {comparison}"] if comparison and not joins_heads else [use, *clauses]
+    return "; ".join([*first, *doubts]) + ".", details
 
 
 def _with_predictor(row: MethodRow) -> str:
@@ -258,27 +272,28 @@ def _score_text(table: ComparisonTable, row: MethodRow) -> str:
 
 
 def _shown_scores(table: ComparisonTable, chosen: MethodRow, method: str | None) -> tuple[ShownScore, ...]:
-    """Return the controls and Gradient-Blending by their fused or only head, and other methods as they predict.
+    """Return the table's score for the controls, Gradient-Blending, the methods that a user named, and the chosen one.
 
-    These are the chosen one, and those that only a user's request trains.
     Methods that were scored on other clips are left out, because these may have been easier.
     """
 
     def clips_of(row: MethodRow) -> tuple[int, int]:
         return row.fold_clips, row.clips[table.split]
 
-    def shown(row: MethodRow, name: str, value: float) -> ShownScore:
-        is_recommended = row.method == method and name == _with_predictor(row)
-        return ShownScore(name=name, value=value, branch_epochs=row.branch_epochs, recommended=is_recommended)
+    def shown(row: MethodRow) -> ShownScore:
+        label = label_of_row(row.method)
+        return ShownScore(
+            name=label if _with_predictor(row) == label else f"{label} ({row.primary})",
+            value=table.score(row),
+            branch_epochs=row.branch_epochs,
+            recommended=row.method == method,
+        )
 
     blending = [name for name in (Offline().name, Online().name) if table.row(name)] or [Tracked().name]
     controls = [table.row(name) for name in (table.best_single or "", NAIVE, EQUAL, *blending, Linear().name)]
     rows = [row for row in controls if row is not None and clips_of(row) == clips_of(chosen)]
-    scores = [shown(row, label_of_row(row.method), table.plain_score(row)) for row in rows]
     named = [row for row in table.rows if row not in rows and _is_named(row) and clips_of(row) == clips_of(chosen)]
-    for row in (*named, chosen):
-        if _with_predictor(row) not in [score.name for score in scores]:
-            scores.append(shown(row, _with_predictor(row), table.score(row)))
+    scores = {row.method: shown(row) for row in (*rows, *named, chosen)}.values()
     return tuple(score for score in scores if math.isfinite(score.value))
 
 

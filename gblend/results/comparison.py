@@ -58,16 +58,20 @@ class ComparisonResult:
         """Return the first run of a method, or None."""
         return next((run for run in self.runs if run.result.method == method), None)
 
-    def to_text(self, *, columns: int | None, next_steps: Sequence[str] = ()) -> str:
+    def to_text(self, *, columns: int | None, next_steps: Sequence[str] = (), brief: bool = False) -> str:
         """Return the advice with a bar for each score, the commands to continue with, the tables, and the reasons.
 
-        ``columns`` is the width of the terminal. None: there is no terminal and no limit.
+        ``columns`` is the width of the terminal. None: there is no terminal and no limit. ``brief`` leaves tables
+        and reasons to the report, if there is a recommendation. Notes limit the scores, so they then come first.
         """
         advice = self.advice
         first = [wrapped(advice.sentence, columns), bars(advice), wrapped(advice.explanation, columns)]
         parts = ["\n\n".join(filter(None, first))]
         if next_steps:
             parts.append("\n".join([next_steps_title(next_steps), *(f"  {line}" for line in next_steps)]))
+        if brief and advice.method is not None and advice.scores:
+            notes = "\n".join(wrapped(f"- {note}", columns) for note in self.notes)
+            return "\n\n".join(filter(None, [notes, *parts]))
         for table in self.tables:
             title = f"{table.metric_label}\n\n" if len(self.tables) > 1 else ""
             parts.append(title + table_to_text(table, columns=columns))
@@ -108,7 +112,8 @@ def compare_runs(runs: Sequence[FinishedRun]) -> ComparisonResult:
     trained = [run for run in runs if run.history]
     if trained and all(map(has_diverged, trained)):  # More clips would not help.
         useless = f"No model is of any use: {divergence(trained[0])}."
-        advice = replace(advice, sentence=useless, explanation="", reasons=(), method=None, scores=())
+        advice = replace(advice, sentence=useless, headline="Training has diverged", details=useless)
+        advice = replace(advice, explanation="", reasons=(), method=None, scores=())
     elif advice.method is not None:
         dropout = max(r.config.get("modality_dropout", 0.0) for r in runs if r.result.method == advice.method)
         central = without_empty_folds([without_diverged_scores(run) for run in runs])
