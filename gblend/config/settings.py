@@ -256,8 +256,11 @@ def to_flags(settings: Mapping[str, Any]) -> list[str]:
 
     >>> to_flags({"optim.clip_norm": None, "input.jitter_px": [48, 64]})
     ['--optim.clip-norm', 'None', '--input.jitter-px', '48', '64']
+    >>> to_flags({"in_process": True})
+    ['--in-process']
     """
     flags = []
     for name, value in settings.items():
-        flags += ["--" + name.replace("_", "-"), *map(str, value if isinstance(value, list | tuple) else [value])]
+        words = [] if value is True else value if isinstance(value, list | tuple) else [value]
+        flags += ["--" + name.replace("_", "-"), *map(str, words)]
     return flags

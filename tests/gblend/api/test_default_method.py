@@ -38,7 +38,7 @@ def test_a_later_change_of_such_a_setting_does_so_too(tmp_path, change):
     assert default_method(tmp_path, config) == "online"
 
 
-@pytest.mark.parametrize(("stored", "method"), [({"method": "online"}, "online"), ({"hidden": 3}, "equal")])
+@pytest.mark.parametrize(("stored", "method"), [({"method": "online"}, "online"), ({"settings_version": 4}, "equal")])
 def test_a_run_that_has_begun_keeps_its_method(tmp_path, stored, method):
     write_json(f"{tmp_path}/config.json", stored)
     assert default_method(tmp_path, small_cpu()) == method

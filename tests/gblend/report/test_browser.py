@@ -169,7 +169,7 @@ def test_no_column_of_a_table_is_cut_off_on_a_relay_or_on_paper(pages, browser, 
 
 
 def methods(browser: Any) -> list[str]:
-    return [row.get_attribute("data-method") for row in browser.find_elements("css selector", "#methods tbody tr")]
+    return [row.get_attribute("data-method") for row in browser.find_elements("css selector", "tr[data-method]")]
 
 
 def test_a_click_on_a_column_title_sorts_the_table_and_the_next_one_reverses_the_order(pages, browser):

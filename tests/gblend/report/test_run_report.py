@@ -51,6 +51,8 @@ class Page(HTMLParser):
         if tag == "tr":
             self.row = []
             self.key = values.get("data-method") or values.get("data-run") or values.get("data-split") or ""
+            if "data-details" in values:
+                self.key = f"details of {values['data-details']}"
         if tag in ("td", "th") and self.row is not None:
             self.row.append("")
 
@@ -209,7 +211,7 @@ def test_every_method_row_has_its_hand_computed_numbers(text):
         "equal": "0.600 ± 0.000|+0.140 ± 0.014||+0.100 ± 0.000|12||30|0.410 ± 0.000|0.480 ± 0.000",
         "offline": "0.560 ± 0.014|+0.100 ± 0.000|−0.040 ± 0.014|+0.060 ± 0.014|48|36|30|0.390 ± 0.000|0.470 ± 0.000",
     }
-    assert {method: "|".join(rows[method][1:]) for method in expected} == expected
+    assert {method: "|".join(rows[method][1:] + rows[f"details of {method}"][1:]) for method in expected} == expected
     assert {"uni:rgb", "uni:logmel", "naive", "equal", "offline"} <= set(rows)
 
 
@@ -255,8 +257,8 @@ def test_captions_carry_the_numbers_of_these_runs(text):
 def test_the_page_begins_with_what_to_use_a_figure_and_the_commands_for_it(text):
     head = " ".join(text[: text.index('id="methods"')].split())
     sentence = (
-        "Use equal weights: 0.600 accuracy on 200 test clips, perhaps above the best unimodal model (logmel, +0.100) "
-        "and clearly above naive joint training (+0.140)."
+        "Use equal weights: 0.600 accuracy</p> <p>Scored on 200 test clips. It is perhaps above the best unimodal "
+        "model (logmel, +0.100) and clearly above naive joint training (+0.140)."
     )
     assert head.count(sentence) == 1
     assert head.index(sentence) < head.index("<svg") < head.index("gblend train small-cpu")

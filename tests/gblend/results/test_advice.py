@@ -94,7 +94,10 @@ def test_no_lead_is_claimed_for_a_predictor_that_naive_training_lacks():
         "clearly above the best unimodal model (rgb, +0.150) and clearly above naive joint training (+0.120)."
     )
     shown = {score.name: (round(score.value, 3), score.recommended) for score in advice.scores}
-    assert (shown["equal weights"], shown["equal weights with the stack of all heads"]) == ((0.6, False), (0.8, True))
+    assert shown["equal weights (stack)"] == (0.8, True)
+    assert "equal weights" not in shown
+    assert advice.headline == "Use equal weights: 0.800 accuracy"
+    assert advice.details.startswith("Scored on 200 test clips, with the stack of all heads. Its fused head alone is")
 
 
 def test_without_labels_in_val_it_is_said_why_nothing_is_recommended():
