@@ -53,6 +53,7 @@ nav:
   - Reference:
       - Benchmarks: benchmarks.md
       - Dataset format: dataset-format.md
+      - Upgrading: upgrading.md
       - Glossary: glossary.md
       - Workflow: api/gblend.md
       - Extension points: api/extension-points.md

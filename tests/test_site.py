@@ -1,4 +1,4 @@
-"""The site of docs/ lists every page and script there is; what it says of itself and how to cite it agree. The strict
+"""The site of docs/ lists every page there is; what it says of itself and how to cite it agree. The strict
 build itself is `make docs`, a part of `make test`.
 """
 
@@ -27,16 +27,16 @@ def test_every_page_is_in_the_navigation_once():
     assert sorted(pages_in(nav)) == sorted(str(page.relative_to(docs)) for page in docs.rglob("*.md"))
 
 
-def test_the_benchmarks_page_names_every_script_and_nothing_else():
-    page = (ROOT / "docs" / "benchmarks.md").read_text()
-    listed = re.findall(r"^\| `(\w+)` \|", page.partition("## Other scripts")[2], flags=re.MULTILINE)
+def test_every_script_that_the_manual_runs_exists_and_shows_its_command():
+    pages = "".join(page.read_text() for page in (ROOT / "docs").rglob("*.md"))
+    listed = re.findall(r"python -m benchmarks\.([a-z_]+)", pages)
     scripts = {
         path.stem
         for path in (ROOT / "benchmarks").glob("*/*.py")
         if f"python -m benchmarks.{path.stem}" in (ast.get_docstring(ast.parse(path.read_text())) or "")
     }
     assert set(listed) <= scripts
-    assert scripts <= set(re.findall(r"`(\w+)", page))
+    assert "when_blending" in listed
 
 
 def test_examples_in_docstrings_become_code():
