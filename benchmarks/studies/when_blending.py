@@ -62,13 +62,13 @@ def write_figure(grid: Mapping[tuple[int, int], Row], marked: Mapping[str, Row],
     axes, accuracy = figure.subplots(), np.full((GRID_STEPS, GRID_STEPS), np.nan)
     for (video, audio), row in grid.items():
         accuracy[audio, video] = statistics.mean(row.accuracy)
-        axes.text((video - 0.45) / GRID_STEPS, (audio - 0.42) / GRID_STEPS, f"{accuracy[audio, video]:.2f}")
+        axes.text(video / GRID_STEPS, audio / GRID_STEPS, f"{accuracy[audio, video]:.2f}", ha="center", va="center")
     ticks = np.arange(GRID_STEPS) / GRID_STEPS
     axes.pcolormesh(ticks, ticks, accuracy, cmap="Blues", alpha=0.6, edgecolors="white")
     for (title, row), style in zip(marked.items(), ("ks", "C3o", "C1^", "kX"), strict=True):
         points = ([weights[head] for weights in row.weights] for head in (VIDEO, AUDIO))
         axes.plot(*points, style, markeredgecolor="white", ms=8, label=f"{title}: {statistics.mean(row.accuracy):.2f}")
-    axes.set(xlabel="loss weight of the video", ylabel="loss weight of the audio", xticks=ticks, yticks=ticks)
+    axes.set(xlabel="loss weight of the video", ylabel="loss weight of the audio", xticks=[*ticks, 1], yticks=ticks)
     axes.set_title(f"Test accuracy with weak audio and SGD, at the rate {marked['equal'].rate:g}")
     axes.spines[["top", "right"]].set_visible(False)
     axes.legend(frameon=False, loc="upper right")

@@ -75,7 +75,7 @@ def test_runs_of_other_settings_have_a_line_of_their_own_and_of_other_recipes_no
     runs = [
         trained(tmp_path, "naive", 0, base),
         trained(tmp_path, "equal", 0, replace(base, epochs=2)),
-        trained(tmp_path, "equal", 1, replace(base, name="my-recipe")),
+        trained(tmp_path, "equal", 1, replace(base, name="my-recipe", base_recipe="")),
     ]
     first, second = train_commands(runs)
     assert "--methods naive --seeds 0" in first
@@ -167,7 +167,7 @@ def test_the_file_to_predict_is_of_the_kind_that_the_dataset_was_made_of(tmp_pat
 
 
 def test_a_network_of_the_users_own_recipe_is_used_as_it_is(tmp_path):
-    run = trained(tmp_path, "equal", 0, replace(small_cpu(), name="my-recipe"))
+    run = trained(tmp_path, "equal", 0, replace(small_cpu(), name="my-recipe", base_recipe=""))
     assert next_commands(run, data="data", out="best", compute=ComputeConfig()) == [
         f"gblend predict --run {run.directory} video.mp4"
     ]
