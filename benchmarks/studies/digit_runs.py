@@ -73,6 +73,8 @@ class Row:
     accuracy: list[float]
     """On test, by the fused head, as in the paper."""
     stack: list[float] = field(default_factory=list)
+    stack_without_audio: list[float] = field(default_factory=list)
+    """Only the head of the video is left to it."""
     without_audio: list[float] = field(default_factory=list)
     """Accuracy of the fused head with zeros for the features of the audio."""
     dead_units: list[float] = field(default_factory=list)
@@ -112,9 +114,11 @@ class Setup:
         if FUSED not in runs[0].result.heads:
             return row
         without_audio, dead_units = zip(*(_audio_use(run, self.data) for run in runs), strict=True)
+        lacking = [run.result.without[AUDIO]["test"] for run in runs if run.result.without]
         return replace(
             row,
             stack=[run.result.predictions.scores["test"][STACK].value for run in runs if run.result.predictions],
+            stack_without_audio=[scores[STACK].value for scores in lacking if STACK in scores],
             without_audio=list(without_audio),
             dead_units=list(dead_units),
             weights=[

@@ -46,13 +46,13 @@ def rows_text(rows: Mapping[str, Row]) -> str:
             f"{row.rate:g}, of {row.rates_tried}",
             mean(row.accuracy),
             paired(row.accuracy, rows["equal"].accuracy),
-            *map(mean, (row.without_audio, row.dead_units, row.stack)),
+            *map(mean, (row.without_audio, row.dead_units, row.stack, row.stack_without_audio)),
             paired(row.stack, rows["equal"].stack) if row.stack else "",
             *(mean([weights.get(head, 0.0) for weights in row.weights]) for head in (VIDEO, AUDIO)),
         ]
         for title, row in rows.items()
     ]
-    scores = ["test", "minus equal", "without audio", "dead units", "stack", "minus equal's"]
+    scores = ["test", "minus equal", "without audio", "dead units", "stack", "without audio", "minus equal's"]
     return table(["", "rate", *scores, "video weight", "audio weight"], cells)
 
 

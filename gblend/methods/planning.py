@@ -45,7 +45,7 @@ ONE_TASK: Mapping[str, Task] = {}
 def default_methods(modalities: Sequence[str], config: TrainConfig) -> tuple[str, ...]:
     """Return the methods to compare if the user names none. Each of their models trains for the same epochs.
 
-    `online` is left out: it would take a third of the time, and has beaten `equal` only with SGD (docs/results.md).
+    `online` is left out: it would take a third of the time, and has beaten `equal` only by the fused head.
     """
     joint = [Naive(), Equal(), Offline(), Ensemble(), EnsembleWithNaive()] if len(modalities) > 1 else []
     return with_controls([m.name for m in (*unimodal_methods(modalities).values(), *joint)], modalities, config)
