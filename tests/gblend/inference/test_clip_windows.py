@@ -35,6 +35,7 @@ def test_a_long_recording_has_the_mean_prediction_of_its_seconds(alarms, tmp_pat
     assert whole.label == "quiet"
     np.testing.assert_allclose(whole.outputs["fused"], np.mean([each.outputs["fused"] for each in alone], 0), atol=1e-3)
     assert whole.note.endswith("longer than the training clips: mean of 5 windows of 1 s")
+    assert whole.note_kinds == ("long-clip",)
 
 
 @pytest.mark.parametrize("is_from_earlier_release", [False, True])

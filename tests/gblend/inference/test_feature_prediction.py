@@ -87,6 +87,7 @@ def test_a_long_sequence_has_the_mean_prediction_of_its_windows(run):
     windows = run.predict({"audio": AUDIO[[0, 0, 0]], "pose": POSE[:3]})
     np.testing.assert_allclose(whole.outputs["fused"], np.mean([w.outputs["fused"] for w in windows], 0), atol=1e-5)
     assert whole.note == "longer than the training clips: mean of 3 windows"
+    assert whole.note_kinds == ("long-clip",)
 
 
 def test_a_bad_row_costs_no_other(run):
