@@ -44,8 +44,14 @@ COMPACT_FORMAT = 6
 It changes how images are stored, not how media files are decoded. So other datasets keep `FORMAT_VERSION`.
 """
 
+PAIRS_FORMAT = 7
+"""The same for a directory with `FlowSpec.pairs`, whose flow does not follow its frames."""
+
 H264: dict[str, Any] = {"key_frame_interval": 16, "preset": "veryfast", "pixel_format": "yuv420p", "matrix": "bt601"}
 """Parameters of the codec ``h264``. Every key frame has the stream's headers, and there are no B-frames."""
+
+MIN_SIDE_PX = 16
+"""Optical flow needs frames of this size."""
 
 DEFAULT_JPEG_QUALITY = 90
 DEFAULT_H264_CRF = 23
@@ -88,12 +94,12 @@ class RgbSpec:
 
     def __post_init__(self) -> None:
         require_number("rgb.fps", self.fps, maximum=240.0)
-        require_whole("rgb.short_side_px", self.short_side_px, minimum=16, maximum=8192)
+        require_whole("rgb.short_side_px", self.short_side_px, minimum=MIN_SIDE_PX, maximum=8192)
         if self.fixed_size_px is not None:
             if len(self.fixed_size_px) != 2:
                 raise InputError(f"rgb.fixed_size_px must be height and width, got {self.fixed_size_px}")
             for side_px in self.fixed_size_px:
-                require_whole("rgb.fixed_size_px", side_px, minimum=16, maximum=8192)
+                require_whole("rgb.fixed_size_px", side_px, minimum=MIN_SIDE_PX, maximum=8192)
         require_one_of("rgb.codec", self.codec, ("jpeg", "raw", "h264"))
         require_whole("rgb.jpeg_quality", self.jpeg_quality, minimum=1, maximum=100)
         require_whole("rgb.h264_crf", self.h264_crf, minimum=1, maximum=51)
@@ -161,6 +167,12 @@ class FeatureSpec:
                 raise InputError(f"unknown modality {name!r}; allowed: {', '.join(STORED_MODALITIES)}")
         if len(set(self.modalities)) < len(self.modalities):
             raise InputError(f"modalities must be distinct, got {list(self.modalities)}")
+        side_px = min(self.rgb.fixed_size_px or [self.rgb.short_side_px])
+        if self.flow.pairs and side_px < MIN_SIDE_PX * self.flow.downscale:
+            raise InputError(
+                f"flow.downscale must be at most {side_px // MIN_SIDE_PX} with flow.pairs and frames of {side_px} px, "
+                f"got {self.flow.downscale}; lower it, or store larger frames"
+            )
 
     @property
     def wants_gpu(self) -> bool:
@@ -174,6 +186,8 @@ class FeatureSpec:
         >>> FeatureSpec().directory_format, FeatureSpec(flow=FlowSpec(downscale=4)).directory_format
         (5, 6)
         """
+        if self.flow.pairs:
+            return PAIRS_FORMAT
         return COMPACT_FORMAT if self.rgb.codec == "h264" or self.flow.downscale > 1 else self.format_version
 
     def as_raw(self) -> "FeatureSpec":
@@ -188,10 +202,14 @@ class FeatureSpec:
         >>> FeatureSpec(modalities=("rgb", "waveform")).network_modalities
         ('rgb',)
         """
-        return tuple(name for name in MODALITIES if name in self.modalities)
+        return tuple(
+            name for name in MODALITIES if name in self.modalities and not (name == "flow" and self.flow.pairs)
+        )
 
     def count_images(self, modality: StoredModality, frames: int) -> int:
         """Return how many frames or flow fields are stored of a clip with this many frames. Flow needs pairs.
+
+        With ``flow.pairs``, it only tells whether the clip has flow.
 
         >>> FeatureSpec().count_images("rgb", 5), FeatureSpec(flow=FlowSpec(stride=2)).count_images("flow", 5)
         (5, 3)

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, fields
 from typing import Any, Literal, get_args
 
 from gblend.errors import InputError
-from gblend.schemas.checks import require_number, require_one_of, require_whole
+from gblend.schemas.checks import require, require_number, require_one_of, require_whole
 
 Algorithm = Literal["dis", "farneback", "tvl1", "raft"]
 Preset = Literal["ultrafast", "fast", "medium"]
@@ -88,6 +88,9 @@ MEANING = {
 }
 """Meaning of a stored level, written to the schema metadata."""
 
+PAIR_RATE_HZ = 10.0
+"""With `FlowSpec.pairs`, flow is the displacement in the inverse of this rate, whatever the frame rate of the file."""
+
 _ALGORITHM_OF_OPTION: dict[str, Algorithm] = {
     "preset": "dis",
     "raft_model": "raft",
@@ -123,6 +126,10 @@ class FlowSpec:
     downscale: int = 1
     """Flow is stored with sides this many times shorter than a frame's, and enlarged when it is read. Displacements
     stay in pixels of the frame. 4 loses little with ``dis``, whose default preset computes at that size."""
+    pairs: int | None = None
+    """Store at most this number of fields, spread over the clip, instead of one for each stored frame. Each is the
+    displacement in 0.1 s, whatever the frame rates, and is computed at its stored size. Extractors read such flow;
+    networks do not."""
 
     def __post_init__(self) -> None:
         require_one_of("flow.algorithm", self.algorithm, get_args(Algorithm))
@@ -144,6 +151,9 @@ class FlowSpec:
         require_one_of("flow.codec", self.codec, ("jpeg", "raw"))
         require_whole("flow.jpeg_quality", self.jpeg_quality, minimum=1, maximum=100)
         require_whole("flow.downscale", self.downscale, minimum=1, maximum=16)
+        if self.pairs is not None:
+            require_whole("flow.pairs", self.pairs, minimum=1, maximum=10_000)
+            require(self.stride == 1, "flow.stride", "1 with flow.pairs, whose frames are 0.1 s apart", self.stride)
 
     def stored_size(self, height: int, width: int) -> tuple[int, int]:
         """Return the height and width of a stored component, for frames of this size.
@@ -156,6 +166,8 @@ class FlowSpec:
     @property
     def parameters(self) -> dict[str, Any]:
         """Parameters of the algorithm. For ``dis``, ``farneback`` and ``tvl1`` they have OpenCV's names."""
+        if self.pairs and self.algorithm == "dis":
+            return {**DIS[self.preset], "finest_scale": 0}  # The decoder has shrunk the frames.
         return {"dis": DIS[self.preset], "farneback": FARNEBACK, "tvl1": TVL1, "raft": RAFT}[self.algorithm]
 
     @property
@@ -174,6 +186,8 @@ class FlowSpec:
         ]
         if self.downscale == 1:
             used.remove("downscale")  # Formats 3 to 5 keep their fingerprints.
+        if self.pairs is None:
+            used.remove("pairs")
         return {name: getattr(self, name) for name in used}
 
     @classmethod

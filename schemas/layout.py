@@ -10,7 +10,14 @@ from dataclasses import asdict, dataclass, field, fields
 from typing import Any, get_origin
 
 from gblend.errors import InputError
-from gblend.schemas.features import COMPACT_FORMAT, FORMAT_VERSION, READABLE_FORMATS, STORED_MODALITIES, FeatureSpec
+from gblend.schemas.features import (
+    COMPACT_FORMAT,
+    FORMAT_VERSION,
+    PAIRS_FORMAT,
+    READABLE_FORMATS,
+    STORED_MODALITIES,
+    FeatureSpec,
+)
 from gblend.schemas.tables import SPLITS
 from gblend.schemas.task import Task, tasks_from_json
 from gblend.schemas.tensor import TensorSpec
@@ -125,6 +132,8 @@ class DatasetInfo:
     """File with the labels, splits, groups and other columns of all clips. They win over ``clips.arrow``."""
     index: str = ""
     """SHA-256 of ``index.parquet`` (`gblend.schemas.indexes`); empty if the dataset has none."""
+    drawn_splits: tuple[str, ...] = ()
+    """Splits that gblend has drawn without being asked to, and that `gblend.auto` may therefore train on."""
     format_version: int = FORMAT_VERSION
     """Format of the directory. That of `features` says how media files were decoded."""
 
@@ -132,7 +141,7 @@ class DatasetInfo:
         """Return the document as deterministic JSON."""
         values = {**asdict(self), "features": self.features.without_paths().to_json()}
         values["columns"] = {name: spec.to_json() for name, spec in self.columns.items()}
-        for name in ("columns", "partial_columns", "annotations", "index"):
+        for name in ("columns", "partial_columns", "annotations", "index", "drawn_splits"):
             if not values[name]:
                 del values[name]
         return json.dumps(values, sort_keys=True, indent=1) + "\n"
@@ -146,7 +155,7 @@ class DatasetInfo:
             raise InputError(f"{what} is not JSON ({error}); rerun `gblend preprocess`") from None
         if not isinstance(values, dict):
             raise InputError(f"{what} must hold a JSON object; rerun `gblend preprocess`")
-        readable = (*READABLE_FORMATS, COMPACT_FORMAT)
+        readable = (*READABLE_FORMATS, COMPACT_FORMAT, PAIRS_FORMAT)
         if values.get("format_version") not in readable:
             raise InputError(
                 f"{what} has format_version {values.get('format_version')}, this version reads "
@@ -166,6 +175,7 @@ class DatasetInfo:
                 partial_columns=tuple(values.get("partial_columns", ())),
                 annotations=require_annotations_name(values.get("annotations", "")),
                 index=str(values.get("index", "")),
+                drawn_splits=tuple(values.get("drawn_splits", ())),
                 format_version=values["format_version"],
             )
         except KeyError as error:

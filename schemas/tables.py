@@ -132,7 +132,8 @@ FLOW_COLUMNS = (
     Column(
         name="pts_s",
         type=pa.list_(pa.float64()),
-        meaning="presentation time of the first frame of each pair, in seconds",
+        meaning="presentation time of the first frame of each pair, in seconds; with `flow.pairs`, the instant at "
+        "which the pair begins",
     ),
     Column(
         name="fields",

@@ -27,7 +27,7 @@ class Clip:
     columns: dict[str, np.ndarray] = field(default_factory=dict)
     """Added modalities by name, float32 with the channels last."""
     fps: float
-    """Rate of ``rgb`` and ``flow``."""
+    """Rate of ``rgb``, and of ``flow`` unless it was stored with ``flow.pairs``."""
     sample_rate_hz: int
     """Rate of ``waveform``."""
     logmel_hop_s: float

@@ -67,6 +67,11 @@ def require_size(spec: FeatureSpec, config: InputConfig, modalities: Sequence[st
             f"stored frames have a short side of {stored_px} px, the recipe wants {wanted_px}; preprocess with "
             f"--rgb.short-side-px {wanted_px}, or lower --input.scale-px and --input.crop-px"
         )
+    if "flow" in modalities and spec.flow.pairs:
+        raise InputError(
+            f"the dataset has only {spec.flow.pairs} flow fields of a clip, and windows need one for each frame; leave "
+            "flow out of the modalities, or preprocess without --flow.pairs"
+        )
     if "flow" in modalities and config.crop == "resized":
         raise InputError("input.crop resized would distort the displacements of flow; use --input.crop square")
     if "logmel" in modalities and config.band_masks[1] > spec.logmel.mels:

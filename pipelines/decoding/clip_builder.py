@@ -11,6 +11,7 @@ from gblend.pipelines.decoding.errors import BadSpanError, DecodeError, TooLongE
 from gblend.pipelines.decoding.frame_sampler import MAX_STILL_S, DecodedVideo, FrameSampler, Scaler
 from gblend.pipelines.decoding.media_file import MediaFile
 from gblend.pipelines.decoding.mono_audio import AudioJoiner, DecodedAudio
+from gblend.pipelines.decoding.pair_sampler import PairRequest
 from gblend.pipelines.decoding.timestamps import OnScreen
 from gblend.schemas.features import RgbSpec
 from gblend.schemas.tables import BREAKS_OFF
@@ -44,7 +45,14 @@ class ClipBuilder:
     """Collects the frames and the audio of one clip."""
 
     def __init__(
-        self, index: int, clip: ClipRequest, *, rgb: RgbSpec, rates_hz: Sequence[int], limits: DecodeLimits
+        self,
+        index: int,
+        clip: ClipRequest,
+        *,
+        rgb: RgbSpec,
+        rates_hz: Sequence[int],
+        limits: DecodeLimits,
+        pairs: PairRequest | None = None,
     ) -> None:
         """Start a clip. One that is empty or longer than the limit is a `DecodeError`."""
         start_s, end_s = clip.start_s or 0.0, np.inf if clip.end_s is None else clip.end_s
@@ -54,6 +62,7 @@ class ClipBuilder:
             raise TooLongError(f"the span lasts {end_s - start_s:.1f} s, the limit is {limits.max_duration_s:g} s")
         self.index, self.start_s, self.end_s = index, start_s, float(end_s)
         self._stored_duration_s, self._rgb, self._rates_hz, self._limits = clip.duration_s, rgb, rates_hz, limits
+        self._pairs = pairs
         self.video: FrameSampler | None = None
         self.audio: AudioJoiner | None = None
         self.damaged_packets: dict[Medium, int] = {"video": 0, "audio": 0}
@@ -100,6 +109,7 @@ class ClipBuilder:
                 rgb=self._rgb,
                 limits=self._limits,
                 scaler=scaler,
+                pairs=self._pairs,
             )
         if file.audio is not None:
             # A clip without an end still stops here: audio beyond the longest clip allowed is never used.

@@ -154,6 +154,8 @@ class DecodeJob:
     limits: DecodeLimits = field(default_factory=DecodeLimits)
     follow_links: bool = False
     """Whether links may lead out of the root."""
+    window_s: float | None = None
+    """Length of the windows that clips will be cut into. `FlowSpec.pairs` then limits the pairs of each window."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -190,10 +192,13 @@ def one_line(text: str) -> str:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class VideoLength:
-    """What a media file states about its length. None: it does not say."""
+    """What a media file states about its length and its streams. None: it does not say."""
 
     length_s: float | None = None
     frames_per_s: float | None = None
+    height_px: int | None = None
+    width_px: int | None = None
+    sample_rate_hz: int | None = None
 
 
 Clip = TypeVar("Clip")

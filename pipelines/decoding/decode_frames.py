@@ -33,6 +33,7 @@ from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest, ClipR
 from gblend.pipelines.decoding.errors import DecodeError, TooSlowError, note_stage
 from gblend.pipelines.decoding.frame_sampler import Scaler, check_size
 from gblend.pipelines.decoding.media_file import MediaFile
+from gblend.pipelines.decoding.pair_sampler import PairRequest
 from gblend.pipelines.decoding.timestamps import SKIPPING_CODECS, OnScreen, StreamClock, look_ahead
 from gblend.schemas.features import FORMAT_VERSION, RgbSpec
 
@@ -51,6 +52,7 @@ def decode_clips(
     media: Collection[Medium] = ("video", "audio"),
     format_version: int = FORMAT_VERSION,
     threads: int = 1,
+    pairs: PairRequest | None = None,
 ) -> Iterator[ClipResult[DecodedClip]]:
     """Decode clips of one file, in any order, and yield each as soon as it is complete.
 
@@ -62,7 +64,7 @@ def decode_clips(
     builders: list[ClipBuilder] = []
     for index, clip in enumerate(clips):
         try:
-            builders.append(ClipBuilder(index, clip, rgb=rgb, rates_hz=rates_hz, limits=limits))
+            builders.append(ClipBuilder(index, clip, rgb=rgb, rates_hz=rates_hz, limits=limits, pairs=pairs))
         except DecodeError as error:
             yield ClipResult(index=index, outcome=ClipFailure.from_error(error))
     if not builders:

@@ -15,6 +15,7 @@ from jaxtyping import Float64, UInt8
 
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.pipelines.decoding.errors import TooLargeError, TooLongError
+from gblend.pipelines.decoding.pair_sampler import FramePair, PairRequest, PairSampler
 from gblend.pipelines.decoding.stored_shape import TOLERANCE_S, scaled_size, stored_before, stored_count
 from gblend.pipelines.decoding.timestamps import OnScreen
 from gblend.schemas.features import FORMAT_VERSION, RgbSpec
@@ -36,7 +37,7 @@ class Scaler:
     def __init__(self, *, format_version: int = FORMAT_VERSION) -> None:
         """Create a scaler. In datasets of format 3, mirrored videos stay so, and HD has the colors of SD."""
         self._format_version = format_version
-        self._reformatter = VideoReformatter()
+        self._reformatters = {"bgr24": VideoReformatter(), "gray": VideoReformatter()}
         self._source: Any = None
         self._size = (0, 0)
         self._scaled = np.zeros((0, 0, 3), np.uint8)
@@ -46,26 +47,32 @@ class Scaler:
     def scaled(self, frame: Any, size: tuple[int, int]) -> Frame:
         """Return a frame upright at (height, width). Overlapping clips get the same array."""
         if frame is not self._source or size != self._size:
-            turns = quarter_turns(frame.rotation)
-            height, width = size if turns % 2 == 0 else size[::-1]
-            source_frame = self._reformatter.reformat(
-                frame,
-                width=width,
-                height=height,
-                format="bgr24",
-                interpolation=Interpolation.AREA,
-                threads=1,
-                src_colorspace=Colorspace.ITU709 if self._format_version > 3 and _lacks_hd_flag(frame) else None,
-            )
-            assert source_frame is not None
-            upright = _to_array(source_frame.planes[0])
-            if self._format_version > 3 and self._is_mirrored(frame):
-                upright = upright[::-1]
-            if turns:
-                upright = np.rot90(upright, turns)
-            upright = np.ascontiguousarray(upright)
-            self._source, self._size, self._scaled = frame, size, upright
+            self._source, self._size, self._scaled = frame, size, self._upright(frame, size, "bgr24")
         return self._scaled
+
+    def gray(self, frame: Any, size: tuple[int, int]) -> UInt8[np.ndarray, "height width"]:
+        """Return only the luma, which is faster."""
+        return self._upright(frame, size, "gray")[..., 0]
+
+    def _upright(self, frame: Any, size: tuple[int, int], pixel_format: str) -> np.ndarray:
+        turns = quarter_turns(frame.rotation)
+        height, width = size if turns % 2 == 0 else size[::-1]
+        source_frame = self._reformatters[pixel_format].reformat(
+            frame,
+            width=width,
+            height=height,
+            format=pixel_format,
+            interpolation=Interpolation.AREA,
+            threads=1,
+            src_colorspace=Colorspace.ITU709 if self._format_version > 3 and _lacks_hd_flag(frame) else None,
+        )
+        assert source_frame is not None
+        upright = _to_array(source_frame.planes[0], channels=1 if pixel_format == "gray" else 3)
+        if self._format_version > 3 and self._is_mirrored(frame):
+            upright = upright[::-1]
+        if turns:
+            upright = np.rot90(upright, turns)
+        return np.ascontiguousarray(upright)
 
     def _is_mirrored(self, frame: Any) -> bool:
         """Tell whether a frame is stored mirrored. The matrix is read again only if the rotation has changed."""
@@ -92,10 +99,10 @@ class PixelShape:
             self.aspect = float(self._coded or 1) or 1.0
 
 
-def _to_array(plane: Any) -> Frame:
+def _to_array(plane: Any, *, channels: int) -> np.ndarray:
     """Return a view of the frame, in a seventh of the time of PyAV's ``to_ndarray``."""
     lines = np.frombuffer(plane, np.uint8).reshape(plane.height, plane.line_size)
-    return lines[:, : 3 * plane.width].reshape(plane.height, plane.width, 3)
+    return lines[:, : channels * plane.width].reshape(plane.height, plane.width, channels)
 
 
 def quarter_turns(rotation_deg: int) -> int:
@@ -146,6 +153,8 @@ class DecodedVideo:
     """Frame i shows what was on screen i / fps seconds after the start of the clip. Repeated frames share one array."""
     pts_s: Float64[np.ndarray, " time"]
     """When the source frame of each stored frame appeared, from the start of the clip. The first can be negative."""
+    pairs: tuple[FramePair, ...] = ()
+    """The frames for `FlowSpec.pairs`."""
 
 
 def check_size(width: int, height: int, limits: DecodeLimits) -> None:
@@ -177,6 +186,7 @@ class FrameSampler:
         rgb: RgbSpec,
         limits: DecodeLimits,
         scaler: Scaler,
+        pairs: PairRequest | None = None,
     ) -> None:
         self.done = False  # The clip needs no more frames.
         self.starts_late = False  # The first frame came after the start of the clip.
@@ -192,6 +202,7 @@ class FrameSampler:
         self._first_aspect = 0.0  # Width of the first stored frame by its height.
         self._start_s, self._span_s = start_s, span_s
         self._rgb, self._limits, self._scaler = rgb, limits, scaler
+        self._pairs = None if pairs is None else PairSampler(pairs)
         self._frames: list[Frame] = []
         self._pts_s: list[float] = []
         self._on_screen: Any = None
@@ -206,6 +217,8 @@ class FrameSampler:
             return end_s > 0
         if end_s > self._span_s or end_s - self._on_screen_s > MAX_STILL_S:
             return True  # It may end the clip, or a long gap.
+        if self._pairs is not None and self._pairs.may_need(start_s, end_s):
+            return True
         return stored_before(end_s, self._rgb.fps) > stored_before(start_s, self._rgb.fps)
 
     def push(self, frame: Any, time_s: float) -> None:
@@ -221,6 +234,7 @@ class FrameSampler:
             self._interval_s = shown_s - self._on_screen_s
             stored = len(self._frames)
             self._store_until(stored_before(min(shown_s, self._span_s), self._rgb.fps))
+            self._pair_until(min(shown_s, self._span_s, self._limits.max_duration_s))
             if self._interval_s > MAX_STILL_S + TOLERANCE_S:
                 self.repeated += max(0, len(self._frames) - stored - 1)
         if shown_s >= self._span_s:
@@ -250,8 +264,19 @@ class FrameSampler:
                 f"the clip lasts {self.duration_s:.1f} s, the limit is {self._limits.max_duration_s:g} s"
             )
         self._store_until(stored_count(self.duration_s, self._rgb.fps))
+        self._pair_until(self.duration_s)
         self._on_screen = None
-        return DecodedVideo(frames=tuple(self._frames), pts_s=np.array(self._pts_s))
+        pairs = () if self._pairs is None else self._pairs.finish()
+        return DecodedVideo(frames=tuple(self._frames), pts_s=np.array(self._pts_s), pairs=pairs)
+
+    def _pair_until(self, until_s: float) -> None:
+        """Offer the frame on screen to the pairs."""
+        if (pairs := self._pairs) is not None:
+            pairs.add(
+                lambda: self._scaler.gray(self._on_screen, pairs.flow.stored_size(*self._stored_size())),
+                shown_s=self._on_screen_s,
+                until_s=until_s,
+            )
 
     def _store_until(self, count: int) -> None:
         """Repeat the frame on screen until ``count`` frames are stored."""

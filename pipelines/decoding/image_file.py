@@ -18,7 +18,14 @@ from PIL import Image, UnidentifiedImageError
 
 from gblend.errors import InputError
 from gblend.pipelines.decoding.clip_builder import DecodedClip
-from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS, ClipFailure, ClipRequest, ClipResult, DecodeLimits
+from gblend.pipelines.decoding.clip_types import (
+    IMAGE_EXTENSIONS,
+    ClipFailure,
+    ClipRequest,
+    ClipResult,
+    DecodeLimits,
+    VideoLength,
+)
 from gblend.pipelines.decoding.errors import BadSpanError, TooLargeError, UnreadableError
 from gblend.pipelines.decoding.file_contents import A_DAMAGED_VIDEO, AN_IMAGE, describe_file
 from gblend.pipelines.decoding.frame_sampler import DecodedVideo, Scaler, check_size, check_stored_size
@@ -71,6 +78,14 @@ def is_image(path: str, uri: str, *, format_version: int = FORMAT_VERSION) -> bo
     if "." not in uri.rpartition("/")[2]:  # A link that the user named may lead to such a file.
         return describe_file(path) == AN_IMAGE
     return uri.lower().endswith(IMAGE_EXTENSIONS)
+
+
+def measure_image(path: str) -> VideoLength:
+    """Return the size of an image from its header; nothing if that cannot be read."""
+    unreadable = (OSError, SyntaxError, ValueError, Image.DecompressionBombError)
+    with suppress(*unreadable), warnings.catch_warnings(action="ignore"), Image.open(path, formats=FORMATS) as image:
+        return VideoLength(height_px=image.height, width_px=image.width)
+    return VideoLength()
 
 
 def decode_image(

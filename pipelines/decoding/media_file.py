@@ -199,7 +199,11 @@ class MediaFile:
         streams = [self.video] if self.video is not None else self._streams  # Clips of a video end with its frames.
         rate = self.video.average_rate if self.video is not None else None
         return VideoLength(
-            length_s=stated_length_s(self._container, streams) or None, frames_per_s=float(rate) if rate else None
+            length_s=stated_length_s(self._container, streams) or None,
+            frames_per_s=float(rate) if rate else None,
+            height_px=None if self.video is None else self.video.codec_context.height,
+            width_px=None if self.video is None else self.video.codec_context.width,
+            sample_rate_hz=None if self.audio is None else self.audio.codec_context.sample_rate,
         )
 
     def jumps_before(self, time_s: float) -> int:

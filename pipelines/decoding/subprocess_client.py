@@ -139,6 +139,7 @@ class DecoderClient(ChildProcess):
             "features": job.features.to_json(),
             "limits": asdict(job.limits),
             "follow_links": job.follow_links,
+            "window_s": job.window_s,
         }
         timeout_s = job.limits.max_decode_s + GRACE_S
         ended = False

@@ -22,6 +22,7 @@ from av.error import FFmpegError
 
 from gblend.pipelines.decoding.clip_types import ClipFailure, ClipResult, DecodeJob, DecodeLimits, EncodedClip
 from gblend.pipelines.decoding.errors import DecodeError
+from gblend.pipelines.decoding.image_file import is_image, measure_image
 from gblend.pipelines.decoding.local_media import local_media
 from gblend.pipelines.decoding.media_file import MediaFile
 from gblend.pipelines.decoding.subprocess_pipe import GRACE_S, LENGTH, pack_json, request_from_json
@@ -54,6 +55,7 @@ def response(message: dict[str, Any], results: BinaryIO) -> None:
         features=FeatureSpec.from_json(message["features"]),
         limits=DecodeLimits(**message["limits"]),
         follow_links=message["follow_links"],
+        window_s=message["window_s"],
     )
     request = request_from_json(message["request"])
     if "flow" in request.modalities:
@@ -76,8 +78,11 @@ def _measure(videos: str, uri: str) -> dict[str, Any]:
     """Return the length of a local file; nothing if it cannot be opened."""
     signal.alarm(math.ceil(2 * GRACE_S))
     try:
-        with local_media(videos, uri) as path, MediaFile(path, media=("video", "audio")) as file:
-            return asdict(file.length)
+        with local_media(videos, uri) as path:
+            if is_image(path, uri):
+                return asdict(measure_image(path))
+            with MediaFile(path, media=("video", "audio")) as file:
+                return asdict(file.length)
     except (DecodeError, FFmpegError):
         return {}
     finally:

@@ -7,7 +7,7 @@
     child, end of request  {end: true}
 
     worker, length         {measure, videos}
-    child, length          {length_s, frames_per_s}; {} if the file cannot be opened
+    child, length          {length_s, frames_per_s, ...}; {} if the file cannot be opened
 
 Every message is JSON text behind its length in 4 bytes; the batches are Arrow record batches. Neither side unpickles
 anything, because a malicious file may control the child process. It can also crash the process, hang it or damage its

@@ -13,6 +13,7 @@ Neighbours change the flow by 0.01 to 0.02 px on average, as much as another vid
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import lru_cache
+from itertools import groupby
 from typing import Any
 
 import cv2
@@ -20,7 +21,8 @@ import numpy as np
 from jaxtyping import Float32, UInt8
 
 from gblend.errors import InputError
-from gblend.schemas.flow import FlowSpec
+from gblend.pipelines.decoding.pair_sampler import FramePair
+from gblend.schemas.flow import PAIR_RATE_HZ, FlowSpec
 
 Frames = Sequence[UInt8[np.ndarray, "height width 3"]]
 """Frames whose channels are blue, green, red."""
@@ -59,16 +61,34 @@ def flow_images(
     starts = range(len(frames) - spec.stride) if starts is None else starts
     if not starts:
         return []
-    if spec.algorithm == "raft":
-        from gblend.pipelines.features.raft import raft_flow  # Importing torchvision takes a second.
-
-        flows_px = raft_flow(frames, spec, starts)
-    else:
-        flows_px = _opencv(frames, spec, starts)
+    flows_px = _flows_px(frames, spec, starts)
     if spec.downscale > 1:
         size = spec.stored_size(*frames[0].shape[:2])[::-1]
         flows_px = (cv2.resize(flow_px, size, interpolation=cv2.INTER_AREA) for flow_px in flows_px)
-    return [np.concatenate(cv2.split(quantise(flow_px, bound_px=spec.bound_px))) for flow_px in flows_px]
+    return [_to_image(flow_px, spec) for flow_px in flows_px]
+
+
+def flow_of_pairs(pairs: Sequence[FramePair], spec: FlowSpec) -> list[UInt8[np.ndarray, "height2 width"]]:
+    """Return the same for `FlowSpec.pairs`. Each pair is computed alone, so it does not depend on which are kept."""
+    images = []
+    for _, group in groupby(pairs, key=lambda pair: pair.pts_s):  # At low frame rates, instants share their frames.
+        pair, *repeats = group
+        (flow_px,) = _flows_px([cv2.cvtColor(each, cv2.COLOR_GRAY2BGR) for each in pair.exposures()], spec, [0])
+        scale = np.float32(spec.downscale / (pair.interval_s * PAIR_RATE_HZ))
+        images += [_to_image(flow_px * scale, spec)] * (1 + len(repeats))
+    return images
+
+
+def _flows_px(frames: Frames, spec: FlowSpec, starts: Sequence[int]) -> Iterator[FlowPx]:
+    if spec.algorithm != "raft":
+        return _opencv(frames, spec, starts)
+    from gblend.pipelines.features.raft import raft_flow  # Importing torchvision takes a second.
+
+    return raft_flow(frames, spec, starts)
+
+
+def _to_image(flow_px: FlowPx, spec: FlowSpec) -> UInt8[np.ndarray, "height2 width"]:
+    return np.concatenate(cv2.split(quantise(flow_px, bound_px=spec.bound_px)))
 
 
 def resolve_flow_spec(spec: FlowSpec) -> FlowSpec:
@@ -108,7 +128,7 @@ def _opencv(frames: Frames, spec: FlowSpec, starts: Sequence[int]) -> Iterator[F
     if starts[0] == 0:
         yield first_px
         starts = starts[1:]
-    if spec.algorithm == "dis" and solver.getFinestScale() == spec.parameters["finest_scale"]:
+    if starts and spec.algorithm == "dis" and solver.getFinestScale() == spec.parameters["finest_scale"]:
         yield from _dis_flow(gray, starts, solver, spec)
         return
     for at in starts:

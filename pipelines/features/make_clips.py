@@ -30,11 +30,13 @@ from gblend.pipelines.decoding.frame_sampler import DecodedVideo
 from gblend.pipelines.decoding.image_file import decode_image, is_image
 from gblend.pipelines.decoding.local_media import local_media
 from gblend.pipelines.decoding.mono_audio import DecodedAudio
+from gblend.pipelines.decoding.pair_sampler import PairRequest
 from gblend.pipelines.decoding.paired_audio import is_silent, with_paired_audio
-from gblend.pipelines.features.flow import flow_images
+from gblend.pipelines.features.flow import flow_images, flow_of_pairs
 from gblend.pipelines.features.logmel import logmel
 from gblend.pipelines.read_ahead import read_ahead
 from gblend.schemas.features import FeatureSpec, FlowSpec, LogmelSpec, RgbSpec, StoredModality, WaveformSpec
+from gblend.schemas.flow import PAIR_RATE_HZ
 from gblend.schemas.tables import Stage, feature_schema
 from gblend.storage.flac import to_flac
 from gblend.storage.h264 import encode_h264
@@ -48,6 +50,7 @@ def make_clips(request: SourceRequest, job: DecodeJob) -> Iterator[ClipResult[En
     media = set(request.media)
     if audio is not None and audio.replaces_track:
         media.remove("audio")
+    has_pairs = "flow" in request.modalities and features.flow.pairs is not None
     try:
         file = local_media(job.videos, request.uri, max_bytes=limits.max_file_bytes, follow_links=job.follow_links)
         with file as path, at_stage("video"):
@@ -64,6 +67,7 @@ def make_clips(request: SourceRequest, job: DecodeJob) -> Iterator[ClipResult[En
                     media=media,
                     format_version=features.format_version,
                     threads=request.threads,
+                    pairs=PairRequest(flow=features.flow, window_s=job.window_s) if has_pairs else None,
                 )
                 if audio is not None:
                     decoded = with_paired_audio(decoded, request, job, video_path=path)
@@ -197,14 +201,18 @@ def _flow_row(video: DecodedVideo, spec: FlowSpec, wanted: Sequence[int]) -> Row
     count = len(video.frames) - spec.stride
     if count <= 0:
         return None
-    fields = [b""] * count
-    starts = [i for i in wanted if i < count]
-    images = flow_images(video.frames, spec, starts)
+    if spec.pairs:
+        pts_s = [pair.instant / PAIR_RATE_HZ for pair in video.pairs]
+        starts, images = range(len(pts_s)), flow_of_pairs(video.pairs, spec)
+    else:
+        pts_s, starts = video.pts_s[:count], [i for i in wanted if i < count]
+        images = flow_images(video.frames, spec, starts)
+    fields = [b""] * len(pts_s)
     height, width = video.frames[0].shape[:2]
     with at_stage("encode"):
         for i, image in zip(starts, images, strict=True):
             fields[i] = encode_gray(image, codec=spec.codec, jpeg_quality=spec.jpeg_quality)
-    return {"height": height, "width": width, "pts_s": video.pts_s[:count], "fields": fields}
+    return {"height": height, "width": width, "pts_s": pts_s, "fields": fields}
 
 
 def _logmel_row(audio: DecodedAudio, duration_s: float, spec: LogmelSpec) -> Row:

@@ -1,0 +1,99 @@
+"""Pick a limited number of frame pairs for optical flow, spread over a clip whose length is not known yet.
+
+A pair begins at an instant ``i / 10`` s, and has two exposures of 0.1 s, each the mean of three frames. Single frames
+would alias flicker and fast motion, in another way at every frame rate. Whenever there are too many pairs, every second
+one is dropped. So a clip of twice the length costs only one more round of scaled frames, and no more memory or flow.
+
+    instant    0 1 2 3 4 5 6 7 8 9
+    4 pairs    ab  ab  ab  ab          after 8 instants
+    3 pairs    ab      ab      ab      after 10
+"""
+
+import math
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import numpy as np
+
+from gblend.pipelines.decoding.stored_shape import stored_before
+from gblend.schemas.flow import PAIR_RATE_HZ, FlowSpec
+
+SAMPLES = 3
+"""Frames of an exposure."""
+
+SAMPLE_RATE_HZ = SAMPLES * PAIR_RATE_HZ
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class PairRequest:
+    """Which pairs are wanted of a clip."""
+
+    flow: FlowSpec
+    window_s: float | None = None
+    """As `DecodeJob.window_s`."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class FramePair:
+    """The gray frames of two exposures, in the stored size of flow."""
+
+    instant: int
+    frames: tuple[np.ndarray, ...]
+    pts_s: tuple[float, ...]
+
+    @property
+    def interval_s(self) -> float:
+        """Time between the exposures."""
+        half = len(self.pts_s) // 2
+        return (sum(self.pts_s[half:]) - sum(self.pts_s[:half])) / half
+
+    def exposures(self) -> np.ndarray:
+        """Return the two images."""
+        halves = np.reshape(self.frames, (2, -1, *self.frames[0].shape))
+        return (halves.sum(axis=1, dtype=np.uint16) // halves.shape[1]).astype(np.uint8)
+
+
+class PairSampler:
+    """Collects the pairs of one clip."""
+
+    def __init__(self, request: PairRequest) -> None:
+        assert request.flow.pairs is not None
+        self.flow, self._most = request.flow, request.flow.pairs
+        window_s = request.window_s
+        self._pairs_in_window = math.inf if window_s is None else stored_before(window_s, SAMPLE_RATE_HZ) // SAMPLES - 1
+        self._pairs: list[FramePair] = []
+        self._open: dict[int, list[tuple[np.ndarray, float]]] = {}  # The samples so far, by instant.
+        self._step, self._samples = 1, 0
+
+    def may_need(self, start_s: float, end_s: float) -> bool:
+        """Tell whether a pair may need the frame that is on screen for this time."""
+        samples = range(stored_before(start_s, SAMPLE_RATE_HZ), stored_before(end_s, SAMPLE_RATE_HZ))
+        return len(samples) >= SAMPLES or any(at // SAMPLES % self._step < 2 for at in samples)
+
+    def add(self, scaled: Callable[[], np.ndarray], *, shown_s: float, until_s: float) -> None:
+        """Take the next frame, which is on screen for this time. It is only scaled if a pair needs it."""
+        start, end, period = self._samples, stored_before(until_s, SAMPLE_RATE_HZ), SAMPLES * self._step
+        if end <= start:
+            return
+        self._samples = end
+        self._open |= {at // SAMPLES: [] for at in range(start + -start % period, end, period)}
+        if not self._open:
+            return
+        sample = scaled(), shown_s
+        for instant, samples in list(self._open.items()):
+            samples += [sample] * max(1, min(end - SAMPLES * instant, 2 * SAMPLES) - len(samples))
+            # At a low frame rate, a pair waits for a second frame, and a mean of both would show everything twice.
+            if len(samples) >= 2 * SAMPLES and (distinct := len({pts_s for _, pts_s in samples})) > 1:
+                frames, pts_s = zip(*(samples if distinct > 2 else (samples[0], sample)), strict=True)
+                self._pairs.append(FramePair(instant=instant, frames=frames, pts_s=pts_s))
+                del self._open[instant]
+        while len(self._pairs) > self._most and self._pairs_in_window > self._most * self._step:
+            self._pairs, self._step = self._pairs[::2], 2 * self._step
+            self._open = {instant: samples for instant, samples in self._open.items() if instant % self._step == 0}
+
+    def finish(self) -> tuple[FramePair, ...]:
+        """Return the pairs. If none is complete, the first frame is paired with the last, which may be the same."""
+        if self._pairs or not self._open:
+            return tuple(self._pairs)
+        (first, first_s), (last, last_s) = self._open[0][0], self._open[0][-1]
+        return (FramePair(instant=0, frames=(first, last), pts_s=(0.0, last_s - first_s or 1 / PAIR_RATE_HZ)),)
