@@ -20,18 +20,21 @@ from gblend.training.measure import HeadLosses
 MIN_LEAD = 0.01
 """Least lead over a lucky guess. On a large V, a mAP of 0.009 beats one of 0.005, but is of no more use."""
 
+USEFUL_LEAD = 0.15
+"""V must rule out that a head is this far above guessing. On 20 clips, a good head often scores like a guess."""
+
 NOT_LEARNING = "no head beats guessing"
 """Words in the warning."""
 
 
 def first_judged_epoch(config: TrainConfig) -> int:
-    """Return the end of the warm-up. Without one, a model gets a third of its epochs.
+    """Return the end of the warm-up. Without one, a model gets two thirds of its epochs.
 
     >>> from gblend.recipes import paper_r3d50, small_cpu
     >>> first_judged_epoch(paper_r3d50()), first_judged_epoch(small_cpu())
-    (10, 4)
+    (10, 7)
     """
-    return min(math.ceil(config.optim.warmup_epochs or config.epochs / 3), config.epochs)
+    return min(math.ceil(config.optim.warmup_epochs or 2 * config.epochs / 3), config.epochs)
 
 
 class LearningCheck:
@@ -46,7 +49,7 @@ class LearningCheck:
         ``losses`` are those on V after this epoch.
         """
         judged = {head: found for head in losses if (found := self._guesses.get(task_key_of(head))) is not None}
-        if not judged or any(self._beats(head, record, losses[head], found) for head, found in judged.items()):
+        if not judged or any(self._may_beat(head, record, losses[head], found) for head, found in judged.items()):
             return ""
         best = max(judged, key=lambda head: np.nan_to_num(self._score(head, record) - judged[head].limit, nan=-1.0))
         kind = "training" if self._data.trains_on_heldout else "holdout"
@@ -56,10 +59,13 @@ class LearningCheck:
             f"{judged[best].limit:.3f}; check the labels with `gblend inspect`, and the learning rate and weight decay"
         )
 
-    def _beats(self, head: str, record: EpochRecord, losses: HeadLosses, found: Guess) -> bool:
+    def _may_beat(self, head: str, record: EpochRecord, losses: HeadLosses, found: Guess) -> bool:
         if self._score(head, record) > found.limit + MIN_LEAD:
             return True
         labels = self._labels[task_key_of(head)][losses.counted]
+        useful = min(found.score + USEFUL_LEAD, (1 + found.score) / 2)
+        if len(labels) and self._score(head, record) > useful - 2 * math.sqrt(useful * (1 - useful) / len(labels)):
+            return True
         if labels.ndim == 2 or not len(labels):
             return False
         # A model that was trained for rare classes may be less accurate than always predicting the frequent one.
