@@ -26,6 +26,7 @@ def auto(
     preset: Literal["fast", "accurate"] | None = None,
     visual_encoder: str = "",
     audio_encoders: tuple[str, ...] = (),
+    max_frames: int | None = None,
     measure_by: Literal["auto", "accuracy", "balanced-accuracy", "f1"] = "auto",
     device: Literal["auto", "cpu", "cuda"] = "auto",
     max_error_rate: float = 0.05,
@@ -47,6 +48,8 @@ def auto(
         preset: The encoders. Default: those that the directory began with, or fast.
         visual_encoder: An encoder of frames in place of the preset's, as for `gblend embed`.
         audio_encoders: Encoders of audio in place of the preset's.
+        max_frames: Most frames that are encoded of a clip, which has one for every 2 s, and at least four. Default:
+            that of the last command, or 32.
         measure_by: Metric, if clips have one label.
         device: Device of the encoders.
         max_error_rate: The job stops if a larger fraction of the clips cannot be decoded.
@@ -60,13 +63,16 @@ def auto(
         preset=preset,
         visual_encoder=visual_encoder,
         audio_encoders=audio_encoders,
+        max_frames=max_frames,
         measure_by=measure_by,
         device=device,
         max_error_rate=max_error_rate,
         follow_links=follow_links,
     )
     for score in made.scores:
-        echo(f"\n{textwrap.fill(str(score), terminal_columns() or 120)}")
+        echo("")
+        for paragraph in str(score).splitlines():
+            echo(textwrap.fill(paragraph, terminal_columns() or 120, break_on_hyphens=False, break_long_words=False))
     echo(f"\nReport, with its mistakes and a comparison of methods: {made.report}")
     echo(f"To use the model:\n  {as_typed_here(made.command)}")
     summary = {"report": made.report, "command": made.command, "advice": made.comparison.advice}

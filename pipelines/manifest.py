@@ -1,10 +1,7 @@
 """Read, check and write clip manifests."""
 
 import dataclasses
-import json
 import os
-from collections.abc import Mapping
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -14,11 +11,12 @@ import pyarrow.parquet as pq
 
 from gblend.aliases import old_names
 from gblend.errors import InputError
+from gblend.pipelines.drawn_splits import DrawnSplits
 from gblend.pipelines.settings import is_table
 from gblend.schemas.checks import require_columns
 from gblend.schemas.tables import AUDIO_FILE_COLUMNS, AUDIO_URI, SPLITS, arrow_fields, manifest_schema, own_columns, pc
 from gblend.schemas.task import Task, decode_tasks
-from gblend.storage.files import Store, exists, is_directory
+from gblend.storage.files import Store, is_directory
 from gblend.storage.open_file import open_file
 
 __getattr__ = old_names(__name__)
@@ -37,6 +35,7 @@ class CheckedManifest:
     """Tasks of the label columns."""
     columns: pa.Table = dataclasses.field(default_factory=lambda: pa.table({}))
     """The user's own columns, such as folds, and `AUDIO_FILE_COLUMNS`. Preprocessing copies them into the dataset."""
+    drawn: DrawnSplits = dataclasses.field(default_factory=DrawnSplits)
 
 
 def read_manifest(path: str, *, videos: str = "") -> CheckedManifest:
@@ -58,26 +57,6 @@ def read_manifest(path: str, *, videos: str = "") -> CheckedManifest:
     return check_manifest(table, what=path, are_paths=not is_table(videos))
 
 
-DRAWN_KEY = b"gblend.drawn"
-"""Key of the schema metadata with the settings that splits were drawn with, as JSON."""
-
-
-def earlier_splits(path: str, drawn: Mapping[str, Any]) -> dict[str, str]:
-    """Return the split of every group of an earlier manifest whose splits were drawn with the same settings.
-
-    So added clips change no split of the others. Without such a manifest, the result is empty.
-    """
-    if not exists(path):
-        return {}
-    with suppress(pa.ArrowInvalid), open_file(path) as file:
-        parquet = pq.ParquetFile(file)
-        stored = (parquet.schema_arrow.metadata or {}).get(DRAWN_KEY)
-        if stored is not None and json.loads(stored) == drawn:
-            columns = [parquet.read(columns=[name])[name].to_pylist() for name in ("group", "split")]
-            return dict(zip(*columns, strict=True))
-    return {}
-
-
 def check_manifest(table: pa.Table, *, what: str, are_paths: bool = True) -> CheckedManifest:
     """Check schema, ids, splits, spans, labels and paths. ``what`` names the manifest in errors."""
     tasks = decode_tasks(table.schema.metadata, what=what)
@@ -90,7 +69,7 @@ def check_manifest(table: pa.Table, *, what: str, are_paths: bool = True) -> Che
     for field in schema:  # The cast below refuses null cells too, but with an unclear message.
         if not field.nullable and table.column(field.name).null_count:
             raise InputError(f"{what}: column {field.name!r} has empty cells; every clip needs one")
-    columns = own_columns(table, tasks)
+    columns, drawn = own_columns(table, tasks), DrawnSplits.of(table.schema)
     table = table.select(schema.names).cast(pa.schema(list(schema), metadata=schema.metadata))
     if any(column.num_chunks != 1 for column in table.columns):
         table = table.combine_chunks()
@@ -114,7 +93,7 @@ def check_manifest(table: pa.Table, *, what: str, are_paths: bool = True) -> Che
             _refuse_rows(table, bad_path, what, f"has a {name} that is not a plain path below the video root")
     for task in tasks:
         _check_labels(table, task, what)
-    return CheckedManifest(table=table, tasks=tasks, columns=columns)
+    return CheckedManifest(table=table, tasks=tasks, columns=columns, drawn=drawn)
 
 
 def repeated_rows(values: Any) -> tuple[np.ndarray, np.ndarray]:

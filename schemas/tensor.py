@@ -8,7 +8,7 @@ if the dataset was made of files of tensors. Such tensors may differ in their fi
 import json
 import math
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from typing import Any, Literal
 
 import pyarrow as pa
@@ -93,7 +93,8 @@ class TensorSpec:
 
     def to_json(self) -> dict[str, Any]:
         """Return plain JSON values for `from_json`."""
-        return json.loads(json.dumps({name: value for name, value in asdict(self).items() if value is not False}))
+        values = {"shape": [*self.shape], "mean": [*self.mean], "sd": [*self.sd], "sha256": self.sha256}
+        return values | ({"averaged": True} if self.averaged else {})  # `asdict` would copy every number.
 
     @classmethod
     def from_json(cls, values: Mapping[str, Any]) -> "TensorSpec":

@@ -2,30 +2,28 @@
 
 import logging
 import os
-import re
 import shlex
-from collections.abc import Collection, Iterator, Sequence
-from contextlib import contextmanager
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from functools import partial
 from typing import Any, Literal
 
-from gblend.api.arrays import DRAWN_COLUMN
+from gblend.api.auto_checks import length_to_loop_s
 from gblend.api.dataset import Dataset, Device
 from gblend.api.manifest import Manifest
 from gblend.api.preprocessing import preprocess
-from gblend.data.annotations import read_annotations
+from gblend.data.annotations import drawn_splits
+from gblend.data.embedding_source import read_embedding_sources
 from gblend.embedding.clip_encoder import load_clip_encoder
-from gblend.embedding.presets import FPS, STORED_SIDE_PX, Preset, PresetEncoder
+from gblend.embedding.extractor import MOTION
+from gblend.embedding.presets import FPS, Preset, PresetEncoder, stored_features, with_options
 from gblend.errors import InputError
 from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS, are_media
-from gblend.pipelines.annotations.folder import find_levels
-from gblend.pipelines.annotations.table import DRAWN_VAL
+from gblend.pipelines.annotations.table import BadRowsError
 from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS
-from gblend.pipelines.manifest import DRAWN_KEY
+from gblend.pipelines.drawn_splits import DrawnSplits
 from gblend.pipelines.settings import TENSOR_EXTENSIONS, is_table
 from gblend.pipelines.shards.media_digests import digest_media, read_digests
-from gblend.schemas.features import FeatureSpec, RgbSpec
+from gblend.schemas.features import FeatureSpec, FlowSpec, StoredModality
 from gblend.storage.dataset_files import read_dataset_info, read_ledger
 from gblend.storage.files import Store, exists, is_directory, is_local
 from gblend.storage.paths import PathLike, absolute
@@ -44,30 +42,14 @@ GivenSplit = Literal["", "val", "test"]
 
 REDO = ("--on-change", "redo")
 
-MANIFEST_FLAGS = re.compile("--bad-rows|--shared-videos")
-
 
 def log_command(*words: str) -> None:
     """Log the command that a step stands for."""
     logger.info(f"$ {shlex.join(['gblend', *words])}")
 
 
-@contextmanager
-def _step(*words: str) -> Iterator[None]:
-    """Log a command, and add it to an error that advises one of its flags which `auto` lacks."""
-    log_command(*words)
-    try:
-        yield
-    except InputError as error:
-        if not (flag := MANIFEST_FLAGS.search(str(error))):
-            raise
-        raise InputError(f"{error}; {flag[0]} is a flag of `{shlex.join(['gblend', *words])}`") from error
-
-
-def list_clips(
-    source: Any, videos: PathLike | None, *, groups: str, out: str, follow_links: bool
-) -> tuple[Manifest, GivenSplit]:
-    """Return the manifest, and the split that the user has set aside for a score."""
+def list_clips(source: Any, videos: PathLike | None, *, groups: str, out: str, follow_links: bool) -> Manifest:
+    """Write the manifest of a folder or a table."""
     path, file = os.fspath(source) if isinstance(source, str | os.PathLike) else None, f"{out}/{MANIFEST_FILE}"
     flags = ["--out", file, *(["--follow-links"] if follow_links else [])]
     if path is not None and not exists(absolute(path)):
@@ -77,8 +59,6 @@ def list_clips(
             raise InputError(f"--videos is for a table, and {path} is a folder; leave it out")
         log_command("manifest", "folder", "--videos", path, *flags, *(["--groups", groups] if groups else []))
         manifest = Manifest.from_folder(path, out=file, groups=groups or "names", follow_links=follow_links)
-        folders = {f"{uri.rpartition('/')[0]}/" for uri in manifest.table["uri"].to_pylist()}
-        is_drawn = find_levels(folders).split is None
     else:
         if groups:
             raise InputError("--groups is for a folder; in a table, name the groups in a column 'group'")
@@ -89,28 +69,28 @@ def list_clips(
             )
         root = os.fspath(videos or os.path.dirname(path or "") or ".")
         words = ["manifest", "csv", "--annotations", path or "TABLE", "--videos", root, *flags]
-        with _step(*words, "--val", f"{FRACTION}", "--test", f"{FRACTION}"):
+        words += ["--val", f"{FRACTION}", "--test", f"{FRACTION}"]
+        log_command(*words)
+        try:
             manifest = Manifest.from_table(
                 source, videos=root, out=file, val=FRACTION, test=FRACTION, follow_links=follow_links
             )
-        is_drawn = DRAWN_KEY in manifest.table.schema.metadata
+        except BadRowsError as error:
+            raise InputError(f"{error}; --bad-rows is a flag of `{shlex.join(['gblend', *words])}`") from error
     splits = set(manifest.table["split"].unique().to_pylist())
     if splits == {"train"}:
         raise InputError(
             f"{len(manifest)} clips are too few to hold some out for a score; a class needs three files or groups"
         )
-    if manifest.report is not None and any(DRAWN_VAL in note for note in manifest.report.notes):
-        splits.discard("val")
-    return manifest, "" if is_drawn else _scored_split(splits)
+    manifest.table = replace(DrawnSplits.of(manifest.table.schema), is_requested=False).attach(manifest.table)
+    manifest.save(file)
+    return manifest
 
 
 def given_split(dataset: Dataset) -> GivenSplit:
     """Return the split of a dataset that the user has set aside for a score."""
-    columns = read_annotations(dataset.path, read_dataset_info(dataset.path)).column_names
-    return "" if DRAWN_COLUMN in columns else _scored_split(dataset.splits)
-
-
-def _scored_split(splits: Collection[str]) -> GivenSplit:
+    info = read_dataset_info(dataset.path)
+    splits = set(dataset.splits) - set(drawn_splits(dataset.path, info))
     return "test" if "test" in splits else "val" if "val" in splits else ""
 
 
@@ -143,7 +123,8 @@ def embedded_dataset(
     stored = _stored_features(manifest, preset)
     encoders = {name: by for name, by in preset.items() if by.reads in stored.modalities}
     for by in encoders.values():
-        _download(by, stored)
+        if by.encoder != MOTION:
+            _download(by, stored)
     if (
         read_ledger(absolute(data)) is not None
         and is_local(manifest.videos)
@@ -154,26 +135,35 @@ def embedded_dataset(
             "older ones with the same names, delete that folder and repeat the command"
         )
     size = ["--rgb.fps", f"{stored.rgb.fps:g}", "--rgb.short-side-px", str(stored.rgb.short_side_px)]
+    if (flow := stored.flow).pairs:
+        size += ["--flow.preset", flow.preset, "--flow.downscale", str(flow.downscale), "--flow.pairs", str(flow.pairs)]
     log_command("preprocess", *places, "--modalities", *stored.modalities, *size)
-    dataset = write(modalities=stored.modalities, rgb=stored.rgb)
-    present = dataset.counts["present"]
+    dataset = write(modalities=stored.modalities, rgb=stored.rgb, flow=stored.flow)
+    present, sources = dataset.counts["present"], read_embedding_sources(dataset.path, read_dataset_info(dataset.path))
+    is_former_preset = "motion" not in preset  # A directory of an earlier release keeps its features.
+    if present.get("waveform") and not is_former_preset and (loop_s := length_to_loop_s(dataset.path)):
+        logger.info(f"the length of a clip predicts its class, so shorter audio is repeated up to {loop_s} s")
+        encoders = with_options(encoders, "waveform", loop_s=loop_s)
     for name, by in encoders.items():
         if not present.get(by.reads):
             logger.info(f"no clip has {by.reads}, so there is no modality {name}")
             continue
         flags = [*by.options.flags(), *([] if device == "auto" else ["--device", device])]
-        log_command("embed", "--data", data, "--name", name, "--encoder", by.encoder, *flags)
-        dataset.embed(by.encoder, name=name, fps=FPS, device=device, **asdict(by.options))
+        is_changed = name in sources and sources[name].options != by.options
+        log_command("embed", "--data", data, "--name", name, "--encoder", by.encoder, *flags, *REDO * is_changed)
+        on_change = "redo" if is_changed else "refuse"
+        dataset.embed(by.encoder, name=name, fps=FPS, device=device, on_change=on_change, **asdict(by.options))
     return dataset
 
 
 def _stored_features(manifest: Manifest, preset: Preset) -> FeatureSpec:
-    """Return what to decode for the encoders. Images have no audio, and audio files no frames."""
-    uris = manifest.table["uri"]
-    only = {"rgb": IMAGE_EXTENSIONS, "waveform": AUDIO_EXTENSIONS}
-    modalities: Sequence[Any] = [name for name, endings in only.items() if are_media(uris, endings).all()] or [*only]
-    side_px = max(by.options.size_px or STORED_SIDE_PX for by in preset.values() if by.reads == "rgb")
-    return FeatureSpec(modalities=tuple(modalities), rgb=RgbSpec(fps=FPS, short_side_px=side_px))
+    """Return what to decode for the encoders. Images have neither audio nor flow, and audio files no frames."""
+    features = stored_features(preset)
+    only: dict[StoredModality, Any] = {"rgb": IMAGE_EXTENSIONS, "waveform": AUDIO_EXTENSIONS}
+    for name, endings in only.items():
+        if are_media(manifest.table["uri"], endings).all():
+            return replace(features, modalities=(name,), flow=FlowSpec())
+    return features
 
 
 def _download(by: PresetEncoder, stored: FeatureSpec) -> None:

@@ -8,21 +8,33 @@ from typing import cast
 import numpy as np
 import torch
 
+from gblend.api.auto_checks import ClipChecks
 from gblend.config import TrainConfig
 from gblend.data.clip_index import ClipIndex
-from gblend.data.folds import CLIPS_PER_CLUSTER, group_folds, similar_clusters, strata_codes
+from gblend.data.folds import CLIPS_PER_CLUSTER, group_folds, join_sets, similar_clusters, strata_codes
 from gblend.data.run_data import RunData
 from gblend.data.split import label_values, strata
 from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.networks.checkpoint import read_checkpoint
-from gblend.results.model_score import CLEAR_DIFFERENCE, Metric, ModelScore, Source, bootstrap_variance, interval
+from gblend.results.model_score import (
+    CLEAR_DIFFERENCE,
+    Metric,
+    ModelScore,
+    ScoreWarning,
+    Source,
+    bootstrap_variance,
+    interval,
+)
+from gblend.results.score_warnings import duplicate_warnings, prediction_warnings
+from gblend.schemas import Task
 from gblend.schemas.heads import FUSED
 from gblend.schemas.run import CHECKPOINT_FILE, OUTPUTS_FILE
 from gblend.scoring.combine_heads import log_probs_of
 from gblend.scoring.compared_by import chosen_metric, measured_by
+from gblend.scoring.guessing import guess
 from gblend.scoring.head_outputs import HeadOutputs, load_outputs
 from gblend.scoring.predictors import score
-from gblend.training.feature_pass import read_features
+from gblend.training.feature_pass import mean_features
 from gblend.workers.cross_validation import Fold, all_clips, predict_folds
 
 FOLDS = 5
@@ -45,7 +57,7 @@ class UnseenClips:
     unlike: "UnseenClips | None" = None
     """The predictions if clusters of similar clips are held out together."""
     clusters: np.ndarray | None = None
-    """In ``unlike``, the cluster of every clip."""
+    """A number for each clip, which those share that were held out together."""
 
 
 def of_test_split(data: RunData, run: str) -> UnseenClips:
@@ -55,19 +67,28 @@ def of_test_split(data: RunData, run: str) -> UnseenClips:
 
 
 def cross_validate(
-    data: RunData, config: TrainConfig, *, path: str, run: str, train_run: Callable[[], object], out: str, on_val: bool
+    data: RunData,
+    config: TrainConfig,
+    *,
+    path: str,
+    run: str,
+    train_run: Callable[[], object],
+    out: str,
+    on_val: bool,
+    duplicates: np.ndarray,
 ) -> UnseenClips:
     """Predict every clip by a model of the other folds, with the temperature of ``run``.
 
     ``train_run`` finishes that run. It uses one core, so the folds are trained at the same time. With ``on_val``, the
-    only fold is the split val, which the user has set apart.
+    only fold is the split val, which the user has set apart. Otherwise, ``duplicates`` stay in one fold.
     """
     clips = all_clips(data)
     labels, is_large = strata(clips.index), len(clips) >= ONE_SPLIT_CLIPS
-    groupings = [clips.index.groups.codes()]
+    groupings = [_with_duplicates(clips.index.groups.codes(), duplicates, strata_codes(labels))]
     on_val = on_val and "val" in data.splits
     if not on_val and not has_groups(clips.index) and len(clips) >= MIN_CLUSTERS * CLIPS_PER_CLUSTER:
-        groupings.append(similar_clusters(_mean_features(clips), strata_codes(labels)))
+        clusters = similar_clusters(mean_features(clips), strata_codes(labels))
+        groupings.append(_with_duplicates(clusters, duplicates, strata_codes(labels)))
     tasks = []
     for groups in groupings:
         fold_of = group_folds(labels, groups, FOLDS, seed=0)
@@ -89,6 +110,13 @@ def cross_validate(
     return replace(results[0], unlike=results[1] if len(results) > 1 else None)
 
 
+def _with_duplicates(groups: np.ndarray, duplicates: np.ndarray, classes: np.ndarray) -> np.ndarray:
+    """Join the groups of near-duplicates, unless they would have most of a class, which no other fold could learn."""
+    joined = join_sets(groups, duplicates)
+    (sets, labels), counts = np.unique([joined, classes], axis=1, return_counts=True)
+    return np.where(np.isin(joined, sets[2 * counts > np.bincount(classes)[labels]]), groups, joined)
+
+
 def has_groups(index: ClipIndex) -> bool:
     """Return whether most clips share their group, or have one that was named. By default, it is their path.
 
@@ -99,28 +127,51 @@ def has_groups(index: ClipIndex) -> bool:
     return bool((is_named | (np.bincount(codes)[codes] > 1)).mean() > 0.5)
 
 
-def model_scores(unseen: UnseenClips, config: TrainConfig) -> tuple[ModelScore, ...]:
+def model_scores(
+    unseen: UnseenClips, config: TrainConfig, tasks: Mapping[str, Task], checks: ClipChecks
+) -> tuple[ModelScore, ...]:
     """Return the score of every task that has labelled clips."""
     scores, by = [], chosen_metric(config.to_json())
+    duplicates = _duplicate_warnings(unseen, checks)
+    named = unseen.index.groups.codes()
+    independent = named if unseen.clusters is None else join_sets(named, unseen.clusters)
     for key, outputs in unseen.outputs.items():
         if not (counted := outputs.counted[0]).any():
             continue
-        metric, groups = _metric(outputs, by), unseen.index.groups.codes()[counted]
+        metric, groups = _metric(outputs, by), independent[counted]
         value, count = metric(np.arange(len(groups))), len(np.unique(groups))
         variance = bootstrap_variance(metric, groups)
         low, high = interval(value, variance, clips=len(groups), groups=count)
+        name = measured_by(score(outputs.log_probs[0], outputs.labels, counted), by).metric
+        log_probs, labels = outputs.log_probs[0][counted], outputs.labels[counted]
+        guessed = guess([labels], name)
+        of_predictions = prediction_warnings(log_probs, labels, tasks[key].classes, value=value, guess=guessed)
         result = ModelScore(
             task=key,
-            metric=measured_by(score(outputs.log_probs[0], outputs.labels, counted), by).metric,
+            metric=name,
             value=value,
             low=low,
             high=high,
             clips=len(groups),
-            groups=count if has_groups(unseen.index) else None,
+            groups=len(np.unique(named[counted])) if has_groups(unseen.index) else None,
             source=unseen.source,
+            guessing=guessed.score,
+            warnings=(*of_predictions, *checks.shortcuts.get(key, ()), *duplicates),
         )
         scores.append(result if unseen.unlike is None else _with_unlike(result, unseen.unlike, metric, variance, by))
     return tuple(scores)
+
+
+def _duplicate_warnings(unseen: UnseenClips, checks: ClipChecks) -> list[ScoreWarning]:
+    split = unseen.source if unseen.source in ("val", "test") else ""
+    is_scored = checks.index.clip_ids.is_in(unseen.index.clip_ids)
+    groups = checks.index.groups.codes()
+    sides = is_scored if split else groups
+    joined = _with_duplicates(groups, checks.duplicates, strata_codes(strata(checks.index)))
+    are_joined = np.array_equal(joined, join_sets(groups, checks.duplicates))
+    return [
+        *duplicate_warnings(checks.duplicates, checks.index.clip_ids, sides=sides, split=split, are_joined=are_joined)
+    ]
 
 
 def _with_unlike(first: ModelScore, unlike: UnseenClips, metric: Metric, variance: float, by: str) -> ModelScore:
@@ -151,13 +202,3 @@ def _outputs(logits: torch.Tensor, index: ClipIndex, key: str, data: RunData) ->
         labels=labels > 0 if is_multi_label else labels,
         positions=np.arange(len(index)),
     )
-
-
-def _mean_features(clips: StoredClipDataset) -> np.ndarray:
-    """Return the standardized means over time of all modalities, side by side."""
-
-    def means(arrays: Mapping[str, torch.Tensor]) -> torch.Tensor:
-        return torch.cat([values if values.dim() == 2 else values.mean(dim=2) for values in arrays.values()], dim=1)
-
-    features = torch.cat([means(batch.arrays) for batch in read_features(clips, range(len(clips)), clips.modalities)])
-    return features.sub_(features.mean(dim=0)).div_(features.std(dim=0).clamp(min=1e-6)).numpy()

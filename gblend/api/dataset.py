@@ -123,9 +123,12 @@ class Dataset:
         fps: float = 2.0,
         layers: Sequence[int] = (),
         frames: int | None = None,
+        max_frames: int | None = None,
         size_px: int | None = None,
+        crop: bool = True,
         deviation: bool = False,
         padding: bool = True,
+        loop_s: int | None = None,
         precision: Precision = "fp32",
         batch_size: int = 32,
         device: Device = "auto",
@@ -142,9 +145,12 @@ class Dataset:
             layers: Blocks of the encoder whose outputs are joined, counted from 1. Later blocks are not computed. Those
                 in the middle suit data that differs from what the encoder was trained on. Default: the last.
             frames: Most frames per clip, spread evenly over it. Default: no limit.
-            size_px: Scale the central square of every frame to this size. Default: as the encoder was trained.
+            max_frames: Let longer clips have more than that: a frame for every 2 s, up to this number.
+            size_px: Scale every frame to this height and width. Default: as the encoder was trained.
+            crop: Read the center of a frame, as in the encoder's training. Without it, the whole frame is squeezed.
             deviation: For audio: add the standard deviation over the time of each vector to its mean.
             padding: For Whisper: fill the audio up to 30 s, as in its training. Without it, short clips are faster.
+            loop_s: For audio: repeat shorter clips up to this length, so that the embeddings do not tell theirs.
             precision: auto computes in bf16 on devices where that is faster.
             batch_size: Images or texts per batch.
             device: ``auto`` takes all GPUs of this machine or of the cluster.
@@ -162,9 +168,12 @@ class Dataset:
             options=EmbeddingOptions(
                 layers=tuple(layers) if isinstance(layers, Iterable) else (layers,),
                 frames=frames,
+                max_frames=max_frames,
                 size_px=size_px,
+                crop=crop,
                 deviation=deviation,
                 padding=padding,
+                loop_s=loop_s,
                 precision=precision,
             ),
             batch_size=batch_size,

@@ -94,7 +94,7 @@ class Manifest(Tabular):
             try:
                 return cls.from_dataset("csv", videos, out=out, annotations=file, **options)
             except InputError as error:
-                raise InputError(str(error).replace(str(file), "the table")) from error
+                raise type(error)(str(error).replace(str(file), "the table")) from error
 
     @classmethod
     def from_dataset(cls, name: str, videos: PathLike, *, out: PathLike | None = None, **options: Any) -> "Manifest":
@@ -128,7 +128,7 @@ class Manifest(Tabular):
     def load(cls, path: PathLike, *, videos: PathLike) -> "Manifest":
         """Read a Parquet file that `save` or ``gblend manifest`` has written."""
         checked = read_manifest(absolute(path), videos=absolute(videos))
-        table = checked.table
+        table = checked.drawn.attach(checked.table)
         for name in checked.columns.column_names:
             if name not in table.column_names:
                 table = table.append_column(name, checked.columns[name])

@@ -12,7 +12,7 @@ from gblend.errors import InputError
 from gblend.schemas import DatasetInfo, Task
 from gblend.schemas.checks import require_columns
 from gblend.schemas.layout import require_annotations_name
-from gblend.schemas.tables import annotations_schema, own_columns, pc
+from gblend.schemas.tables import SPLITS, annotations_schema, own_columns, pc
 from gblend.schemas.task import decode_tasks
 from gblend.storage.dataset_files import HINT, read_annotations_table
 from gblend.storage.files import exists
@@ -37,6 +37,15 @@ def read_annotations(data: str, info: DatasetInfo, fold: str = "") -> pa.Table:
         splits = pa.array(splits_of_fold(texts, value), pa.string())
         table = table.set_column(table.schema.get_field_index("split"), "split", splits)
     return table
+
+
+FORMER_DRAWN_COLUMN = "drawn_with_seed"
+"""By this column, release 0.3.0 recorded that `gblend.Dataset.from_arrays` had drawn the splits."""
+
+
+def drawn_splits(data: str, info: DatasetInfo) -> tuple[str, ...]:
+    """Return `DatasetInfo.drawn_splits`, also for a dataset of release 0.3.0."""
+    return SPLITS if FORMER_DRAWN_COLUMN in read_own_columns(data, info).column_names else info.drawn_splits
 
 
 def read_own_columns(data: str, info: DatasetInfo) -> pa.Table:

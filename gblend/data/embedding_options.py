@@ -9,6 +9,9 @@ from gblend.schemas.checks import require, require_one_of, require_whole
 
 Precision = Literal["fp32", "auto"]
 
+FRAME_INTERVAL_S = 2.0
+"""Until ``max_frames`` is reached, a clip has one encoded frame for each whole interval of this length."""
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class EmbeddingOptions:
@@ -16,9 +19,12 @@ class EmbeddingOptions:
 
     layers: tuple[int, ...] = ()
     frames: int | None = None
+    max_frames: int | None = None
     size_px: int | None = None
+    crop: bool = True
     deviation: bool = False
     padding: bool = True
+    loop_s: int | None = None
     precision: Precision = "fp32"
 
     def __post_init__(self) -> None:
@@ -28,9 +34,24 @@ class EmbeddingOptions:
         require(is_ascending, "layers", "distinct and ascending", " ".join(map(str, self.layers)))
         if self.frames is not None:
             require_whole("frames", self.frames, minimum=1, maximum=100_000)
+        if self.max_frames is not None:
+            require(self.frames is not None, "frames", "given with max_frames", self.frames)
+            require_whole("max_frames", self.max_frames, minimum=self.frames or 1, maximum=100_000)
         if self.size_px is not None:
             require_whole("size_px", self.size_px, minimum=16, maximum=8192)
+        if self.loop_s is not None:
+            require_whole("loop_s", self.loop_s, minimum=1, maximum=600)
         require_one_of("precision", self.precision, get_args(Precision))
+
+    def frame_limit(self, length_s: float) -> int | None:
+        """Return the most frames that are encoded of a clip; None if there is no limit.
+
+        >>> [EmbeddingOptions(frames=4, max_frames=32).frame_limit(length_s) for length_s in (1.0, 30.0, 600.0)]
+        [4, 15, 32]
+        """
+        if self.frames is None or self.max_frames is None:
+            return self.frames
+        return min(max(self.frames, int(length_s / FRAME_INTERVAL_S)), self.max_frames)
 
     @classmethod
     def from_json(cls, values: Mapping[str, Any]) -> "EmbeddingOptions":

@@ -1,6 +1,6 @@
 """Folds for cross-validation: of whole groups, or of clusters of similar clips where the groups are unknown."""
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 import numpy as np
 from jaxtyping import Float, Int
@@ -47,6 +47,22 @@ def strata_codes(labels: Sequence[int] | Sequence[Collection[Label]]) -> Int[np.
     return np.array([min(ranks[name] for name in of_clip) for of_clip in of_clips], dtype=np.int64)
 
 
+def join_sets(groups: Int[np.ndarray, " clips"], others: Int[np.ndarray, " clips"]) -> Int[np.ndarray, " clips"]:
+    """Return groups that keep those of both arguments whole. Each has the smallest of its numbers in ``groups``.
+
+    >>> join_sets(np.array([5, 6, 6, 7, 8]), np.array([0, 0, 1, 1, 2])).tolist()
+    [5, 5, 5, 5, 8]
+    """
+    joined, before = groups, None
+    while before is None or (joined != before).any():
+        before = joined
+        for sets in (others, groups):
+            smallest = np.full(sets.max() + 1, groups.max(), dtype=groups.dtype)
+            np.minimum.at(smallest, sets, joined)
+            joined = smallest[sets]
+    return joined
+
+
 def similar_clusters(
     features: Float[np.ndarray, "clips dim"], classes: Int[np.ndarray, " clips"]
 ) -> Int[np.ndarray, " clips"]:
@@ -59,18 +75,30 @@ def similar_clusters(
     rest = features.copy()
     for label in np.unique(classes):
         rest[classes == label] -= rest[classes == label].mean(axis=0)
-    clusters, blocks = np.zeros(len(rest), dtype=np.int64), [np.arange(len(rest))]
-    while blocks:
-        block = blocks.pop()
-        values = rest[block]
-        if len(block) > BLOCK_CLIPS:
-            blocks += np.array_split(block[np.argsort(values @ _main_direction(values))], 2)
-            continue
-        squares = np.square(values).sum(axis=1)
-        distances = (squares[:, None] + squares - 2 * values @ values.T)[np.triu_indices(len(block), 1)]
+    clusters = np.zeros(len(rest), dtype=np.int64)
+    for block in similar_blocks(rest):
+        distances = squared_distances(rest[block])[np.triu_indices(len(block), 1)]
         tree = ward(np.sqrt(distances.clip(min=0), dtype=np.float64))
         clusters[block] = clusters.max() + fcluster(tree, max(1, len(block) // CLIPS_PER_CLUSTER), "maxclust")
     return clusters
+
+
+def similar_blocks(features: Float[np.ndarray, "clips dim"]) -> Iterator[np.ndarray]:
+    """Yield the positions of the clips in blocks of at most `BLOCK_CLIPS`, which keep most neighbors together."""
+    blocks = [np.arange(len(features))]
+    while blocks:
+        block = blocks.pop()
+        if len(block) <= BLOCK_CLIPS:
+            yield block
+        else:
+            values = features[block]
+            blocks += np.array_split(block[np.argsort(values @ _main_direction(values))], 2)
+
+
+def squared_distances(values: Float[np.ndarray, "clips dim"]) -> Float[np.ndarray, "clips clips"]:
+    """Return the squared Euclidean distances. Rounding may make some negative."""
+    squares = np.square(values).sum(axis=1)
+    return squares[:, None] + squares - 2 * values @ values.T
 
 
 def _main_direction(values: np.ndarray) -> np.ndarray:

@@ -177,14 +177,15 @@ def _predict_part(
 ) -> dict[int, StepPrediction]:
     duration_s, features = encoded.presence["duration_s"], trained.inputs.features
     # The page of a video needs more than the model.
-    clip = decode_clip_rows({str(name): encoded.batches[name] for name in required_modalities(trained)}, {})
-    counts = [len(images) for images in (clip.rgb, clip.flow) if images is not None]
+    rows = {str(name): encoded.batches[name] for name in required_modalities(trained)}
+    clip = decode_clip_rows(rows, {})
+    counts = [len(images) for images in (clip.rgb, None if features.flow.pairs else clip.flow) if images is not None]
     end_s = min([duration_s, *(count / features.rgb.fps for count in counts)])
     steps = [step for step in part.steps if (step + 0.5) * window.every_s - part.start_s < duration_s or step == 0]
     if not steps:
         return {}
     starts_s = window.starts_s(steps, part_s=part.start_s, end_s=end_s)
-    windows = cut_windows(clip, starts_s, window.length_s, trained, encoders)
+    windows = cut_windows(rows, starts_s, window.length_s, trained, encoders)
     predictions = predict_clips(trained, windows, views=CENTRAL, spec=features.as_raw())
     predicted = {step: StepPrediction() for step in steps}
     for key in trained.inputs.by_key:

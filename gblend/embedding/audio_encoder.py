@@ -54,10 +54,14 @@ class AudioEncoder:
     identity: Identity
     deviation: bool = False
     """Whether the standard deviations follow the means of each layer."""
+    loop_s: int = 0
+    """Shorter audio is repeated up to this length. Otherwise, position embeddings would tell how long it is."""
 
     def encode(self, audio: Audio, *, fps: float) -> Float32[np.ndarray, "step channel"]:
         """Return ``fps`` feature vectors a second, each the mean over its time."""
         samples = round(self.chunk_s * self.sample_rate_hz)
+        if len(audio) < self.loop_s * self.sample_rate_hz:
+            audio = np.resize(audio, self.loop_s * self.sample_rate_hz)
         parts = []
         for start in range(0, len(audio), samples):
             part = audio[start : start + samples]
@@ -98,7 +102,9 @@ class _AudioModel:
 
 def load_audio_encoder(name: str, *, device: torch.device, options: EmbeddingOptions = DEFAULT_OPTIONS) -> AudioEncoder:
     """Load an encoder by its name."""
-    options.require_only(("layers", "deviation", "padding", "precision"), encoder=f"{name}, which encodes audio")
+    options.require_only(
+        ("layers", "deviation", "padding", "loop_s", "precision"), encoder=f"{name}, which encodes audio"
+    )
     library, _, bundle = name.partition(":")
     model = _load_torchaudio(name, bundle, device) if library == "torchaudio" else _load_transformers(name, options)
     network = model.network.eval().requires_grad_(False).to(device)
@@ -121,6 +127,7 @@ def load_audio_encoder(name: str, *, device: torch.device, options: EmbeddingOpt
         chunk_s=model.chunk_s,
         identity=identify(network, name),
         deviation=options.deviation,
+        loop_s=options.loop_s or 0,
     )
 
 

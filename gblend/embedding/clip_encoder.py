@@ -84,7 +84,11 @@ def load_clip_encoder(
     if modality_read_by(name) == "rgb" or (library == "transformers" and reads_images(model)):
         _require(features, "rgb", name, "")
         images = load_encoder(name, device=torch.device(device), options=options)
-        choose = partial(chosen_frames, stored_fps=features.rgb.fps, fps=fps, at_most=options.frames)
+
+        def choose(stored: int) -> list[int]:
+            limit = options.frame_limit(stored / features.rgb.fps)
+            return chosen_frames(stored, stored_fps=features.rgb.fps, fps=fps, at_most=limit)
+
         embed = partial(
             embed_clips,
             encode=lambda prepared: images.encode(prepared.to(device)),

@@ -196,7 +196,7 @@ def embed_dataset(config: EmbedConfig, *, step: Step, embed_shards: EmbedShards 
     if not config.text and counts and not any(count is None or count for count in counts):
         raise InputError(f"no clip of {config.data} has {embedder.reads}, which {config.encoder} reads")
     if embedder.crops_frames:
-        logger.info(f"{config.encoder} reads the centre of each frame; `gblend predict --crops three` adds both ends")
+        logger.info(f"{config.encoder} reads the centre of each frame; --no-crop reads whole frames")
     kept = {shard for shard, document in done.items() if embedder.is_done(shard, document)}
     _remove_other(dataset, embedder.source, config, kept=kept)
     dataset.complete(embedder, embed_shards, kept=kept, step=step)

@@ -17,6 +17,9 @@ from gblend.schemas.features import STORED_MODALITIES, StoredModality
 LIBRARIES = ("timm", "torchvision", "transformers", "torchaudio")
 """Prefixes of the names of pre-trained encoders."""
 
+MOTION = "gblend.embedding.motion:Motion"
+"""The built-in extractor."""
+
 
 class Extractor(ABC):
     """Computes a tensor from one stored modality of a clip. `Dataset.extract` stores the tensors as a new modality.
@@ -54,7 +57,12 @@ def import_extractor(name: str) -> Extractor:
 
 
 def checksum_of_extractor(name: str) -> str:
-    """Return the SHA-256 of the code of an imported extractor, and of its arguments."""
+    """Return the SHA-256 of the code of an imported extractor, and of its arguments.
+
+    The built-in one is known by its name, so that stored models outlive changes to gblend's source.
+    """
+    if name == MOTION:
+        return sha256(name.encode()).hexdigest()
     return sha256(f"{checksum_of_code(name)}{name.partition(':')[2]}".encode()).hexdigest()
 
 

@@ -66,10 +66,15 @@ def load_encoder(
     if not model:
         raise InputError(f"encoder {name!r} must be timm:NAME, torchvision:NAME, transformers:NAME or module:callable")
     if library in LOADERS:
-        options.require_only(("layers", "frames", "size_px", "precision"), encoder=f"{name}, which encodes images")
+        allowed = ("layers", "frames", "max_frames", "size_px", "crop", "precision")
+        options.require_only(allowed, encoder=f"{name}, which encodes images")
         network, image_format = _pretrained(name, options.size_px)
+        if image_format is not None and not options.crop:
+            image_format = replace(image_format, short_side_px=None, squeezed_px=None)
     else:
-        options.require_only(("frames", "precision"), encoder=f"{name}, a custom encoder of images")
+        options.require_only(
+            ("frames", "max_frames", "crop", "precision"), encoder=f"{name}, a custom encoder of images"
+        )
         network, image_format = _own(name), None
     if isinstance(network, nn.Module):
         network = network.eval().requires_grad_(False).to(device or torch.device("cpu"))

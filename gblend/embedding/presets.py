@@ -1,11 +1,13 @@
 """The encoders that `gblend auto` uses, and the frames that they need. ``docs/encoders.md`` has the reasons."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from gblend.data.embedding_options import EmbeddingOptions
-from gblend.schemas.features import StoredModality
+from gblend.embedding.extractor import MOTION
+from gblend.embedding.motion import SIDE_PX, STEPS
+from gblend.schemas.features import STORED_MODALITIES, FeatureSpec, FlowSpec, RgbSpec, StoredModality
 
 FPS = 2.0
 """Stored frames and feature vectors per second."""
@@ -33,12 +35,18 @@ class PresetEncoder:
 Preset = Mapping[str, PresetEncoder]
 """Encoders by the name of their modality."""
 
+FRAMES = EmbeddingOptions(frames=4, max_frames=32, crop=False, precision="auto")
+"""Which frames every encoder of images reads."""
+
+FLOW_STATISTICS = PresetEncoder(encoder=MOTION, reads="flow", options=EmbeddingOptions())
+
 FAST: Preset = {
     "visual": PresetEncoder(
         encoder="transformers:facebook/dinov2-small",
         reads="rgb",
-        options=EmbeddingOptions(layers=(9, 12), frames=4, size_px=112, precision="auto"),
+        options=replace(FRAMES, layers=(9, 12), size_px=112),
     ),
+    "motion": FLOW_STATISTICS,
     "acoustic": PresetEncoder(
         encoder="transformers:openai/whisper-tiny",
         reads="waveform",
@@ -50,8 +58,9 @@ ACCURATE: Preset = {
     "visual": PresetEncoder(
         encoder="transformers:google/siglip2-base-patch16-224",
         reads="rgb",
-        options=EmbeddingOptions(frames=4, size_px=224, precision="auto"),
+        options=replace(FRAMES, size_px=224),
     ),
+    "motion": FLOW_STATISTICS,
     "acoustic": PresetEncoder(
         encoder="transformers:openai/whisper-small",
         reads="waveform",
@@ -66,22 +75,39 @@ ACCURATE: Preset = {
 
 PRESETS: dict[str, Preset] = {"fast": FAST, "accurate": ACCURATE}
 
-CUSTOM_FRAMES, STORED_SIDE_PX = 4, 224
-"""Frames per clip for an encoder that the user names, and their stored size, which is that of most encoders."""
+STORED_SIDE_PX = 224
+"""Stored size of frames for an encoder that the user names, which is that of most encoders."""
 
 
 def choose_encoders(preset: str, *, visual: str, audio: Sequence[str]) -> Preset:
     """Return the encoders of a preset, with those that the user has named in place of the ones for the same input.
 
     >>> list(choose_encoders("accurate", visual="", audio=["transformers:openai/whisper-base"]))
-    ['visual', 'acoustic']
+    ['visual', 'motion', 'acoustic']
     """
     chosen = {name: by for name, by in PRESETS[preset].items() if not (audio and by.reads == "waveform")}
     if visual:
-        options = EmbeddingOptions(frames=CUSTOM_FRAMES, precision="auto")
-        chosen["visual"] = PresetEncoder(encoder=visual, reads="rgb", options=options)
+        chosen["visual"] = PresetEncoder(encoder=visual, reads="rgb", options=FRAMES)
     for number, encoder in enumerate(audio, 1):
         options = EmbeddingOptions(deviation=True, precision="auto")
         name = "acoustic" if number == 1 else f"acoustic{number}"
         chosen[name] = PresetEncoder(encoder=encoder, reads="waveform", options=options)
     return chosen
+
+
+def with_options(preset: Preset, reads: StoredModality, **options: Any) -> Preset:
+    """Return the encoders, with other options for those that read a modality."""
+    changed = {name: by for name, by in preset.items() if by.reads == reads}
+    return {**preset, **{name: replace(by, options=replace(by.options, **options)) for name, by in changed.items()}}
+
+
+def stored_features(preset: Preset) -> FeatureSpec:
+    """Return what must be decoded for some encoders. Flow has about the size at which it is described."""
+    reads = {by.reads for by in preset.values()}
+    side_px = max(by.options.size_px or STORED_SIDE_PX for by in preset.values() if by.reads == "rgb")
+    pairs = FlowSpec(preset="ultrafast", downscale=max(1, side_px // SIDE_PX), pairs=STEPS)
+    return FeatureSpec(
+        modalities=tuple(name for name in STORED_MODALITIES if name in reads),
+        rgb=RgbSpec(fps=FPS, short_side_px=side_px),
+        flow=pairs if "flow" in reads else FlowSpec(),
+    )

@@ -70,11 +70,11 @@ def embed_windows(
     of_text = {name: each for name, each in encoders.items() if inputs.encoders[name].column}
     in_time = {name: each for name, each in encoders.items() if name not in of_text}
     texts = embed_clip(whole, text, of_text)  # A window would cut words and sentences.
-    central = [_with_columns(each, texts) for each in cut_windows(whole, starts_s, length_s, trained, in_time)]
+    central = [_with_columns(each, texts) for each in cut_windows(rows, starts_s, length_s, trained, in_time)]
     sides = [
         _with_columns(window, side.columns)
         for cropping in at_ends
-        for window, side in zip(central, cut_windows(whole, starts_s, length_s, trained, cropping), strict=True)
+        for window, side in zip(central, cut_windows(rows, starts_s, length_s, trained, cropping), strict=True)
     ]
     note = f"{LONG_CLIP}: mean of {len(starts_s)} windows of {length_s:.3g} s"
     if len(starts_s) < needed:

@@ -6,12 +6,17 @@ from collections.abc import Mapping
 from typing import Any
 
 from gblend.data.choose_window import Views
+from gblend.data.embedding_options import FRAME_INTERVAL_S
 from gblend.data.embedding_source import EmbeddingSource
+from gblend.embedding import motion
+from gblend.embedding.extractor import MOTION
 from gblend.embedding.stored_encoder import load_stored_encoder
 from gblend.errors import InputError
 from gblend.inference.video_parts import count_frames
+from gblend.pipelines.decoding.pair_sampler import SAMPLE_RATE_HZ, SAMPLES
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas import FeatureSpec
+from gblend.schemas.flow import PAIR_RATE_HZ
 
 logger = logging.getLogger(__name__)
 
@@ -24,7 +29,7 @@ def describe_encoders(trained: TrainedNetwork) -> dict[str, dict[str, Any]]:
     for name in (name for name in trained.model.modalities if name in inputs.encoders):
         source, shape = inputs.encoders[name], inputs.columns[name].shape
         recipe = _recipe(source, inputs.features, name)
-        steps = _steps(source, inputs.features, recipe, _window_steps(trained))
+        steps = _steps(source, inputs.features, recipe, _window_steps(trained), inputs.clip_s)
         if len(shape) > 1:
             mean = f"; but if n is larger, step i is the mean of the vectors from floor(i n / {shape[0]}) to the next's"
             how = f"interpolate linearly with aligned ends{mean if inputs.columns[name].averaged else ''}"
@@ -45,7 +50,9 @@ def _recipe(source: EmbeddingSource, features: FeatureSpec, modality: str) -> di
         return {}
 
 
-def _steps(source: EmbeddingSource, features: FeatureSpec, recipe: Mapping[str, Any], windows: list[str]) -> list[str]:
+def _steps(
+    source: EmbeddingSource, features: FeatureSpec, recipe: Mapping[str, Any], windows: list[str], clip_s: float
+) -> list[str]:
     is_custom = source.encoder.partition(":")[0] not in LIBRARIES
     if source.column:
         speech = [f"Transcribe the audio with {source.recogniser}, decoding greedily."] if source.recogniser else []
@@ -55,10 +62,14 @@ def _steps(source: EmbeddingSource, features: FeatureSpec, recipe: Mapping[str, 
         )
         return [*speech, f"Encode the text {source.column!r} with {source.encoder}{'' if is_custom else f', {how}'}."]
     if source.extracts_from:
+        has_pairs = source.extracts_from == "flow" and features.flow.pairs
+        stored = f"the {source.extracts_from} that 'features' describes"
+        own = [f"Call the custom extractor {source.encoder} with {stored}."]
         return [
             *(_decoding_steps(features) if source.extracts_from == "rgb" else ()),
+            *(_pair_steps(features, clip_s) if has_pairs else ()),
             *windows,
-            f"Call the custom extractor {source.encoder} with the {source.extracts_from} that 'features' describes.",
+            *([f"Take {stored}.", *motion.DESCRIPTION][bool(has_pairs) :] if source.encoder == MOTION else own),
         ]
     if source.reads == "waveform":
         return [*windows, *_audio_steps(source, features, recipe)]
@@ -70,9 +81,6 @@ def _steps(source: EmbeddingSource, features: FeatureSpec, recipe: Mapping[str, 
 def _decoding_steps(features: FeatureSpec) -> list[str]:
     """Describe the frames that a dataset stores. Every step changes their pixels enough to move a probability."""
     rgb = features.rgb
-    size = f"a short side of {rgb.short_side_px} px, with square pixels and the longer side rounded to an even number"
-    if rgb.fixed_size_px:
-        size = f"a height of {rgb.fixed_size_px[0]} px and a width of {rgb.fixed_size_px[1]} px"
     compression = {
         "raw": [],
         "jpeg": [f"Compress each as a JPEG of quality {rgb.jpeg_quality} with 4:2:0 chroma (libjpeg), and decode it."],
@@ -81,9 +89,39 @@ def _decoding_steps(features: FeatureSpec) -> list[str]:
     return [
         f"Take the upright frames that are on screen at i / {rgb.fps:.10g} s, for i = 0, 1, ... before the end of the "
         "file; an image is one frame. HD video that names no color space is BT.709.",
-        f"Scale them to {size}. Use FFmpeg's scaler with area interpolation, from the decoded frame to bgr24 in one "
-        "pass, and then order the channels as RGB.",
+        f"Scale them to {_stored_size(features)}. Use FFmpeg's scaler with area interpolation, from the decoded frame "
+        "to bgr24 in one pass, and then order the channels as RGB.",
         *compression[rgb.codec],
+    ]
+
+
+def _stored_size(features: FeatureSpec) -> str:
+    rgb = features.rgb
+    if rgb.fixed_size_px:
+        return f"a height of {rgb.fixed_size_px[0]} px and a width of {rgb.fixed_size_px[1]} px"
+    return f"a short side of {rgb.short_side_px} px, with square pixels and the longer side rounded to an even number"
+
+
+def _pair_steps(features: FeatureSpec, clip_s: float) -> list[str]:
+    """Describe the flow of `gblend.pipelines.decoding.pair_sampler`."""
+    flow, rate = features.flow, f"{PAIR_RATE_HZ:g}"
+    jpeg = f", compress it as a JPEG of quality {flow.jpeg_quality}, and decode it" if flow.codec == "jpeg" else ""
+    return [
+        f"An image, or a video of up to {1 / features.rgb.fps:.10g} s, lacks this modality. Otherwise, pair i = 0, 1, "
+        f"... begins at i / {rate} s. Its samples are the upright frames on screen at ({SAMPLES} i + j) / "
+        f"{SAMPLE_RATE_HZ:g} s + 1 ms, for j from 0 to {2 * SAMPLES - 1}. If these are fewer than three different "
+        "frames, its samples are the first and the next other one. Drop pairs for which the video ends too early. "
+        f"While more than {flow.pairs} pairs have all sampling times before {clip_s:.10g} s, keep every second pair "
+        "of the file, from the first on.",
+        f"A stored frame has {_stored_size(features)}. Divide both of its sides by {flow.downscale}, round up, and "
+        "scale the samples to that, with FFmpeg's area interpolation to gray. The images of a pair are the means of "
+        "both halves of its samples, rounded down; t is the difference of their mean presentation times.",
+        f"Compute the flow between them by {flow.algorithm} with {flow.parameters}, and multiply it by "
+        f"{flow.downscale} / ({rate} t).",
+        f"Round {-flow.bound_px:g} to {flow.bound_px:g} px to the levels 0 to 255, in a gray image with the horizontal "
+        f"component above the vertical one{jpeg}. Enlarge each component to the size of a stored frame (OpenCV's "
+        f"INTER_LINEAR, in uint8), and map it back to pixels. A window has the pairs that begin in it, more than "
+        f"{1 / PAIR_RATE_HZ:g} s before its end.",
     ]
 
 
@@ -115,6 +153,13 @@ def _choosing_steps(source: EmbeddingSource, features: FeatureSpec) -> list[str]
             "Count these from the start of the file, also for windows: one that starts at t, before rounding down, "
             f"takes max(1, round({source.fps:.10g} w)) of the kept frames from number floor({source.fps:.10g} t) on."
         )
+    if limit := source.options.max_frames:
+        by_length = f"floor(s / {FRAME_INTERVAL_S * features.rgb.fps:.10g})"
+        return [
+            *steps,
+            f"With s as the number of decoded frames, let m = min({limit}, max({most}, {by_length})). "
+            "Of n > m frames, keep those at floor((2 i + 1) n / 2 m).",
+        ]
     return steps + [f"Of n > {most} frames, keep those at floor((2 i + 1) n / {2 * (most or 0)})."] * bool(most)
 
 
@@ -155,6 +200,7 @@ def _image_steps(source: EmbeddingSource, recipe: Mapping[str, Any]) -> list[str
     else:
         size = f", at {source.options.size_px} px" if source.options.size_px else ""
         prepare = f"Resize, crop and standardize each frame as the model's own preprocessing does{size}."
+        prepare += "" if source.options.crop else " But squeeze the whole frame instead of cropping it."
     own = "what the model's classifier reads, or its pooler_output if it has no classifier"
     if source.encoder.startswith("transformers:"):
         own = "the input of the classifier of AutoModelForImageClassification, or else the image tower's pooler_output"
@@ -174,9 +220,10 @@ def _audio_steps(source: EmbeddingSource, features: FeatureSpec, recipe: Mapping
     if not options.padding:
         run += " Pad it with silence to whole seconds, not to 30 s, and use only so many position embeddings."
     layers = f"the outputs of the blocks {[*options.layers]}, counted from 1" if options.layers else "the last block"
+    loop = f"repeat it up to {options.loop_s} s if it is shorter, " if options.loop_s else ""
     statistics = "the mean and then the standard deviation (ddof 0)" if options.deviation else "the mean"
     return [
-        f"Decode mono audio from -1 to 1 at {features.waveform.sample_rate_hz} Hz, and cut it into {pieces}.",
+        f"Decode mono audio from -1 to 1 at {features.waveform.sample_rate_hz} Hz, {loop}and cut it into {pieces}.",
         run,
         f"Take {layers}; the model's last block stands for its pooler_output, or else its last_hidden_state. Drop the "
         "states of the padding. For a model with a pooler_output, average other blocks over all tokens.",

@@ -54,7 +54,7 @@ def decode_job(trained: TrainedNetwork, *, limits: DecodeLimits, raft_weights: s
     if "flow" in features.modalities:
         flow = replace(features.flow, raft_weights=raft_weights) if raft_weights else features.flow
         features = replace(features, flow=resolve_flow_spec(flow))
-    return DecodeJob(videos="", features=features, limits=limits)
+    return DecodeJob(videos="", features=features, limits=limits, window_s=trained.inputs.clip_s or None)
 
 
 def predict_files(

@@ -13,18 +13,20 @@ decoder reads the video once and gives every frame to all parts that need it.
 
 import math
 import os
+from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
+import pyarrow as pa
 
 from gblend.config import InputConfig
 from gblend.data.choose_window import CENTRAL
 from gblend.data.clip_memory import decode_once
 from gblend.data.decoded_clip import decode_clip
-from gblend.data.stored_clip import Encoded, StoredClip
+from gblend.data.stored_clip import Encoded, StoredClip, decode_clip_rows
 from gblend.data.windows import start_count
 from gblend.embedding.clip_encoder import ClipEncoder
 from gblend.pipelines.decoding.clip_types import (
@@ -38,11 +40,13 @@ from gblend.pipelines.decoding.clip_types import (
 )
 from gblend.pipelines.decoding.errors import DecoderCrashError, OutOfMemoryError, TooSlowError
 from gblend.pipelines.decoding.local_media import local_media
+from gblend.pipelines.decoding.stored_shape import TOLERANCE_S
 from gblend.pipelines.decoding.subprocess_client import DecoderClient, shared_decoder
 from gblend.pipelines.read_ahead import read_ahead
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas import FeatureSpec
 from gblend.schemas.features import STORED_MODALITIES
+from gblend.schemas.flow import PAIR_RATE_HZ
 from gblend.storage.flac import to_flac, to_waveform
 
 PART_S = 10.0
@@ -225,24 +229,29 @@ def frames_read(length_s: float, config: InputConfig, fps: float) -> range:
 
 
 def cut_windows(
-    clip: StoredClip,
+    rows: Mapping[str, pa.RecordBatch],
     starts_s: Sequence[float],
     length_s: float,
     trained: TrainedNetwork,
     encoders: Mapping[str, ClipEncoder],
 ) -> list[StoredClip]:
-    """Return a clip for every window, with raw frames and the features that the model reads.
+    """Return a clip for every window of a decoded file, with raw frames and the features that the model reads.
 
     Features of frames are computed once for all windows. Those of audio depend on what lies before and after, so
     every window is encoded alone, as a clip of the dataset was.
     """
-    features = trained.inputs.features
+    clip, features = decode_clip_rows(rows, {}), trained.inputs.features
     modalities = (*trained.model.modalities, *(encoder.reads for encoder in encoders.values()))
     decoded = decode_once(clip, modalities, trained.config.input, features)
     windows = [cut_window(decoded, start_s, length_s, features) for start_s in starts_s]
     for name, encoder in encoders.items():
         if encoder.reads in ("waveform", "logmel"):
             vectors = list(encoder.encode(windows))
+        elif encoder.reads == "flow" and features.flow.pairs:
+            times_s, fps = rows["flow"]["pts_s"][0].as_py() or [], features.rgb.fps
+            pairs = [pairs_within(times_s, first_frame(start_s, fps) / fps, length_s) for start_s in starts_s]
+            fields = [Slice(clip.flow or (), span) or None for span in pairs]
+            vectors = list(encoder.encode(replace(clip, flow=each) for each in fields))
         elif encoder.extract is not None:
             others = dict.fromkeys(set(STORED_MODALITIES) - {encoder.reads})
             part, fps = decode_clip(replace(clip, **others), features), features.rgb.fps
@@ -267,6 +276,16 @@ def cut_windows(
     return windows
 
 
+def pairs_within(times_s: Sequence[float], start_s: float, length_s: float) -> range:
+    """Return the flow fields of `FlowSpec.pairs` that lie in a window; the one before it if none does.
+
+    >>> pairs_within([0.0, 0.1, 0.2, 0.3, 0.4], 0.1, 0.3), pairs_within([0.0, 0.1], 5.0, 1.0)
+    (range(1, 3), range(1, 2))
+    """
+    first, end = (bisect_left(times_s, at_s - TOLERANCE_S) for at_s in (start_s, start_s + length_s - 1 / PAIR_RATE_HZ))
+    return range(max(0, min(first, end - 1)), end)
+
+
 def cut_window(clip: StoredClip, start_s: float, length_s: float, features: FeatureSpec) -> StoredClip:
     """Return a part of a clip that `decode_once` has decoded."""
     fps = features.rgb.fps
@@ -274,7 +293,7 @@ def cut_window(clip: StoredClip, start_s: float, length_s: float, features: Feat
     start_s = first / fps  # Audio begins with the first frame.
     parts: dict = {"columns": {}}
     for name in ("rgb", "flow"):
-        images = getattr(clip, name)
+        images = None if name == "flow" and features.flow.pairs else getattr(clip, name)
         span = range(len(images or ()))[first : first + count]
         parts[name] = Slice(images, span) if images is not None and span else None
     if parts["rgb"] is None and parts["flow"] is None:

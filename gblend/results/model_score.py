@@ -56,6 +56,14 @@ def interval(value: float, variance: float, *, clips: int, groups: int) -> tuple
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
+class ScoreWarning:
+    """A reason why a score may mislead."""
+
+    kind: Literal["guessing", "classes-not-found", "shortcut", "near-duplicates"]
+    text: str
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
 class ModelScore:
     """What to expect of the model of `gblend.auto` on one task."""
 
@@ -77,6 +85,10 @@ class ModelScore:
     """The score if clusters of similar clips are held out together. Only without groups and without a given test."""
     is_unlike_worse: bool = False
     """Whether that score is clearly lower."""
+    guessing: float | None = None
+    """The score of guessing on the same clips; for accuracy, of always predicting the most frequent class."""
+    warnings: tuple[ScoreWarning, ...] = ()
+    """Reasons why the score may mislead."""
 
     @property
     def headline(self) -> str:
@@ -84,6 +96,11 @@ class ModelScore:
         name = f"{metric_text(self.metric)}{f' of {self.task}' if self.task else ''}"
         name = name if name.startswith("mAP") else capitalize(name)
         return f"{name} {decimal(self.value)} (95 % interval {decimal(self.low)} to {decimal(self.high)})."
+
+    @property
+    def baseline(self) -> str:
+        """The score of guessing, in a sentence."""
+        return "" if self.guessing is None else f"Guessing scores {decimal(self.guessing)}."
 
     @property
     def meaning(self) -> str:
@@ -111,4 +128,5 @@ class ModelScore:
         )
 
     def __str__(self) -> str:
-        return " ".join(filter(None, [self.headline, self.meaning, self.caution]))
+        text = " ".join(filter(None, [self.headline, self.baseline, self.meaning, self.caution]))
+        return "\n".join([text, *(f"Warning: {warning.text}" for warning in self.warnings)])

@@ -1,7 +1,8 @@
 """What a model takes from the training clips before its first step. Every worker reads all clips itself."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
+import numpy as np
 import torch
 
 from gblend.config import LossConfig
@@ -23,6 +24,16 @@ def read_features(clips: WindowDataset, positions: Sequence[int], modalities: Se
     selected = clips.select_modalities(tuple(modalities))
     for start in range(0, len(positions), CLIPS_AT_ONCE):
         yield read_batch(selected, (positions[start : start + CLIPS_AT_ONCE], None))
+
+
+def mean_features(clips: StoredClipDataset) -> np.ndarray:
+    """Return the standardized means over time of all modalities, side by side."""
+
+    def means(arrays: Mapping[str, torch.Tensor]) -> torch.Tensor:
+        return torch.cat([values if values.dim() == 2 else values.mean(dim=2) for values in arrays.values()], dim=1)
+
+    features = torch.cat([means(batch.arrays) for batch in read_features(clips, range(len(clips)), clips.modalities)])
+    return features.sub_(features.mean(dim=0)).div_(features.std(dim=0).clamp(min=1e-6)).numpy()
 
 
 def fit_pooling(model: BlendModel, data: RunData) -> None:

@@ -8,7 +8,7 @@ name instead.
 import re
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import pyarrow as pa
@@ -26,12 +26,14 @@ from gblend.pipelines.annotations.files import (
     explain_left_out,
     to_paths,
 )
+from gblend.pipelines.annotations.notes import LeftOutNote
 from gblend.pipelines.annotations.source_names import are_frames, join_groups, source_names, unclear_name
 from gblend.pipelines.annotations.splits import check_shares, draw_splits, splits_of_folders
 from gblend.pipelines.annotations.table import Annotations, clip_table, draw_validation
 from gblend.pipelines.annotations.text_files import counted, shorten
 from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS
 from gblend.pipelines.settings import TENSOR_EXTENSIONS
+from gblend.schemas.tables import SPLITS
 from gblend.schemas.task import Task
 
 KINDS_OF_MEDIA = (
@@ -102,8 +104,9 @@ def from_folder(
         _refuse_frames(files, label)
     notes = list(levels.notes) if groups == "names" else []
     notes += counted(beside_video, "audio files beside a video of the same name are no clips")
-    notes += explain_left_out(every_file)
-    notes += _folders_of_images(every_file, pc.unique(label).to_pylist(), has_splits=levels.split is not None)
+    left_out = explain_left_out(every_file)
+    left_out += _folders_of_images(every_file, pc.unique(label).to_pylist(), has_splits=levels.split is not None)
+    notes += map(LeftOutNote, left_out)
     names = class_names(pc.unique(label).to_pylist())
     labels = [names[folder] for folder in label.to_pylist()]
     classes = sorted(set(labels))
@@ -130,7 +133,9 @@ def from_folder(
     columns = {"name": files, "split": split, "group": pa.array(group), "video": pa.array(group)}
     columns[single_task.column] = pc.index_in(pa.array(labels), pa.array(classes))
     annotations = Annotations(table=clip_table(columns), tasks=(single_task,), notes=tuple(notes))
-    return annotations if levels.split is None else draw_validation(annotations, shares[0], seed=seed, known=known)
+    if levels.split is None:
+        return replace(annotations, drawn=SPLITS)
+    return draw_validation(annotations, shares[0], seed=seed, known=known)
 
 
 def _folders_of_images(paths: Any, classes: Sequence[str], *, has_splits: bool) -> list[str]:

@@ -83,10 +83,8 @@ class Annotations:
     """The user's column that may name the audio file of each video."""
     duplicates: tuple[str, ...] = ()
     """Rows that the reader has left out because they repeat an earlier one."""
-
-
-DRAWN_VAL = "because they come without val"
-"""Words in the note of `draw_validation`."""
+    drawn: tuple[str, ...] = ()
+    """The splits that are random."""
 
 
 def draw_validation(
@@ -107,16 +105,20 @@ def draw_validation(
         labels, groups, val=share, test=0.0, seed=seed, known=earlier if "val" in earlier.values() else {}
     )
     split = pc.replace_with_mask(split, pa.array(in_train), pa.array(drawn, pa.string()))
-    note = f"{drawn.count('val')} of {len(drawn)} training clips are val, {DRAWN_VAL}; see --val of `gblend manifest`"
+    note = (
+        f"{drawn.count('val')} of {len(drawn)} training clips are val, because they come without val; see --val of "
+        "`gblend manifest`"
+    )
     table = table.set_column(table.schema.get_field_index("split"), "split", split)
-    return replace(annotations, table=table, notes=(*annotations.notes, note))
+    return replace(annotations, table=table, notes=(*annotations.notes, note), drawn=("val",))
 
 
 def draw_all_splits(annotations: Annotations, *, val: float, test: float, known: Mapping[str, str]) -> Annotations:
     """Give clips without splits random ones, in whole groups. Groups in ``known`` keep theirs."""
     table = annotations.table
     drawn = draw_splits(*_classes_and_groups(table, annotations.tasks[0]), val=val, test=test, known=known)
-    return replace(annotations, table=table.set_column(table.schema.get_field_index("split"), "split", pa.array(drawn)))
+    table = table.set_column(table.schema.get_field_index("split"), "split", pa.array(drawn))
+    return replace(annotations, table=table, drawn=SPLITS)
 
 
 def _classes_and_groups(table: pa.Table, task: Task) -> tuple[list[str], list[str]]:
@@ -285,6 +287,10 @@ class AnnotationRows:
         )
 
 
+class BadRowsError(InputError):
+    """Some rows cannot be used, and ``--bad-rows report`` would leave them out."""
+
+
 def check_bad_rows(
     bad: Sequence[BadRow], *, sources: Sequence[str], has_good: bool, bad_rows: BadRows
 ) -> tuple[BadRow, ...]:
@@ -293,5 +299,5 @@ def check_bad_rows(
     if bad and not has_good:
         raise InputError(f"{bad[0]}; no row can be used, all {len(bad)} are bad")
     if bad and bad_rows == "refuse":
-        raise InputError(f"{bad[0]}; bad rows: {len(bad)}; --bad-rows report leaves them out and lists them")
+        raise BadRowsError(f"{bad[0]}; bad rows: {len(bad)}; --bad-rows report leaves them out and lists them")
     return tuple(bad)

@@ -145,6 +145,7 @@ def finalize_dataset(dataset_plan: DatasetPlan, tally: Tally, *, wall_s: float) 
         # Other contents have another name, so no table is replaced.
         annotations=f"{ANNOTATIONS}{hashlib.sha256(annotations).hexdigest()[:16]}.parquet" if annotations else "",
         index=hashlib.sha256(index).hexdigest(),
+        drawn_splits=() if manifest.drawn.is_requested else manifest.drawn.splits,
         format_version=max(features.directory_format, ANNOTATIONS_FORMAT if annotations else 0),
     )
     _publish(dataset_plan, info, annotations=annotations, ledger=_to_parquet(ledger), index=index)

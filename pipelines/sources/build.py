@@ -1,6 +1,5 @@
 """What all manifests have in common: their flags, a list of the videos, and a report on the clips that were found."""
 
-import json
 import os
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, replace
@@ -13,7 +12,7 @@ from gblend.pipelines.annotations.files import clip_paths
 from gblend.pipelines.build_manifest import SharedVideos, build_manifest
 from gblend.pipelines.decoding.clip_types import VideoLength
 from gblend.pipelines.decoding.subprocess_client import shared_decoder
-from gblend.pipelines.manifest import DRAWN_KEY, earlier_splits
+from gblend.pipelines.drawn_splits import DrawnSplits, earlier_splits
 from gblend.pipelines.manifest_report import ManifestReport
 from gblend.pipelines.sources.listing import Listing, list_videos
 from gblend.process.progress import progress
@@ -125,8 +124,7 @@ def build(
         table, report = build_manifest(annotations, files=listing.files, copies=copies, **checks)
     listing.require_reachable(table, report)
     report = replace(report, notes=(*report.notes, *listing.archive_notes(report)))
-    if drawn is not None:
-        table = table.replace_schema_metadata({**table.schema.metadata, DRAWN_KEY: json.dumps(drawn).encode()})
+    table = DrawnSplits(splits=annotations.drawn, settings=drawn or {}).attach(table)
     return BuiltManifest(table=table, report=report)
 
 

@@ -8,6 +8,7 @@ change it.
 import json
 import re
 from collections.abc import Mapping
+from dataclasses import replace
 
 from gblend.errors import InputError
 from gblend.pipelines.annotations.clip_list import ClipList, ListedClip
@@ -15,6 +16,7 @@ from gblend.pipelines.annotations.splits import draw_splits
 from gblend.pipelines.annotations.table import Annotations
 from gblend.pipelines.annotations.text_files import Text, lines, open_texts
 from gblend.pipelines.sources.build import BuiltManifest, ManifestPaths, build
+from gblend.schemas.tables import SPLITS
 
 
 def parse(
@@ -53,7 +55,8 @@ def parse(
         for (what, instruments, video), split in zip(listed, splits, strict=True)
     )
     clips.notes.append(f"each clip is the first {seconds:g} s of its video; --seconds changes that")
-    return clips.to_annotations(task, sorted({label for clip in clips.clips for label in clip.labels}))
+    classes = sorted({label for clip in clips.clips for label in clip.labels})
+    return replace(clips.to_annotations(task, classes), drawn=SPLITS)
 
 
 def manifest(

@@ -23,6 +23,7 @@ from gblend.pipelines.sources.build import (
     measured_videos,
 )
 from gblend.process.progress import progress
+from gblend.schemas.tables import SPLITS
 from gblend.schemas.task import UNCLEAR_EVENT
 
 CUT = CutConfig()
@@ -127,9 +128,8 @@ def _events(
     drawn = None if any(found.videos.values()) else {"val": cut.val, "test": cut.test, "seed": cut.seed}
     known = flags.earlier_splits(drawn) if drawn else {}
     videos_cut = cut_clips(found, videos, config=cut, window_s=flags.window_s, task=task, copies=copies, known=known)
-    return replace(
-        build(videos_cut.clips, flags, listing=listing, copies=copies, drawn=drawn), events=events_csv(videos_cut)
-    )
+    clips = replace(videos_cut.clips, drawn=SPLITS) if drawn else videos_cut.clips
+    return replace(build(clips, flags, listing=listing, copies=copies, drawn=drawn), events=events_csv(videos_cut))
 
 
 def events_csv(videos: CutVideos) -> str:

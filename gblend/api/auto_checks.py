@@ -1,0 +1,100 @@
+"""What the clips of `auto` show before any model is trained: shortcuts, near-duplicates and skipped frames."""
+
+import math
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+
+import numpy as np
+import pyarrow as pa
+
+from gblend.data.clip_index import ClipIndex
+from gblend.data.embedding_options import FRAME_INTERVAL_S
+from gblend.data.embedding_source import EmbeddingSource, read_embedding_sources
+from gblend.data.folds import group_folds, strata_codes
+from gblend.data.run_data import RunData
+from gblend.data.split import label_values, open_split, strata
+from gblend.inspection.file_properties import file_properties, length_property, read_contents
+from gblend.inspection.near_duplicates import find_near_duplicates
+from gblend.results.model_score import ScoreWarning
+from gblend.results.score_warnings import FileProperty, class_masks, shortcut_warnings
+from gblend.schemas import Task
+from gblend.schemas.heads import tasks_by_key
+from gblend.storage.dataset_files import read_dataset_info
+from gblend.training.feature_pass import mean_features
+from gblend.workers.cross_validation import all_clips
+
+MEASURED_CLIPS = 5000
+"""Of more clips, about as many of each class are searched for shortcuts, because each file must be opened."""
+
+FOLDS = 5
+
+MAX_LOOP_S = 30
+"""Encoders cut longer audio into pieces, whose positions begin anew."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class ClipChecks:
+    """Findings about all labelled clips."""
+
+    index: ClipIndex
+    duplicates: np.ndarray
+    """A number for each clip, which near-duplicates share."""
+    shortcuts: Mapping[str, list[ScoreWarning]] = field(default_factory=dict)
+    """By task key."""
+    notes: tuple[str, ...] = ()
+
+
+def check_clips(run_data: RunData, *, data: str, videos: str) -> ClipChecks:
+    """Check the clips of a dataset of media files. ``videos`` is their root; empty if it is unknown."""
+    clips, info = all_clips(run_data), read_dataset_info(data)
+    if not info.features.modalities:  # Features have no files, and no known scale on which two are nearly the same.
+        return ClipChecks(index=clips.index, duplicates=np.arange(len(clips)))
+    contents, sources = read_contents(data, clips.index), read_embedding_sources(data, info)
+    return ClipChecks(
+        index=clips.index,
+        duplicates=find_near_duplicates(clips.index, mean_features(clips), data=data, info=info),
+        shortcuts=_shortcuts(clips.index, contents, run_data.tasks, partial(file_properties, videos=videos)),
+        notes=tuple(_skipped_frames(contents, sources)),
+    )
+
+
+def length_to_loop_s(data: str) -> int | None:
+    """Return the length up to which audio is repeated if the length of the training clips predicts their class."""
+    info = read_dataset_info(data)
+    index = open_split(data, info, "train", (), missing="keep", unlabelled="keep").stored
+    contents = read_contents(data, index)
+    found = _shortcuts(index, contents, tasks_by_key(info.tasks), lambda some, _: [length_property(some)])
+    return min(math.ceil(contents["duration_s"].to_numpy().max()), MAX_LOOP_S) if any(found.values()) else None
+
+
+def _shortcuts(
+    index: ClipIndex,
+    contents: pa.Table,
+    tasks: Mapping[str, Task],
+    measure: Callable[[pa.Table, Sequence[str]], list[FileProperty]],
+) -> dict[str, list[ScoreWarning]]:
+    """Return the warnings of shortcuts by task key."""
+    classes = strata_codes(strata(index))
+    draws = np.random.default_rng(0).random(len(index)) * np.bincount(classes)[classes]
+    rows = np.sort(np.argsort(draws)[:MEASURED_CLIPS])
+    index, groups = index.take(rows), index.groups.codes()[rows]
+    folds = group_folds(strata(index), groups, FOLDS, seed=0)
+    properties, found = measure(contents.take(rows), index.uris), {}
+    for key, task in tasks.items():
+        labels, is_labelled = label_values(index.labels[key], task), np.asarray(index.labels[key].is_valid())
+        truth = class_masks(labels > 0 if task.kind == "multi" else labels, len(task.classes))
+        labelled = [replace(each, values=np.where(is_labelled, each.values, np.nan)) for each in properties]
+        found[key] = [warning for each in labelled for warning in shortcut_warnings(each, truth, folds, task.classes)]
+    return found
+
+
+def _skipped_frames(contents: pa.Table, sources: Mapping[str, EmbeddingSource]) -> Iterator[str]:
+    lengths_s = contents["duration_s"].filter(contents["has_rgb"]).to_numpy()
+    for limit in {each.options.max_frames or each.options.frames for each in sources.values()}:
+        if limit and (count := int((lengths_s > (limit + 1) * FRAME_INTERVAL_S).sum())):
+            yield (
+                f"Only {limit} frames are encoded of clips longer than {(limit + 1) * FRAME_INTERVAL_S:g} s "
+                f"({count} of {len(lengths_s)}), so short events may be missed; --max-frames "
+                f"{math.ceil(lengths_s.max() / FRAME_INTERVAL_S)} encodes one every {FRAME_INTERVAL_S:g} s."
+            )

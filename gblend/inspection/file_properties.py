@@ -1,0 +1,73 @@
+"""Properties of the source files of clips, which a model could use in place of their content."""
+
+import math
+import os
+from collections.abc import Sequence
+from contextlib import closing
+
+import numpy as np
+import pyarrow as pa
+
+from gblend.data.clip_index import ClipIndex
+from gblend.pipelines.decoding.clip_types import VideoLength
+from gblend.pipelines.decoding.subprocess_client import DecoderClient
+from gblend.results.score_warnings import FileProperty
+from gblend.schemas.layout import CLIPS_FILE
+from gblend.schemas.tables import AUDIO_URI, PRESENCE_COLUMNS
+from gblend.storage.dataset_files import read_shard_table
+from gblend.storage.files import Store
+
+WIDTH_UNIT = 100_000
+"""A resolution is one number: the width in this unit, plus the height."""
+
+
+def read_contents(data: str, clips: ClipIndex) -> pa.Table:
+    """Return `PRESENCE_COLUMNS` of some clips, and their audio files."""
+    names, store = list(clips.shards.counts()), Store(data)
+    tables = [read_shard_table(store, name, CLIPS_FILE) for name in names]
+    starts = dict(zip(names, np.cumsum([0, *map(len, tables)]), strict=False))
+    wanted = [AUDIO_URI, *(column.name for column in PRESENCE_COLUMNS)]
+    tables = [table.select([name for name in wanted if name in table.column_names]) for table in tables]
+    rows = clips.rows + [starts[name] for name in clips.shards]
+    return pa.concat_tables(tables, promote_options="default").take(rows)
+
+
+def length_property(contents: pa.Table) -> FileProperty:
+    """Return the lengths, without differences that no model can notice."""
+    return FileProperty(name="length", values=contents["duration_s"].to_numpy().round(1), format="{:g} s".format)
+
+
+def file_properties(contents: pa.Table, uris: Sequence[str], *, videos: str) -> list[FileProperty]:
+    """Return what `read_contents` tells, and what the files state if they are local. Others would need a download."""
+    has_rgb, has_audio, is_silent = (contents[name].to_numpy() for name in ("has_rgb", "has_audio", "silent"))
+    is_audible = has_audio & ~(is_silent & has_rgb)  # Among audio files, silence may be a class.
+    found = [
+        length_property(contents),
+        FileProperty(name="presence of audio", values=1.0 * is_audible, format=lambda has: "audio" if has else "none"),
+    ]
+    if not videos or not Store(videos).is_local:
+        return found
+    paired = contents[AUDIO_URI].to_pylist() if AUDIO_URI in contents.column_names else [None] * len(uris)
+    audio_uris = [audio or uri for audio, uri in zip(paired, uris, strict=True)]
+    with closing(DecoderClient()) as decoder:
+        stated = {uri: _measure(decoder, Store(videos), uri) for uri in {*uris, *audio_uris}}
+    files = [stated[uri] for uri in uris]
+    sizes = [(each.width_px or math.nan) * WIDTH_UNIT + (each.height_px or math.nan) for each in files]
+    rates = np.array([each.frames_per_s for each in files], dtype=float).round()
+    sample_rates = np.array([stated[uri].sample_rate_hz for uri in audio_uris], dtype=float)
+    return [
+        *found,
+        FileProperty(name="resolution", values=np.array(sizes), format=_resolution_text),
+        FileProperty(name="frame rate", values=rates, format="{:g} fps".format),
+        FileProperty(name="sample rate", values=sample_rates, format="{:g} Hz".format),
+    ]
+
+
+def _measure(decoder: DecoderClient, videos: Store, uri: str) -> VideoLength:
+    """Measure the file of a stored clip. If it lies behind a link, the user has allowed that."""
+    folder, name = os.path.split(os.path.realpath(os.path.join(videos.root, uri)))
+    return decoder.measure(name, folder)
+
+
+def _resolution_text(value: float) -> str:
+    return "{} x {} px".format(*divmod(int(value), WIDTH_UNIT))

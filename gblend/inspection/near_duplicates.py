@@ -1,0 +1,65 @@
+"""Finds altered copies among the clips of a dataset.
+
+Embeddings alone cannot tell them: a copy with a little noise is as far from its original as another take of the same
+scene. So they only name the neighbors of a clip, whose pixels and samples are then compared. A copy is much closer than
+the other neighbors. That leaves out classes whose clips are all alike, such as one tone under different noise.
+"""
+
+from collections.abc import Callable
+from functools import partial
+
+import numpy as np
+from jaxtyping import Float, Int
+
+from gblend.data.clip_index import ClipIndex
+from gblend.data.folds import similar_blocks, squared_distances
+from gblend.data.image_reader import ImageReader
+from gblend.data.shard_reader import ClipReader
+from gblend.inspection.signatures import Signature
+from gblend.schemas import DatasetInfo, FeatureSpec
+from gblend.storage.flac import from_flac
+
+NEIGHBORS, COMPARED = 16, 5
+"""The nearest few neighbors may be copies, and the farthest few show how much other clips differ."""
+
+MAX_DIFFERENCE, MAX_RATIO = 0.08, 0.2
+"""Limits on `Signature.difference` for a copy: by itself, and relative to those other clips."""
+
+FRAMES = 4
+
+
+def find_near_duplicates(
+    index: ClipIndex, features: Float[np.ndarray, "clips dim"], *, data: str, info: DatasetInfo
+) -> Int[np.ndarray, " clips"]:
+    """Return a number for each clip, which near-duplicates share."""
+    reader = ClipReader(data, info, tuple(name for name in ("rgb", "waveform") if name in info.features.modalities))
+    return duplicate_sets(features, partial(_read_signature, reader, index, info.features))
+
+
+def duplicate_sets(
+    features: Float[np.ndarray, "clips dim"], signature_of: Callable[[int], Signature]
+) -> Int[np.ndarray, " clips"]:
+    """Return the same for clips with these embeddings and signatures."""
+    sets = np.arange(len(features))
+    for block in similar_blocks(features):
+        signatures = [signature_of(int(at)) for at in block]
+        distances = squared_distances(features[block])
+        np.fill_diagonal(distances, np.inf)
+        for one, of_one in enumerate(distances):
+            neighbors = np.argsort(of_one, kind="stable")[: min(NEIGHBORS, len(block) - 1)]
+            near, far = neighbors[:COMPARED], neighbors[-COMPARED:]
+            differences = np.array([signatures[one].difference(signatures[at], enough=MAX_DIFFERENCE) for at in near])
+            if (differences < MAX_DIFFERENCE).any():
+                usual = max(signatures[one].difference(signatures[at]) for at in far)
+                copies = block[near[differences < min(MAX_DIFFERENCE, MAX_RATIO * usual)]]
+                sets[block[np.isin(sets[block], sets[copies])]] = sets[block[one]]
+    return sets
+
+
+def _read_signature(reader: ClipReader, index: ClipIndex, features: FeatureSpec, at: int) -> Signature:
+    clip = reader.read(index.shards[at], int(index.rows[at]))
+    images = ImageReader(clip, "rgb", features)
+    # Powers of two, so that a copy with one frame more or less has the same positions.
+    step = 1 << max(0, (len(images) // FRAMES).bit_length() - 1)
+    frames = [images[min(number * step, len(images) - 1)] for number in range(FRAMES if len(images) else 0)]
+    return Signature(frames, lambda: None if clip.waveform is None else from_flac(memoryview(clip.waveform)))

@@ -1,0 +1,96 @@
+"""What makes the score of `gblend.auto` misleading, in sentences."""
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+
+import numpy as np
+from jaxtyping import Bool, Float, Int
+
+from gblend.pipelines.annotations.text_files import shorten
+from gblend.results.model_score import ScoreWarning
+from gblend.results.shortcuts import find_shortcuts
+from gblend.scoring.guessing import Guess, Labels
+
+MIN_CLASS_CLIPS = 3
+"""Fewer clips are no evidence that the model cannot find their class."""
+
+
+def class_masks(labels: Labels, classes: int) -> Bool[np.ndarray, "clips classes"]:
+    """Return which clips have each class."""
+    return labels if labels.ndim == 2 else labels[:, None] == np.arange(classes)
+
+
+def prediction_warnings(
+    log_probs: Float[np.ndarray, "clips classes"], labels: Labels, classes: Sequence[str], *, value: float, guess: Guess
+) -> Iterator[ScoreWarning]:
+    """Warn if a lucky guess reaches the score ``value``, and of classes of which no clip is predicted correctly."""
+    truth = class_masks(labels, len(classes))
+    predicted = log_probs > np.log(0.5) if labels.ndim == 2 else class_masks(log_probs.argmax(axis=1), len(classes))
+    clips, found = truth.sum(axis=0), (truth & predicted).sum(axis=0)
+    if value <= guess.limit and (found[clips > 0] / clips[clips > 0]).mean() <= guess.balanced_limit:
+        few = f"These {len(labels)} clips are too few to show that the model is better than guessing."
+        yield ScoreWarning(
+            kind="guessing", text=few if value > guess.score else "The model is no better than guessing."
+        )
+    missed = [at for at in np.argsort(-clips, kind="stable") if clips[at] >= MIN_CLASS_CLIPS and not found[at]]
+    if missed:
+        names = shorten([f"{classes[at]!r} (0 of {clips[at]} clips)" for at in missed])
+        threshold = " at a probability of 0.5" if labels.ndim == 2 else ""
+        text = f"The model does not find {names}{threshold}. Add more or clearer examples."
+        yield ScoreWarning(kind="classes-not-found", text=text)
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class FileProperty:
+    """Something about the files of some clips that should not tell their class."""
+
+    name: str
+    values: Float[np.ndarray, " clips"]
+    """NaN where it is unknown."""
+    format: Callable[[float], str]
+
+
+def shortcut_warnings(
+    of_files: FileProperty,
+    truth: Bool[np.ndarray, "clips classes"],
+    folds: Int[np.ndarray, " clips"],
+    classes: Sequence[str],
+) -> Iterator[ScoreWarning]:
+    """Warn if a property tells some classes."""
+    is_known = ~np.isnan(of_files.values)
+    if not (found := find_shortcuts(of_files.values[is_known], truth[is_known], folds[is_known])):
+        return
+    first, others = found[0], [repr(classes[each.label]) for each in found[1:] if len(classes) > 2]
+    values = " to ".join(dict.fromkeys(map(of_files.format, (first.low, first.high))))
+    text = (
+        f"The {of_files.name} alone predicts the class {classes[first.label]!r}: {100 * first.of_class:.0f} % of its "
+        f"clips have {values}, and {100 * first.of_others:.0f} % of the others."
+        f"{f' It also predicts {shorten(others)}.' if others else ''} The model may rely on that, and fail where new "
+        "files differ. Make the classes alike in this respect."
+    )
+    yield ScoreWarning(kind="shortcut", text=text)
+
+
+def duplicate_warnings(
+    sets: Int[np.ndarray, " clips"], names: Sequence[str], *, sides: np.ndarray, split: str, are_joined: bool
+) -> Iterator[ScoreWarning]:
+    """Name the near-duplicates that lie on several ``sides``: in and outside of the user's ``split``, or in groups."""
+    members = np.split(np.argsort(sets, kind="stable"), np.cumsum(np.bincount(sets))[:-1])
+    divided = [clips for clips in members if len(clips) > 1 and (sides[clips] != sides[clips[0]]).any()]
+    if not divided:
+        return
+    pairs = ((clips[sides[clips].argmax()], clips[sides[clips].argmin()]) for clips in divided[:3])
+    examples = "; ".join(f"{names[int(one)]} and {names[int(other)]}" for one, other in pairs)
+    if split:
+        count = sum(int(sides[clips].sum()) for clips in divided)
+        text = (
+            f"The training clips have near-duplicates of {count} of the {int(sides.sum())} {split} clips, such as "
+            f"{examples}. These say nothing about new files. Move them into one split."
+        )
+    else:
+        text = f"{sum(map(len, divided))} clips are near-duplicates of others, such as {examples}. " + (
+            "For this score, each set of them stays in one fold. The comparison of methods may divide them."
+            if are_joined
+            else "Some are most of their class and cannot stay in one fold, so the score may be too high for new files."
+        )
+    yield ScoreWarning(kind="near-duplicates", text=text)

@@ -1,0 +1,7 @@
+"""Kinds of the notes in the report on a manifest. The report and its JSON file have them as text."""
+
+
+class LeftOutNote(str):
+    """A note about media files that the manifest lacks, and that no model will learn from."""
+
+    __slots__ = ()
