@@ -10,16 +10,16 @@ import pyarrow.parquet as pq
 
 from gblend.api.dataset_writing import write_dataset
 from gblend.api.manifest import Manifest
+from gblend.data.annotations import FORMER_DRAWN_COLUMN, read_own_columns
 from gblend.errors import InputError
 from gblend.pipelines.annotations.column_names import is_annotation
 from gblend.pipelines.annotations.splits import draw_splits
+from gblend.pipelines.drawn_splits import DrawnSplits
 from gblend.pipelines.shards.dataset_plan import ChangedDatasetError
 from gblend.schemas import FeatureSpec
-from gblend.schemas.tables import pc
+from gblend.schemas.tables import SPLITS, pc
 from gblend.schemas.task import LABEL_PREFIX
-
-DRAWN_COLUMN = "drawn_with_seed"
-"""Column by which `gblend.auto` knows that the splits are not the user's."""
+from gblend.storage.dataset_files import find_dataset_info
 
 OTHER_OUT = "choose another out= or delete it"
 
@@ -32,15 +32,24 @@ def write_arrays(
 ) -> dict[str, Any]:
     """Write the dataset of `gblend.Dataset.from_arrays`, and return its counts."""
     table = table_of_arrays(features, labels, groups=groups, splits=splits, seed=seed)
+    if splits is None and _has_former_record(out):  # Without the column, its runs would count as outdated.
+        table = table.append_column(FORMER_DRAWN_COLUMN, pa.repeat(seed, len(table)))
     with tempfile.TemporaryDirectory(prefix="gblend-") as directory:
         file = f"{directory}/arrays.parquet"
         pq.write_table(table, file)
         try:
             manifest = Manifest.from_table(file, videos=file)
+            if splits is None:
+                manifest.table = DrawnSplits(splits=SPLITS, is_requested=False).attach(manifest.table)
             return write_dataset(manifest, out=out, videos=file, features=FeatureSpec(), max_error_rate=0.0)
         except InputError as error:  # It names the temporary file, and may advise a flag of `preprocess`.
             message = f"{error.problem}; {OTHER_OUT}" if isinstance(error, ChangedDatasetError) else str(error)
             raise InputError(message.replace(file, "the arrays")) from error
+
+
+def _has_former_record(data: str) -> bool:
+    info = find_dataset_info(data)
+    return info is not None and FORMER_DRAWN_COLUMN in read_own_columns(data, info).column_names
 
 
 def table_of_arrays(features: Mapping[str, Any], labels: Any, *, groups: Any, splits: Any, seed: int) -> pa.Table:
@@ -70,7 +79,6 @@ def table_of_arrays(features: Mapping[str, Any], labels: Any, *, groups: Any, sp
     ids = [f"{number:0{len(str(clips - 1))}}" for number in range(clips)]  # Sorted as text, they keep their order.
     if splits is None:
         given["split"] = _drawn_splits(next(iter(columns.values())), given.get("group", pa.array(ids)), seed)
-        given[DRAWN_COLUMN] = pa.repeat(seed, clips)
     return pa.table({"id": ids, **given, **columns, **tensors})
 
 

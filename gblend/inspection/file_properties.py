@@ -57,7 +57,7 @@ def file_properties(contents: pa.Table, uris: Sequence[str], *, videos: str) -> 
     sample_rates = np.array([stated[uri].sample_rate_hz for uri in audio_uris], dtype=float)
     return [
         *found,
-        FileProperty(name="resolution", values=np.array(sizes), format=_resolution_text),
+        FileProperty(name="resolution", values=np.array(sizes, dtype=float), format=_resolution_text),
         FileProperty(name="frame rate", values=rates, format="{:g} fps".format),
         FileProperty(name="sample rate", values=sample_rates, format="{:g} Hz".format),
     ]

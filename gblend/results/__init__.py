@@ -14,4 +14,5 @@
 
 ``text_format.py`` has the words and number formats of all of them. ``views.py`` replaces the scores of runs by those
 of `gblend evaluate`, and ``model_score.py`` has the score of `gblend.auto` with its interval.
+``score_warnings.py`` and ``shortcuts.py`` tell when that score misleads.
 """

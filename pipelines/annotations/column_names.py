@@ -19,6 +19,7 @@ import pyarrow as pa
 
 from gblend.errors import InputError
 from gblend.pipelines.annotations.columns import is_list
+from gblend.pipelines.annotations.notes import ColumnsNote
 from gblend.pipelines.annotations.table import OWN_PREFIX
 from gblend.pipelines.annotations.text_files import plain_name, shorten
 from gblend.pipelines.annotations.times import PAIRS, UNREAD_TIMES, find_times, time_meaning
@@ -259,12 +260,12 @@ def _notes(header: Sequence[str], names: Sequence[str], units_s: Mapping[str, fl
     ]
     ignored = [given for given, name in pairs if not name]
     groups = [name for name in ignored if re.fullmatch(GROUP_LIKE, plain_name(name))]
-    notes = [f"columns read: {', '.join(renamed)}"] if renamed else []
+    notes: list[str] = [ColumnsNote(f"columns read: {', '.join(renamed)}")] if renamed else []
     if ignored:
         hint = f"; call {groups[0]!r} 'group' to keep its clips together" if groups and "group" not in names else ""
         if not units_s and any(re.fullmatch(UNREAD_TIMES, plain_name(name)) for name in ignored):
             hint += "; every clip is a whole file, because there are no columns 'start' and 'end'"
-        notes.append(f"columns kept but not read: {shorten(ignored)}{hint}")
+        notes.append(ColumnsNote(f"columns kept but not read: {shorten(ignored)}{hint}"))
     return notes
 
 

@@ -5,3 +5,9 @@ class LeftOutNote(str):
     """A note about media files that the manifest lacks, and that no model will learn from."""
 
     __slots__ = ()
+
+
+class ColumnsNote(str):
+    """A note about which columns of a table are read."""
+
+    __slots__ = ()

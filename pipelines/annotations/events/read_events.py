@@ -24,6 +24,7 @@ from gblend.pipelines.annotations.events.unread_forms import refuse_unread_form
 from gblend.pipelines.annotations.events.videos import EventList, SourceVideos, place_segments
 from gblend.pipelines.annotations.events.xml_forms import parse_xml, read_cvat, read_elan
 from gblend.pipelines.annotations.files import are_media, list_files
+from gblend.pipelines.annotations.notes import ColumnsNote
 from gblend.pipelines.annotations.splits import named_split
 from gblend.pipelines.annotations.table import BadRows, check_bad_rows
 from gblend.pipelines.annotations.table_files import is_typed_table
@@ -107,7 +108,7 @@ def read_events(
 
 def _reasons(events: EventList) -> list[str]:
     """Return the notes that may tell why there is no event."""
-    return [note for note in events.notes if not note.startswith("columns ")]
+    return [note for note in events.notes if not isinstance(note, ColumnsNote)]
 
 
 def _is_blank(path: str) -> bool:
