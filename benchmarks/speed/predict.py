@@ -22,9 +22,8 @@ import gblend as gb
 from benchmarks.shared.job import ROOT
 from benchmarks.shared.media import write_clips
 from benchmarks.shared.table import table
-from benchmarks.speed.plain_predict import SIDE_PX, PlainModel
-from gblend.embedding.presets import FAST, FPS
-from gblend.schemas import RgbSpec
+from benchmarks.speed.plain_predict import PlainModel
+from gblend.embedding.presets import FAST, FPS, stored_features
 
 MAX_TIME_RATIO, MIN_SPEED_RATIO = 1.3, 0.9
 
@@ -40,8 +39,8 @@ def train_model(videos: Path, names: list[str], out: Path) -> gb.Run:
     rows = [
         {"path": name, "label": "ab"[i % 2], "split": "val" if i < 4 else "train"} for i, name in enumerate(names[:12])
     ]
-    clips, rgb = gb.Manifest.from_table(rows, videos=videos), RgbSpec(fps=FPS, short_side_px=SIDE_PX)
-    data = gb.preprocess(clips, out=out / "data", modalities=["rgb", "waveform"], rgb=rgb)
+    clips, stored = gb.Manifest.from_table(rows, videos=videos), stored_features(FAST)
+    data = gb.preprocess(clips, out=out / "data", modalities=stored.modalities, rgb=stored.rgb, flow=stored.flow)
     for name, by in FAST.items():
         data.embed(by.encoder, name=name, fps=FPS, **asdict(by.options))
     return gb.fit(data, gb.recipes.features().with_settings({"epochs": 1}), method="linear+equal", out=out / "run")

@@ -18,6 +18,7 @@ from PIL import Image
 from scipy.io import wavfile
 
 import gblend
+from gblend.api.auto_dataset import given_split
 from gblend.embedding.presets import FAST, PRESETS
 from gblend.jobs.cli import main
 from gblend.schemas.features import RgbSpec
@@ -47,6 +48,8 @@ def tiny(tmp_path_factory):
     smaller = {"visual": {"layers": (1, 3), "size_px": 16}, "acoustic": {}}
     return {
         name: replace(by, encoder=f"transformers:{folders[name]}", options=replace(by.options, **smaller[name]))
+        if name in folders
+        else by
         for name, by in FAST.items()
     }
 
@@ -94,10 +97,10 @@ def test_videos_become_a_model_that_needs_nothing_else_and_the_logged_commands_d
     assert Path("made/report.html").exists()
 
     commands = [shlex.split(line)[2:] for line in lines if line.startswith("$ gblend")]
-    assert [words[0] for words in commands] == ["manifest", "preprocess", "embed", "embed", "compare", "train"]
+    assert [words[0] for words in commands] == ["manifest", "preprocess", "embed", "embed", "embed", "compare", "train"]
     written = times_of("made", "*.arrow") | times_of("made", "*.pt")
     commands[-2] += ["--methods", "linear"]
-    assert [main(words) for words in commands] == [0] * 6
+    assert [main(words) for words in commands] == [0] * 7
     assert times_of("made", "*.arrow") | times_of("made", "*.pt") == written
 
     Path(f"my clips/test/class1/{len(CLIPS) - 1}.mkv").rename("video.mp4")
@@ -160,6 +163,7 @@ def test_a_table_without_splits_is_cross_validated_and_all_of_it_trained_on(caps
     assert page.index("95 % interval") < page.index("by class") < page.index("How other methods compare")
     assert all(text in page for text in ("transformers:", "A file of no known class"))
     assert not any(text in page for text in ("Overfitting epoch by epoch", "Loss weights over training"))
+    assert given_split(gblend.Dataset("made/data")) == ""
     assert main(["evaluate", "--run", "made/model"]) == 0
     assert "also trained on test" in capsys.readouterr().err
     assert main(["evaluate", "--run", "made"]) == 1
@@ -283,6 +287,7 @@ def test_wrong_paths_are_rejected_and_nothing_is_written(arguments, message, cap
     assert [str(path) for path in sorted(Path().rglob("*"))] == ["mine", "mine/model"]
 
 
+@pytest.mark.usefixtures("short_epochs")
 def test_the_python_example_of_the_readme_prints_a_prediction(capsys):
     write_tree(".mkv")
     Path("my clips").rename("videos")
@@ -316,3 +321,16 @@ def test_a_given_val_is_scored_and_a_changed_table_keeps_the_runs_of_the_user():
     with pytest.raises(gblend.InputError, match="made of other files"):
         write(60, "other")
     assert len(gblend.Dataset("made/data")) == 62
+
+
+@pytest.mark.usefixtures("short_epochs")
+def test_altered_copies_stay_in_one_fold():
+    rng = np.random.default_rng(0)
+    for at in range(24):
+        pixels = rng.integers(40, 200, (4, 4, 3), dtype=np.uint8).repeat(4, 0).repeat(4, 1)
+        Path(f"media/class{at % 2}").mkdir(parents=True, exist_ok=True)
+        for name, levels in (("plain", 0), ("light", 2), ("lighter", 4)):
+            Image.fromarray(pixels + levels).save(f"media/class{at % 2}/{name}{at}.png")
+    (score,) = gblend.auto("media", out="made").scores
+    assert "72 clips are near-duplicates" in str(score)
+    assert score.value < 0.85  # The classes are arbitrary.
