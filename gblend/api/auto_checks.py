@@ -65,7 +65,10 @@ def length_to_loop_s(data: str) -> int | None:
     index = open_split(data, info, "train", (), missing="keep", unlabelled="keep").stored
     contents = read_contents(data, index)
     found = _shortcuts(index, contents, tasks_by_key(info.tasks), lambda some, _: [length_property(some)])
-    return min(math.ceil(contents["duration_s"].to_numpy().max()), MAX_LOOP_S) if any(found.values()) else None
+    lengths_s = contents["duration_s"].to_numpy()
+    if not any(found.values()) or lengths_s.min() >= MAX_LOOP_S:
+        return None
+    return min(math.ceil(np.quantile(lengths_s, 0.95)), MAX_LOOP_S)  # One long file must not make all expensive.
 
 
 def _shortcuts(

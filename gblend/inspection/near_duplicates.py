@@ -25,7 +25,7 @@ NEIGHBORS, COMPARED = 16, 5
 MAX_DIFFERENCE, MAX_RATIO = 0.08, 0.2
 """Limits on `Signature.difference` for a copy: by itself, and relative to those other clips."""
 
-FRAMES = 4
+PARTS, MAX_FRAMES = 4, 16
 
 
 def find_near_duplicates(
@@ -59,7 +59,8 @@ def duplicate_sets(
 def _read_signature(reader: ClipReader, index: ClipIndex, features: FeatureSpec, at: int) -> Signature:
     clip = reader.read(index.shards[at], int(index.rows[at]))
     images = ImageReader(clip, "rgb", features)
-    # Powers of two, so that a copy with one frame more or less has the same positions.
-    step = 1 << max(0, (len(images) // FRAMES).bit_length() - 1)
-    frames = [images[min(number * step, len(images) - 1)] for number in range(FRAMES if len(images) else 0)]
+    # Means over parts of the clip, because an event in front of a fixed camera may fall between single frames.
+    read = np.linspace(0, len(images) - 1, min(max(len(images), PARTS), MAX_FRAMES)).astype(int)
+    parts = np.array_split(read, PARTS) if len(images) else []
+    frames = [np.mean([images[int(number)] for number in part], axis=0, dtype=np.float32) for part in parts]
     return Signature(frames, lambda: None if clip.waveform is None else from_flac(memoryview(clip.waveform)))
