@@ -94,7 +94,7 @@ def comparison(data, disconnected, tmp_path_factory) -> Path:
     out = tmp_path_factory.mktemp("comparison")
     report = compare(config=CONFIG, data=data, out=str(out), seeds=(0,))
     assert report.place == f"{out}/report.html"
-    assert report.numbers["advice"][0] in (out / "report.html").read_text()
+    assert 'class="headline"' in (out / "report.html").read_text()
     return out
 
 

@@ -7,6 +7,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from gblend import load_comparison
 from gblend.config import BlendConfig, InputConfig, ModelConfig, OptimConfig, TrainConfig
 from gblend.data.annotations import fold_of_run
 from gblend.data.run_data import load_run_data
@@ -76,7 +77,7 @@ def test_a_comparison_over_folds(data, tmp_path, capsys):
     logged = capsys.readouterr().out
     assert "clips by fold: 8 10, 9 10, 10 10" in logged
     assert "clips without fold, which are left out: 1" in logged
-    assert "Mean ± standard deviation over folds" in " ".join(logged.split())
+    assert "Mean ± standard deviation over folds" in " ".join(str(load_comparison(out)).split())
     table = json.loads((tmp_path / "comparison" / "table.json").read_text())
     assert (table["folds"], table["clips"]) == (3, 30)
     runs = read_runs(out)
