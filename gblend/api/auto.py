@@ -233,7 +233,9 @@ def _train(
 
 def _notes_on_files(manifest: Manifest, dataset: Dataset) -> list[str]:
     """Return what the model does not learn from: folders that are left out, and audio above its sample rate."""
-    notes = [note for note in (manifest.report.notes if manifest.report else ()) if isinstance(note, LeftOutNote)]
+    notes: list[str] = [
+        note for note in (manifest.report.notes if manifest.report else ()) if isinstance(note, LeftOutNote)
+    ]
     if "waveform" in dataset.modalities:
         notes.append(ultrasound_note(dataset.path, manifest.videos))
     return [f"{capitalize(note)}." for note in notes if note]

@@ -62,5 +62,5 @@ def _read_signature(reader: ClipReader, index: ClipIndex, features: FeatureSpec,
     # Means over parts of the clip, because an event in front of a fixed camera may fall between single frames.
     read = np.linspace(0, len(images) - 1, min(max(len(images), PARTS), MAX_FRAMES)).astype(int)
     parts = np.array_split(read, PARTS) if len(images) else []
-    frames = [np.mean([images[int(number)] for number in part], axis=0, dtype=np.float32) for part in parts]
+    frames = [np.asarray(np.mean([images[int(each)] for each in part], axis=0, dtype=np.float32)) for part in parts]
     return Signature(frames, lambda: None if clip.waveform is None else from_flac(memoryview(clip.waveform)))
