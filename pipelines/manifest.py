@@ -1,7 +1,10 @@
 """Read, check and write clip manifests."""
 
 import dataclasses
+import json
 import os
+from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -11,18 +14,60 @@ import pyarrow.parquet as pq
 
 from gblend.aliases import old_names
 from gblend.errors import InputError
-from gblend.pipelines.drawn_splits import DrawnSplits
 from gblend.pipelines.settings import is_table
 from gblend.schemas.checks import require_columns
 from gblend.schemas.tables import AUDIO_FILE_COLUMNS, AUDIO_URI, SPLITS, arrow_fields, manifest_schema, own_columns, pc
 from gblend.schemas.task import Task, decode_tasks
-from gblend.storage.files import Store, is_directory
+from gblend.storage.files import Store, exists, is_directory
 from gblend.storage.open_file import open_file
 
 __getattr__ = old_names(__name__)
 
 SORTED_AT_ONCE = 1 << 16
 """Number of values that `repeated_rows` compares at a time."""
+
+
+DRAWN_KEY = b"gblend.drawn"
+"""Key of the schema metadata with `DrawnSplits`, as JSON."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class DrawnSplits:
+    """Which splits of a manifest are random, and how they were drawn."""
+
+    splits: tuple[str, ...] = ()
+    settings: Mapping[str, Any] = dataclasses.field(default_factory=dict)
+    """A later draw with the same settings moves no group to another split."""
+    is_requested: bool = True
+    """Whether the user has made the manifest, and so may rely on its splits. `auto` and `from_arrays` draw unasked."""
+
+    @classmethod
+    def of(cls, schema: pa.Schema) -> "DrawnSplits":
+        """Read the record of a manifest. Earlier releases wrote only the settings."""
+        values = json.loads((schema.metadata or {}).get(DRAWN_KEY, b"{}"))
+        return cls(splits=tuple(values.pop("splits", ())), is_requested=values.pop("requested", True), settings=values)
+
+    def attach(self, manifest: pa.Table) -> pa.Table:
+        """Return a manifest with this record."""
+        if not self.splits and not self.settings:
+            return manifest
+        values = {**self.settings, "splits": self.splits, "requested": self.is_requested}
+        return manifest.replace_schema_metadata({**manifest.schema.metadata, DRAWN_KEY: json.dumps(values).encode()})
+
+
+def earlier_splits(path: str, drawn: Mapping[str, Any]) -> dict[str, str]:
+    """Return the split of every group of an earlier manifest whose splits were drawn with the same settings.
+
+    So added clips change no split of the others. Without such a manifest, the result is empty.
+    """
+    if not exists(path):
+        return {}
+    with suppress(pa.ArrowInvalid), open_file(path) as file:
+        parquet = pq.ParquetFile(file)
+        if DrawnSplits.of(parquet.schema_arrow).settings == drawn:
+            columns = [parquet.read(columns=[name])[name].to_pylist() for name in ("group", "split")]
+            return dict(zip(*columns, strict=True))
+    return {}
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

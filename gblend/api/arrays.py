@@ -14,7 +14,7 @@ from gblend.data.annotations import FORMER_DRAWN_COLUMN, read_own_columns
 from gblend.errors import InputError
 from gblend.pipelines.annotations.column_names import is_annotation
 from gblend.pipelines.annotations.splits import draw_splits
-from gblend.pipelines.drawn_splits import DrawnSplits
+from gblend.pipelines.manifest import DrawnSplits
 from gblend.pipelines.shards.dataset_plan import ChangedDatasetError
 from gblend.schemas import FeatureSpec
 from gblend.schemas.tables import SPLITS, pc

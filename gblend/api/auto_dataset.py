@@ -20,7 +20,7 @@ from gblend.errors import InputError
 from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS, are_media
 from gblend.pipelines.annotations.table import BadRowsError
 from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS
-from gblend.pipelines.drawn_splits import DrawnSplits
+from gblend.pipelines.manifest import DrawnSplits
 from gblend.pipelines.settings import TENSOR_EXTENSIONS, is_table
 from gblend.pipelines.shards.media_digests import digest_media, read_digests
 from gblend.schemas.features import FeatureSpec, FlowSpec, StoredModality

@@ -12,7 +12,7 @@ from gblend.pipelines.annotations.files import clip_paths
 from gblend.pipelines.build_manifest import SharedVideos, build_manifest
 from gblend.pipelines.decoding.clip_types import VideoLength
 from gblend.pipelines.decoding.subprocess_client import shared_decoder
-from gblend.pipelines.drawn_splits import DrawnSplits, earlier_splits
+from gblend.pipelines.manifest import DrawnSplits, earlier_splits
 from gblend.pipelines.manifest_report import ManifestReport
 from gblend.pipelines.sources.listing import Listing, list_videos
 from gblend.process.progress import progress
