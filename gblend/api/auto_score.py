@@ -8,7 +8,7 @@ from typing import cast
 import numpy as np
 import torch
 
-from gblend.api.auto_checks import ClipChecks
+from gblend.api.auto_checks import FOLDS, ClipChecks
 from gblend.config import TrainConfig
 from gblend.data.clip_index import ClipIndex
 from gblend.data.folds import CLIPS_PER_CLUSTER, group_folds, join_sets, similar_clusters, strata_codes
@@ -36,8 +36,6 @@ from gblend.scoring.head_outputs import HeadOutputs, load_outputs
 from gblend.scoring.predictors import score
 from gblend.training.feature_pass import mean_features
 from gblend.workers.cross_validation import Fold, all_clips, predict_folds
-
-FOLDS = 5
 
 ONE_SPLIT_CLIPS = 20_000
 """From this size on, only one fold is predicted. Its interval is then about as narrow as 0.01."""
