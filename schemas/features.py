@@ -209,7 +209,7 @@ class FeatureSpec:
     def count_images(self, modality: StoredModality, frames: int) -> int:
         """Return how many frames or flow fields are stored of a clip with this many frames. Flow needs pairs.
 
-        With ``flow.pairs``, it only tells whether the clip has flow.
+        This does not hold for ``flow.pairs``, whose fields do not follow the frames.
 
         >>> FeatureSpec().count_images("rgb", 5), FeatureSpec(flow=FlowSpec(stride=2)).count_images("flow", 5)
         (5, 3)

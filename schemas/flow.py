@@ -100,6 +100,18 @@ _ALGORITHM_OF_OPTION: dict[str, Algorithm] = {
 """Fields of `FlowSpec` that only one algorithm reads."""
 
 
+def kept_pairs(count: int, most: int) -> range:
+    """Return which fields remain if every second one is dropped, again and again, until there are few enough.
+
+    >>> list(kept_pairs(10, 4)), list(kept_pairs(3, 4))
+    ([0, 4, 8], [0, 1, 2])
+    """
+    kept = range(count)
+    while len(kept) > most:
+        kept = kept[::2]
+    return kept
+
+
 @dataclass(frozen=True, kw_only=True, slots=True)
 class FlowSpec:
     """Optical flow between stored frames, quantised to 8 bits. N frames give N - stride flow fields."""

@@ -190,6 +190,9 @@ def has_modality(clips: pa.Table, modality: StoredModality, features: FeatureSpe
     """Return which clips have a modality according to ``clips.arrow``."""
     if modality in ("logmel", "waveform"):
         return clips["has_audio"].to_pylist()
+    if modality == "flow" and features.flow.pairs:  # A short video has pairs, even if it has only one stored frame.
+        rows = zip(clips["frames"].to_pylist(), clips["still"].to_pylist(), strict=True)
+        return [frames > 1 or (frames == 1 and not is_still) for frames, is_still in rows]
     return [features.count_images(modality, frames) > 0 for frames in clips["frames"].to_pylist()]
 
 

@@ -106,6 +106,8 @@ class ClipDataset(Dataset[dict[str, Any]]):
         info = read_dataset_info(path)
         selected = resolve_modalities(info, tuple(modalities), readers="all")
         if window is not None:
+            if info.features.flow.pairs and not modalities:  # A few pairs fill no window.
+                selected = tuple(name for name in selected if name != "flow")
             require_size(info.features, window, selected)
         compute = ComputeConfig(cache_dir=cache_dir, cache_gib=cache_gib)
         cache = ShardCache(compute.cache_dir, limit_bytes=int(compute.cache_gib * GIB), sharers=LOADERS)

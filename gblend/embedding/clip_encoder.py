@@ -24,6 +24,7 @@ from gblend.errors import InputError
 from gblend.networks.backbones.from_transformers import reads_images
 from gblend.networks.backbones.identity import Identity
 from gblend.schemas.features import STORED_MODALITIES, FeatureSpec, RgbSpec, StoredModality
+from gblend.schemas.flow import kept_pairs
 from gblend.storage.flac import from_flac
 
 AHEAD = 3
@@ -128,9 +129,15 @@ def _load_extractor(name: str, features: FeatureSpec, device: str) -> ClipEncode
     of_clip = partial(extract, extractor, name=name)
     # A file to predict has the modalities of other encoders, too, which the extractor did not get in the dataset.
     others = dict.fromkeys(set(STORED_MODALITIES) - {extractor.reads})
+
+    def encode(clip: StoredClip) -> np.ndarray | None:
+        if clip.flow and features.flow.pairs:  # It may also have more pairs, in case it is cut into windows.
+            clip = replace(clip, flow=[clip.flow[at] for at in kept_pairs(len(clip.flow), features.flow.pairs)])
+        return of_clip(decode_clip(replace(clip, **others, columns={}), features))
+
     return ClipEncoder(
         reads=extractor.reads,
-        encode=lambda clips: (of_clip(decode_clip(replace(clip, **others, columns={}), features)) for clip in clips),
+        encode=lambda clips: (encode(clip) for clip in clips),
         channels=None,
         identity=Identity(sha256=checksum_of_extractor(name)),
         extract=of_clip,

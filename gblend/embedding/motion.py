@@ -13,6 +13,7 @@ from jaxtyping import Float32
 
 from gblend.data.decoded_clip import Clip
 from gblend.embedding.extractor import Extractor
+from gblend.schemas.flow import kept_pairs
 
 STEPS = 24
 """Vectors of a clip. Fewer fields are repeated, because interpolation would smooth some lengths more than others."""
@@ -34,10 +35,8 @@ class Motion(Extractor):
 
     def __call__(self, clip: Clip) -> Float32[np.ndarray, "step channel"]:
         """Return the descriptors of fields that are spread over the clip."""
-        fields = clip.flow
-        assert fields is not None
-        while len(fields) > STEPS:  # As the decoder drops pairs, so it does not matter which of the two does.
-            fields = fields[::2]
+        assert clip.flow is not None
+        fields = [clip.flow[at] for at in kept_pairs(len(clip.flow), STEPS)]
         described = np.stack([describe_flow(_scaled(field)) for field in fields])
         return described[(2 * np.arange(STEPS) + 1) * len(fields) // (2 * STEPS)]
 

@@ -13,7 +13,7 @@ from gblend.embedding.extractor import MOTION
 from gblend.embedding.stored_encoder import load_stored_encoder
 from gblend.errors import InputError
 from gblend.inference.video_parts import count_frames
-from gblend.pipelines.decoding.pair_sampler import SAMPLE_RATE_HZ, SAMPLES
+from gblend.pipelines.decoding.pair_sampler import HELD_S, SAMPLE_RATE_HZ, SAMPLES
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas import FeatureSpec
 from gblend.schemas.flow import PAIR_RATE_HZ
@@ -107,10 +107,12 @@ def _pair_steps(features: FeatureSpec, clip_s: float) -> list[str]:
     flow, rate = features.flow, f"{PAIR_RATE_HZ:g}"
     jpeg = f", compress it as a JPEG of quality {flow.jpeg_quality}, and decode it" if flow.codec == "jpeg" else ""
     return [
-        f"An image, or a video of up to {1 / features.rgb.fps:.10g} s, lacks this modality. Otherwise, pair i = 0, 1, "
+        f"An image, or a still video of up to {1 / features.rgb.fps:.10g} s, lacks this modality. Pair i = 0, 1, "
         f"... begins at i / {rate} s. Its samples are the upright frames on screen at ({SAMPLES} i + j) / "
         f"{SAMPLE_RATE_HZ:g} s + 1 ms, for j from 0 to {2 * SAMPLES - 1}. If these are fewer than three different "
-        "frames, its samples are the first and the next other one. Drop pairs for which the video ends too early. "
+        "frames, its samples are the first and the next other one, or twice the last frame of the video if that lasts "
+        f"more than {HELD_S:g} s. Drop pairs for which the video ends too early; if none is left, pair the first "
+        "frame with the last. "
         f"While more than {flow.pairs} pairs have all sampling times before {clip_s:.10g} s, keep every second pair "
         "of the file, from the first on.",
         f"A stored frame has {_stored_size(features)}. Divide both of its sides by {flow.downscale}, round up, and "
@@ -157,7 +159,8 @@ def _choosing_steps(source: EmbeddingSource, features: FeatureSpec) -> list[str]
         by_length = f"floor(s / {FRAME_INTERVAL_S * features.rgb.fps:.10g})"
         return [
             *steps,
-            f"With s as the number of decoded frames, let m = min({limit}, max({most}, {by_length})). "
+            f"With s as the number of frames of the file or window, "
+            f"let m = min({limit}, max({most}, {by_length})). "
             "Of n > m frames, keep those at floor((2 i + 1) n / 2 m).",
         ]
     return steps + [f"Of n > {most} frames, keep those at floor((2 i + 1) n / {2 * (most or 0)})."] * bool(most)

@@ -156,6 +156,12 @@ class DecodedVideo:
     pairs: tuple[FramePair, ...] = ()
     """The frames for `FlowSpec.pairs`."""
 
+    @property
+    def is_still(self) -> bool:
+        """Whether all frames are the same. Of a single frame, only the pairs can tell that."""
+        frames = self.frames if len(self.frames) > 1 else [frame for pair in self.pairs for frame in pair.frames]
+        return all(np.array_equal(frames[0], frame) for frame in frames[1:])
+
 
 def check_size(width: int, height: int, limits: DecodeLimits) -> None:
     """Refuse source frames that are larger than allowed, before they take memory."""

@@ -23,6 +23,9 @@ SAMPLES = 3
 
 SAMPLE_RATE_HZ = SAMPLES * PAIR_RATE_HZ
 
+HELD_S = 1.0
+"""If the last frame lasts longer, nothing moves meanwhile, as in a screen recording. Otherwise, the rate is low."""
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class PairRequest:
@@ -87,12 +90,20 @@ class PairSampler:
                 frames, pts_s = zip(*(samples if distinct > 2 else (samples[0], sample)), strict=True)
                 self._pairs.append(FramePair(instant=instant, frames=frames, pts_s=pts_s))
                 del self._open[instant]
+        self._drop_surplus()
+
+    def _drop_surplus(self) -> None:
         while len(self._pairs) > self._most and self._pairs_in_window > self._most * self._step:
             self._pairs, self._step = self._pairs[::2], 2 * self._step
             self._open = {instant: samples for instant, samples in self._open.items() if instant % self._step == 0}
 
     def finish(self) -> tuple[FramePair, ...]:
         """Return the pairs. If none is complete, the first frame is paired with the last, which may be the same."""
+        for instant, samples in self._open.items():
+            frame, shown_s = samples[0]
+            if len(samples) >= 2 * SAMPLES and self._samples - 1 > (shown_s + HELD_S) * SAMPLE_RATE_HZ:
+                self._pairs.append(FramePair(instant=instant, frames=(frame, frame), pts_s=(shown_s, shown_s + HELD_S)))
+        self._drop_surplus()
         if self._pairs or not self._open:
             return tuple(self._pairs)
         (first, first_s), (last, last_s) = self._open[0][0], self._open[0][-1]

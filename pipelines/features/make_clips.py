@@ -170,7 +170,7 @@ def encode_clip(
         "has_rgb": video is not None,
         "has_audio": audio is not None,
         "silent": is_silent(decoded),
-        "still": video is not None and all(np.array_equal(video.frames[0], f) for f in video.frames[1:]),
+        "still": video is not None and video.is_still,
     }
     return EncodedClip(presence=presence, batches=batches, note="; ".join(notes) or None)
 
@@ -199,7 +199,7 @@ def _rgb_row(video: DecodedVideo, spec: RgbSpec, wanted: Sequence[int]) -> Row:
 def _flow_row(video: DecodedVideo, spec: FlowSpec, wanted: Sequence[int]) -> Row | None:
     """Return None if the clip has too few frames for a pair."""
     count = len(video.frames) - spec.stride
-    if count <= 0:
+    if count <= 0 and (not spec.pairs or video.is_still):
         return None
     if spec.pairs:
         pts_s = [pair.instant / PAIR_RATE_HZ for pair in video.pairs]

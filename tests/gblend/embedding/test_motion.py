@@ -19,7 +19,7 @@ from tests.support.media import steady, write_media
 STORED = stored_features(FAST)
 
 
-def write_pan(path, *, seconds=1.0, fps=10, side_px=56, widths_per_s=0.2, seed=0):
+def write_pan(path, *, seconds=1.0, fps=10, side_px=56, widths_per_s=0.2, seed=0, pts_s=None):
     coarse = np.random.default_rng(seed).integers(256, size=(10, 10, 3), dtype=np.uint8)
     texture = cv2.resize(coarse, (side_px, side_px), interpolation=cv2.INTER_CUBIC)
 
@@ -27,11 +27,11 @@ def write_pan(path, *, seconds=1.0, fps=10, side_px=56, widths_per_s=0.2, seed=0
         shift = np.float32([[1, 0, side_px * widths_per_s * at / fps], [0, 1, 0]])
         return cv2.warpAffine(texture, shift, (side_px, side_px), borderMode=cv2.BORDER_WRAP)
 
-    return write_media(path, pts_s=steady(seconds, fps), image=frame)
+    return write_media(path, pts_s=pts_s or steady(seconds, fps), image=frame)
 
 
-def decoded(path, window_s=None):
-    clips = (ClipRequest(clip_id="a", start_s=None, end_s=None),)
+def decoded(path, window_s=None, end_s=None):
+    clips = (ClipRequest(clip_id="a", start_s=None, end_s=end_s),)
     job = DecodeJob(videos=str(path.parent), features=STORED, window_s=window_s)
     (result,) = make_clips(SourceRequest(uri=path.name, clips=clips, modalities=("flow",)), job)
     return decode_clip(decode_clip_rows(result.outcome.batches, {}), STORED)
@@ -50,6 +50,23 @@ def test_a_long_video_has_few_pairs_and_the_same_motion_if_it_is_decoded_for_win
     assert len(whole.flow) == 15  # Every eighth of 119.
     assert len(for_windows.flow) > 110
     np.testing.assert_array_equal(Motion()(whole), Motion()(for_windows))
+
+
+def test_nothing_moves_while_a_recording_holds_its_frame(tmp_path):
+    flow_px = decoded(write_pan(tmp_path / "a.mkv", pts_s=[*steady(1.0, 10), 9.0]), end_s=4.0).flow
+    assert (np.median(flow_px[:, 0], axis=(1, 2)) > 1).tolist() == [True] * 5 + [False] * 15
+
+
+def test_a_video_of_one_stored_frame_has_motion_and_an_image_has_none(tmp_path):
+    write_pan(tmp_path / "a.mkv", seconds=0.5)
+    cv2.imwrite(str(tmp_path / "b.png"), np.zeros((56, 56, 3), np.uint8))
+    (tmp_path / "clips.csv").write_text("path,label,split\na.mkv,a,train\nb.png,b,train\n")
+    clips = gb.Manifest.from_table(tmp_path / "clips.csv", videos=tmp_path)
+    data = gb.preprocess(clips, out=tmp_path / "data", modalities=["rgb", "flow"], rgb=STORED.rgb, flow=STORED.flow)
+    assert data.counts["present"] == {"rgb": 2, "flow": 1}
+    assert len(gb.ClipDataset(data.path, modalities=["flow"], missing="drop")) == 1
+    assert len(gb.ClipDataset(data.path, window=gb.InputConfig(frames=1, crop_px=32), missing="drop")) == 2
+    assert data.extract(MOTION, name="motion").counts["present"] == 1
 
 
 def test_the_values_of_a_square_that_moves_right_while_the_camera_tilts():
