@@ -22,6 +22,7 @@ from gblend.errors import InputError
 from gblend.pipelines.shards.tensors import TensorStatistics, join_tensor_specs, tensor_table
 from gblend.pipelines.tensor_files import TensorColumn
 from gblend.process.durations import Step
+from gblend.process.system import expect_large_tensors
 from gblend.schemas.checks import require
 from gblend.schemas.layout import ShardDone, feature_file
 from gblend.schemas.tensor import TensorForm, require_custom_name, tensor_schema
@@ -72,6 +73,7 @@ class ShardEmbedder:
 
     def __init__(self, config: EmbedConfig) -> None:
         """Load the encoder. It is an `InputError` if the dataset lacks what it reads."""
+        expect_large_tensors()
         self.config = config
         self.info = read_dataset_info(config.data)
         self._texts = ClipTexts(config.data, self.info, config.text) if config.text else None

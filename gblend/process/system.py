@@ -129,6 +129,15 @@ def grow_pipe(descriptor: int, size_bytes: int) -> None:
             fcntl.fcntl(descriptor, fcntl.F_SETPIPE_SZ, size_bytes)
 
 
+def expect_large_tensors() -> None:
+    """Let the C library reuse the memory of large tensors, without which an image encoder takes up to a third longer.
+
+    glibc maps every block anew that is larger than all freed ones, up to 32 MiB, and keeps twice that much free memory
+    (``mallopt(3)``). So this frees one such block. Unlike ``mallopt``, that overrides no setting of the caller.
+    """
+    bytes(31 * 2**20)
+
+
 def allocated_bytes() -> int | None:
     """Return the memory of this process that `limit_allocations` counts; None without Linux."""
     return _kibibytes(PROC / "self/status", "VmData")

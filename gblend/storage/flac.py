@@ -53,7 +53,8 @@ def read_levels(data: bytes | memoryview) -> Int16[np.ndarray, " sample"]:
 
     container: Any = av.open(io.BytesIO(data), format="flac")  # PyAV's types do not see that it is read.
     with container:
-        return np.concatenate([frame.to_ndarray()[0] for frame in container.decode(audio=0)])
+        frames = container.decode(audio=0)  # Their `to_ndarray` would take half as long as the decoding.
+        return np.concatenate([np.frombuffer(frame.planes[0], np.int16, frame.samples) for frame in frames])
 
 
 def to_waveform(levels: Int16[np.ndarray, " sample"]) -> Audio:
