@@ -20,7 +20,7 @@ from types import MappingProxyType
 from typing import Any, TextIO
 
 from gblend.aliases import old_names
-from gblend.process.logs import PROGRESS, handle_log
+from gblend.process.logs import PROGRESS, RESULT, handle_log
 
 __getattr__ = old_names(__name__)
 
@@ -99,6 +99,8 @@ def print_log(*, to_stderr: bool = False) -> AbstractContextManager[None]:
     """
 
     def emit(record: logging.LogRecord) -> None:
+        if record.name == RESULT:
+            return
         is_aside = to_stderr or record.levelno >= logging.WARNING or record.name == PROGRESS
         (echo_stderr if is_aside else echo)(record.getMessage())
 

@@ -35,7 +35,7 @@ from gblend.api.dataset import Dataset, Device
 from gblend.api.manifest import Manifest
 from gblend.api.run import Run
 from gblend.api.settings import resolve_config
-from gblend.api.training import compare, fit
+from gblend.api.training import fit, train_comparison
 from gblend.config import TrainConfig
 from gblend.data.run_data import RunData, load_run_data
 from gblend.embedding.extractor import MOTION
@@ -45,6 +45,7 @@ from gblend.inspection.ultrasound import ultrasound_note
 from gblend.methods.average import Average
 from gblend.pipelines.annotations.notes import LeftOutNote
 from gblend.process.fork_server import start_fork_server
+from gblend.process.logs import RESULT
 from gblend.process.machine_limits import is_on_cluster
 from gblend.recipes import features
 from gblend.report.commands import use_command
@@ -168,25 +169,12 @@ def _train(
     )
     comparison = _compare(data, config, flags, out=out)
 
-    given, checks = (
-        given_split(dataset),
-        check_clips(clips, data=dataset.path, videos="" if manifest is None else manifest.videos),
-    )
+    given = given_split(dataset)
+    checks = check_clips(clips, data=dataset.path, videos="" if manifest is None else manifest.videos)
     refit_on, method = "val" if given == "test" else "val+test", Average().name
     final = config.with_settings({"blend.refit_on": refit_on})
-    log_command(
-        "train",
-        "features",
-        "--data",
-        data,
-        "--out",
-        f"{out}/{FINAL}",
-        "--method",
-        method,
-        "--blend.refit-on",
-        refit_on,
-        *flags,
-    )
+    final_flags = ["--method", method, "--blend.refit-on", refit_on, *flags]
+    log_command("train", "features", "--data", data, "--out", f"{out}/{FINAL}", *final_flags)
     run = f"{root}/{FINAL}"
     train_run = partial(again_if_changed, lambda: fit(data, final, out=run, method=method))
     if given == "test" and "test" in clips.splits:
@@ -208,6 +196,8 @@ def _train(
     model = copy_run(run, f"{root}/{MODEL}", unseen, scores)
     for warning in [*notes, *(score.caution for score in scores if score.is_unlike_worse)]:
         logger.warning(warning)
+    for warning in dict.fromkeys(each.text for score in scores for each in score.warnings):
+        logging.getLogger(RESULT).warning(warning)
 
     command = use_command(read_run(model.path), directory=f"{out}/{MODEL}", data=dataset.path)
     page = ModelReport(
@@ -248,4 +238,4 @@ def _is_complete(clips: RunData) -> bool:
 def _compare(data: str, config: TrainConfig, flags: Sequence[str], *, out: str) -> Comparison:
     seeds = compared_seeds(absolute(out))
     log_command("compare", "features", "--data", data, "--out", out, "--seeds", *map(str, seeds), *flags)
-    return again_if_changed(lambda: compare(data, config, out=out, seeds=seeds))
+    return again_if_changed(lambda: train_comparison(data, config, out=out, seeds=seeds, save=Comparison.save_table))

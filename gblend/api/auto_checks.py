@@ -1,9 +1,8 @@
 """What the clips of `auto` show before any model is trained: shortcuts, near-duplicates and skipped frames."""
 
 import math
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
-from functools import partial
 
 import numpy as np
 import pyarrow as pa
@@ -14,7 +13,7 @@ from gblend.data.embedding_source import EmbeddingSource, read_embedding_sources
 from gblend.data.folds import group_folds, strata_codes
 from gblend.data.run_data import RunData
 from gblend.data.split import label_values, open_split, strata
-from gblend.inspection.file_properties import file_properties, length_property, read_contents
+from gblend.inspection.file_properties import are_portrait, file_properties, length_property, read_contents
 from gblend.inspection.near_duplicates import find_near_duplicates
 from gblend.results.model_score import ScoreWarning
 from gblend.results.score_warnings import FileProperty, class_masks, shortcut_warnings
@@ -51,11 +50,15 @@ def check_clips(run_data: RunData, *, data: str, videos: str) -> ClipChecks:
     if not info.features.modalities:  # Features have no files, and no known scale on which two are nearly the same.
         return ClipChecks(index=clips.index, duplicates=np.arange(len(clips)))
     contents, sources = read_contents(data, clips.index), read_embedding_sources(data, info)
+
+    def measure(rows: pa.Table, index: ClipIndex) -> list[FileProperty]:
+        return file_properties(rows, index.uris, videos=videos, is_portrait=are_portrait(data, info, index))
+
     return ClipChecks(
         index=clips.index,
         duplicates=find_near_duplicates(clips.index, mean_features(clips), data=data, info=info),
-        shortcuts=_shortcuts(clips.index, contents, run_data.tasks, partial(file_properties, videos=videos)),
-        notes=tuple(_skipped_frames(contents, sources)),
+        shortcuts=_shortcuts(clips.index, contents, run_data.tasks, measure),
+        notes=tuple(_skipped_frames(contents, sources, flag="--max-frames" if videos else "embed --max-frames")),
     )
 
 
@@ -65,17 +68,20 @@ def length_to_loop_s(data: str) -> int | None:
     index = open_split(data, info, "train", (), missing="keep", unlabelled="keep").stored
     contents = read_contents(data, index)
     found = _shortcuts(index, contents, tasks_by_key(info.tasks), lambda some, _: [length_property(some)])
-    lengths_s = contents["duration_s"].to_numpy()
-    if not any(found.values()) or lengths_s.min() >= MAX_LOOP_S:
+    has_audio = contents["has_audio"].to_numpy()
+    lengths_s, classes = contents["duration_s"].to_numpy()[has_audio], strata_codes(strata(index))[has_audio]
+    if not any(found.values()) or not (lengths_s < MAX_LOOP_S).any():
         return None
-    return min(math.ceil(np.quantile(lengths_s, 0.95)), MAX_LOOP_S)  # One long file must not make all expensive.
+    # A rare class may be the long one, but one long file must not make all expensive.
+    medians_s = (float(np.median(lengths_s[classes == each])) for each in np.unique(classes))
+    return min(math.ceil(max(float(np.quantile(lengths_s, 0.95)), *medians_s)), MAX_LOOP_S)
 
 
 def _shortcuts(
     index: ClipIndex,
     contents: pa.Table,
     tasks: Mapping[str, Task],
-    measure: Callable[[pa.Table, Sequence[str]], list[FileProperty]],
+    measure: Callable[[pa.Table, ClipIndex], list[FileProperty]],
 ) -> dict[str, list[ScoreWarning]]:
     """Return the warnings of shortcuts by task key."""
     classes = strata_codes(strata(index))
@@ -83,7 +89,7 @@ def _shortcuts(
     rows = np.sort(np.argsort(draws)[:MEASURED_CLIPS])
     index, groups = index.take(rows), index.groups.codes()[rows]
     folds = group_folds(strata(index), groups, FOLDS, seed=0)
-    properties, found = measure(contents.take(rows), index.uris), {}
+    properties, found = measure(contents.take(rows), index), {}
     for key, task in tasks.items():
         labels, is_labelled = label_values(index.labels[key], task), np.asarray(index.labels[key].is_valid())
         truth = class_masks(labels > 0 if task.kind == "multi" else labels, len(task.classes))
@@ -92,12 +98,12 @@ def _shortcuts(
     return found
 
 
-def _skipped_frames(contents: pa.Table, sources: Mapping[str, EmbeddingSource]) -> Iterator[str]:
+def _skipped_frames(contents: pa.Table, sources: Mapping[str, EmbeddingSource], *, flag: str) -> Iterator[str]:
     lengths_s = contents["duration_s"].filter(contents["has_rgb"]).to_numpy()
     for limit in {each.options.max_frames or each.options.frames for each in sources.values()}:
         if limit and (count := int((lengths_s > (limit + 1) * FRAME_INTERVAL_S).sum())):
             yield (
                 f"Only {limit} frames are encoded of clips longer than {(limit + 1) * FRAME_INTERVAL_S:g} s "
-                f"({count} of {len(lengths_s)}), so short events may be missed; --max-frames "
+                f"({count} of {len(lengths_s)}), so short events may be missed; {flag} "
                 f"{math.ceil(lengths_s.max() / FRAME_INTERVAL_S)} encodes one every {FRAME_INTERVAL_S:g} s."
             )

@@ -9,10 +9,11 @@ from typing import Any, Literal
 
 from gblend.api.auto_checks import length_to_loop_s
 from gblend.api.dataset import Dataset, Device
+from gblend.api.embedding import with_absolute_folder
 from gblend.api.manifest import Manifest
 from gblend.api.preprocessing import preprocess
 from gblend.data.annotations import drawn_splits
-from gblend.data.embedding_source import read_embedding_sources
+from gblend.data.embedding_source import EmbeddingSource, read_embedding_sources
 from gblend.embedding.clip_encoder import load_clip_encoder
 from gblend.embedding.extractor import MOTION
 from gblend.embedding.presets import FPS, Preset, PresetEncoder, stored_features, with_options
@@ -149,11 +150,17 @@ def embedded_dataset(
             logger.info(f"no clip has {by.reads}, so there is no modality {name}")
             continue
         flags = [*by.options.flags(), *([] if device == "auto" else ["--device", device])]
-        is_changed = name in sources and sources[name].options != by.options
+        is_changed = name in sources and _is_outdated(sources[name], by)
         log_command("embed", "--data", data, "--name", name, "--encoder", by.encoder, *flags, *REDO * is_changed)
         on_change = "redo" if is_changed else "refuse"
         dataset.embed(by.encoder, name=name, fps=FPS, device=device, on_change=on_change, **asdict(by.options))
     return dataset
+
+
+def _is_outdated(stored: EmbeddingSource, by: PresetEncoder) -> bool:
+    """Whether a modality differs only in the options that `auto` changes. Otherwise, it is the user's work."""
+    updated = replace(stored.options, max_frames=by.options.max_frames, loop_s=by.options.loop_s)
+    return stored.encoder == with_absolute_folder(by.encoder) and stored.options != updated == by.options
 
 
 def _stored_features(manifest: Manifest, preset: Preset) -> FeatureSpec:

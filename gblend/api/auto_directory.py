@@ -6,9 +6,7 @@ from collections.abc import Callable, Sequence
 from hashlib import sha256
 from typing import Any, TypeVar
 
-from gblend.api.auto_dataset import (
-    DATA,
-)
+from gblend.api.auto_dataset import DATA
 from gblend.api.auto_score import UnseenClips
 from gblend.api.run import Run, load_run
 from gblend.config import TrainConfig

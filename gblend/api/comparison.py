@@ -126,14 +126,18 @@ class Comparison(Tabular):
     def save(self, out: PathLike) -> None:
         """Write ``table.json``, ``comparison.svg`` and ``report.html`` into a directory. `compare` has done that."""
         out = absolute(out)
-        require_writable_file(f"{out}/{TABLE_FILE}")
-        write_json(f"{out}/{TABLE_FILE}", self.to_json())
-        if figure := self._figure():
-            write_text(f"{out}/{FIGURE_FILE}", figure)
+        self.save_table(out)
         if self._data:
             update_report(self._result, out=f"{out}/{REPORT_FILE}", data=self._data, next_steps=self._next_steps)
         else:
             self.write_report(f"{out}/{REPORT_FILE}")
+
+    def save_table(self, out: str) -> None:
+        """Write only ``table.json`` and ``comparison.svg``."""
+        require_writable_file(f"{out}/{TABLE_FILE}")
+        write_json(f"{out}/{TABLE_FILE}", self.to_json())
+        if figure := self._figure():
+            write_text(f"{out}/{FIGURE_FILE}", figure)
 
     def write_report(
         self, out: PathLike, *, title: str = TITLE, data: PathLike = "", clips_per_split: int = CLIPS_PER_SPLIT

@@ -1,7 +1,7 @@
 """`fit` trains one model, and `compare` several methods with several seeds."""
 
 import logging
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from functools import partial
 from numbers import Integral
@@ -170,6 +170,23 @@ def compare(
             function. Of a `TrainConfig`, it replaces those that equal the built-in recipe.
         compute: Workers and their resources. Default: one process on the CPU for each run, on all cores.
     """
+    chosen = partial(train_comparison, methods=methods, seeds=seeds, folds=folds, schedule=schedule, compute=compute)
+    return chosen(data, config, out=out, save=Comparison.save)
+
+
+def train_comparison(
+    data: PathLike,
+    config: Recipe,
+    *,
+    out: PathLike,
+    save: Callable[[Comparison, str], None],
+    seeds: Iterable[SupportsIndex],
+    methods: Sequence[MethodLike] = (),
+    folds: str = "",
+    schedule: Schedule | None = None,
+    compute: ComputeConfig | None = None,
+) -> Comparison:
+    """Do the work of `compare`. ``save`` writes the result; `auto` has a report of its own."""
     # The commands to continue with have the paths as the user gave them.
     as_given = {"data": path_text(data), "out": f"{path_text(out).rstrip('/')}/best"}
     commands = partial(next_commands, **as_given, compute=compute or ComputeConfig())
@@ -206,7 +223,7 @@ def compare(
         _train(plans, compute, out)
         runs = [read_run(run.directory, config.predict_by, config.measure_by) for plan in plans for run in plan.runs]
         comparison = Comparison(compare_runs(runs), path=out, data=data, commands=commands)
-        comparison.save(out)
+        save(comparison, out)
     trained = [run for run in runs if run.history]
     if trained and all(map(has_diverged, trained)):
         raise JobError(f"no model is of any use: {divergence(trained[0])}")

@@ -9,9 +9,11 @@ import numpy as np
 import pyarrow as pa
 
 from gblend.data.clip_index import ClipIndex
+from gblend.data.shard_reader import ClipReader
 from gblend.pipelines.decoding.clip_types import VideoLength
 from gblend.pipelines.decoding.subprocess_client import DecoderClient
 from gblend.results.score_warnings import FileProperty
+from gblend.schemas import DatasetInfo
 from gblend.schemas.layout import CLIPS_FILE
 from gblend.schemas.tables import AUDIO_URI, PRESENCE_COLUMNS
 from gblend.storage.dataset_files import read_shard_table
@@ -32,17 +34,33 @@ def read_contents(data: str, clips: ClipIndex) -> pa.Table:
     return pa.concat_tables(tables, promote_options="default").take(rows)
 
 
+def are_portrait(data: str, info: DatasetInfo, clips: ClipIndex) -> list[bool]:
+    """Tell which clips are higher than wide when they are upright. Phones store them on their side."""
+    if "rgb" not in info.features.modalities:
+        return [False] * len(clips)
+    stored = map(ClipReader(data, info, ("rgb",)).read, clips.shards, clips.rows.tolist())
+    return [clip.height > clip.width for clip in stored]
+
+
 def length_property(contents: pa.Table) -> FileProperty:
-    """Return the lengths, without differences that no model can notice."""
-    return FileProperty(name="length", values=contents["duration_s"].to_numpy().round(1), format="{:g} s".format)
+    """Return the lengths, without differences that no model can notice. Images have none."""
+    lengths_s = np.where(_are_images(contents), np.nan, contents["duration_s"].to_numpy().round(1))
+    return FileProperty(name="length", values=lengths_s, format="{:g} s".format)
 
 
-def file_properties(contents: pa.Table, uris: Sequence[str], *, videos: str) -> list[FileProperty]:
+def _are_images(contents: pa.Table) -> np.ndarray:
+    return (contents["frames"].to_numpy() == 1) & contents["still"].to_numpy() & ~contents["has_audio"].to_numpy()
+
+
+def file_properties(
+    contents: pa.Table, uris: Sequence[str], *, videos: str, is_portrait: Sequence[bool]
+) -> list[FileProperty]:
     """Return what `read_contents` tells, and what the files state if they are local. Others would need a download."""
     has_rgb, has_audio, is_silent = (contents[name].to_numpy() for name in ("has_rgb", "has_audio", "silent"))
     is_audible = has_audio & ~(is_silent & has_rgb)  # Among audio files, silence may be a class.
     found = [
         length_property(contents),
+        FileProperty(name="kind of file", values=1.0 * _are_images(contents), format=_kind_text),
         FileProperty(name="presence of audio", values=1.0 * is_audible, format=lambda has: "audio" if has else "none"),
     ]
     if not videos or not Store(videos).is_local:
@@ -52,7 +70,7 @@ def file_properties(contents: pa.Table, uris: Sequence[str], *, videos: str) -> 
     with closing(DecoderClient()) as decoder:
         stated = {uri: _measure(decoder, Store(videos), uri) for uri in {*uris, *audio_uris}}
     files = [stated[uri] for uri in uris]
-    sizes = [(each.width_px or math.nan) * WIDTH_UNIT + (each.height_px or math.nan) for each in files]
+    sizes = [*map(_resolution, files, is_portrait)]
     rates = np.array([each.frames_per_s for each in files], dtype=float).round()
     sample_rates = np.array([stated[uri].sample_rate_hz for uri in audio_uris], dtype=float)
     return [
@@ -67,6 +85,15 @@ def _measure(decoder: DecoderClient, videos: Store, uri: str) -> VideoLength:
     """Measure the file of a stored clip. If it lies behind a link, the user has allowed that."""
     folder, name = os.path.split(os.path.realpath(os.path.join(videos.root, uri)))
     return decoder.measure(name, folder)
+
+
+def _kind_text(is_image: float) -> str:
+    return "only an image" if is_image else "video or audio"
+
+
+def _resolution(file: VideoLength, is_portrait: bool) -> float:
+    height_px, width_px = sorted((file.height_px or math.nan, file.width_px or math.nan), reverse=is_portrait)
+    return width_px * WIDTH_UNIT + height_px
 
 
 def _resolution_text(value: float) -> str:

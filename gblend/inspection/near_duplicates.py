@@ -6,7 +6,7 @@ the other neighbors. That leaves out classes whose clips are all alike, such as 
 """
 
 from collections.abc import Callable
-from functools import partial
+from itertools import count
 
 import numpy as np
 from jaxtyping import Float, Int
@@ -16,6 +16,7 @@ from gblend.data.folds import similar_blocks, squared_distances
 from gblend.data.image_reader import ImageReader
 from gblend.data.shard_reader import ClipReader
 from gblend.inspection.signatures import Signature
+from gblend.process.progress import progress
 from gblend.schemas import DatasetInfo, FeatureSpec
 from gblend.storage.flac import from_flac
 
@@ -33,7 +34,14 @@ def find_near_duplicates(
 ) -> Int[np.ndarray, " clips"]:
     """Return a number for each clip, which near-duplicates share."""
     reader = ClipReader(data, info, tuple(name for name in ("rgb", "waveform") if name in info.features.modalities))
-    return duplicate_sets(features, partial(_read_signature, reader, index, info.features))
+    with progress("check", "clips", total=len(index)) as bar:
+        done = count(1)
+
+        def signature_of(at: int) -> Signature:
+            bar.step(next(done), len(index), "near-duplicates")
+            return _read_signature(reader, index, info.features, at)
+
+        return duplicate_sets(features, signature_of)
 
 
 def duplicate_sets(

@@ -12,6 +12,9 @@ LOGGER = logging.getLogger("gblend")
 PROGRESS = "gblend.progress"
 """Name of the logger for lines on the progress of work. The commands print them to standard error."""
 
+RESULT = "gblend.result"
+"""Name of the logger for warnings that the commands print as a part of their result, and so not from the log."""
+
 
 class CallbackHandler(logging.Handler):
     """Passes every record to a function. Unlike in other handlers, an error of that function is raised."""

@@ -128,5 +128,5 @@ class ModelScore:
         )
 
     def __str__(self) -> str:
-        text = " ".join(filter(None, [self.headline, self.baseline, self.meaning, self.caution]))
+        text = " ".join(filter(None, [self.headline, self.meaning, self.caution, self.baseline]))
         return "\n".join([text, *(f"Warning: {warning.text}" for warning in self.warnings)])

@@ -29,9 +29,9 @@ def prediction_warnings(
     clips, found = truth.sum(axis=0), (truth & predicted).sum(axis=0)
     if value <= guess.limit and (found[clips > 0] / clips[clips > 0]).mean() <= guess.balanced_limit:
         few = f"These {len(labels)} clips are too few to show that the model is better than guessing."
-        yield ScoreWarning(
-            kind="guessing", text=few if value > guess.score else "The model is no better than guessing."
-        )
+        is_constant = labels.ndim == 1 and (predicted == predicted[0]).all() and np.count_nonzero(clips) > 1
+        is_shown = is_constant or guess.rules_out_lead(value, clips=len(labels))
+        yield ScoreWarning(kind="guessing", text="The model is no better than guessing." if is_shown else few)
     missed = [at for at in np.argsort(-clips, kind="stable") if clips[at] >= MIN_CLASS_CLIPS and not found[at]]
     if missed:
         names = shorten([f"{classes[at]!r} (0 of {clips[at]} clips)" for at in missed])
@@ -85,12 +85,12 @@ def duplicate_warnings(
         count = sum(int(sides[clips].sum()) for clips in divided)
         text = (
             f"The training clips have near-duplicates of {count} of the {int(sides.sum())} {split} clips, such as "
-            f"{examples}. These say nothing about new files. Move them into one split."
+            f"{examples}. They may raise the score. Move them into one split."
         )
     else:
         text = f"{sum(map(len, divided))} clips are near-duplicates of others, such as {examples}. " + (
             "For this score, each set of them stays in one fold. The comparison of methods may divide them."
             if are_joined
-            else "Some are most of their class and cannot stay in one fold, so the score may be too high for new files."
+            else "With their groups, some are most of a class and cannot stay in one fold, which may raise the score."
         )
     yield ScoreWarning(kind="near-duplicates", text=text)

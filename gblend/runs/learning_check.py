@@ -20,9 +20,6 @@ from gblend.training.measure import HeadLosses
 MIN_LEAD = 0.01
 """Least lead over a lucky guess. On a large V, a mAP of 0.009 beats one of 0.005, but is of no more use."""
 
-USEFUL_LEAD = 0.15
-"""V must rule out that a head is this far above guessing. On 20 clips, a good head often scores like a guess."""
-
 NOT_LEARNING = "no head beats guessing"
 """Words in the warning."""
 
@@ -63,8 +60,7 @@ class LearningCheck:
         if self._score(head, record) > found.limit + MIN_LEAD:
             return True
         labels = self._labels[task_key_of(head)][losses.counted]
-        useful = min(found.score + USEFUL_LEAD, (1 + found.score) / 2)
-        if len(labels) and self._score(head, record) > useful - 2 * math.sqrt(useful * (1 - useful) / len(labels)):
+        if len(labels) and not found.rules_out_lead(self._score(head, record), clips=len(labels)):
             return True
         if labels.ndim == 2 or not len(labels):
             return False

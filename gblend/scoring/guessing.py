@@ -12,6 +12,9 @@ from gblend.scoring.head_metrics import ACCURACY
 
 Labels = Int[np.ndarray, " _clips"] | Bool[np.ndarray, "_clips classes"]
 
+USEFUL_LEAD = 0.15
+"""A model only counts as guessing if it cannot be this far ahead. On 20 clips, a good one often scores like a guess."""
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Guess:
@@ -24,6 +27,15 @@ class Guess:
     """Same for balanced accuracy, if methods are compared by accuracy; otherwise infinite."""
     balanced_score: float = 0.0
     """Balanced accuracy of any guess, 1 / classes, if methods are compared by accuracy; otherwise 0."""
+
+    def rules_out_lead(self, value: float, *, clips: int) -> bool:
+        """Whether a score on so many clips is two standard errors below that of a useful model.
+
+        >>> [Guess(score=0.5, limit=0.7).rules_out_lead(0.5, clips=clips) for clips in (20, 200)]
+        [False, True]
+        """
+        useful = min(self.score + USEFUL_LEAD, (1 + self.score) / 2)
+        return not value > useful - 2 * math.sqrt(useful * (1 - useful) / clips)  # True for NaN.
 
 
 def guess(labels_by_fold: Sequence[Labels], metric: str, *, methods: int = 1) -> Guess:

@@ -19,9 +19,11 @@ from scipy.io import wavfile
 
 import gblend
 from gblend.api.auto_dataset import given_split
+from gblend.api.training import train_comparison
 from gblend.embedding.presets import FAST, PRESETS
 from gblend.jobs.cli import main
 from gblend.schemas.features import RgbSpec
+from gblend.storage.dataset_files import read_dataset_info
 from tests.support.audio_models import write_whisper
 from tests.support.image_models import write_dinov2
 from tests.support.media import gray_level, steady, tone, write_media
@@ -57,7 +59,7 @@ def tiny(tmp_path_factory):
 @pytest.fixture(autouse=True)
 def in_empty_folder(tiny, tmp_path, monkeypatch):
     monkeypatch.setitem(PRESETS, "fast", tiny)
-    monkeypatch.setattr("gblend.api.auto.compare", partial(gblend.compare, methods=["linear"]))
+    monkeypatch.setattr("gblend.api.auto.train_comparison", partial(train_comparison, methods=["linear"]))
     monkeypatch.chdir(tmp_path)
 
 
@@ -334,3 +336,37 @@ def test_altered_copies_stay_in_one_fold():
     (score,) = gblend.auto("media", out="made").scores
     assert "72 clips are near-duplicates" in str(score)
     assert score.value < 0.85  # The classes are arbitrary.
+
+
+@pytest.mark.usefixtures("short_epochs")
+def test_a_rare_class_that_is_never_found_is_named_once_and_in_the_log_of_programs(capsys, caplog):
+    rng = np.random.default_rng(0)
+    for split, name, count in (
+        ("train", "noise", 38),
+        ("train", "call", 3),
+        ("test", "noise", 27),
+        ("test", "call", 3),
+    ):
+        for at in range(count):  # The calls of test are too faint.
+            call = tone(2000, seconds=0.5) * (split == "train" and name == "call")
+            write_media(Path(f"media/{split}/{name}/{split}{at}.wav"), waveform=call + rng.normal(0, 0.05, 8000))
+    assert main(["auto", "media", "--out", "made"]) == 0
+    printed, missed = " ".join("".join(capsys.readouterr()).split()), "does not find 'call' (0 of 3 clips)"
+    assert "Guessing scores 0.900. Warning: The model is no better than guessing." in printed
+    assert printed.count(missed) == 1
+    assert gblend.auto("media", out="made").scores[0].value == 0.9
+    assert missed in caplog.text
+
+
+@pytest.mark.usefixtures("short_epochs")
+def test_the_advised_number_of_frames_replaces_the_embeddings_but_not_those_of_the_user(tiny, capsys):
+    for number, (split, label, _) in enumerate(CLIPS[::2]):
+        image = gray_level(40 + 150 * label + number, height=16, width=24)
+        write_media(Path(f"media/{split}/{label}/{number}.mkv"), pts_s=steady(12, 1), image=lambda _, of=image: of)
+    for frames in (4, 6):
+        assert main(["auto", "media", "--out", "made", "--max-frames", str(frames)]) == 0
+        assert ("--max-frames 6 encodes" in capsys.readouterr().err) == (frames == 4)
+        assert read_dataset_info("made/data").columns["visual"].shape[0] == frames
+    gblend.Dataset("made/data").embed(tiny["visual"].encoder, name="visual", frames=1, on_change="redo")
+    assert main(["auto", "media", "--out", "made"]) == 1
+    assert "has a modality 'visual' that was made" in capsys.readouterr().err

@@ -8,6 +8,7 @@ import numpy as np
 import pytest
 
 import gblend as gb
+from gblend.api.training import train_comparison
 from tests.support.media import steady, tone, write_media
 
 pytestmark = [pytest.mark.slow, pytest.mark.in_process]
@@ -17,7 +18,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.in_process]
 def rng(need_hub, tmp_path, monkeypatch):
     need_hub("facebook/dinov2-small")
     need_hub("openai/whisper-tiny")
-    monkeypatch.setattr("gblend.api.auto.compare", partial(gb.compare, methods=["linear"]))
+    monkeypatch.setattr("gblend.api.auto.train_comparison", partial(train_comparison, methods=["linear"]))
     monkeypatch.chdir(tmp_path)
     return np.random.default_rng(0)
 
