@@ -362,7 +362,9 @@ def test_a_rare_class_that_is_never_found_is_named_once_and_in_the_log_of_progra
 def test_the_advised_number_of_frames_replaces_the_embeddings_but_not_those_of_the_user(tiny, capsys):
     for number, (split, label, _) in enumerate(CLIPS[::2]):
         image = gray_level(40 + 150 * label + number, height=16, width=24)
-        write_media(Path(f"media/{split}/{label}/{number}.mkv"), pts_s=steady(12, 1), image=lambda _, of=image: of)
+        write_media(
+            Path(f"media/{split}/{label}/{number}.mkv"), pts_s=[0.0, 6.0, 11.8, 11.84], image=lambda _, of=image: of
+        )
     for frames in (4, 6):
         assert main(["auto", "media", "--out", "made", "--max-frames", str(frames)]) == 0
         assert ("--max-frames 6 encodes" in capsys.readouterr().err) == (frames == 4)

@@ -10,10 +10,8 @@ from gblend.data.stored_clip import decode_clip_rows
 from gblend.embedding.extractor import MOTION
 from gblend.embedding.motion import Motion, describe_flow
 from gblend.embedding.presets import FAST, stored_features
-from gblend.inference.encoder_description import describe_encoders
 from gblend.pipelines.decoding.clip_types import ClipRequest, DecodeJob, SourceRequest
 from gblend.pipelines.features.make_clips import make_clips
-from gblend.runs.trained_network import load_trained
 from tests.support.media import steady, write_media
 
 STORED = stored_features(FAST)
@@ -90,6 +88,5 @@ def test_a_model_of_motion_predicts_short_and_long_files_and_detects_events(tmp_
         video = write_pan(tmp_path / f"{name}.mkv", widths_per_s=speed, seconds=seconds, seed=99)
         assert run.predict(video)[0].label == name
     assert run.detect_events(video)[0].error is None
-    assert "more than 24 pairs" in " ".join(describe_encoders(load_trained(run.path))["motion"]["steps"])
     with pytest.raises(gb.InputError, match="only 24 flow fields"):
         gb.fit(data, gb.recipes.small_cpu().with_settings({"modalities": ("flow",)}), out=tmp_path / "cnn")

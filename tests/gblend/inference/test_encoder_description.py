@@ -2,15 +2,19 @@
 
 import json
 
+import cv2
 import numpy as np
 import onnxruntime
 import pytest
 
 import gblend as gb
+from gblend.embedding.extractor import MOTION
+from gblend.embedding.presets import FAST, stored_features
 from gblend.schemas import RgbSpec
 from tests.support.audio_models import write_whisper
 from tests.support.image_models import write_dinov2
-from tests.support.media import write_media
+from tests.support.media import steady, write_media
+from tests.support.onnx_motion import classify_motion
 from tests.support.onnx_program import classify
 from tests.support.small_classifiers import BLUE, GREY, HERE, RED, alarm_model
 
@@ -55,3 +59,25 @@ def test_the_metadata_of_an_audio_encoder_name_rate_bins_and_windows(tmp_path):
     steps = " ".join(exported(run, tmp_path / "model.onnx")[1]["encoders"]["acoustic"]["steps"])
     for fact in ("16000 Hz", "whole seconds", "ceil(seconds * 2)", "standard deviation", "2 steps", "windows of 1 s"):
         assert fact in steps
+
+
+def test_a_program_that_follows_the_metadata_has_the_prediction_by_motion(tmp_path):
+    def write_ball(path, angle, seed):
+        ground = cv2.resize(np.random.default_rng(seed).integers(99, size=(12, 12, 3), dtype=np.uint8), (96, 96))
+        centers = np.rint(48 + np.outer(np.arange(-37, 38), [np.cos(angle), np.sin(angle)])).astype(int).tolist()
+        return write_media(
+            path, pts_s=steady(3.0), image=lambda at: cv2.circle(ground.copy(), centers[at], 14, RED, -1)
+        )
+
+    for seed in range(16):
+        write_ball(tmp_path / f"media/{'down' if seed % 2 else 'right'}/{seed}.mkv", seed % 2 * np.pi / 2, seed)
+    clips, stored = gb.Manifest.from_folder(tmp_path / "media"), stored_features(FAST)
+    data = gb.preprocess(clips, out=tmp_path / "data", modalities=["rgb", "flow"], rgb=stored.rgb, flow=stored.flow)
+    run = gb.fit(data.extract(MOTION, name="motion"), "features", method="linear", out=tmp_path / "run", compute=HERE)
+    session, metadata = exported(run, tmp_path / "model.onnx")
+    videos = [write_ball(tmp_path / f"{at}.mkv", at * np.pi / 8, 99) for at in range(5)]
+    expected = np.array([each.outputs["fused"] for each in run.predict(videos)])
+    assert expected[0, 0] + 0.2 < expected[-1, 0]
+    # Logarithms, because the model is sure. Rounding moves a few pixels into the next bin.
+    found = [classify_motion(session, metadata, each) for each in videos]
+    np.testing.assert_allclose(np.log(found), np.log(expected), atol=0.05 * -np.log(expected.min()))
