@@ -11,8 +11,7 @@ start of the clip.
 The ledger has one row per manifest row that says what became of the clip, so that no clip disappears silently.
 ``status`` is ``ok`` (the clip is in a shard), ``failed`` (it is not, and ``reason`` says why) or ``skipped`` (the job
 stopped before it tried this clip). ``stage`` is the step that failed. ``shard`` and ``row`` locate a stored clip.
-``message`` has notes on what is damaged, repaired or left out, separated by ``; ``. A note can have an amount, which
-`gblend inspect` adds up over all clips.
+``message`` has notes on what is damaged, repaired or left out (`gblend.schemas.clip_notes`).
 
 The table of annotations beside the shards is the annotations of the clips, which can change without a decoder.
 ``dataset.json`` names the file. It has one row per clip of the manifest, in the manifest's order, with these columns:
@@ -28,7 +27,6 @@ So one file holds everything that differs between two states of a dataset with t
 
 import json
 import re
-from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, Literal
 from urllib.parse import quote
@@ -239,6 +237,9 @@ LEDGER_COLUMNS = (
 
 LEDGER_SCHEMA = pa.schema(list(arrow_fields(LEDGER_COLUMNS)))
 
+NOTES = "notes_json"
+"""Optional column of the ledger; see `gblend.schemas.clip_notes`."""
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Reason:
@@ -249,9 +250,6 @@ class Reason:
     tried_again: Literal["if changed", "with other limits", "always"]
     """Whether a later run of the same job tries the clip again. Other limits help, and so does another file."""
 
-
-BREAKS_OFF = "the file cannot be read to its end"
-"""Note on a stored clip whose file was cut off, for example by an interrupted download."""
 
 REASONS: dict[str, Reason] = {
     "outside-root": Reason(meaning="the path is absolute, has `..` or leads out of the root", tried_again="if changed"),
@@ -284,35 +282,6 @@ LEDGER_FIELDS = tuple(field for field in LEDGER_SCHEMA if field.name not in {f.n
 """Fields of the ledger that the manifest lacks, without the prefix."""
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class ClipNote:
-    """One note of a message."""
-
-    what: str
-    """The note without its amount."""
-    amount: float | None = None
-    """How many frames, packets, tracks or seconds it concerns."""
-    unit: str = ""
-    """``s`` for seconds; nothing for a number of things."""
-
-
-def read_notes(message: str) -> Iterator[ClipNote]:
-    """Yield the notes of a message.
-
-    >>> list(read_notes("3 damaged video packets skipped; audio left out after the last frame: 2.5 s; no audio"))
-    [ClipNote(what='damaged video packets skipped', amount=3.0, unit=''),
-     ClipNote(what='audio left out after the last frame', amount=2.5, unit='s'),
-     ClipNote(what='no audio', amount=None, unit='')]
-    """
-    for text in message.split("; "):
-        if match := re.fullmatch(r"(\d+) (.+)", text):
-            yield ClipNote(what=match[2], amount=float(match[1]))
-        elif match := re.fullmatch(r"(.+): ([\d.]+) ?(s?)", text):
-            yield ClipNote(what=match[1], amount=float(match[2]), unit=match[3])
-        else:
-            yield ClipNote(what=text)
-
-
 def annotations_schema(tasks: tuple[Task, ...]) -> pa.Schema:
     """Return the schema of the table, without the user's own columns.
 
@@ -324,13 +293,19 @@ def annotations_schema(tasks: tuple[Task, ...]) -> pa.Schema:
     return pa.schema([*manifest, *ledger], metadata=manifest.metadata)
 
 
+def reserved_columns(tasks: tuple[Task, ...]) -> set[str]:
+    """Return the names that the user's own columns cannot have."""
+    return {*annotations_schema(tasks).names, LEDGER_PREFIX + NOTES}
+
+
 def own_columns(table: pa.Table, tasks: tuple[Task, ...]) -> pa.Table:
     """Return the user's own columns of this table, or of a manifest."""
-    known = set(annotations_schema(tasks).names)
+    known = reserved_columns(tasks)
     return table.select([name for name in table.column_names if name not in known])
 
 
 def ledger_of(table: pa.Table) -> pa.Table:
     """Return the ledger that the table holds."""
-    columns = [table[name if name in table.column_names else LEDGER_PREFIX + name] for name in LEDGER_SCHEMA.names]
-    return pa.table(columns, schema=LEDGER_SCHEMA)
+    columns = [table[LEDGER_PREFIX + field.name if field in LEDGER_FIELDS else field.name] for field in LEDGER_SCHEMA]
+    ledger, notes = pa.table(columns, schema=LEDGER_SCHEMA), LEDGER_PREFIX + NOTES
+    return ledger.append_column(NOTES, table[notes]) if notes in table.column_names else ledger

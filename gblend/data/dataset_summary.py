@@ -15,9 +15,10 @@ from gblend.data.clip_texts import TextSummary, summarize_texts
 from gblend.data.shard_reader import ClipReader
 from gblend.data.split import open_split
 from gblend.schemas import SPLITS, Task
+from gblend.schemas.clip_notes import ClipNoteKind, notes_by_row
 from gblend.schemas.features import FORMAT_VERSION
 from gblend.schemas.heads import tasks_by_key
-from gblend.schemas.tables import ledger_of, pc, read_notes
+from gblend.schemas.tables import ledger_of, pc
 from gblend.storage.dataset_files import read_dataset_info, read_ledger
 
 STATUSES = ("ok", "failed", "skipped")
@@ -46,6 +47,7 @@ class NotedClips:
     """Stored clips of one split with the same note in the ledger."""
 
     split: str
+    kind: ClipNoteKind
     note: str
     """What is damaged, repaired or left out."""
     clips: int
@@ -110,13 +112,15 @@ def summarize_dataset(data: str, *, with_texts: bool = False) -> DatasetCounts:
 
 def _noted(ledger: pa.Table) -> tuple[NotedClips, ...]:
     groups: dict[tuple[str, str], NotedClips] = {}
-    stored = ledger.filter(pc.equal(ledger["status"], "ok"))
-    for row in stored.select(["clip_id", "split", "message"]).drop_null().to_pylist():
-        for note in read_notes(row["message"]):
+    noted = ledger.filter(pc.and_(pc.equal(ledger["status"], "ok"), ledger["message"].is_valid()))
+    notes = notes_by_row(noted)
+    for at, row in enumerate(noted.select(["clip_id", "split"]).to_pylist()):
+        for note in notes[at]:
             key = (row["split"], note.what)
             before = groups.get(key)
             groups[key] = NotedClips(
                 split=row["split"],
+                kind=note.kind,
                 note=note.what,
                 clips=1 if before is None else before.clips + 1,
                 amount=note.amount if before is None or before.amount is None else before.amount + (note.amount or 0.0),
@@ -145,11 +149,7 @@ def _missing(ledger: pa.Table) -> tuple[MissingClips, ...]:
     return tuple(missing_clips)
 
 
-EXPECTED = frozenset(
-    note.format(medium)
-    for note in ("no {}", "other {} tracks left out")
-    for medium in ("audio", "video", "sound", "picture")  # The last two are in the ledgers of earlier releases.
-)
+EXPECTED: tuple[ClipNoteKind, ...] = ("other-tracks", "no-stream")
 """Notes on stored clips that are no problem, or that the counts of the modalities show."""
 
 SAMPLE = 256
@@ -163,7 +163,7 @@ def noted_clips(summary: DatasetCounts) -> list[str]:
     """Return what is damaged, repaired or left out, with the number of clips."""
     clips: Counter[str] = Counter()
     for noted in summary.noted:
-        if noted.note not in EXPECTED:
+        if noted.kind not in EXPECTED:
             clips[noted.note] += noted.clips
     return [f"{note} in {count} clip{'s' * (count != 1)}" for note, count in clips.most_common()]
 

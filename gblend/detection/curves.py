@@ -23,7 +23,7 @@ from gblend.inference.clip_prediction import (
 )
 from gblend.inference.computing import computing
 from gblend.inference.video_parts import SlidingWindow, VideoPart, cut_windows, decode_video, frames_read
-from gblend.pipelines.decoding.clip_types import CUT_AT_END, AudioFile, ClipFailure, DecodeJob, EncodedClip
+from gblend.pipelines.decoding.clip_types import AudioFile, ClipFailure, DecodeJob, EncodedClip
 from gblend.pipelines.decoding.errors import DecodeError
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas import Task
@@ -99,8 +99,7 @@ def predict_curves(
                 failures[part.start_s] = part.outcome
                 continue
             length_s = max(length_s, part.start_s + part.outcome.presence["duration_s"])
-            texts = (part.outcome.note or "").split("; ")
-            notes |= dict.fromkeys(text for text in texts if text and not text.startswith(CUT_AT_END))
+            notes |= dict.fromkeys(str(note) for note in part.outcome.notes if note.kind != "cut-at-end")
             if watch is not None:
                 watch(part)
             with computing():

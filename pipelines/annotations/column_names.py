@@ -23,7 +23,7 @@ from gblend.pipelines.annotations.notes import ColumnsNote
 from gblend.pipelines.annotations.table import OWN_PREFIX
 from gblend.pipelines.annotations.text_files import plain_name, shorten
 from gblend.pipelines.annotations.times import PAIRS, UNREAD_TIMES, find_times, time_meaning
-from gblend.schemas.tables import annotations_schema
+from gblend.schemas.tables import reserved_columns
 from gblend.schemas.task import LABEL_PREFIX
 
 COMMON_NAMES = {
@@ -190,7 +190,7 @@ def find_columns(
             if column != "split" or not tasks:
                 raise InputError(problem)
             lacks_split = problem
-    taken = {"", *(annotations_schema(()).names if labelled else ())}
+    taken = {"", *(reserved_columns(()) if labelled else ())}
     own = ["" if given in taken or given.startswith(LABEL_PREFIX) else OWN_PREFIX + given for given in header]
     unread = {
         plain_name(given): given for given, name, kept in zip(header, names, own, strict=True) if kept and not name
@@ -318,7 +318,7 @@ def find_annotation_columns(schema: pa.Schema, *, default_task: str, what: str) 
     unread |= {table.step, *(name for name in schema.names if time_meaning(plain_name(name))[0])}
     header = ["path" if name == table.key else "" if name in unread else name for name in schema.names]
     columns = find_columns(header, default_task=default_task, what=what)
-    own = unread - features - {"", table.key, table.step, *annotations_schema(()).names}
+    own = unread - features - {"", table.key, table.step, *reserved_columns(())}
     kept = [OWN_PREFIX + name if name in own else read for name, read in zip(schema.names, columns.kept, strict=True)]
     counts = [f"{name} ({len(group)} columns)" if len(group) > 1 else name for name, group in table.features.items()]
     notes = [f"features: {', '.join(counts)}"] if counts else []

@@ -6,15 +6,15 @@ from dataclasses import dataclass
 import numpy as np
 from av.error import FFmpegError
 
-from gblend.pipelines.decoding.clip_types import CUT_AT_END, ClipFailure, ClipRequest, ClipResult, DecodeLimits, Medium
+from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest, ClipResult, DecodeLimits, Medium
 from gblend.pipelines.decoding.errors import BadSpanError, DecodeError, TooLongError, at_stage
 from gblend.pipelines.decoding.frame_sampler import MAX_STILL_S, DecodedVideo, FrameSampler, Scaler
 from gblend.pipelines.decoding.media_file import MediaFile
 from gblend.pipelines.decoding.mono_audio import AudioJoiner, DecodedAudio
 from gblend.pipelines.decoding.pair_sampler import PairRequest
 from gblend.pipelines.decoding.timestamps import OnScreen
+from gblend.schemas.clip_notes import ClipNote, Notes
 from gblend.schemas.features import RgbSpec
-from gblend.schemas.tables import BREAKS_OFF
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -33,8 +33,8 @@ class DecodedClip:
     """Why ``video`` is None: no-video-stream, no-frames or bad-span (the video ends before the clip starts)."""
     no_audio: str | None = None
     """Why ``audio`` is None: no-audio-stream or no-samples."""
-    notes: tuple[str, ...] = ()
-    """What is damaged, repaired or left out, for the ledger (`gblend.schemas.tables`)."""
+    notes: Notes = ()
+    """What is damaged, repaired or left out, for the ledger."""
 
 
 MAX_LOST_AUDIO_S = 0.5
@@ -182,32 +182,34 @@ class ClipBuilder:
         end_s = self._stored_duration_s or (self.audio.end_s if self.audio is not None else 0.0)
         return end_s > self.video.duration_s + MAX_LOST_AUDIO_S
 
-    def _notes(self, duration_s: float, *, has_video: bool) -> Iterator[str]:
+    def _notes(self, duration_s: float, *, has_video: bool) -> Iterator[ClipNote]:
         """Yield what is damaged, repaired or left out."""
         for medium, count in self.damaged_packets.items():
             if count:
-                yield f"{count} damaged {medium} packets skipped"
+                yield ClipNote(kind="damaged-packets", what=f"damaged {medium} packets skipped", amount=count)
         if self.breaks_off:
-            yield BREAKS_OFF
-        yield from self._lost_media
+            yield ClipNote(kind="breaks-off", what="the file cannot be read to its end")
+        yield from (ClipNote(what=lost) for lost in self._lost_media)
         if self.late_frames:
-            yield f"frames dropped because time stamps run backwards: {self.late_frames}"
-        if self.video is not None and self.video.repeated:
-            yield f"frames repeated because no new frame came for {MAX_STILL_S:g} s: {self.video.repeated}"
-        if self.video is not None and self.video.late_s > MAX_LOST_AUDIO_S:
-            yield f"first frame shown from the start on, because none comes before: {self.video.late_s:.1f} s"
+            yield ClipNote(what="frames dropped because time stamps run backwards", amount=self.late_frames)
+        if self.video is not None and (repeated := self.video.repeated):
+            yield ClipNote(what=f"frames repeated because no new frame came for {MAX_STILL_S:g} s", amount=repeated)
+        if self.video is not None and (late_s := self.video.late_s) > MAX_LOST_AUDIO_S:
+            yield ClipNote(
+                what="first frame shown from the start on, because none comes before", amount=late_s, unit="s"
+            )
         if self.video is not None and self.video.is_reshaped:
-            yield "frames squeezed, because their shape changes within the clip"
+            yield ClipNote(what="frames squeezed, because their shape changes within the clip")
         if self.video is not None and self.video.is_hdr:
-            yield "HDR colors stored without tone mapping"
-        if MAX_LOST_AUDIO_S < (missing_s := self.span_s - duration_s) < np.inf and self._stored_duration_s is None:
-            yield f"{CUT_AT_END}: {missing_s:.1f} s"
+            yield ClipNote(what="HDR colors stored without tone mapping")
+        if MAX_LOST_AUDIO_S < (cut_s := self.span_s - duration_s) < np.inf and self._stored_duration_s is None:
+            yield ClipNote(kind="cut-at-end", what="clip cut, because the file ends before it", amount=cut_s, unit="s")
         if self._file is not None:
             if jumps := self._file.jumps_before(self.start_s + duration_s):
-                yield f"jumps of the time stamps bridged: {jumps}"
+                yield ClipNote(what="jumps of the time stamps bridged", amount=jumps)
             yield from self._file.notes(self.end_s)
         if self.audio is not None:
             if has_video and (rest_s := self.audio.end_s - duration_s) > MAX_LOST_AUDIO_S:
-                yield f"audio left out after the last frame: {rest_s:.1f} s"
+                yield ClipNote(what="audio left out after the last frame", amount=rest_s, unit="s")
             if (gaps_s := self.audio.gaps_s) > MAX_LOST_AUDIO_S:
-                yield f"gaps of the audio filled with silence: {gaps_s:.1f} s"
+                yield ClipNote(what="gaps of the audio filled with silence", amount=gaps_s, unit="s")

@@ -12,13 +12,14 @@ process. The worker that writes shards imports this module, so it loads neither 
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 from typing import Any, Generic, Literal, TypeVar
 
 import pyarrow as pa
 
 from gblend.errors import InputError
 from gblend.pipelines.decoding.errors import DecodeError
+from gblend.schemas.clip_notes import AUDIO_FILE_FAILED, Notes
 from gblend.schemas.features import FeatureSpec, StoredModality
 from gblend.schemas.tables import Stage
 
@@ -55,9 +56,6 @@ class DecodeLimits:
         """`max_file_gib` in bytes."""
         return int(self.max_file_gib * 2**30)
 
-
-CUT_AT_END = "clip cut, because the file ends before it"
-"""Note on a clip whose span goes on after the end of the file."""
 
 Medium = Literal["video", "audio"]
 """A kind of stream in a media file."""
@@ -166,8 +164,13 @@ class EncodedClip:
     """Values of `gblend.schemas.tables.PRESENCE_COLUMNS`: length, number of frames, and what the clip contains."""
     batches: dict[StoredModality, pa.RecordBatch]
     """One row for each modality computed. If the clip lacks a modality, all values but ``clip_id`` are null."""
-    note: str | None = None
+    notes: Notes = ()
     """Damage and missing streams, for the ledger."""
+
+    @property
+    def note(self) -> str | None:
+        """The notes as one line."""
+        return "; ".join(map(str, self.notes)) or None
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -178,6 +181,17 @@ class ClipFailure:
     reason: str
     """A key of `gblend.schemas.tables.REASONS`."""
     message: str
+    in_audio_file: bool = False
+    """Whether the cause is the clip's `AudioFile`."""
+
+    @property
+    def notes(self) -> Notes:
+        """What the ledger keeps beside stage and reason."""
+        return (AUDIO_FILE_FAILED,) if self.in_audio_file else ()
+
+    def of_audio_file(self) -> "ClipFailure":
+        """Return the failure of a clip whose `AudioFile` has this failure."""
+        return replace(self, message=f"{IN_AUDIO_FILE}{self.message}", in_audio_file=True)
 
     @classmethod
     def from_error(cls, error: DecodeError) -> "ClipFailure":

@@ -30,6 +30,7 @@ from gblend.pipelines.decoding.errors import BadSpanError, TooLargeError, Unread
 from gblend.pipelines.decoding.file_contents import A_DAMAGED_VIDEO, AN_IMAGE, describe_file
 from gblend.pipelines.decoding.frame_sampler import DecodedVideo, Scaler, check_size, check_stored_size
 from gblend.pipelines.decoding.stored_shape import scaled_size
+from gblend.schemas.clip_notes import ClipNote
 from gblend.schemas.features import FORMAT_VERSION, RgbSpec
 
 FORMATS = ("JPEG", "PNG", "WEBP", "GIF", "BMP", "TIFF", "AVIF", "JPEG2000", "PPM")
@@ -110,7 +111,7 @@ def decode_image(
         video=DecodedVideo(frames=(frame,), pts_s=np.zeros(1)),
         audio=None,
         no_audio="no-audio-stream",
-        notes=notes,
+        notes=tuple(ClipNote(what=note) for note in notes),
     )
     late = ClipFailure.from_error(BadSpanError("an image has no times; leave start and end empty"))
     for index, request in enumerate(clips):

@@ -43,6 +43,7 @@ from gblend.pipelines.decoding.tracks import (
     read_mp4_videos,
     stated_length_s,
 )
+from gblend.schemas.clip_notes import ClipNote, Notes
 from gblend.schemas.features import FORMAT_VERSION
 
 SAFE_OPTIONS = {
@@ -88,7 +89,7 @@ class MediaFile:
         self._first_dts_s = np.inf  # Known if the frames have wrong time stamps, and so perhaps a wrong start.
         self._is_joined = False  # An earlier pass has found a jump in the time stamps.
         self._open()
-        notes: list[str] = []
+        notes: list[ClipNote] = []
         for medium in self._tracks:
             self.rewind()
             choice = choose_track(self._container, medium, format_version=format_version, max_pixels=max_pixels)
@@ -272,7 +273,7 @@ class MediaFile:
         """Remember the time of the last packets before another video."""
         self._second_video_s = min(self._second_video_s, max(map(self.time_s, latest), default=0.0))
 
-    def notes(self, end_s: float) -> tuple[str, ...]:
+    def notes(self, end_s: float) -> Notes:
         """Return what was left out of the file, for a clip that ends at a time."""
         return (*self._notes, SECOND_VIDEO) if end_s > self._second_video_s else self._notes
 

@@ -11,7 +11,6 @@ import numpy as np
 
 from gblend.pipelines.decoding.clip_builder import DecodedClip
 from gblend.pipelines.decoding.clip_types import (
-    IN_AUDIO_FILE,
     ClipFailure,
     ClipRequest,
     ClipResult,
@@ -22,6 +21,7 @@ from gblend.pipelines.decoding.decode_frames import decode_clips
 from gblend.pipelines.decoding.errors import DecodeError
 from gblend.pipelines.decoding.local_media import local_media
 from gblend.pipelines.decoding.media_file import MediaFile
+from gblend.schemas.clip_notes import ClipNote, Notes
 
 SILENT_PEAK = 1e-4
 """Audio that never exceeds this value (-80 dB of full scale) counts as silent."""
@@ -56,7 +56,7 @@ def with_paired_audio(
             except DecodeError as error:
                 outcome = ClipFailure.from_error(error)
             if isinstance(outcome, ClipFailure):
-                yield replace(result, outcome=replace(outcome, message=f"{IN_AUDIO_FILE}{outcome.message}"))
+                yield replace(result, outcome=outcome.of_audio_file())
             else:
                 yield replace(result, outcome=replace(outcome, notes=(*outcome.notes, *notes)))
 
@@ -90,9 +90,10 @@ def _add_audio(
     )
 
 
-def _length_notes(video_path: str, audio_path: str) -> tuple[str, ...]:
+def _length_notes(video_path: str, audio_path: str) -> Notes:
     with MediaFile(video_path, media=("video",)) as video, MediaFile(audio_path, media=("audio",)) as audio:
         video_s, audio_s = video.length.length_s, audio.length.length_s
     if video_s is None or audio_s is None or abs(video_s - audio_s) <= MAX_DIFFERENCE_S:
         return ()
-    return (f"video and audio file differ in length, and may not begin together: {abs(video_s - audio_s):.1f} s",)
+    what = "video and audio file differ in length, and may not begin together"
+    return (ClipNote(what=what, amount=abs(video_s - audio_s), unit="s"),)

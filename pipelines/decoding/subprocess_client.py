@@ -21,7 +21,6 @@ import pyarrow as pa
 
 from gblend.errors import InputError
 from gblend.pipelines.decoding.clip_types import (
-    IN_AUDIO_FILE,
     ClipFailure,
     ClipResult,
     DecodeJob,
@@ -32,6 +31,7 @@ from gblend.pipelines.decoding.clip_types import (
 from gblend.pipelines.decoding.downloads import hold_download
 from gblend.pipelines.decoding.errors import DecodeError, DecoderCrashError, OutOfMemoryError, TooSlowError
 from gblend.pipelines.decoding.subprocess_pipe import GRACE_S, ChildDiedError, ChildHungError, ChildProcess, pack_json
+from gblend.schemas.clip_notes import ClipNote
 from gblend.schemas.features import StoredModality
 from gblend.schemas.tables import feature_schema
 from gblend.storage.files import is_local
@@ -58,17 +58,18 @@ class DecoderClient(ChildProcess):
             yield from self._local_clips(request, job)
             return
         with hold_download(job.videos, request.uri) as download:
-            audio, which = request.audio if "audio" in request.media else None, ""
+            audio, has_video = request.audio if "audio" in request.media else None, False
             fetch = partial(download.fetch, job.limits, on_chunk=self._require_not_stopped)
             try:
                 folder, name = os.path.split(fetch())
+                has_video = True
                 if audio is not None:
-                    which = IN_AUDIO_FILE
                     audio_folder, audio_name = os.path.split(fetch(audio_uri=audio.uri))
                     audio = replace(audio, root=audio_folder, uri=audio_name)
             except DecodeError as error:
-                failure = type(error)(f"{which}{error}")
-                yield from (_failed(index, failure) for index in range(len(request.clips)))
+                failure = ClipFailure.from_error(error)
+                outcome = failure.of_audio_file() if has_video else failure
+                yield from (ClipResult(index=index, outcome=outcome) for index in range(len(request.clips)))
             else:
                 yield from self._local_clips(replace(request, uri=name, audio=audio), replace(job, videos=folder))
 
@@ -171,7 +172,8 @@ class DecoderClient(ChildProcess):
                 if batch.num_rows != 1 or batch["clip_id"][0].as_py() != clip.clip_id:
                     raise InputError("another clip than asked for")
                 batches[modality] = batch
-            encoded = EncodedClip(presence=head["presence"], batches=batches, note=head["note"])
+            notes = tuple(ClipNote(**values) for values in head["notes"])
+            encoded = EncodedClip(presence=head["presence"], batches=batches, notes=notes)
             return ClipResult(index=index, outcome=encoded)
         except (KeyError, IndexError, TypeError, ValueError, pa.ArrowException) as error:
             raise ChildDiedError(f"its response made no sense: {error}") from error

@@ -108,7 +108,7 @@ def _write(result: ClipResult[EncodedClip], results: BinaryIO) -> None:
         results.flush()
         return
     buffers = [(modality, batch.serialize()) for modality, batch in clip.batches.items()]
-    head = {"index": result.index, "presence": clip.presence, "note": clip.note}
+    head = {"index": result.index, "presence": clip.presence, "notes": [asdict(note) for note in clip.notes]}
     results.write(pack_json({**head, "batches": [[modality, buffer.size] for modality, buffer in buffers]}))
     for _, buffer in buffers:
         results.write(memoryview(buffer))

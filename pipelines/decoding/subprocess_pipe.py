@@ -2,7 +2,7 @@
 
     child, at its start    {ready: true, versions}
     worker, request        {request, videos, features, limits}
-    child, clip            {index, presence, note, batches: [[modality, bytes], ...]}, then the bytes of the batches
+    child, clip            {index, presence, notes, batches: [[modality, bytes], ...]}, then the bytes of the batches
     child, failed clip     {index, failure}
     child, end of request  {end: true}
 

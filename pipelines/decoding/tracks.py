@@ -26,6 +26,7 @@ from av.error import FFmpegError
 from av.stream import Disposition
 
 from gblend.pipelines.decoding.clip_types import Medium
+from gblend.schemas.clip_notes import ClipNote, Notes
 
 TRIAL_PACKETS = 500
 """Packets that are decoded at most to learn more about a file than its header says."""
@@ -55,7 +56,7 @@ class TrackChoice:
 
     index: int | None
     """Its index in the file. None: there is none."""
-    notes: tuple[str, ...] = ()
+    notes: Notes = ()
     """Tracks that are left out, for the ledger."""
     has_read: bool = False
     """Whether the container is no longer at its start."""
@@ -71,10 +72,10 @@ def choose_track(container: Any, medium: Medium, *, format_version: int, max_pix
     decodable = [stream for stream in tracks if stream.codec_context is not None]
     notes = []
     if lacking := len(tracks) - len(decodable):
-        notes.append(f"{medium} tracks left out because FFmpeg has no decoder: {lacking}")
+        notes.append(ClipNote(what=f"{medium} tracks left out because FFmpeg has no decoder", amount=lacking))
     if len(decodable) < 2 or (format_version == 3 and decodable[0] is tracks[0]):
         return TrackChoice(index=decodable[0].index if decodable else None, notes=tuple(notes))
-    notes.append(f"other {medium} tracks left out: {len(decodable) - 1}")
+    notes.append(ClipNote(kind="other-tracks", what=f"other {medium} tracks left out", amount=len(decodable) - 1))
     candidates = [stream for stream in decodable if pixels(stream) <= max_pixels]
     if not candidates:
         return TrackChoice(index=decodable[0].index, notes=tuple(notes))
@@ -144,7 +145,7 @@ def _count_frames(container: Any, streams: Iterable[Any]) -> Counter[int]:
     return frames
 
 
-SECOND_VIDEO = "another video that follows in the same file is left out"
+SECOND_VIDEO = ClipNote(what="another video that follows in the same file is left out")
 """Note on files joined in a format for which FFmpeg reads only the first."""
 
 TAIL_BYTES = 1 << 26

@@ -35,6 +35,7 @@ from gblend.pipelines.decoding.paired_audio import is_silent, with_paired_audio
 from gblend.pipelines.features.flow import flow_images, flow_of_pairs
 from gblend.pipelines.features.logmel import logmel
 from gblend.pipelines.read_ahead import read_ahead
+from gblend.schemas.clip_notes import ClipNote
 from gblend.schemas.features import FeatureSpec, FlowSpec, LogmelSpec, RgbSpec, StoredModality, WaveformSpec
 from gblend.schemas.flow import PAIR_RATE_HZ
 from gblend.schemas.tables import Stage, feature_schema
@@ -160,10 +161,12 @@ def encode_clip(
                 row = None if audio is None else _logmel_row(audio, decoded.duration_s, features.logmel)
         batches[modality] = _record_batch({"clip_id": clip.clip_id, **(row or {})}, feature_schema(modality, features))
     notes = list(decoded.notes)
-    if decoded.no_video is not None:
-        notes.append("the span starts after the video's end" if decoded.no_video == "bad-span" else "no video")
+    if decoded.no_video == "bad-span":
+        notes.append(ClipNote(what="the span starts after the video's end"))
+    elif decoded.no_video is not None:
+        notes.append(ClipNote(kind="no-stream", what="no video"))
     if decoded.no_audio is not None:
-        notes.append("no audio")
+        notes.append(ClipNote(kind="no-stream", what="no audio"))
     presence = {
         "duration_s": decoded.duration_s,
         "frames": 0 if video is None else len(video.frames),
@@ -172,7 +175,7 @@ def encode_clip(
         "silent": is_silent(decoded),
         "still": video is not None and video.is_still,
     }
-    return EncodedClip(presence=presence, batches=batches, note="; ".join(notes) or None)
+    return EncodedClip(presence=presence, batches=batches, notes=tuple(notes))
 
 
 def _record_batch(row: Row, schema: pa.Schema) -> pa.RecordBatch:
@@ -249,4 +252,4 @@ def _empty_clip(decoded: DecodedClip) -> ClipFailure:
     else:
         stage, reason = "open", "no-streams"
         message = "there is neither a video nor an audio stream"
-    return ClipFailure(stage=stage, reason=reason, message="; ".join([message, *decoded.notes]))
+    return ClipFailure(stage=stage, reason=reason, message="; ".join([message, *map(str, decoded.notes)]))

@@ -28,6 +28,7 @@ from gblend.pipelines.shards.tensors import (
     shortened_tensors,
     unchanged_columns,
 )
+from gblend.schemas.clip_notes import ClipNote, notes_by_row, with_notes
 from gblend.schemas.indexes import DATASET_INDEX_FILE
 from gblend.schemas.layout import (
     ANNOTATIONS,
@@ -44,7 +45,8 @@ from gblend.schemas.layout import (
 )
 from gblend.schemas.tables import (
     LEDGER_FIELDS,
-    LEDGER_SCHEMA,
+    LEDGER_PREFIX,
+    NOTES,
     SPLITS,
     annotations_schema,
     has_modality,
@@ -56,7 +58,7 @@ from gblend.storage.dataset_files import read_shard_table
 
 logger = logging.getLogger(__name__)
 
-COPY = "the file is a copy of another"
+COPY = ClipNote(what="the file is a copy of another")
 """Note on clips whose file has the same contents as that of another clip."""
 
 
@@ -180,9 +182,12 @@ def _join_ledgers(dataset_plan: DatasetPlan, tally: Tally) -> pa.Table:
         for plan, taken in zip(dataset_plan.shards, used, strict=True)
     ]
     positions = np.concatenate(used)
-    ledger = pa.concat_tables(ledgers).take(pa.array(np.argsort(positions)))
-    ledger = ledger.set_column(ledger.schema.get_field_index("split"), "split", manifest.table["split"])
-    return _note_copies(ledger.cast(LEDGER_SCHEMA), dataset_plan.config.videos)
+    ledger = pa.concat_tables(ledgers, promote_options="default").take(pa.array(np.argsort(positions)))
+    return _note_copies(_with_column(ledger, "split", manifest.table["split"]), dataset_plan.config.videos)
+
+
+def _with_column(ledger: pa.Table, name: str, values: pa.ChunkedArray) -> pa.Table:
+    return ledger.set_column(ledger.schema.get_field_index(name), name, values).cast(ledger.schema)
 
 
 def _count_clips(dataset_plan: DatasetPlan, tally: Tally, ledger: pa.Table) -> dict[str, dict[str, int]]:
@@ -235,6 +240,8 @@ def _join_annotations(manifest: CheckedManifest, ledger: pa.Table) -> pa.Table:
     of_manifest = manifest.table.select(manifest_schema(manifest.tasks).names)
     columns = [*of_manifest.columns, *(ledger[field.name] for field in LEDGER_FIELDS)]
     table = pa.table(columns, schema=annotations_schema(manifest.tasks))
+    if NOTES in ledger.column_names:
+        table = table.append_column(LEDGER_PREFIX + NOTES, ledger[NOTES])
     for name in manifest.columns.column_names:
         table = table.append_column(manifest.columns.schema.field(name), manifest.columns[name])
     return table
@@ -255,9 +262,10 @@ def _note_copies(ledger: pa.Table, videos: str) -> pa.Table:
     if not copies:
         return ledger
     is_copy = pc.is_in(ledger["uri"], value_set=pa.array(sorted({*copies, *copies.values()}), pa.string()))
-    noted = pc.binary_join_element_wise(ledger["message"], COPY, "; ", null_handling="skip")
-    message = pc.if_else(pc.and_(is_copy, pc.equal(ledger["status"], "ok")), noted, ledger["message"])
-    return ledger.set_column(ledger.schema.get_field_index("message"), "message", message).cast(LEDGER_SCHEMA)
+    is_copy, notes = pc.and_(is_copy, pc.equal(ledger["status"], "ok")), notes_by_row(ledger)
+    notes |= {row: (*notes.get(row, ()), COPY) for row in np.flatnonzero(is_copy.to_numpy()).tolist()}
+    noted = pc.binary_join_element_wise(ledger["message"], str(COPY), "; ", null_handling="skip")
+    return with_notes(_with_column(ledger, "message", pc.if_else(is_copy, noted, ledger["message"])), notes)
 
 
 def _count_present(

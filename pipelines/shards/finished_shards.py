@@ -17,10 +17,11 @@ import pyarrow as pa
 from jaxtyping import Bool, Int
 
 from gblend.config.settings import setting_differences
-from gblend.pipelines.decoding.clip_types import IN_AUDIO_FILE, AudioFile
+from gblend.pipelines.decoding.clip_types import AudioFile
 from gblend.pipelines.decoding.errors import OutsideRootError
 from gblend.pipelines.manifest import CheckedManifest
 from gblend.pipelines.settings import PreprocessConfig, is_table
+from gblend.schemas.clip_notes import ClipNoteKind, notes_by_row
 from gblend.schemas.features import (
     READABLE_FORMATS,
     STORED_MODALITIES,
@@ -33,7 +34,7 @@ from gblend.schemas.features import (
     fingerprint_of,
 )
 from gblend.schemas.layout import CLIPS_FILE, SHARD_LEDGER_FILE, ShardDone, feature_file
-from gblend.schemas.tables import AUDIO_REPLACES, AUDIO_URI, BREAKS_OFF, REASONS, has_modality, make_clip_id, pc
+from gblend.schemas.tables import AUDIO_REPLACES, AUDIO_URI, REASONS, has_modality, make_clip_id, pc
 from gblend.schemas.task import decode_tasks
 from gblend.storage.dataset_files import read_shard_table
 from gblend.storage.files import Store
@@ -182,8 +183,13 @@ def read_ledgers(store: Store, documents: dict[str, ShardDone]) -> dict[str, Fin
 
 def is_whole(ledger: pa.Table) -> Bool[np.ndarray, " rows"]:
     """Return the mask of the clips that are stored and whose file could be read to its end."""
-    breaks_off = pc.fill_null(pc.match_substring(ledger["message"], BREAKS_OFF), False)
-    return pc.and_not(pc.equal(ledger["status"], "ok"), breaks_off).to_numpy()
+    return pc.equal(ledger["status"], "ok").to_numpy() & ~_has_note(ledger, "breaks-off")
+
+
+def _has_note(ledger: pa.Table, kind: ClipNoteKind) -> Bool[np.ndarray, " rows"]:
+    mask = np.zeros(ledger.num_rows, dtype=bool)
+    mask[[row for row, notes in notes_by_row(ledger).items() for note in notes if note.kind == kind]] = True
+    return mask
 
 
 def clips_to_retry(store: Store, shard: FinishedShard, config: PreprocessConfig) -> Bool[np.ndarray, " rows"]:
@@ -199,8 +205,8 @@ def clips_to_retry(store: Store, shard: FinishedShard, config: PreprocessConfig)
     """
     ledger, media = shard.ledger, Store(config.videos)
     retry, has_other_limits = np.zeros(ledger.num_rows, dtype=bool), shard.done.limits != asdict(config.limits)
-    failed = np.flatnonzero(~is_whole(ledger))
-    rows = ledger.take(failed).select(["uri", "reason", "message"]).to_pylist()
+    failed, in_audio_file = np.flatnonzero(~is_whole(ledger)), _has_note(ledger, "audio-file")
+    rows = ledger.take(failed).select(["uri", "reason"]).to_pylist()
     uris = [row["uri"] for row in rows]
     changed = changed_files(store, shard.name, config.videos, uris)
     if config.on_change == "refuse" and not shard.done.present.keys() <= {*STORED_MODALITIES}:
@@ -214,7 +220,7 @@ def clips_to_retry(store: Store, shard: FinishedShard, config: PreprocessConfig)
             or (row["reason"] == OutsideRootError.reason and config.follow_links)
         ):
             retry[index] = True
-        elif row["reason"] is not None and (row["message"] or "").startswith(IN_AUDIO_FILE):
+        elif in_audio_file[index]:
             retry[index] = tried_again != "with other limits"  # The ledger does not tell whether that file has changed.
         elif row["reason"] == "missing-file" and not is_table(config.videos):
             with suppress(OSError):

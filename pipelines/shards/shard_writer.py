@@ -22,6 +22,7 @@ import pyarrow as pa
 from gblend.pipelines.decoding.clip_types import ClipFailure, EncodedClip
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.finished_shards import rows_hash
+from gblend.schemas.clip_notes import with_notes
 from gblend.schemas.features import STORED_MODALITIES
 from gblend.schemas.indexes import range_index_file
 from gblend.schemas.layout import CLIPS_FILE, DONE_FILE, SHARD_LEDGER_FILE, ShardDone, feature_file
@@ -200,4 +201,5 @@ def make_ledger(
         "shard": [shard if has else None for has in stored],
         "row": pa.array(np.cumsum(stored) - 1, pa.int32(), mask=~stored),
     }
-    return pa.table(columns, schema=LEDGER_SCHEMA).combine_chunks()
+    ledger = pa.table(columns, schema=LEDGER_SCHEMA).combine_chunks()
+    return with_notes(ledger, {row: clip.notes for row, clip in enumerate(outcomes)})

@@ -18,6 +18,7 @@ from gblend.pipelines.settings import PreprocessConfig, is_table
 from gblend.pipelines.shards.finished_shards import changed_files
 from gblend.pipelines.shards.shard_writer import write_modalities, write_new_shard
 from gblend.pipelines.tensor_files import TensorColumn, TensorFiles
+from gblend.schemas.clip_notes import ClipNote
 from gblend.schemas.layout import CLIPS_FILE, DatasetInfo, ShardDone, feature_file
 from gblend.schemas.tables import pc
 from gblend.schemas.tensor import MOST_STEPS, TensorForm, TensorSpec, read_tensor_spec, tensor_schema
@@ -101,7 +102,7 @@ def write_tensors(store: Store, name: str, rows: pa.Table, config: PreprocessCon
                 shard.write(modality, tensor_table(clip_ids, column, schema))
                 statistics[modality].add(column)
         for index in range(rows.num_rows):
-            clip = replace(STORED, note=notes[index]) if index in notes else STORED
+            clip = replace(STORED, notes=(ClipNote(what=notes[index]),)) if index in notes else STORED
             shard.add(ClipFailure.from_error(errors[index]) if index in errors else clip)
         for modality, form in forms.items():
             shard.describe(modality, fingerprint=form.fingerprint(), spec=statistics[modality].describe())

@@ -157,3 +157,8 @@ def copy_video(source: Path, target: Path, *, start_s: float = 0.0) -> Path:
             packet.stream = streams[packet.stream.index]
             copy.mux(packet)
     return target
+
+
+def note_texts(clip) -> tuple[str, ...]:
+    """Return the notes of a decoded clip as the ledger shows them."""
+    return tuple(map(str, clip.notes))

@@ -14,7 +14,7 @@ from gblend.pipelines.decoding.errors import DecodeError, TooLargeError, Unreada
 from gblend.pipelines.decoding.local_media import resolve
 from gblend.pipelines.decoding.media_file import MediaFile
 from gblend.schemas.features import RgbSpec
-from tests.support.media import gray_level, steady, tone, write_media
+from tests.support.media import gray_level, note_texts, steady, tone, write_media
 from tests.support.odd_media import ODD, SECONDS, TONE_HZ, level_at, write_odd
 from tests.support.paths import SHARED
 
@@ -241,7 +241,7 @@ def test_damaged_packets_past_the_span_end_the_reading(tmp_path, monkeypatch):
 
     change_packets(monkeypatch, damaged)
     clip = decode(path, start_s=0.0, end_s=1.0)
-    assert clip.notes[0].endswith("damaged video packets skipped")
+    assert note_texts(clip)[0].endswith("damaged video packets skipped")
     assert read["packets"] < 25 * 12
 
 

@@ -9,7 +9,7 @@ import pytest
 from gblend.pipelines.decoding.clip_types import ClipRequest
 from gblend.pipelines.decoding.decode_frames import decode_clips
 from gblend.schemas.features import RgbSpec
-from tests.support.media import write_video
+from tests.support.media import note_texts, write_video
 
 GREEN = (40, 180, 60)
 
@@ -84,7 +84,7 @@ def test_hdr_colours_are_noted(tmp_path):
     path = write_coloured(tmp_path / "video.mkv", width=640, height=480, matrix="bt709", flag=True, transfer=18)
     clip = ClipRequest(clip_id="clip", start_s=None, end_s=None)
     (result,) = decode_clips(str(path), [clip], rgb=RgbSpec(), sample_rate_hz=16_000)
-    assert result.outcome.notes == ("HDR colors stored without tone mapping",)
+    assert note_texts(result.outcome) == ("HDR colors stored without tone mapping",)
 
 
 def test_a_recording_that_changes_its_shape_is_stored_in_the_shape_of_each_clip(tmp_path):
@@ -98,7 +98,7 @@ def test_a_recording_that_changes_its_shape_is_stored_in_the_shape_of_each_clip(
     results = decode_clips(str(tmp_path / "tv.ts"), clips_of, rgb=RgbSpec(short_side_px=48), sample_rate_hz=16_000)
     clips = {result.index: result.outcome for result in results}
     assert [clips[i].video.frames[0].shape[:2] for i in range(3)] == [(48, 64), (48, 86), (48, 64)]
-    assert [any("shape changes" in note for note in clips[i].notes) for i in range(3)] == [False, False, True]
+    assert [any("shape changes" in note for note in note_texts(clips[i])) for i in range(3)] == [False, False, True]
     [kept] = decode_clips(
         str(tmp_path / "tv.ts"), [clips_of[1]], rgb=RgbSpec(short_side_px=48), sample_rate_hz=16_000, format_version=4
     )

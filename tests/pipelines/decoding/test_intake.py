@@ -10,7 +10,7 @@ from gblend.pipelines.decoding.clip_types import ClipRequest
 from gblend.pipelines.decoding.decode_frames import decode_clips
 from gblend.pipelines.decoding.errors import UnreadableError
 from gblend.schemas.features import RgbSpec
-from tests.support.media import copy_video
+from tests.support.media import copy_video, note_texts
 from tests.support.paths import SHARED
 
 INTAKE = SHARED / "fixtures" / "intake" / "media"
@@ -64,7 +64,7 @@ def test_joined_recordings_keep_video_and_audio_together(name):
     clip = decode(name)
     assert [number(frame) for frame in clip.video.frames] == [0, *(i * 25 // 15 for i in range(60))]
     assert beeps(clip) == [(0.1, 1), (1.1, 1), (2.1, 3), (3.1, 3)]
-    assert clip.notes == ("jumps of the time stamps bridged: 1",)
+    assert note_texts(clip) == ("jumps of the time stamps bridged: 1",)
 
 
 @pytest.mark.parametrize("kind", ["avi", "mp4", "mkv"])

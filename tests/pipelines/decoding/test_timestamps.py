@@ -13,7 +13,7 @@ from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest
 from gblend.pipelines.decoding.decode_frames import decode_clips
 from gblend.pipelines.decoding.errors import DecodeError
 from gblend.schemas.features import RgbSpec
-from tests.support.media import copy_video, steady, tone, write_media, write_video
+from tests.support.media import copy_video, note_texts, steady, tone, write_media, write_video
 from tests.support.paths import SHARED
 
 EVERY_FRAME = RgbSpec(fps=25.0, fixed_size_px=(48, 64))
@@ -42,7 +42,7 @@ def pitch(clip, start_s, end_s):
 def test_avi_with_b_frames_has_every_frame_once_and_in_order(tmp_path, codec):
     clip = decode(write_video(tmp_path / "video.avi", range(30), codec=codec, hz=LOW_HZ, audio_codec="mp3"))
     assert numbers(clip) == list(range(30))
-    assert clip.notes == ()
+    assert note_texts(clip) == ()
 
 
 def test_a_span_of_avi_with_b_frames_has_the_frames_of_the_whole_video(tmp_path):
@@ -70,7 +70,7 @@ def test_joined_recordings_follow_one_another_with_their_own_audio(tmp_path, kin
     assert clip.duration_s == pytest.approx(2.0, abs=0.1)
     assert pitch(clip, 0.2, 0.9) == pytest.approx(LOW_HZ, abs=2)
     assert pitch(clip, 1.2, 1.9) == pytest.approx(HIGH_HZ, abs=2)
-    assert clip.notes == ("jumps of the time stamps bridged: 1",)
+    assert note_texts(clip) == ("jumps of the time stamps bridged: 1",)
 
 
 def test_a_broadcast_whose_clock_jumps_by_hours_has_no_gap(tmp_path):
@@ -92,7 +92,7 @@ def test_audio_that_begins_in_the_second_recording_is_beside_its_frame(tmp_path)
     assert clip.duration_s == pytest.approx(3.6, abs=0.1)
     assert clip.audio is not None
     assert clip.audio.start_s == pytest.approx(2.4, abs=0.1)
-    assert not any("gaps" in note for note in clip.notes)
+    assert not any("gaps" in note for note in note_texts(clip))
 
 
 def test_audio_that_is_added_later_to_a_joined_recording_has_the_same_times(tmp_path):
@@ -110,21 +110,21 @@ def test_a_long_gap_in_other_formats_stays_and_is_noted(tmp_path):
     clip = decode(write_media(tmp_path / "screen.mkv", pts_s=pts_s))
     assert clip.duration_s == pytest.approx(12.4)
     # The last frame before the gap is shown from 0.36 s to 12 s: 291 frames, of which 290 repeat it.
-    assert clip.notes == ("frames repeated because no new frame came for 1 s: 290",)
+    assert note_texts(clip) == ("frames repeated because no new frame came for 1 s: 290",)
 
 
 def test_frames_that_come_too_late_are_counted(tmp_path):
     one, two = (write_video(tmp_path / name, range(25), b_frames=0) for name in ("one.mkv", "two.mkv"))
     joined = tmp_path / "joined.mkv"
     joined.write_bytes(one.read_bytes() + two.read_bytes())
-    assert decode(joined, format_version=3).notes == ("frames dropped because time stamps run backwards: 25",)
+    assert note_texts(decode(joined, format_version=3)) == ("frames dropped because time stamps run backwards: 25",)
 
 
 def test_audio_after_the_last_frame_is_noted(tmp_path):
     path = write_media(tmp_path / "talk.mkv", pts_s=steady(1.0), waveform=tone(440, seconds=4.0))
     clip = decode(path)
     assert clip.duration_s == pytest.approx(1.0)
-    assert clip.notes == ("audio left out after the last frame: 3.0 s",)
+    assert note_texts(clip) == ("audio left out after the last frame: 3.0 s",)
 
 
 def test_parts_that_an_edit_has_cut_away_leave_no_gap(tmp_path):
@@ -139,7 +139,7 @@ def test_parts_that_an_edit_has_cut_away_leave_no_gap(tmp_path):
     (tmp_path / "edited.mp4").write_bytes(video)
     clip = decode(tmp_path / "edited.mp4")
     assert numbers(clip) == [*range(5, 15), *range(20, 30)]
-    assert clip.notes == ()
+    assert note_texts(clip) == ()
 
 
 @pytest.mark.parametrize("codec", ["mpeg4", "libx264"])
@@ -158,12 +158,12 @@ def test_a_video_that_was_copied_from_avi_keeps_every_frame(tmp_path, codec, kin
     video = write_video(tmp_path / "video.avi", range(30), codec=codec)
     clip = decode(copy_video(video, tmp_path / f"copy.{kind}"))
     assert list(dict.fromkeys(numbers(clip))) == list(range(30))
-    assert clip.notes == ()
+    assert note_texts(clip) == ()
 
 
 def test_a_dataset_of_format_4_keeps_its_time_stamps_of_copied_videos(tmp_path):
     copy = copy_video(write_video(tmp_path / "a.avi", range(30), codec="libx264"), tmp_path / "copy.mp4")
-    assert decode(copy, format_version=4).notes == ("frames dropped because time stamps run backwards: 10",)
+    assert note_texts(decode(copy, format_version=4)) == ("frames dropped because time stamps run backwards: 10",)
     cut = copy_video(write_video(tmp_path / "b.avi", range(30), codec="mpeg4"), tmp_path / "cut.avi", start_s=0.5)
     assert numbers(decode(cut, format_version=4)) == list(range(15, 30))
     assert numbers(decode(cut)) == [15, 15, 15, *range(15, 30)]

@@ -11,7 +11,7 @@ from av.stream import Disposition
 from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest
 from gblend.pipelines.decoding.decode_frames import decode_clips
 from gblend.schemas.features import RgbSpec
-from tests.support.media import gray_level, steady, tone, write_media, write_video
+from tests.support.media import gray_level, note_texts, steady, tone, write_media, write_video
 
 RGB = RgbSpec(fps=25.0, fixed_size_px=(48, 64))
 
@@ -68,7 +68,7 @@ def test_a_cover_image_stored_as_an_ordinary_track_is_not_the_video(tmp_path):
     clip = decode(path)
     assert clip.duration_s == pytest.approx(1.0)
     assert clip.video.frames[0].mean() == 50
-    assert clip.notes == ("other video tracks left out: 1",)
+    assert note_texts(clip) == ("other video tracks left out: 1",)
     assert decode(path, format_version=3).video.frames[0].mean() == 200
 
 
@@ -77,7 +77,7 @@ def test_a_song_with_its_cover_as_the_only_frame_is_audio(tmp_path):
     clip = decode(path)
     assert clip.video is None
     assert clip.duration_s == pytest.approx(2.0)
-    assert clip.notes == ("video left out because it is the cover of longer audio",)
+    assert note_texts(clip) == ("video left out because it is the cover of longer audio",)
     stored = ClipRequest(clip_id="clip", start_s=None, end_s=None, duration_s=clip.duration_s)
     (later,) = decode_clips(str(path), [stored], rgb=RGB, sample_rate_hz=16_000, media=("video",))
     assert later.outcome.video is None
@@ -104,7 +104,7 @@ def test_audio_without_a_decoder_leaves_the_frame(tmp_path):
     clip = decode(path)
     assert len(clip.video.frames) == 10
     assert (clip.audio, clip.no_audio) == (None, "no-audio-stream")
-    assert clip.notes == ("audio tracks left out because FFmpeg has no decoder: 1",)
+    assert note_texts(clip) == ("audio tracks left out because FFmpeg has no decoder: 1",)
 
 
 def test_a_frame_without_a_decoder_leaves_the_audio(tmp_path):
@@ -112,7 +112,7 @@ def test_a_frame_without_a_decoder_leaves_the_audio(tmp_path):
     clip = decode(path)
     assert clip.video is None
     assert strongest_hz(clip) == pytest.approx(440, abs=3)
-    assert clip.notes == ("video tracks left out because FFmpeg has no decoder: 1",)
+    assert note_texts(clip) == ("video tracks left out because FFmpeg has no decoder: 1",)
 
 
 @pytest.mark.parametrize(
@@ -158,7 +158,7 @@ def test_frames_that_cannot_be_converted_leave_the_audio(tmp_path, monkeypatch):
     clip = decode(write_media(tmp_path / "video.mkv", pts_s=steady(0.4), waveform=tone(440, seconds=0.4)))
     assert clip.video is None
     assert strongest_hz(clip) == pytest.approx(440, abs=3)
-    assert clip.notes == ("video left out because FFmpeg cannot convert it (Invalid argument)",)
+    assert note_texts(clip) == ("video left out because FFmpeg cannot convert it (Invalid argument)",)
 
 
 SECOND_VIDEO = "another video that follows in the same file is left out"
@@ -167,7 +167,7 @@ FRAGMENTED = {"movflags": "frag_keyframe+empty_moov+default_base_moof"}
 
 
 def notes(path, **span):
-    return decode(path, **span).notes
+    return note_texts(decode(path, **span))
 
 
 @pytest.mark.parametrize("options", [{}, {"movflags": "faststart"}, {"movflags": "frag_keyframe"}])
@@ -175,7 +175,7 @@ def test_a_second_video_in_an_mp4_file_is_noted(tmp_path, options):
     video = write_video(tmp_path / "video.mp4", range(10), hz=500, options=options)
     joined = tmp_path / "joined.mp4"
     joined.write_bytes(video.read_bytes() * 2)
-    assert notes(joined) == (SECOND_VIDEO,)
+    assert notes(joined) == (str(SECOND_VIDEO),)
     assert notes(joined, end_s=0.2) == notes(video) == ()
 
 
@@ -191,7 +191,7 @@ def test_videos_with_fragments_follow_one_another(tmp_path):
         assert clip.audio is not None
         assert [round(float(frame.mean()) / 8) for frame in clip.video.frames][-28:] == [*range(2, 30)]
         assert np.abs(clip.audio.samples[-8000:-4000]).max() > 0.1
-        assert clip.notes == ("jumps of the time stamps bridged: 1",)
+        assert note_texts(clip) == ("jumps of the time stamps bridged: 1",)
     video = decode(joined, start_s=1.0, end_s=1.2).video
     assert video is not None
     assert round(float(video.frames[0].mean()) / 8) in (23, 24, 25)
@@ -203,7 +203,7 @@ def test_fragments_with_other_codec_settings_are_left_out(tmp_path):
     (tmp_path / "joined.mp4").write_bytes(one + two)
     clip = decode(tmp_path / "joined.mp4")
     assert clip.duration_s == pytest.approx(1.0, abs=0.1)
-    assert clip.notes == (SECOND_VIDEO,)
+    assert note_texts(clip) == (str(SECOND_VIDEO),)
 
 
 @pytest.mark.parametrize("kind", ["avi", "flv", "mkv", "mp4"])
