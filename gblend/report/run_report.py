@@ -19,7 +19,7 @@ from gblend.report.sample_clips import SampleClip, SamplePredictions, animation,
 from gblend.report.score_figures import accuracy_figure, advice_caption, advice_figure
 from gblend.results.advice import best_joint_method, best_method
 from gblend.results.comparison import ComparisonResult, next_steps_title
-from gblend.results.method_runs import estimated_groups
+from gblend.results.method_runs import ACCURACY_UNITS, estimated_groups
 from gblend.results.table import ComparisonTable
 from gblend.results.table_columns import Column, comparison_columns, predictor_columns, same_seeds, views_columns
 from gblend.results.text_format import PREDICTOR_MEANINGS, PREDICTOR_NAMES, decimal, ogr_text, seeds_text
@@ -84,6 +84,7 @@ def write_report(
         checksum=checksum,
         figures={key: each for key, each in _figures(comparison, dataset_summary).items() if each.panels or not model},
         estimates=estimated_groups(runs),
+        accuracy_units=ACCURACY_UNITS,
         samples=[_sample_view(sample, index, predictions) for index, sample in enumerate(samples)],
         shown=shown,
         predictions=predictions,

@@ -45,6 +45,7 @@ class Column:
 
     title: str
     cells: tuple[Cell, ...]
+    is_difference: bool = False
 
     @property
     def is_filled(self) -> bool:
@@ -164,7 +165,8 @@ def _balanced(table: ComparisonTable) -> list[Column]:
 def _column(
     title: str, values: Iterable[Spread | Difference | None], *, signed: bool = False, noise: float | None = None
 ) -> Column:
-    return Column(title=title, cells=tuple(_cell(value, signed=signed, noise=noise) for value in values))
+    cells = tuple(_cell(value, signed=signed, noise=noise) for value in values)
+    return Column(title=title, cells=cells, is_difference=signed)
 
 
 def _cell(value: Spread | Difference | None, *, signed: bool, noise: float | None) -> Cell:
