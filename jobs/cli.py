@@ -20,8 +20,8 @@ import sys
 import traceback
 import typing
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import redirect_stderr
-from dataclasses import fields
+from contextlib import ExitStack, redirect_stderr
+from dataclasses import fields, is_dataclass
 from pathlib import Path
 from typing import Annotated, Any, ParamSpec, TypeVar
 
@@ -124,8 +124,11 @@ def run(job: Job, argv: Sequence[str] | None = None, *, prog: str | None = None,
         if recipes is not None:
             assert callable(job)
             job, arguments, prog = _with_recipe(job, arguments, prog, recipes)
-        with stop_on_sigterm(), using_output_options(output_options) as out:
-            result = _call(job, arguments, prog, names_values=names_values)
+        with stop_on_sigterm(), using_output_options(output_options) as out, ExitStack() as undo:
+            if names_values:
+                for each in [job] if callable(job) else job.values():
+                    _name_values(_plain(each), undo)
+            result = _call(job, arguments, prog)
     except Terminated:
         print("error: stopped by SIGTERM; run the same command again to continue", file=sys.stderr, flush=True)
         return STATUS
@@ -239,7 +242,28 @@ def prints_log(job: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
     return call
 
 
-def _call(job: Job, arguments: list[str], prog: str | None, *, names_values: bool) -> object:
+def _plain(job: Callable[..., object]) -> Any:
+    return inspect.unwrap(job.func if isinstance(job, functools.partial) else job)
+
+
+def _name_values(owner: Any, undo: ExitStack) -> None:
+    """Let the help show DIR or FILE instead of STR, for the arguments of a job and the fields of its dataclasses.
+
+    tyro takes metavars only from annotations, and settings must not import it. So they are annotated until ``undo``.
+    """
+    hints = typing.get_type_hints(owner, include_extras=True)
+    undo.callback(setattr, owner, "__annotations__", dict(owner.__annotations__))
+    for name, kind in typing.get_type_hints(owner).items():
+        if is_dataclass(kind):
+            _name_values(kind, undo)
+        elif shown := metavar(name, kind):
+            owner.__annotations__ = {
+                **owner.__annotations__,
+                name: Annotated[hints[name], tyro.conf.arg(metavar=shown)],
+            }
+
+
+def _call(job: Job, arguments: list[str], prog: str | None) -> object:
     """Parse the arguments and call the job. What tyro says about wrong ones is replaced by a shorter hint."""
     stderr, complaint = sys.stderr, io.StringIO()
 
@@ -252,10 +276,10 @@ def _call(job: Job, arguments: list[str], prog: str | None, *, names_values: boo
     try:
         with redirect_stderr(complaint):
             if callable(job):
-                return tyro.cli(_with_output_flags(job, begin, names_values=names_values), args=arguments, prog=prog)
+                return tyro.cli(_with_output_flags(job, begin), args=arguments, prog=prog)
             refuse_unknown_subcommand(job, arguments)
             subcommands: dict[str, Callable[..., Any]] = {
-                name: _with_output_flags(each, begin, names_values=names_values) for name, each in job.items()
+                name: _with_output_flags(each, begin) for name, each in job.items()
             }
             return tyro.extras.subcommand_cli_from_dict(subcommands, args=arguments, prog=prog)
     except SystemExit:
@@ -263,12 +287,10 @@ def _call(job: Job, arguments: list[str], prog: str | None, *, names_values: boo
         raise
 
 
-def _with_output_flags(
-    job: Callable[..., object], begin: Callable[[], object], *, names_values: bool
-) -> Callable[..., object]:
+def _with_output_flags(job: Callable[..., object], begin: Callable[[], object]) -> Callable[..., object]:
     """Add the output flags to a job, for its help and for hints on misspelt flags. `split_output_flags` has read them.
 
-    ``begin`` is called before the job. With ``names_values``, the help shows DIR or SOURCE instead of the type STR.
+    ``begin`` is called before the job.
     """
     signature = inspect.signature(job)
     added = inspect.Parameter(
@@ -282,14 +304,10 @@ def _with_output_flags(
             refuse_misspelt_methods(named.get("methods") or [named.get("method")])  # It imports PyTorch.
         return job(*given, **named)
 
-    plain: Any = inspect.unwrap(job.func if isinstance(job, functools.partial) else job)
+    plain = _plain(job)
     call.__doc__ = unwrap_arguments(plain.__doc__)
     call.__module__, call.__qualname__ = plain.__module__, plain.__qualname__
     hints = typing.get_type_hints(plain, include_extras=True)
-    for name, kind in typing.get_type_hints(plain).items():
-        if names_values and kind in (str, str | None, tuple[str, ...]):
-            shown = tyro.conf.arg(metavar=metavar(name, is_repeated=kind == tuple[str, ...]))
-            hints[name] = Annotated[hints[name], shown]
     call.__annotations__ = {**hints, "output_options": OutputFlags}
     call.__signature__ = signature.replace(parameters=[*signature.parameters.values(), added])  # pyright: ignore[reportFunctionMemberAccess]
     return call

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterable
+from typing import Literal, get_args, get_origin
 
 _TRAINING = {
     "--modalities NAME...": "modalities to train on; default: all",
@@ -70,20 +71,31 @@ COMMON_FLAGS = {
 
 
 METAVARS = {
-    **dict.fromkeys(("data", "run", "runs", "videos"), "DIR"),
+    **dict.fromkeys(("data", "run", "runs", "videos", "cache_dir"), "DIR"),
     **dict.fromkeys(("files", "manifest", "annotations", "schedule", "page", "values", "contact_sheet"), "FILE"),
+    **dict.fromkeys(("annotations_file", "visual_weights", "audio_weights", "raft_weights"), "FILE"),
+    **dict.fromkeys(("rgb", "flow", "logmel", "waveform"), "ENCODER"),
+    **dict.fromkeys(("callable", "fusion"), "MODULE:NAME"),
     "out": "PATH",
+    "fold": "COLUMN=VALUE",
+    "later": "CHANGE",
+    "other": "MODALITY ENCODER",
+    "raft_weights_sha256": "SHA256",
 }
 """What arguments of text take, unless their own name tells it."""
 
 
-def metavar(argument: str, *, is_repeated: bool) -> str:
-    """Name the value of an argument of text.
+def metavar(argument: str, kind: object) -> str:
+    """Name the value of an argument of this type. Empty unless it takes free text.
 
-    >>> metavar("data", is_repeated=False), metavar("methods", is_repeated=True)
-    ('DIR', 'METHODS...')
+    >>> metavar("data", str), metavar("methods", tuple[str, ...]), metavar("fusion", Literal["sum"] | str)
+    ('DIR', 'METHODS...', '{sum}|MODULE:NAME')
     """
-    return METAVARS.get(argument, argument.upper()) + "..." * is_repeated
+    name, parts = METAVARS.get(argument, argument.upper()), get_args(kind)
+    if kind in (tuple[str, ...], tuple[str, ...] | None, dict[str, str]):
+        return f"{name}..."
+    choices = [f"{{{','.join(map(str, get_args(part)))}}}" for part in parts if get_origin(part) is Literal]
+    return "|".join([*choices, name]) if str in (kind, *parts) else ""
 
 
 def short_help(job: str, *, summary: str, recipes: Iterable[str]) -> str:

@@ -216,7 +216,7 @@ def test_help_has_the_common_flags_and_help_all_has_every_one(job, help_of):
     for flag in COMMON_FLAGS[job]:
         assert flag in short
         assert re.search(rf"{flag.split()[0]}[ ,]", full)
-    assert not re.search(r"--(data|out|run) STR", full)
+    assert not re.findall(r".*\bSTR\b", full)
 
 
 def test_a_program_gets_the_flags_and_defaults_of_help_all(help_of, monkeypatch):
