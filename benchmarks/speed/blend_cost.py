@@ -136,7 +136,7 @@ def train(method: str, data: RunData, config: TrainConfig) -> Cost:
         measuring_s += time.process_time() - started_s
         return snapshot
 
-    with patch("gblend.runs.trainer.take_snapshot", timed), patch("gblend.estimation.probes.take_snapshot", timed):
+    with patch("gblend.runs.history.take_snapshot", timed), patch("gblend.estimation.probes.take_snapshot", timed):
         started_s = time.process_time()
         run.train()
         cpu_s = time.process_time() - started_s

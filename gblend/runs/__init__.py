@@ -9,7 +9,8 @@
           training/step.py             forward pass, loss and update
 
 Meanwhile, ``checkpoints.py`` saves the state, ``loggers.py`` the curves, and ``progress.py`` tells the time left.
-``run_scores.py`` scores the result. ``run_files.py`` and ``dataset_location.py`` recognize a run and its dataset.
+``history.py`` measures every epoch, and ``run_scores.py`` the result. ``run_files.py`` and
+``dataset_location.py`` recognize a run and its dataset.
 
 ``finished_runs.py`` reads the records of a run back, and ``trained_network.py`` its model. ``evaluation.py`` scores
 that with several views, for ``evaluation_files.py``. ``learning_check.py`` warns of a run that does not learn.

@@ -1,6 +1,6 @@
-"""The training of one run: its stages, loss weights, records and saved states.
+"""The training of one run: its stages, loss weights and saved states.
 
-`gblend.training.loop` trains epochs, batches and steps. A run
+`gblend.training.loop` trains epochs, batches and steps, and `gblend.runs.history` measures the model after them. A run
 can stop at any moment, and another process can resume it: `Trainer.state_dict` holds everything that is done as plain
 values, and `Trainer.stage` derives the next stage from it.
 """
@@ -29,24 +29,16 @@ from gblend.networks.model import BlendModel
 from gblend.process.termination import RunStoppedError, is_stop_requested
 from gblend.runs.checkpoints import CheckpointManager
 from gblend.runs.environment import UNRECORDED, distinct
-from gblend.runs.learning_check import LearningCheck, first_judged_epoch
+from gblend.runs.history import RunHistory
+from gblend.runs.learning_check import first_judged_epoch
 from gblend.runs.progress import ProgressReporter, Refit, RunStatus
-from gblend.runs.run_scores import best_epoch, score_heldout, score_split
+from gblend.runs.run_scores import best_epoch
 from gblend.schedule import super_epoch_at
-from gblend.schemas.heads import FUSED, branch_of, task_key_of
-from gblend.schemas.run import (
-    EpochRecord,
-    EstimateRecord,
-    HeadScore,
-    epoch_record,
-    main_predictor,
-)
-from gblend.scoring.compared_by import chosen_metric, measured_by
-from gblend.scoring.head_metrics import ACCURACY
+from gblend.schemas.run import EpochRecord, EstimateRecord, HeadScore, epoch_record
 from gblend.storage.documents import field_values
 from gblend.training.loop import RUN_STREAM, EpochRange, begin_refit, continue_refit, train_networks
 from gblend.training.randomness import ALL_RANKS, preserve_random_state, seed_generators, seed_of
-from gblend.training.snapshots import LossSnapshot, snapshots_from_state, snapshots_to_state, take_snapshot
+from gblend.training.snapshots import LossSnapshot
 from gblend.training.train_state import APPENDED, State, TrainState, with_prefix, without_prefix
 
 logger = logging.getLogger(__name__)
@@ -88,10 +80,7 @@ class Trainer:
     """Loss weights of the current super-epoch by head. None until they are decided."""
     refit_state: TrainState | None = None
     """The model with the refitted fused head, once its training has started."""
-    snapshots: list[LossSnapshot] = field(default_factory=list)
-    """Losses of the model before training and after every epoch."""
-    history: list[EpochRecord] = field(default_factory=list)
-    """Records of the same moments."""
+    measured: RunHistory = field(init=False)
     workers: list[int] = field(default_factory=lambda: [distributed.world_size()])
     """Sizes of the worker groups that trained the run, in order."""
     environments: list[dict[str, str]] = field(default_factory=list)
@@ -106,11 +95,10 @@ class Trainer:
     reporter: ProgressReporter | None = None
     """Reports the progress; on worker 0 only."""
     after_record: Callable[[EpochRecord | EstimateRecord], object] | None = None
-    _learning: LearningCheck = field(init=False)
-    _snapshot_states: list[State] = field(default_factory=list, init=False)
 
     def __post_init__(self) -> None:
-        self.method, self._learning = find_method(self.spec.method), LearningCheck(self.data)
+        self.method = find_method(self.spec.method)
+        self.measured = RunHistory(self.model, self.data, self.config, self.method)
         self.estimator = WeightEstimator(
             model=self.model,
             data=self.data,
@@ -169,31 +157,22 @@ class Trainer:
 
     def score_main_predictor(self, split: str) -> HeadScore:
         """Score the current model on one split as runs are compared; with several tasks, on all of them together."""
-        untrained, metric = self.untrained_heads, chosen_metric(self.config.to_json())
-        predictor = main_predictor(self.config.predict_by, self.model.head_names, untrained)
-        score = score_split(self.model, self.data, split=split, predictor=predictor, untrained=untrained, metric=metric)
-        return measured_by(score, metric)
+        return self.measured.score_main_predictor(split, self.untrained_heads)
 
     @property
     def untrained_heads(self) -> tuple[str, ...]:
-        """Heads whose loss weight was 0 in all epochs so far, so that they predict at random.
+        """Heads of the current model that were never trained, so that they predict at random."""
+        return self.measured.untrained_heads(self.kept_epoch if self.has_kept_parameters else None)
 
-        Heads that come from unimodal runs are not among them, nor those whose parameters all belong to trained heads of
-        the same task.
-        """
-        last_epoch = self.kept_epoch if self.has_kept_parameters else None
-        records = [record for record in self.history if last_epoch is None or record.epoch <= last_epoch]
-        trained = {head for record in records for head, weight in record.weights.items() if weight > 0.0}
-        if self.method.starts_from_unimodal(self.config):
-            trained |= {head for head in self.model.head_names if branch_of(head) != FUSED}
+    @property
+    def history(self) -> list[EpochRecord]:
+        """Records of the model before training and after every epoch."""
+        return self.measured.records
 
-        def is_trained(head: str) -> bool:
-            others = [
-                self.model.parameters_of(branch_of(each)) for each in trained if task_key_of(each) == task_key_of(head)
-            ]
-            return head in trained or self.model.parameters_of(branch_of(head)) <= set().union(*others)
-
-        return tuple(head for head in self.model.head_names if trained and not is_trained(head))
+    @property
+    def snapshots(self) -> list[LossSnapshot]:
+        """Losses of the same moments."""
+        return self.measured.snapshots
 
     @property
     def stage(self) -> Stage:
@@ -269,7 +248,7 @@ class Trainer:
         return {
             "records": json.dumps(records, default=field_values),
             "kept": self.kept_parameters,
-            APPENDED: list(self._snapshot_states),
+            APPENDED: list(self.measured.snapshot_states),
             **with_prefix("lesson", self.train_state.state_dict()),
             **with_prefix("weights", self.estimator.state_dict()),
             **with_prefix("refit", {} if self.refit_state is None else self.refit_state.state_dict()),
@@ -282,16 +261,13 @@ class Trainer:
     def load_state_dict(self, state: State) -> None:
         """Restore a saved state in a new trainer with the same settings."""
         records = json.loads(state["records"])
-        self.history = [epoch_record(values) for values in records["history"]]
         self.weights = records["weights"] or None  # Earlier releases saved none if they are learned.
         self.workers = [*records["workers"], *(size for size in self.workers if size != records["workers"][-1])]
         self.environments = distinct([*records.get("environments", [UNRECORDED]), *self.environments])
         self.kept_epoch, self.kept_parameters = records["kept_epoch"], state["kept"]
         self.started_s -= records["seconds"]
-        self.snapshots, self._snapshot_states = [], []
-        for stored in state.get(APPENDED) or [without_prefix(state, "moments")]:  # The latter in earlier releases.
-            for snapshot in snapshots_from_state(stored):
-                self._add_snapshot(snapshot)
+        snapshots = state.get(APPENDED) or [without_prefix(state, "moments")]  # The latter in earlier releases.
+        self.measured.restore(map(epoch_record, records["history"]), snapshots)
         self.train_state.load_state_dict(without_prefix(state, "lesson"))
         self.estimator.load_state_dict(without_prefix(state, "weights"))
         if self.config.later and not self.method.estimates_weights and self.train_state.step == 0:
@@ -408,28 +384,7 @@ class Trainer:
         return begin_refit(self.model, self.config, fresh_head=self.fresh_head)
 
     def _record(self, epoch: int, weights: Mapping[str, float], learning_rate: float, values: dict[str, float]) -> None:
-        snapshot = take_snapshot(self.model, self.data, self.config.loss)
-        self._add_snapshot(snapshot)
-        heldout = {head: losses.score() for head, losses in snapshot.heldout.items()}
-        metric = chosen_metric(self.config.to_json())
-        if self.method.keeps_best_epoch and metric != ACCURACY:
-            # Another pass over V, which only the runs pay for whose best epoch depends on it.
-            by_head = score_heldout(self.model, self.data)
-            heldout = {
-                head: measured_by(replace(score, metrics={**by_head[head].metrics, **score.metrics}), metric)
-                for head, score in heldout.items()
-            }
-        record = EpochRecord(
-            epoch=epoch,
-            train={head: losses.score() for head, losses in snapshot.train.items()},
-            heldout=heldout,
-            weights=dict(weights),
-            learning_rate=learning_rate,
-            values=values,
-        )
-        self.history.append(record)
-        if self.config.patience > 0 and epoch > 0:
-            record = self.history[-1] = replace(record, val=self.score_main_predictor("val"))
+        record = self.measured.measure(epoch, dict(weights), learning_rate, values)
         if self.after_record is not None:
             self.after_record(record)
         is_judged = epoch == first_judged_epoch(self.config) and distributed.rank() == 0
@@ -438,13 +393,8 @@ class Trainer:
 
     def learning_warning(self, epoch: int) -> str:
         """Describe that the model was no better than guessing after an epoch; empty if it was."""
-        warning = self._learning.warning(self.history[epoch], self.snapshots[epoch].heldout)
+        warning = self.measured.learning_warning(epoch)
         return warning and f"{self.spec.method} seed {self.spec.seed}: {warning}"
-
-    def _add_snapshot(self, snapshot: LossSnapshot) -> None:
-        """Keep a snapshot as a state, which is what is saved, and as arrays in the same memory."""
-        self._snapshot_states.append(snapshots_to_state([snapshot]))
-        self.snapshots += snapshots_from_state(self._snapshot_states[-1])
 
     def _count_step(self) -> None:
         if self.reporter is not None:

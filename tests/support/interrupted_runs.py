@@ -25,7 +25,7 @@ from gblend.storage.documents import read_json
 
 WATCHED = {
     "gblend.training.loop.train_step": "step",
-    "gblend.runs.trainer.take_snapshot": "measure the run",
+    "gblend.runs.history.take_snapshot": "measure the run",
     "gblend.estimation.probes.take_snapshot": "measure a probe",
     "gblend.estimation.weight_estimator.estimate": "estimate",
     "gblend.runs.run_scores.measure_outputs": "score",

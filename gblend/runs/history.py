@@ -1,0 +1,98 @@
+"""Measures a run before training and after every epoch, and keeps the losses and records."""
+
+from collections.abc import Iterable
+from dataclasses import replace
+
+from gblend.config import TrainConfig
+from gblend.data.run_data import RunData
+from gblend.methods import Method
+from gblend.networks.model import BlendModel
+from gblend.runs.learning_check import LearningCheck
+from gblend.runs.run_scores import score_heldout, score_split
+from gblend.schemas.heads import FUSED, branch_of, task_key_of
+from gblend.schemas.run import EpochRecord, HeadScore, main_predictor
+from gblend.scoring.compared_by import chosen_metric, measured_by
+from gblend.scoring.head_metrics import ACCURACY
+from gblend.training.snapshots import LossSnapshot, snapshots_from_state, snapshots_to_state, take_snapshot
+from gblend.training.train_state import State
+
+
+class RunHistory:
+    """The measurements of one model by epoch. On several workers, all of them call its methods together."""
+
+    def __init__(self, model: BlendModel, data: RunData, config: TrainConfig, method: Method) -> None:
+        self._model, self._data, self._config, self._method = model, data, config, method
+        self._metric, self._learning = chosen_metric(config.to_json()), LearningCheck(data)
+        self.records: list[EpochRecord] = []
+        self.snapshots: list[LossSnapshot] = []
+        self.snapshot_states: list[State] = []
+        """The snapshots as they are saved. Both share their memory."""
+
+    def measure(
+        self, epoch: int, weights: dict[str, float], learning_rate: float, values: dict[str, float]
+    ) -> EpochRecord:
+        """Measure the model after an epoch with these loss weights, and return the new record."""
+        snapshot = take_snapshot(self._model, self._data, self._config.loss)
+        self._add_snapshot(snapshot)
+        heldout = {head: losses.score() for head, losses in snapshot.heldout.items()}
+        if self._method.keeps_best_epoch and self._metric != ACCURACY:
+            # Another pass over V, which only the runs pay for whose best epoch depends on it.
+            by_head = score_heldout(self._model, self._data)
+            heldout = {
+                head: measured_by(replace(score, metrics={**by_head[head].metrics, **score.metrics}), self._metric)
+                for head, score in heldout.items()
+            }
+        record = EpochRecord(
+            epoch=epoch,
+            train={head: losses.score() for head, losses in snapshot.train.items()},
+            heldout=heldout,
+            weights=weights,
+            learning_rate=learning_rate,
+            values=values,
+        )
+        self.records.append(record)  # Before val is scored, because its weights tell which heads are trained.
+        if self._config.patience > 0 and epoch > 0:
+            self.records[-1] = replace(record, val=self.score_main_predictor("val", self.untrained_heads()))
+        return self.records[-1]
+
+    def restore(self, records: Iterable[EpochRecord], snapshot_states: Iterable[State]) -> None:
+        """Replace all measurements by saved ones."""
+        self.records, self.snapshots, self.snapshot_states = list(records), [], []
+        for state in snapshot_states:
+            for snapshot in snapshots_from_state(state):
+                self._add_snapshot(snapshot)
+
+    def score_main_predictor(self, split: str, untrained: tuple[str, ...]) -> HeadScore:
+        """Score the model on one split as runs are compared, without its untrained heads."""
+        model, metric = self._model, self._metric
+        predictor = main_predictor(self._config.predict_by, model.head_names, untrained)
+        score = score_split(model, self._data, split=split, predictor=predictor, untrained=untrained, metric=metric)
+        return measured_by(score, metric)
+
+    def untrained_heads(self, last_epoch: int | None = None) -> tuple[str, ...]:
+        """Return the heads whose loss weight was 0 in all epochs, or in those up to ``last_epoch``.
+
+        Heads that come from unimodal runs are not among them, nor those whose parameters all belong to trained heads of
+        the same task.
+        """
+        model = self._model
+        records = [record for record in self.records if last_epoch is None or record.epoch <= last_epoch]
+        trained = {head for record in records for head, weight in record.weights.items() if weight > 0.0}
+        if self._method.starts_from_unimodal(self._config):
+            trained |= {head for head in model.head_names if branch_of(head) != FUSED}
+
+        def is_trained(head: str) -> bool:
+            others = [
+                model.parameters_of(branch_of(each)) for each in trained if task_key_of(each) == task_key_of(head)
+            ]
+            return head in trained or model.parameters_of(branch_of(head)) <= set().union(*others)
+
+        return tuple(head for head in model.head_names if trained and not is_trained(head))
+
+    def learning_warning(self, epoch: int) -> str:
+        """Describe that the model was no better than guessing after an epoch; empty if it was."""
+        return self._learning.warning(self.records[epoch], self.snapshots[epoch].heldout)
+
+    def _add_snapshot(self, snapshot: LossSnapshot) -> None:
+        self.snapshot_states.append(snapshots_to_state([snapshot]))
+        self.snapshots += snapshots_from_state(self.snapshot_states[-1])
