@@ -51,6 +51,7 @@ nav:
       - Your own loop: library.md
       - Export to other tools: other-tools.md
   - Reference:
+      - Command line: command-line.md
       - Benchmarks: benchmarks.md
       - Dataset format: dataset-format.md
       - Upgrading: upgrading.md

@@ -12,6 +12,7 @@ DOCS = ROOT / "docs"
 
 PAGES = (
     "quickstart",
+    "command-line",
     "method",
     "manifests",
     "data",
