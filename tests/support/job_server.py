@@ -18,6 +18,7 @@ from pathlib import Path
 from benchmarks.shared.processes import descendants
 from gblend.workers.private_access import new_token_environment
 from gblend.workers.session import ONE_MACHINE_SETTINGS, offline_head_environment
+from tests.support import ray_worker
 from tests.support.paths import ROOT
 
 RAY = str(Path(sys.executable).with_name("ray"))
@@ -92,11 +93,13 @@ def cluster_of_two() -> Iterator[JobServer]:
         nodes: list[subprocess.Popen] = []
 
         def start(*arguments: str) -> None:
-            line = [RAY, "start", "--block", "--num-cpus=1", "--object-store-memory=200000000", *arguments]
+            line = [sys.executable, "-P", ray_worker.__file__, "start"]
+            line += ["--block", "--num-cpus=1", "--object-store-memory=200000000", *arguments]
             # A node empties the directory of uploaded packages when it starts: two on a host must not share it.
             line += [f"--dashboard-agent-listen-port={free_port()}", f"--temp-dir={scratch}/{len(nodes)}"]
             # Processes that only cost time here: one adds nodes, the other copies the output of workers to drivers.
             line += ["--no-monitor", "--include-log-monitor=false"]
+            line += [f"{scratch}/program-{len(nodes)}"]
             quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
             nodes.append(subprocess.Popen(line, env=environment, start_new_session=True, **quiet))
 

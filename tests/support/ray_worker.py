@@ -19,12 +19,15 @@ import sys
 import tempfile
 import traceback
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Any
 
 IMPORTED_BY_RAY = ("pandas", "requests")
 """What takes most of the time when Ray is imported."""
+
+LIBRARIES = ("cv2", "pyarrow.dataset", "pyarrow.parquet", "s3fs", "torch._dynamo")
+"""The same for gblend."""
 
 CONTEXT = "--serialized-runtime-env-context="
 """Option with the environment that a task or actor asks for."""
@@ -66,6 +69,15 @@ def forked_workers(folder: Path, modules: Sequence[str]) -> Iterator[None]:
         finally:
             server.kill()
             server.wait()
+
+
+def start_node(folder: str) -> None:
+    """Be the command `ray start`. Its workers import gblend themselves, because a job may upload another one."""
+    from ray.scripts.scripts import main
+
+    os.makedirs(folder)
+    with forked_workers(Path(folder), LIBRARIES) if can_fork() else nullcontext():
+        main()
 
 
 def can_fork() -> bool:
@@ -151,7 +163,10 @@ def work(arguments: list[str], environment: dict[str, str], folder: str) -> None
     os.environ.update(environment)
     os.chdir(folder)
     for context in [json.loads(a.removeprefix(CONTEXT)) for a in arguments if a.startswith(CONTEXT)]:
-        assert not context["command_prefix"], "only submitted jobs have uploaded files, and workers of their own"
+        if context["command_prefix"]:  # A submitted job works in its uploaded directory.
+            command, uploaded, _ = context["command_prefix"]
+            assert command == "cd"
+            os.chdir(uploaded)
         os.environ.update({name: os.path.expandvars(value) for name, value in context["env_vars"].items()})
     program = next(number for number, argument in enumerate(arguments) if argument.endswith("default_worker.py"))
     sys.argv = [a for a in arguments[program:] if not a.startswith((CONTEXT, "--language="))]
@@ -163,5 +178,7 @@ def work(arguments: list[str], environment: dict[str, str], folder: str) -> None
 if __name__ == "__main__":
     if sys.argv[1] == "serve":
         serve(*sys.argv[2:])
+    elif sys.argv[1] == "start":
+        start_node(sys.argv.pop())
     else:
         order(*sys.argv[1:])
