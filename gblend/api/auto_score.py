@@ -40,6 +40,10 @@ from gblend.workers.cross_validation import Fold, all_clips, predict_folds
 ONE_SPLIT_CLIPS = 20_000
 """From this size on, only one fold is predicted. Its interval is then about as narrow as 0.01."""
 
+MAX_MOVED = 0.02
+"""Up to this fraction of the clips move to the folds of their near-duplicates, so that one pair does not change all
+folds, and the score with them. More would unbalance the folds, which are then drawn anew."""
+
 MIN_CLUSTERS = 2 * FOLDS
 """Fewer clusters give a score that says more about their draw than about the model."""
 
@@ -82,14 +86,15 @@ def cross_validate(
     """
     clips = all_clips(data)
     labels, is_large = strata(clips.index), len(clips) >= ONE_SPLIT_CLIPS
-    groupings = [_with_duplicates(clips.index.groups.codes(), duplicates, strata_codes(labels))]
+    groupings = [clips.index.groups.codes()]
     on_val = on_val and "val" in data.splits
     if not on_val and not has_groups(clips.index) and len(clips) >= MIN_CLUSTERS * CLIPS_PER_CLUSTER:
-        clusters = similar_clusters(mean_features(clips), strata_codes(labels))
-        groupings.append(_with_duplicates(clusters, duplicates, strata_codes(labels)))
-    tasks = []
-    for groups in groupings:
-        fold_of = group_folds(labels, groups, FOLDS, seed=0)
+        groupings.append(similar_clusters(mean_features(clips), strata_codes(labels)))
+    tasks, joined_groupings = [], [_with_duplicates(groups, duplicates, strata_codes(labels)) for groups in groupings]
+    for given, joined in zip(groupings, joined_groupings, strict=True):
+        _, firsts, sets = np.unique(joined, return_index=True, return_inverse=True)
+        groups = given if (given[firsts[sets]] != given).mean() <= MAX_MOVED else joined
+        fold_of = group_folds(labels, groups, FOLDS, seed=0)[firsts[sets]]
         masks = [fold_of == fold for fold in np.unique(fold_of)[: 1 if is_large else None]]
         if on_val:
             masks = [clips.index.clip_ids.is_in(cast(StoredClipDataset, data.splits["val"]).index.clip_ids)]
@@ -97,7 +102,7 @@ def cross_validate(
     predicted = iter(predict_folds([fold for folds in tasks for fold in folds], meanwhile=train_run))
     temperatures = read_checkpoint(f"{run}/{CHECKPOINT_FILE}")[f"heads.{FUSED}.temperature"]
     results = []
-    for groups, folds in zip(groupings, tasks, strict=True):
+    for groups, folds in zip(joined_groupings, tasks, strict=True):
         rows = np.concatenate([np.flatnonzero(fold.is_held_out) for fold in folds])
         logits = torch.from_numpy(np.concatenate([next(predicted) for _ in folds]))[np.argsort(rows)]
         index = clips.index.take(np.sort(rows))
