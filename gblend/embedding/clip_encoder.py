@@ -76,7 +76,7 @@ def load_clip_encoder(
 ) -> ClipEncoder:
     """Load an encoder (`audio_encoder.py`, `image_encoder.py`), and check that the clips have what it reads.
 
-    It returns ``fps`` feature vectors per second. Threads decode and scale frames while it works on batches of them.
+    It returns ``fps`` feature vectors per second. Threads decode frames while it works on batches of them.
     """
     if is_extractor(name):
         options.require_only((), encoder=f"{name}, an extractor")
@@ -90,23 +90,19 @@ def load_clip_encoder(
             limit = options.frame_limit(stored / features.rgb.fps)
             return chosen_frames(stored, stored_fps=features.rgb.fps, fps=fps, at_most=limit)
 
-        embed = partial(
-            embed_clips,
-            encode=lambda prepared: images.encode(prepared.to(device)),
-            batch_size=batch_size,
-            threads=threads,
-        )
-
         def at_crop(position: float) -> ClipEncoder:
             cropping = replace(images, position=position)
+            embed = partial(
+                _embed_frames, cropping, features.rgb, device=device, batch_size=batch_size, threads=threads
+            )
             return ClipEncoder(
                 reads="rgb",
-                encode=partial(embed, prepare=partial(_prepare_frames, cropping, features.rgb, choose)),
+                encode=partial(embed, choose),
                 channels=lambda: images.encode(images.prepare(BLACK).to(device)).shape[1],
                 identity=images.identity,
                 recipe={} if images.format is None else asdict(images.format),
                 at_crop=None if images.format is None or images.format.short_side_px is None else at_crop,
-                encode_spans=partial(_encode_spans, embed, cropping, features.rgb, choose),
+                encode_spans=partial(_encode_spans, embed, choose),
             )
 
         return at_crop(0.5)
@@ -165,24 +161,39 @@ def _require(features: FeatureSpec, modality: StoredModality, name: str, flags: 
         )
 
 
-def _prepare_frames(
-    encoder: ImageEncoder, rgb: RgbSpec, choose: Callable[[int], Sequence[int]], clip: StoredClip
-) -> Tensor | None:
-    """Return the input of an encoder for the frames of a clip; None if it has none.
+def _embed_frames(
+    encoder: ImageEncoder,
+    rgb: RgbSpec,
+    choose: Callable[[int], Sequence[int]],
+    clips: Iterable[StoredClip],
+    *,
+    device: str,
+    batch_size: int,
+    threads: int,
+) -> Iterator[np.ndarray | None]:
+    """Yield the features of every clip. ``choose`` maps the number of its frames to those that are encoded."""
+    # PyTorch in a second thread would start a second team of OpenMP, and then both sleep between their operations.
+    scales_here = device == "cpu" and torch.get_num_threads() > 1
 
-    ``choose`` returns their positions for the number of stored frames.
-    """
-    if clip.rgb is None:
-        return None
-    frames = ImageReader(clip, "rgb", FeatureSpec(rgb=rgb))
-    chosen = np.stack([frames[at] for at in choose(len(frames))])
-    return encoder.prepare(torch.from_numpy(chosen).permute(0, 3, 1, 2))
+    def prepare(clip: StoredClip) -> Tensor | None:
+        if clip.rgb is None:
+            return None
+        frames = ImageReader(clip, "rgb", FeatureSpec(rgb=rgb))
+        chosen = torch.from_numpy(np.stack([frames[at] for at in choose(len(frames))])).permute(0, 3, 1, 2)
+        return chosen if scales_here else encoder.prepare(chosen)
+
+    return embed_clips(
+        clips,
+        prepare=prepare,
+        scale=encoder.prepare if scales_here else None,
+        encode=lambda prepared: encoder.encode(prepared.to(device)),
+        batch_size=batch_size,
+        threads=threads,
+    )
 
 
 def _encode_spans(
     embed: Callable[..., Iterator[np.ndarray | None]],
-    encoder: ImageEncoder,
-    rgb: RgbSpec,
     choose: Callable[[int], Sequence[int]],
     clip: StoredClip,
     spans: Sequence[range],
@@ -192,7 +203,7 @@ def _encode_spans(
     needed = sorted({at for positions in chosen for at in positions})
     if not needed:
         return [None] * len(spans)
-    (features,) = embed([clip], prepare=partial(_prepare_frames, encoder, rgb, lambda _: needed))
+    (features,) = embed(lambda _: needed, [clip])
     assert features is not None, "the clip has frames"
     return [features[np.searchsorted(needed, positions)] if positions else None for positions in chosen]
 
@@ -226,11 +237,13 @@ def embed_clips(
     encode: Callable[[Tensor], Tensor],
     batch_size: int,
     threads: int = 1,
+    scale: Callable[[Tensor], Tensor] | None = None,
 ) -> Iterator[np.ndarray | None]:
     """Yield the features of every clip, (frame, channel), in order; None for a clip without frames.
 
     ``prepare`` returns the input of the encoder for the frames of a clip, or None if it has none. Some threads do
     this for the next clips, which one more thread reads, while ``encode`` computes the features of equal batches.
+    ``scale`` completes their work in this thread.
 
     >>> sizes = []
     >>> encode = lambda frames: (sizes.append(len(frames)), frames + 1)[1]
@@ -245,7 +258,8 @@ def embed_clips(
     """
     lengths = deque[int | None]()
     prepared, features = list[Tensor](), list[Tensor]()
-    for frames in _prepare_ahead(clips, prepare, threads):
+    for read in _prepare_ahead(clips, prepare, threads):
+        frames = read if read is None or scale is None else scale(read)
         lengths.append(None if frames is None else len(frames))
         if frames is not None:
             if prepared and prepared[0].shape[1:] != frames.shape[1:]:  # Frames of one batch have one size.
