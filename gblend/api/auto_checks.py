@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 
 import numpy as np
@@ -54,10 +55,13 @@ def check_clips(run_data: RunData, *, data: str, videos: str) -> ClipChecks:
     def measure(rows: pa.Table, index: ClipIndex) -> list[FileProperty]:
         return file_properties(rows, index.uris, videos=videos, is_portrait=are_portrait(data, info, index))
 
+    with ThreadPoolExecutor(max_workers=1) as pool:  # It mostly waits for the process that opens the files.
+        shortcuts = pool.submit(_shortcuts, clips.index, contents, run_data.tasks, measure)
+        duplicates = find_near_duplicates(clips.index, mean_features(clips), data=data, info=info)
     return ClipChecks(
         index=clips.index,
-        duplicates=find_near_duplicates(clips.index, mean_features(clips), data=data, info=info),
-        shortcuts=_shortcuts(clips.index, contents, run_data.tasks, measure),
+        duplicates=duplicates,
+        shortcuts=shortcuts.result(),
         notes=tuple(_skipped_frames(contents, sources, flag="--max-frames" if videos else "embed --max-frames")),
     )
 

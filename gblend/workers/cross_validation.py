@@ -91,7 +91,8 @@ def predict_folds(
 
 
 def _train_folds(queue: RunQueue, meanwhile: Callable[[], object]) -> None:
-    count = min(len(queue.tasks), max(1, int(count_cores())))
+    # One more than the cores, or the last of five folds would train alone on two or four of them.
+    count = min(len(queue.tasks), max(1, int(count_cores())) + 1)
     workers = [LocalWorker(at, sharers=count, compute=ComputeConfig()) for at in range(count)]
     done, bar = list[int](), None
 
