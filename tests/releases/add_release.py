@@ -68,13 +68,14 @@ def add_release(commit, *preprocess_flags):
         write_videos(out / "videos")
         options = {"cwd": out, "env": os.environ | offline_head_environment(scratch) | {"PYTHONPATH": str(code)}}
         program, preprocess = [sys.executable, "-m", "jobs.cli"], " ".join([PREPROCESS, *preprocess_flags])
-        for command in (MANIFEST, preprocess, f"{TRAIN} --out finished"):
+        train = TRAIN.replace(" flow ", " ") if "--flow.pairs" in preprocess_flags else TRAIN  # They fill no window.
+        for command in (MANIFEST, preprocess, f"{train} --out finished"):
             subprocess.run([*program, *command.split()], check=True, **options)
-        kill_on_its_way(subprocess.Popen([*program, *TRAIN.split(), "--out", "stopped"], **options), out / "stopped")
+        kill_on_its_way(subprocess.Popen([*program, *train.split(), "--out", "stopped"], **options), out / "stopped")
         release = json.loads(subprocess.check_output([sys.executable, HERE / "interface.py", code], **options))
         changed = code / "tests/changed_defaults.json"
         release["changed_defaults"] = json.loads(changed.read_text()) if changed.exists() else {}
-        (out / "release.json").write_text(json.dumps({"preprocess": preprocess, "train": TRAIN, **release}, indent=1))
+        (out / "release.json").write_text(json.dumps({"preprocess": preprocess, "train": train, **release}, indent=1))
         with tarfile.open(archive, "w:xz") as file:
             file.add(out, arcname=".", filter=portable)
 

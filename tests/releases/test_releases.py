@@ -15,7 +15,7 @@ from tests.releases import interface
 from tests.support.paths import ROOT
 
 ARCHIVES = sorted(Path(__file__).parent.glob("*.tar.xz"))
-FORMATS = {"dbc30e1": 3, "e8f47f1": 4, "dc86350": 5, "4c9789b": 6, "867e47f": 5}
+FORMATS = {"dbc30e1": 3, "e8f47f1": 4, "dc86350": 5, "4c9789b": 6, "867e47f": 5, "e15f595": 7}
 CHANGED_DEFAULTS = json.loads((ROOT / "tests/changed_defaults.json").read_text())
 
 flags_today = functools.cache(interface.flags)
@@ -94,7 +94,8 @@ def test_a_finished_run_repeats_its_losses_and_classifies_videos(release):
         run.evaluate("data", views=1, out="scores.json")
         predictions = run.predict("videos/test", data="data")
     now = read("scores.json")["heads"]
-    losses = [[scores[head]["loss_nats"] for head in ("rgb", "flow", "logmel", "fused")] for scores in (now, stored)]
+    heads = [*read("finished/config.json")["modalities"], "fused"]
+    losses = [[scores[head]["loss_nats"] for head in heads] for scores in (now, stored)]
     np.testing.assert_allclose(*losses, atol=1e-3)  # Processors round float32 differently, by about 1e-6 in each layer.
     assert [each.label for each in predictions] == ["high", "high", "low", "low"]
 
