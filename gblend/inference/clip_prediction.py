@@ -195,7 +195,8 @@ def why_missing(branch: str, clip: StoredClip, trained: TrainedNetwork) -> str:
     """Report which modality a head or predictor needs and the clip lacks."""
     if branch in trained.model.modalities:
         return _missing_text(branch, trained)
-    policy = " (trained with --missing drop, on clips that lack nothing)" if branch in (FUSED, REFIT) else ""
+    remedy = "train on some clips like this one, with `auto` or --missing zero"
+    policy = f" (trained with --missing drop, on clips that lack nothing; {remedy})" if branch in (FUSED, REFIT) else ""
     missing = [_missing_text(name, trained) for name in trained.model.modalities if not clip.has(name)]
     return ", ".join(dict.fromkeys(missing)) + policy
 

@@ -319,7 +319,10 @@ def _explanations(table: ComparisonTable, chosen: MethodRow, guess: Guess | None
     sentences = [f"{capitalize(label_of_row(chosen.method))}: {meaning}."] if meaning else []
     compared = _shown_scores(table, chosen, chosen.method)
     if table.split == "test" and any(shown.value > table.score(chosen) for shown in compared):
-        sentences.append("The choice is made on the validation clips; on the test clips, another model is ahead.")
+        sentences.append(
+            "Another model is ahead on the test clips. The choice is made on the validation clips, where a model that "
+            "costs more must be clearly better."
+        )
     if (other := _on_fewer_clips(table)) is not None:
         sentences.append(f"{capitalize(label_of_row(other.method))} reaches {_score_text(table, other)}.")
     single = [row for row in table.rows if modality_of_row(row.method)]
