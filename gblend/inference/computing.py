@@ -23,10 +23,17 @@ def computing() -> Iterator[None]:
 
     A forked process computes with one thread. OpenMP would wait for ever for the threads of its parent.
     """
-    with _lock:
-        threads = 1 if _is_forked else min(torch.get_num_threads(), count_cores())  # PyTorch knows no cgroup quota.
-        with compute_threads(torch_threads=threads):
-            yield
+    with _lock, compute_threads(torch_threads=_count_threads()):
+        yield
+
+
+def has_spare_core() -> bool:
+    """Whether a model on the CPU leaves a core for other work."""
+    return _count_threads() < count_cores()
+
+
+def _count_threads() -> int:
+    return 1 if _is_forked else min(torch.get_num_threads(), count_cores())  # PyTorch knows no cgroup quota.
 
 
 def _after_fork() -> None:

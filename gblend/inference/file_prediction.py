@@ -13,7 +13,7 @@ from gblend.data.choose_window import CENTRAL, Views
 from gblend.errors import JobError
 from gblend.inference.clip_prediction import predict_windows, required_modalities, without_speech
 from gblend.inference.clip_windows import embed_windows
-from gblend.inference.computing import computing
+from gblend.inference.computing import computing, has_spare_core
 from gblend.inference.example_clip import example_source
 from gblend.inference.feature_prediction import FeatureClip, predict_features
 from gblend.inference.loaded_model import LoadedModel
@@ -37,6 +37,7 @@ from gblend.pipelines.read_ahead import read_ahead
 from gblend.pipelines.tensor_files import read_tensors_of_clip
 from gblend.process.progress import progress
 from gblend.runs.trained_network import TrainedNetwork
+from gblend.storage.files import is_local
 
 logger = logging.getLogger(__name__)
 
@@ -75,7 +76,8 @@ def predict_files(
         model.encoders(start_decoder=bool(job.features.modalities))
     # On a CPU, threads of the model that wait for a busy core take ten times as long.
     ahead = 0 if not looks_ahead else model.decoders.size if model.device == "cuda" else 1
-    for source, decoded in _decode_ahead(sources, job, model.decoders, most=ahead):
+    is_busy = model.device != "cuda" and not has_spare_core()
+    for source, decoded in _decode_ahead(sources, job, model.decoders, most=ahead, only_remote=is_busy):
         try:
             prediction = _predict_source(source, decoded, model, views)
         except Exception as error:
@@ -152,11 +154,12 @@ def decode(sources: Sequence[Source], job: DecodeJob, decoder: DecoderClient) ->
 
 
 def _decode_ahead(
-    sources: Iterable[Source], job: DecodeJob, decoders: DecoderPool, *, most: int
+    sources: Iterable[Source], job: DecodeJob, decoders: DecoderPool, *, most: int, only_remote: bool
 ) -> Iterator[tuple[Source, Decoded]]:
     """Yield every source with its clip, or with the reason why there is none. At ``most`` so many files wait.
 
-    The consecutive segments of a file are requested together, so that it is read once.
+    The consecutive segments of a file are requested together, so that it is read once. With ``only_remote``, local
+    files are not decoded ahead: without a spare core, that takes a quarter more CPU time and ends no sooner.
     """
     by_file = groupby(sources, key=lambda each: (each.root, each.uri, each.audio) if each.is_segment else object())
     files = ([*clips] for _, clips in by_file) if most else ([source] for source in sources)
@@ -178,7 +181,7 @@ def _decode_ahead(
                 yield from zip(clips, read_ahead(read_segments(clips)), strict=True)
             else:
                 waiting.append((clips[0], pool.submit(_read, clips[0], job, decoders)))
-                yield from finished(leaving=most)
+                yield from finished(leaving=0 if only_remote and is_local(clips[0].root or clips[0].uri) else most)
         yield from finished(leaving=0)
 
 
