@@ -37,7 +37,6 @@ from gblend.pipelines.read_ahead import read_ahead
 from gblend.pipelines.tensor_files import read_tensors_of_clip
 from gblend.process.progress import progress
 from gblend.runs.trained_network import TrainedNetwork
-from gblend.storage.files import is_local
 
 logger = logging.getLogger(__name__)
 
@@ -181,7 +180,7 @@ def _decode_ahead(
                 yield from zip(clips, read_ahead(read_segments(clips)), strict=True)
             else:
                 waiting.append((clips[0], pool.submit(_read, clips[0], job, decoders)))
-                yield from finished(leaving=0 if only_remote and is_local(clips[0].root or clips[0].uri) else most)
+                yield from finished(leaving=0 if only_remote and "://" not in clips[0].root else most)
         yield from finished(leaving=0)
 
 

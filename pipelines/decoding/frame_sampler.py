@@ -208,13 +208,16 @@ class FrameSampler:
         self._first_aspect = 0.0  # Width of the first stored frame by its height.
         self._start_s, self._span_s = start_s, span_s
         self._rgb, self._limits, self._scaler = rgb, limits, scaler
-        self._pairs = None if pairs is None else PairSampler(pairs)
         self._frames: list[Frame] = []
         self._pts_s: list[float] = []
         self._on_screen: Any = None
         self._on_screen_s = 0.0
         self._interval_s = 1.0 / float(stream.average_rate or stream.guessed_rate or 25)
         self._size: tuple[int, int] | None = None
+        self._pairs = None
+        if pairs is not None:
+            left_s = float(stream.duration * stream.time_base) - start_s if stream.duration else 0.0
+            self._pairs = PairSampler(pairs, stated_s=min(left_s, span_s) - 2 * self._interval_s)
 
     def shows(self, on_screen: OnScreen) -> bool:
         """Tell whether the clip may need the frame that is on screen at a time, before that frame is decoded."""

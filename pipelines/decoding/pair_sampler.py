@@ -23,6 +23,9 @@ SAMPLES = 3
 
 SAMPLE_RATE_HZ = SAMPLES * PAIR_RATE_HZ
 
+MAX_FIRST_STEP = 8
+"""Instants between the first pairs of a clip that states its length. If it is truncated, it still gets some."""
+
 HELD_S = 1.0
 """If the last frame lasts longer, nothing moves meanwhile, as in a screen recording. Otherwise, the rate is low."""
 
@@ -59,7 +62,8 @@ class FramePair:
 class PairSampler:
     """Collects the pairs of one clip."""
 
-    def __init__(self, request: PairRequest) -> None:
+    def __init__(self, request: PairRequest, *, stated_s: float) -> None:
+        """Skip the pairs that would be dropped before ``stated_s``, which saves most of the scaling."""
         assert request.flow.pairs is not None
         self.flow, self._most = request.flow, request.flow.pairs
         window_s = request.window_s
@@ -67,6 +71,9 @@ class PairSampler:
         self._pairs: list[FramePair] = []
         self._open: dict[int, list[tuple[np.ndarray, float]]] = {}  # The samples so far, by instant.
         self._step, self._samples = 1, 0
+        expected = min(stated_s * PAIR_RATE_HZ - 2, self._pairs_in_window)
+        while expected > self._most * self._step and self._step < MAX_FIRST_STEP:
+            self._step *= 2
 
     def may_need(self, start_s: float, end_s: float) -> bool:
         """Tell whether a pair may need the frame that is on screen for this time."""

@@ -50,6 +50,12 @@ def test_a_long_video_has_few_pairs_and_the_same_motion_if_it_is_decoded_for_win
     np.testing.assert_array_equal(Motion()(whole), Motion()(for_windows))
 
 
+@pytest.mark.parametrize("seconds", [2.5, 3.0, 4.9, 5.3, 10.1])
+def test_a_stream_that_states_its_length_has_the_pairs_of_one_that_does_not(tmp_path, seconds):
+    stated, unknown = (decoded(write_pan(tmp_path / name, seconds=seconds, fps=25)) for name in ("a.mp4", "a.mkv"))
+    np.testing.assert_array_equal(stated.flow, unknown.flow)
+
+
 def test_nothing_moves_while_a_recording_holds_its_frame(tmp_path):
     flow_px = decoded(write_pan(tmp_path / "a.mkv", pts_s=[*steady(1.0, 10), 9.0]), end_s=4.0).flow
     assert (np.median(flow_px[:, 0], axis=(1, 2)) > 1).tolist() == [True] * 5 + [False] * 15
