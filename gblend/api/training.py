@@ -170,17 +170,18 @@ def compare(
             function. Of a `TrainConfig`, it replaces those that equal the built-in recipe.
         compute: Workers and their resources. Default: one process on the CPU for each run, on all cores.
     """
+    data, out, seeds = path_text(data), path_text(out), _as_seeds(seeds)
     chosen = partial(train_comparison, methods=methods, seeds=seeds, folds=folds, schedule=schedule, compute=compute)
     return chosen(data, config, out=out, save=Comparison.save)
 
 
 def train_comparison(
-    data: PathLike,
+    data: str,
     config: Recipe,
     *,
-    out: PathLike,
+    out: str,
     save: Callable[[Comparison, str], None],
-    seeds: Iterable[SupportsIndex],
+    seeds: Sequence[int],
     methods: Sequence[MethodLike] = (),
     folds: str = "",
     schedule: Schedule | None = None,
@@ -188,9 +189,9 @@ def train_comparison(
 ) -> Comparison:
     """Do the work of `compare`. ``save`` writes the result; `auto` has a report of its own."""
     # The commands to continue with have the paths as the user gave them.
-    as_given = {"data": path_text(data), "out": f"{path_text(out).rstrip('/')}/best"}
+    as_given = {"data": data, "out": f"{out.rstrip('/')}/best"}
     commands = partial(next_commands, **as_given, compute=compute or ComputeConfig())
-    data, out, schedule, seeds = absolute(data), absolute(out), load_schedule(schedule), _as_seeds(seeds)
+    data, out, schedule, seeds = absolute(data), absolute(out), load_schedule(schedule), tuple(seeds)
     compute = resolve_compute(compute, data)
     recipe = defaults_of(config)
     config = resolve_config(load_tuned_recipe(config, schedule), data=data, out=out, schedule=schedule)
