@@ -58,7 +58,7 @@ class ShardWork(Protocol):
         ...
 
 
-def write_column(work: ShardWork, shard: str) -> ShardDone:
+def write_column(work: ShardWork, shard: str, *, before_clip: Callable[[], None] = lambda: None) -> ShardDone:
     """Write the column of one shard, unless it has it, and return its ``done.json``.
 
     This is checked here again, because Ray repeats a finished task if the machine with its result is lost.
@@ -68,8 +68,13 @@ def write_column(work: ShardWork, shard: str) -> ShardDone:
     if work.is_done(shard, done):
         return done
     reader = ClipReader(ShardFiles.by_checked_ranges(work.config.data), work.info, (work.reads,))
-    clips = reader.files.map(partial(reader.read, shard), range(done.clips))
-    column = work.make(shard, clips, read_shard_table(store, shard, CLIPS_FILE)["clip_id"])
+
+    def clips() -> Iterator[StoredClip]:
+        for clip in reader.files.map(partial(reader.read, shard), range(done.clips)):
+            before_clip()
+            yield clip
+
+    column = work.make(shard, clips(), read_shard_table(store, shard, CLIPS_FILE)["clip_id"])
     with write_modalities(store, shard, done, {name: column.table.schema}) as writer:
         writer.write(name, column.table)
         writer.describe(name, fingerprint=column.fingerprint, spec=column.spec)

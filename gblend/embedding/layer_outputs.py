@@ -1,7 +1,8 @@
 """Read the outputs of a model's blocks, whichever library it comes from. Later blocks are not computed."""
 
+import threading
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -9,6 +10,9 @@ from torch import Tensor, nn
 
 from gblend.errors import InputError
 from gblend.networks.backbones.encoder import repeated_blocks
+
+_of_thread = threading.local()
+"""Has the outputs of the current pass. As an attribute, it would keep an encoder from being copied or pickled."""
 
 
 class _EnoughError(Exception):
@@ -19,7 +23,8 @@ class LayerOutputs:
     """Some layers of a model. A layer is one of its repeated blocks, counted from 1.
 
     The last layer stands for the model's own output, with its final norm and pooling. So does an empty ``layers``.
-    ``pool`` converts the output of any other block, at once, because the next block may overwrite it.
+    ``pool`` converts the output of any other block, at once, because the next block may overwrite it. The model keeps
+    the hooks, so it must only run through `compute`.
     """
 
     def __init__(self, network: Any, layers: Sequence[int], *, pool: Callable[[Tensor], Tensor], name: str) -> None:
@@ -27,22 +32,22 @@ class LayerOutputs:
         if layers and layers[-1] > len(blocks):
             allowed = f"choose from 1 to {len(blocks)}" if blocks else "leave --layers out"
             raise InputError(f"layers has {layers[-1]}, and {name} has {len(blocks)} layers; {allowed}")
-        self._inner = [blocks[layer - 1] for layer in layers if layer < len(blocks)]
-        self._has_last = not layers or layers[-1] == len(blocks)
         self._pool = pool
+        for layer in layers:
+            if layer < len(blocks):
+                blocks[layer - 1].register_forward_hook(partial(self._record, is_last=layer == layers[-1]))
 
     def compute(self, forward: Callable[[], Tensor]) -> list[Tensor]:
-        """Call ``forward``, which runs the model, and return the output of every layer."""
-        outputs: list[Tensor] = []
-        with ExitStack() as hooks, suppress(_EnoughError):
-            for block in self._inner:
-                hooks.enter_context(block.register_forward_hook(partial(self._record, outputs)))
+        """Call ``forward``, which runs the model, and return the output of every layer. Threads may do so at once."""
+        outputs = _of_thread.outputs = list[Tensor]()
+        with suppress(_EnoughError):
             outputs.append(forward())
+        del _of_thread.outputs
         return outputs
 
-    def _record(self, outputs: list[Tensor], block: nn.Module, _inputs: Any, output: Any) -> None:
-        outputs.append(self._pool(output if isinstance(output, Tensor) else output[0]))
-        if block is self._inner[-1] and not self._has_last:
+    def _record(self, _block: nn.Module, _inputs: Any, output: Any, *, is_last: bool) -> None:
+        _of_thread.outputs.append(self._pool(output if isinstance(output, Tensor) else output[0]))
+        if is_last:
             raise _EnoughError
 
 

@@ -9,6 +9,7 @@ shapes and the machine alone, and a resumed run decides as the stopped one did.
 
 import ctypes
 import logging
+import threading
 import time
 import timeit
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -38,6 +39,9 @@ SLOWER = 1.5
 
 M_PERTURB = -6
 """Option of glibc's ``mallopt(3)``: fill new memory with the complement of the value's lowest byte."""
+
+_perturbing = threading.Lock()
+"""That option is one of the process, so another thread's check must not reset it."""
 
 
 @contextmanager
@@ -124,7 +128,7 @@ def is_right_in_bf16(convolution: Callable, *args: Any, **kwargs: Any) -> bool:
     # Without hooks of its own, activation checkpointing in a custom encoder would count the tensors of this check.
     with torch.autocast("cpu", enabled=False), torch.enable_grad(), saved_tensors_hooks(Tensor.detach, Tensor.detach):
         expected = compute(torch.float32)
-        with _new_memory_is_nan():
+        with _perturbing, _new_memory_is_nan():
             actual = compute(torch.bfloat16)
     is_right = all(
         not exact.numel() or bool((rough - exact).abs().max() <= TOLERANCE * exact.abs().max())
