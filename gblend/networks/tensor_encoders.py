@@ -62,13 +62,20 @@ class TemporalPooling(nn.Module):
 
     def pool(self, x: Tensor) -> Tensor:
         """Return the values before their standardization."""
+        return self.with_segments(self.statistics(x), x) if self.has_details else self.statistics(x)
+
+    def statistics(self, x: Tensor) -> Tensor:
+        """Return the values but for the means of segments."""
         mean = x.mean(dim=2, keepdim=True)
         sd = torch.linalg.vector_norm(x - mean, dim=2) / self._steps**0.5
         if not self.has_details:
             return torch.cat([mean[:, :, 0], sd], dim=1)
         change = (x[:, :, 1:] - x[:, :, :-1]).abs().mean(dim=2)
-        segments = (x @ self.segments).transpose(1, 2).flatten(1)
-        return torch.cat([mean[:, :, 0], sd, x.amax(dim=2), x.amin(dim=2), change, segments], dim=1)
+        return torch.cat([mean[:, :, 0], sd, x.amax(dim=2), x.amin(dim=2), change], dim=1)
+
+    def with_segments(self, statistics: Tensor, x: Tensor) -> Tensor:
+        """Append the means of segments. They are a matrix product, whose rounding may depend on the batch size."""
+        return torch.cat([statistics, (x @ self.segments).transpose(1, 2).flatten(1)], dim=1)
 
     def fit(self, pooled: Tensor) -> None:
         """Standardize from now on by the results of `pool` for training clips."""

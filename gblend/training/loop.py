@@ -123,7 +123,7 @@ def train_networks(
     networks = [_share_gradients(learner, config) for learner in learners]
     modalities = tuple(m for m in data.modalities if any(m in learner.model.modalities for learner in learners))
     pooled = pool_inputs(learners, data.train.select_modalities(modalities), device)
-    clips = data.train.select_modalities(tuple(m for m in modalities if m not in pooled.values))
+    clips = data.train.select_modalities(tuple(m for m in modalities if not pooled.replaces(m)))
     positions = range(len(data.train)) if part is None else part
     balanced = None if data.sampling_weights is None else data.sampling_weights[np.asarray(positions)]
     if config.sampling == "balanced" and balanced is None:

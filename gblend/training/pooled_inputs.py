@@ -23,31 +23,41 @@ MAX_VALUES = 2**25
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class PooledInputs:
-    """The results of `TemporalPooling.pool` for all training clips, by modality."""
+    """The results of `TemporalPooling.statistics` for all training clips, by modality."""
 
     values: dict[str, Tensor]
     present: dict[str, Tensor]
+    detailed: dict[str, TemporalPooling]
+    """Poolings that still need the sequences of each batch, for their segments."""
+
+    def replaces(self, modality: str) -> bool:
+        """Whether batches are read without a modality."""
+        return modality in self.values and modality not in self.detailed
 
     def add_to(self, batch: Batch) -> Batch:
-        """Complete a batch that was read without these modalities."""
+        """Return a batch with the results of `TemporalPooling.pool` for these modalities."""
+        arrays = {name: values[batch.position] for name, values in self.values.items()}
+        arrays |= {name: each.with_segments(arrays[name], batch.arrays[name]) for name, each in self.detailed.items()}
         return replace(
             batch,
-            arrays=batch.arrays | {name: values[batch.position] for name, values in self.values.items()},
+            arrays=batch.arrays | arrays,
             present=batch.present | {name: present[batch.position] for name, present in self.present.items()},
         )
 
 
 def pool_inputs(learners: Sequence[Learner], clips: WindowDataset, device: torch.device) -> PooledInputs:
     """Pool the modalities for which that changes no bit of the training. Hooks may read the sequences of a batch."""
-    pooled = PooledInputs(values={}, present={})
+    pooled = PooledInputs(values={}, present={}, detailed={})
     if device.type != "cpu" or not isinstance(clips, StoredClipDataset) or any(each.hooks for each in learners):
         return pooled
     for name in clips.inputs_in_memory():
         pooling = _pooling_of(name, learners)
         if pooling is not None and len(clips) * pooling.output_dim <= MAX_VALUES:
             batches = read_features(clips, range(len(clips)), [name])
-            pooled.values[name] = torch.cat([pooling.pool(batch.arrays[name]) for batch in batches])
+            pooled.values[name] = torch.cat([pooling.statistics(batch.arrays[name]) for batch in batches])
             pooled.present[name] = torch.tensor(clips.index.present[name])
+            if pooling.has_details:
+                pooled.detailed[name] = pooling
     return pooled
 
 
@@ -58,5 +68,4 @@ def _pooling_of(modality: str, learners: Sequence[Learner]) -> TemporalPooling |
     poolings = [encoder.pooling for encoder in encoders if type(encoder) is PooledMlp]
     if not poolings or len(poolings) < len(encoders) or any(type(model) is not BlendModel for model in models):
         return None
-    # The details need a matrix product, whose rounding may depend on the size of the batch.
-    return poolings[0] if poolings[0].needs_fit and not poolings[0].has_details else None
+    return poolings[0] if poolings[0].needs_fit else None

@@ -24,10 +24,10 @@ def test_training_pools_every_clip_once_and_has_the_same_bits(others, tmp_path, 
         features["wide"][::7] = [None] * len(wide[::7])
     path = write_features(tmp_path, {name: features[name] for name in ("wide", *others)}).path
     config = resolve_config(replace(gb.recipes.features(), missing="zero"), data=path, out=str(tmp_path / "run"))
-    data, pool, pooled = load_run_data(path, config), TemporalPooling.pool, []
+    data, pool, pooled = load_run_data(path, config), TemporalPooling.statistics, []
 
     def counting_pool(self, x):
-        pooled.append(len(x) * (x.shape[1] == 300))
+        pooled.append(len(x))
         return pool(self, x)
 
     def trained():
@@ -37,9 +37,9 @@ def test_training_pools_every_clip_once_and_has_the_same_bits(others, tmp_path, 
         train(model, data, config, weights=weights, position=EpochRange(start_epoch=0, epochs=1), seed=0)
         return model.state_dict()
 
-    monkeypatch.setattr(TemporalPooling, "pool", counting_pool)
+    monkeypatch.setattr(TemporalPooling, "statistics", counting_pool)
     once = trained()
-    assert sum(pooled) == len(data.train)
+    assert sum(pooled) == len(data.train) * (2 if others else 1)
     monkeypatch.setattr("gblend.training.pooled_inputs.MAX_VALUES", 0)
     torch.testing.assert_close(trained(), once, rtol=0, atol=0)
     assert sum(pooled) > 10 * len(data.train)
