@@ -34,6 +34,9 @@ from gblend.workers.worker import WorkerProcess
 VAL_FOLDS = 5
 """One of this many parts of a fold's training clips chooses the regularization."""
 
+NICENESS = 3
+"""A fold gets half the processor time of the final model, which trains twice as long, and would otherwise end alone."""
+
 
 def all_clips(data: RunData) -> StoredClipDataset:
     """Return the labelled clips of all splits."""
@@ -93,7 +96,7 @@ def predict_folds(
 def _train_folds(queue: RunQueue, meanwhile: Callable[[], object]) -> None:
     # One more than the cores, or the last of five folds would train alone on two or four of them.
     count = min(len(queue.tasks), max(1, int(count_cores())) + 1)
-    workers = [LocalWorker(at, sharers=count, compute=ComputeConfig()) for at in range(count)]
+    workers = [LocalWorker(at, sharers=count, compute=ComputeConfig(), niceness=NICENESS) for at in range(count)]
     done, bar = list[int](), None
 
     def finish(index: int, _: object) -> None:

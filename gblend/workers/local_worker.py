@@ -49,8 +49,8 @@ class TaskResult:
 class LocalWorker:
     """A process on this machine that works on one task after another."""
 
-    def __init__(self, number: int, *, sharers: int, compute: ComputeConfig) -> None:
-        self._number, self._sharers, self._compute = number, sharers, compute
+    def __init__(self, number: int, *, sharers: int, compute: ComputeConfig, niceness: int = 0) -> None:
+        self._number, self._sharers, self._compute, self._niceness = number, sharers, compute, niceness
         self._process: BaseProcess | None = None
         self._connection: Any = None
         self._output = tempfile.NamedTemporaryFile(prefix="gblend-worker-", suffix=".log")  # noqa: SIM115
@@ -110,7 +110,7 @@ class LocalWorker:
         ours, theirs = multiprocessing.Pipe()
         # The fork server has the environment variables of the moment when it started.
         environment = worker_environment(self._number, self._compute)
-        arguments = (theirs, self._sharers, self._compute, environment, self._output.name, log_levels())
+        arguments = (theirs, self._sharers, self._compute, environment, self._output.name, log_levels(), self._niceness)
         process = fork_server().Process(target=_serve, args=arguments)
         with _without_main_module():
             process.start()
@@ -170,8 +170,12 @@ def _serve(
     environment: Mapping[str, str],
     log: str,
     levels: Mapping[str, int],
+    niceness: int,
 ) -> None:
     """Work on every task that the driver sends, in the new process. ``sharers`` workers are on this machine."""
+    if niceness:
+        with suppress(PermissionError):  # Some sandboxes forbid it, which only costs time.
+            os.nice(niceness)
     os.environ.clear()
     os.environ.update(environment)
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches all processes of a terminal. The driver handles it.
