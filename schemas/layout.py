@@ -80,7 +80,10 @@ class ShardDone:
 
     def dumps(self) -> str:
         """Return the document as deterministic JSON."""
-        return json.dumps(asdict(self), sort_keys=True, indent=1) + "\n"
+        # `asdict` would copy the statistics of embeddings number by number.
+        return (
+            json.dumps({item.name: getattr(self, item.name) for item in fields(self)}, sort_keys=True, indent=1) + "\n"
+        )
 
     @classmethod
     def loads(cls, text: str) -> "ShardDone":

@@ -15,6 +15,7 @@ result is a run that anybody can repeat from the start.
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from operator import attrgetter
 from typing import Any
 
 from gblend.config.dotted_names import Settings, checked_name, setting_names, with_settings
@@ -28,10 +29,7 @@ def setting_of(config: TrainConfig, name: str) -> Any:
     >>> setting_of(TrainConfig(name="doc"), "optim.learning_rate")
     0.01
     """
-    part: Any = config
-    for field in checked_name(config, name).split("."):
-        part = getattr(part, field)
-    return part
+    return attrgetter(checked_name(config, name))(config)
 
 
 def settings_to_repeat(before: TrainConfig, now: TrainConfig) -> dict[str, Any]:
@@ -40,8 +38,8 @@ def settings_to_repeat(before: TrainConfig, now: TrainConfig) -> dict[str, Any]:
     >>> settings_to_repeat(TrainConfig(name="doc"), TrainConfig(name="doc", epochs=3))
     {'epochs': 3}
     """
-    values = {name: setting_of(now, name) for name in setting_names(now)}
-    return {name: value for name, value in values.items() if _differ(value, setting_of(before, name))}
+    values = {name: attrgetter(name)(now) for name in setting_names(now)}
+    return {name: value for name, value in values.items() if _differ(value, attrgetter(name)(before))}
 
 
 def _differ(value: Any, other: Any) -> bool:
