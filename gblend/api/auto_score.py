@@ -1,7 +1,7 @@
 """Predictions for clips that the model of `auto` has not seen, and the scores that follow from them."""
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import cast
 
@@ -15,6 +15,7 @@ from gblend.data.folds import CLIPS_PER_CLUSTER, group_folds, join_sets, similar
 from gblend.data.run_data import RunData
 from gblend.data.split import label_values, strata
 from gblend.data.stored_clip_dataset import StoredClipDataset
+from gblend.holdout import Label
 from gblend.networks.checkpoint import read_checkpoint
 from gblend.results.model_score import (
     CLEAR_DIFFERENCE,
@@ -92,9 +93,7 @@ def cross_validate(
         groupings.append(similar_clusters(mean_features(clips), strata_codes(labels)))
     tasks, joined_groupings = [], [_with_duplicates(groups, duplicates, strata_codes(labels)) for groups in groupings]
     for given, joined in zip(groupings, joined_groupings, strict=True):
-        _, firsts, sets = np.unique(joined, return_index=True, return_inverse=True)
-        groups = given if (given[firsts[sets]] != given).mean() <= MAX_MOVED else joined
-        fold_of = group_folds(labels, groups, FOLDS, seed=0)[firsts[sets]]
+        groups, fold_of = draw_folds(labels, given, joined)
         masks = [fold_of == fold for fold in np.unique(fold_of)[: 1 if is_large else None]]
         if on_val:
             masks = [clips.index.clip_ids.is_in(cast(StoredClipDataset, data.splits["val"]).index.clip_ids)]
@@ -111,6 +110,25 @@ def cross_validate(
         source = "val" if on_val else "one split" if is_large else "cross-validation"
         results.append(UnseenClips(index=index, outputs=outputs, source=source, clusters=groups[np.sort(rows)]))
     return replace(results[0], unlike=results[1] if len(results) > 1 else None)
+
+
+def draw_folds(
+    labels: Sequence[int] | Sequence[Collection[Label]], given: np.ndarray, joined: np.ndarray
+) -> tuple[np.ndarray, np.ndarray]:
+    """Return the groups that were drawn, and the fold of every clip. ``joined`` are unions of the ``given`` groups.
+
+    >>> labels, given = [0, 1] * 50, np.arange(100)
+    >>> before = draw_folds(labels, given, given)[1]
+    >>> copy = np.flatnonzero(before != before[0])[0]
+    >>> after = draw_folds(labels, given, np.where(given == copy, 0, given))[1]
+    >>> int((after != before).sum()), bool(after[copy] == after[0])
+    (1, True)
+    >>> np.bincount(draw_folds(labels, given, given // 4)[1]).tolist()
+    [20, 20, 20, 20, 20]
+    """
+    _, firsts, sets = np.unique(joined, return_index=True, return_inverse=True)
+    groups = given if (given[firsts[sets]] != given).mean() <= MAX_MOVED else joined
+    return groups, group_folds(labels, groups, FOLDS, seed=0)[firsts[sets]]
 
 
 def _with_duplicates(groups: np.ndarray, duplicates: np.ndarray, classes: np.ndarray) -> np.ndarray:
