@@ -37,7 +37,7 @@ class Motion(Extractor):
         """Return the descriptors of fields that are spread over the clip."""
         assert clip.flow is not None
         fields = [clip.flow[at] for at in kept_pairs(len(clip.flow), STEPS)]
-        described = np.stack([describe_flow(_scaled(field)) for field in fields])
+        described = describe_flow(np.stack([_scaled(field) for field in fields]))
         return described[(2 * np.arange(STEPS) + 1) * len(fields) // (2 * STEPS)]
 
 
@@ -47,48 +47,57 @@ def _scaled(flow_px: np.ndarray) -> np.ndarray:
     return np.stack(parts) * np.float32(scale)
 
 
-def describe_flow(flow_px: Float32[np.ndarray, "2 height width"]) -> Float32[np.ndarray, " channel"]:
-    """Return the values of one flow field, as `DESCRIPTION` defines them."""
-    sample_px = np.sort(flow_px[:, ::4, ::4].reshape(2, -1))
-    camera_px = sample_px[:, sample_px.shape[1] // 2]
-    right_px, down_px = flow_px - camera_px[:, None, None]
+def describe_flow(flow_px: Float32[np.ndarray, "field 2 height width"]) -> Float32[np.ndarray, "field channel"]:
+    """Return the values of each flow field, as `DESCRIPTION` defines them."""
+    sample_px = np.sort(flow_px[:, :, ::4, ::4].reshape(len(flow_px), 2, -1))
+    camera_px = sample_px[:, :, sample_px.shape[2] // 2]
+    right_px, down_px = (flow_px[:, at] - camera_px[:, at, None, None] for at in range(2))
     speed_px, direction = _polar(right_px, down_px)
     weight = np.maximum(speed_px - np.float32(NOISE_PX), 0)
-    amount = float(weight.sum()) + 1
-    x, spread_x, is_right = _moments(weight.sum(axis=0) / amount)
-    y, spread_y, is_below = _moments(weight.sum(axis=1) / amount)
-    quadrant = 2 * is_below[:, None] + is_right
-    octave = np.log2(np.maximum(speed_px / SLOWEST_PX, 1)).astype(np.intp).clip(max=OCTAVES - 1)
-    boundaries = [_polar(cv2.Sobel(part, -1, 1, 0), cv2.Sobel(part, -1, 0, 1)) for part in (right_px, down_px)]
-    return np.concatenate(
+    amount = weight.sum(axis=(1, 2))[:, None].astype(np.float64) + 1
+    x, spread_x, is_right = _moments(weight.sum(axis=1) / amount.astype(np.float32))
+    y, spread_y, is_below = _moments(weight.sum(axis=2) / amount.astype(np.float32))
+    quadrant = 2 * is_below[:, :, None] + is_right[:, None]
+    octave = np.log2(np.maximum(speed_px / SLOWEST_PX, 1)).astype(np.uint8).clip(max=OCTAVES - 1)
+    boundaries = [_polar(*_gradients(part)) for part in (right_px, down_px)]
+    return np.hstack(
         [
-            _histogram(DIRECTIONS * quadrant + direction, weight, 4 * DIRECTIONS),
-            *(_histogram(bins, strength, DIRECTIONS) for strength, bins in boundaries),
-            _histogram(octave, weight, OCTAVES),
-            [x, y, spread_x, spread_y, np.log(amount)],
+            _histograms(DIRECTIONS * quadrant + direction, weight, 4 * DIRECTIONS),
+            *(_histograms(bins, strength, DIRECTIONS) for strength, bins in boundaries),
+            _histograms(octave, weight, OCTAVES),
+            *(x, y, spread_x, spread_y, np.log(amount)),
             np.arcsinh(camera_px),
         ],
         dtype=np.float32,
     )
 
 
+def _gradients(images: np.ndarray) -> list[np.ndarray]:
+    """Return Sobel's horizontal and vertical derivatives. OpenCV gets one tall image, with its own border between."""
+    padded = np.pad(images, ((0, 0), (1, 1), (0, 0)), mode="reflect")
+    tall = padded.reshape(-1, padded.shape[2])
+    return [cv2.Sobel(tall, -1, *order).reshape(padded.shape)[:, 1:-1] for order in ((1, 0), (0, 1))]
+
+
 def _polar(x: np.ndarray, y: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
     """Return the length of vectors, and the nearest of the directions, clockwise from the right."""
-    length, angle = cv2.cartToPolar(x, y)
+    length, angle = (each.reshape(x.shape) for each in cv2.cartToPolar(x.reshape(len(x), -1), y.reshape(len(y), -1)))
     return length, (angle * np.float32(DIRECTIONS / (2 * np.pi)) + np.float32(0.5)).astype(np.uint8) & (DIRECTIONS - 1)
 
 
-def _moments(weights: np.ndarray) -> tuple[float, float, np.ndarray]:
-    """Return the center and the spread of weights along an axis from -1 to 1, and which lie beyond the center."""
-    positions = (2 * np.arange(len(weights)) + 1) / len(weights) - 1
-    center = float(weights @ positions)
-    return center, float(weights @ (positions - center) ** 2) ** 0.5, (positions > center).astype(np.uint8)
+def _moments(weights: np.ndarray) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
+    """Return the center and the spread of each row of weights from -1 to 1, and which lie beyond the center."""
+    positions = (2 * np.arange(weights.shape[1]) + 1) / weights.shape[1] - 1
+    center = (weights * positions).sum(axis=1, keepdims=True)
+    spread = np.sqrt((weights * (positions - center) ** 2).sum(axis=1, keepdims=True))
+    return center, spread, (positions > center).astype(np.uint8)
 
 
-def _histogram(bins: np.ndarray, weights: np.ndarray, count: int) -> np.ndarray:
-    """Return the square roots of the shares. Adding 1 to the sum lets them fade if hardly anything moves."""
-    sums = np.bincount(bins.ravel(), weights.ravel(), count)
-    return np.sqrt(sums / (sums.sum() + 1))
+def _histograms(bins: np.ndarray, weights: np.ndarray, count: int) -> np.ndarray:
+    """Return the square roots of each field's shares. Adding 1 to the sum lets them fade if hardly anything moves."""
+    offsets = count * np.arange(len(bins))[:, None, None]
+    sums = np.bincount((offsets + bins).ravel(), weights.ravel(), count * len(bins)).reshape(-1, count)
+    return np.sqrt(sums / (sums.sum(axis=1, keepdims=True) + 1))
 
 
 DESCRIPTION = (

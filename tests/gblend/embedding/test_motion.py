@@ -76,7 +76,8 @@ def test_a_video_of_one_stored_frame_has_motion_and_an_image_has_none(tmp_path):
 def test_the_values_of_a_square_that_moves_right_while_the_camera_tilts():
     flow_px = np.zeros((2, 40, 40), np.float32)
     flow_px[0, :10, 30:], flow_px[1] = 1.1, 2.0
-    values = describe_flow(flow_px)
+    _, values, _ = describe_flow(np.stack([-flow_px, flow_px, 3 * flow_px]))
+    assert values == pytest.approx(describe_flow(flow_px[None])[0], abs=1e-5)
     assert values[:32] == pytest.approx(([np.sqrt(25 / 101)] + [0] * 7) * 4, abs=1e-5)
     assert values[48:56] == pytest.approx(np.eye(8)[4] * np.sqrt(100 / 101), abs=1e-5)
     assert values[[56, 57, 60, 61, 62]] == pytest.approx([75 / 101, -75 / 101, np.log(101), 0, np.arcsinh(2)], abs=1e-5)
