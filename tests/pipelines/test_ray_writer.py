@@ -53,6 +53,7 @@ def preprocess(tmp_path_factory):
         assert done.returncode == 0, done.stderr
         return checksums(folder / out), done.stderr
 
+    run.folder = folder
     run.raft = ("--flow.algorithm", "raft", "--flow.raft-weights", str(folder / "raft.pt"))
     return run
 
@@ -60,7 +61,11 @@ def preprocess(tmp_path_factory):
 def test_all_cpu_machines_are_asked_for_at_once_and_no_gpu_machine(cluster, preprocess):
     """`tests.pipelines.test_nodes` compares the files with those of one machine."""
     _, log = preprocess("cluster", cluster)
-    assert cluster.added() == [("cpu", 2)]
+    # The autoscaler may poll between the two requests. Ray Data's default would ask again only after the first shard.
+    assert cluster.added() in ([("cpu", 2)], [("cpu", 1), ("cpu", 1)])
+    assert cluster.last_added_s() < min(
+        done.stat().st_mtime for done in preprocess.folder.glob("cluster/*/*/done.json")
+    )
     assert " on 2 CPU cores and " in log
 
 

@@ -11,6 +11,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from datetime import datetime
 from pathlib import Path
 
 from benchmarks.shared.job import TOKEN, environment
@@ -43,6 +44,11 @@ class GrowingCluster:
         """Return the machines that the autoscaler has decided to add: type and number, by decision."""
         decisions = re.findall(r"Adding (\d+) node\(s\) of type (\w+)", (self.logs / "monitor.log").read_text())
         return [(name, int(count)) for count, name in decisions]
+
+    def last_added_s(self) -> float:
+        """Return the time of the last such decision, in seconds since the epoch."""
+        times = re.findall(r"^(\S+ \S+)\s.*Adding \d+ node\(s\)", (self.logs / "monitor.log").read_text(), re.MULTILINE)
+        return datetime.fromisoformat(times[-1]).timestamp()
 
 
 @contextmanager
