@@ -65,7 +65,7 @@ class TemporalPooling(nn.Module):
         return self.with_segments(self.statistics(x), x) if self.has_details else self.statistics(x)
 
     def statistics(self, x: Tensor) -> Tensor:
-        """Return the values but for the means of segments."""
+        """Return all pooled values except the segment means."""
         mean = x.mean(dim=2, keepdim=True)
         sd = torch.linalg.vector_norm(x - mean, dim=2) / self._steps**0.5
         if not self.has_details:

@@ -122,7 +122,7 @@ def train_networks(
     class_weights = class_weights_by_task(config.loss, data.class_counts or {}, data.tasks, device)
     networks = [_share_gradients(learner, config) for learner in learners]
     modalities = tuple(m for m in data.modalities if any(m in learner.model.modalities for learner in learners))
-    pooled = pool_inputs(learners, data.train.select_modalities(modalities), device)
+    pooled = pool_inputs(learners, data.train.select_modalities(modalities), config, device)
     clips = data.train.select_modalities(tuple(m for m in modalities if not pooled.replaces(m)))
     positions = range(len(data.train)) if part is None else part
     balanced = None if data.sampling_weights is None else data.sampling_weights[np.asarray(positions)]

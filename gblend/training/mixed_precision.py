@@ -40,8 +40,8 @@ SLOWER = 1.5
 M_PERTURB = -6
 """Option of glibc's ``mallopt(3)``: fill new memory with the complement of the value's lowest byte."""
 
-_perturbing = threading.Lock()
-"""That option is one of the process, so another thread's check must not reset it."""
+_checking = threading.Lock()
+"""`M_PERTURB` is process-wide, so threads check one at a time. Then each shape is also checked and logged only once."""
 
 
 @contextmanager
@@ -101,12 +101,15 @@ class _CheckedConvolutions(TorchFunctionMode):
         if function not in CONVOLUTIONS or not torch.is_autocast_enabled("cpu"):
             return function(*args, **kwargs)
         # The compiler chooses layouts and kernels later, so they cannot be checked.
-        if not torch.compiler.is_compiling() and is_right_in_bf16(
-            function, *map(_describe, args), **{name: _describe(value) for name, value in kwargs.items()}
-        ):
+        if not torch.compiler.is_compiling() and _passes_check(function, args, kwargs):
             return function(*args, **kwargs)
         with torch.autocast("cpu", enabled=False):
             return _call(function, args, kwargs, lambda value: value.float() if isinstance(value, Tensor) else value)
+
+
+def _passes_check(convolution: Callable, args: Sequence, kwargs: Mapping[str, Any]) -> bool:
+    with _checking:
+        return is_right_in_bf16(convolution, *map(_describe, args), **{key: _describe(kwargs[key]) for key in kwargs})
 
 
 def _describe(value: Any) -> Any:
@@ -128,7 +131,7 @@ def is_right_in_bf16(convolution: Callable, *args: Any, **kwargs: Any) -> bool:
     # Without hooks of its own, activation checkpointing in a custom encoder would count the tensors of this check.
     with torch.autocast("cpu", enabled=False), torch.enable_grad(), saved_tensors_hooks(Tensor.detach, Tensor.detach):
         expected = compute(torch.float32)
-        with _perturbing, _new_memory_is_nan():
+        with _new_memory_is_nan():
             actual = compute(torch.bfloat16)
     is_right = all(
         not exact.numel() or bool((rough - exact).abs().max() <= TOLERANCE * exact.abs().max())

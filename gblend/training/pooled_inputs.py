@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 import torch
 from torch import Tensor
 
+from gblend.config import TrainConfig
 from gblend.data.batches import Batch
 from gblend.data.stored_clip_dataset import StoredClipDataset, WindowDataset
 from gblend.networks.model import BlendModel
@@ -45,14 +46,21 @@ class PooledInputs:
         )
 
 
-def pool_inputs(learners: Sequence[Learner], clips: WindowDataset, device: torch.device) -> PooledInputs:
+def pool_inputs(
+    learners: Sequence[Learner], clips: WindowDataset, config: TrainConfig, device: torch.device
+) -> PooledInputs:
     """Pool the modalities for which that changes no bit of the training. Hooks may read the sequences of a batch."""
     pooled = PooledInputs(values={}, present={}, detailed={})
     if device.type != "cpu" or not isinstance(clips, StoredClipDataset) or any(each.hooks for each in learners):
         return pooled
+    # `add_to` computes segment means in float32 for the whole batch. Other shapes or kernels would round differently.
+    is_compiled = any(model.compiled for model in _models(learners))
+    reads_whole_batches = config.precision == "fp32" and config.micro_batches == 1 and not is_compiled
     for name in clips.inputs_in_memory():
         pooling = _pooling_of(name, learners)
-        if pooling is not None and len(clips) * pooling.output_dim <= MAX_VALUES:
+        if pooling is None or len(clips) * pooling.output_dim > MAX_VALUES:
+            continue
+        if not pooling.has_details or (reads_whole_batches and clips.index.present[name].all()):
             batches = read_features(clips, range(len(clips)), [name])
             pooled.values[name] = torch.cat([pooling.statistics(batch.arrays[name]) for batch in batches])
             pooled.present[name] = torch.tensor(clips.index.present[name])
@@ -61,9 +69,13 @@ def pool_inputs(learners: Sequence[Learner], clips: WindowDataset, device: torch
     return pooled
 
 
+def _models(learners: Sequence[Learner]) -> list[BlendModel]:
+    return [part for each in learners for part in each.model.modules() if isinstance(part, BlendModel)]
+
+
 def _pooling_of(modality: str, learners: Sequence[Learner]) -> TemporalPooling | None:
     """Return the pooling with which every model begins to read a modality, if there is one."""
-    models = [part for each in learners for part in each.model.modules() if isinstance(part, BlendModel)]
+    models = _models(learners)
     encoders = [model.encoders[modality] for model in models if modality in model.encoders]
     poolings = [encoder.pooling for encoder in encoders if type(encoder) is PooledMlp]
     if not poolings or len(poolings) < len(encoders) or any(type(model) is not BlendModel for model in models):

@@ -15,6 +15,13 @@ from gblend.training.loop import EpochRange, train
 from tests.support.feature_tables import CLASSES, noisy_vectors, write_features
 
 
+def weights_after_an_epoch(data, config):
+    model = make_model(data.modalities, data.classes, config.model, seed=0, shapes=data.shapes)
+    weights = dict.fromkeys(model.head_names, 1.0)
+    train(model, data, config, weights=weights, position=EpochRange(start_epoch=0, epochs=1), seed=0)
+    return model.state_dict()
+
+
 @pytest.mark.parametrize("others", [(), ("narrow", "vector")])
 def test_training_pools_every_clip_once_and_has_the_same_bits(others, tmp_path, monkeypatch):
     rng = np.random.default_rng(0)
@@ -32,10 +39,7 @@ def test_training_pools_every_clip_once_and_has_the_same_bits(others, tmp_path, 
 
     def trained():
         pooled.clear()
-        model = make_model(data.modalities, data.classes, config.model, seed=0, shapes=data.shapes)
-        weights = dict.fromkeys(model.head_names, 1.0)
-        train(model, data, config, weights=weights, position=EpochRange(start_epoch=0, epochs=1), seed=0)
-        return model.state_dict()
+        return weights_after_an_epoch(data, config)
 
     monkeypatch.setattr(TemporalPooling, "statistics", counting_pool)
     once = trained()
@@ -43,3 +47,16 @@ def test_training_pools_every_clip_once_and_has_the_same_bits(others, tmp_path, 
     monkeypatch.setattr("gblend.training.pooled_inputs.MAX_VALUES", 0)
     torch.testing.assert_close(trained(), once, rtol=0, atol=0)
     assert sum(pooled) > 10 * len(data.train)
+
+
+@pytest.mark.parametrize("settings", [{"precision": "bf16"}, {"micro_batches": 4}, {"missing": "zero"}], ids=str)
+def test_segment_means_keep_their_bits_in_bf16_and_for_parts_of_a_batch(settings, tmp_path, monkeypatch):
+    narrow = [*np.random.default_rng(0).normal(size=(len(CLASSES), 24, 1))]
+    if "missing" in settings:
+        narrow = [None if at % 5 else values for at, values in enumerate(narrow)]
+    path = write_features(tmp_path, {"narrow": narrow, "vector": noisy_vectors(5, seed=0)}).path
+    config = resolve_config(replace(gb.recipes.features(), **settings), data=path, out=str(tmp_path / "run"))
+    data = load_run_data(path, config)
+    once = weights_after_an_epoch(data, config)
+    monkeypatch.setattr("gblend.training.pooled_inputs.MAX_VALUES", 0)
+    torch.testing.assert_close(weights_after_an_epoch(data, config), once, rtol=0, atol=0)
