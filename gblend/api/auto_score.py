@@ -93,7 +93,7 @@ def cross_validate(
         groupings.append(similar_clusters(mean_features(clips), strata_codes(labels)))
     tasks, joined_groupings = [], [_with_duplicates(groups, duplicates, strata_codes(labels)) for groups in groupings]
     for given, joined in zip(groupings, joined_groupings, strict=True):
-        groups, fold_of = draw_folds(labels, given, joined)
+        groups, fold_of = assign_folds(labels, given, joined)
         masks = [fold_of == fold for fold in np.unique(fold_of)[: 1 if is_large else None]]
         if on_val:
             masks = [clips.index.clip_ids.is_in(cast(StoredClipDataset, data.splits["val"]).index.clip_ids)]
@@ -112,18 +112,18 @@ def cross_validate(
     return replace(results[0], unlike=results[1] if len(results) > 1 else None)
 
 
-def draw_folds(
+def assign_folds(
     labels: Sequence[int] | Sequence[Collection[Label]], given: np.ndarray, joined: np.ndarray
 ) -> tuple[np.ndarray, np.ndarray]:
     """Return the groups that were drawn, and the fold of every clip. ``joined`` are unions of the ``given`` groups.
 
     >>> labels, given = [0, 1] * 50, np.arange(100)
-    >>> before = draw_folds(labels, given, given)[1]
+    >>> before = assign_folds(labels, given, given)[1]
     >>> copy = np.flatnonzero(before != before[0])[0]
-    >>> after = draw_folds(labels, given, np.where(given == copy, 0, given))[1]
+    >>> after = assign_folds(labels, given, np.where(given == copy, 0, given))[1]
     >>> int((after != before).sum()), bool(after[copy] == after[0])
     (1, True)
-    >>> np.bincount(draw_folds(labels, given, given // 4)[1]).tolist()
+    >>> np.bincount(assign_folds(labels, given, given // 4)[1]).tolist()
     [20, 20, 20, 20, 20]
     """
     _, firsts, sets = np.unique(joined, return_index=True, return_inverse=True)
