@@ -12,7 +12,7 @@ import torch
 from gblend.data.clip_texts import have_texts_changed
 from gblend.data.embedding_source import read_embedding_sources
 from gblend.embedding.embed_dataset import EmbedConfig, embed_dataset
-from gblend.embedding.shard_threads import embed_in_threads, suits_shard_threads
+from gblend.embedding.shard_threads import embed_in_threads, suits_shard_threads, with_divided_batch
 from gblend.embedding.transcribe_dataset import TranscribeConfig, transcribe_dataset
 from gblend.errors import InputError
 from gblend.process.global_state import compute_threads
@@ -85,6 +85,6 @@ def on_devices(work: Callable[..., Summary], config: Any, device: Device, *, tit
             shard_clips = [shard.clips for shard in read_dataset_info(config.data).shards]
             if suits_shard_threads(config, shard_clips, threads=threads):
                 work = partial(work, embed_shards=partial(embed_in_threads, threads=threads))
-                config, threads = replace(config, batch_size=config.batch_size // threads), 1
+                config, threads = with_divided_batch(config, threads=threads), 1
         with compute_threads(torch_threads=threads):
             return work(config, step=bar.step)

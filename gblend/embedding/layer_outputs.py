@@ -40,9 +40,11 @@ class LayerOutputs:
     def compute(self, forward: Callable[[], Tensor]) -> list[Tensor]:
         """Call ``forward``, which runs the model, and return the output of every layer. Threads may do so at once."""
         outputs = _of_thread.outputs = list[Tensor]()
-        with suppress(_EnoughError):
-            outputs.append(forward())
-        del _of_thread.outputs
+        try:
+            with suppress(_EnoughError):
+                outputs.append(forward())
+        finally:
+            del _of_thread.outputs
         return outputs
 
     def _record(self, _block: nn.Module, _inputs: Any, output: Any, *, is_last: bool) -> None:

@@ -5,18 +5,25 @@ If the cores share each operation instead, they wait for each other after it, an
 
 from collections.abc import Iterator, Sequence
 from concurrent.futures import CancelledError, ThreadPoolExecutor, as_completed
-from threading import Event
+from dataclasses import replace
+from threading import Event, get_ident
+
+from torch.nn.modules.module import register_module_forward_pre_hook
 
 from gblend.embedding.embed_dataset import EmbedConfig
-from gblend.embedding.extractor import LIBRARIES
+from gblend.embedding.extractor import MOTION
 from gblend.embedding.finished_dataset import ShardWork, write_column
+from gblend.embedding.presets import PRESETS
 from gblend.schemas.layout import ShardDone
 
+THREAD_SAFE = frozenset(by.encoder for preset in PRESETS.values() for by in preset.values())
+"""Encoders whose forward pass changes no state. That of others may: Wav2Vec2-Conformer caches its rotary embeddings."""
+
 MIN_BATCH_SIZE = 8
-"""The threads divide the batch, so that frames take no more memory. Smaller batches are slow."""
+"""Minimum number of frames per thread. Smaller batches are slow."""
 
 MIN_SHARDS = 8
-"""Of each thread. With fewer, waiting for the last shard may cost what the threads gain."""
+"""Minimum number of shards per thread. With fewer, waiting for the last shard may cost what the threads gain."""
 
 
 def suits_shard_threads(config: EmbedConfig, shard_clips: Sequence[int], *, threads: int) -> bool:
@@ -24,18 +31,22 @@ def suits_shard_threads(config: EmbedConfig, shard_clips: Sequence[int], *, thre
 
     Finished shards count too, so that a resumed job has the same batches, and the same bits.
     """
-    # Tokenizers and custom code may have a state.
-    is_thread_safe = not config.text and config.encoder.partition(":")[0] in LIBRARIES
     is_balanced = sum(shard_clips) >= MIN_SHARDS * threads * max(shard_clips, default=1)
-    return is_thread_safe and is_balanced and 1 < threads <= config.batch_size // MIN_BATCH_SIZE
+    return config.encoder in THREAD_SAFE and is_balanced and 1 < threads <= config.batch_size // MIN_BATCH_SIZE
+
+
+def with_divided_batch(config: EmbedConfig, *, threads: int) -> EmbedConfig:
+    """Return the settings of each thread, so that all together encode as many frames at a time as one would."""
+    return config if config.encoder == MOTION else replace(config, batch_size=config.batch_size // threads)
 
 
 def embed_in_threads(work: ShardWork, shards: Sequence[str], *, threads: int) -> Iterator[tuple[str, ShardDone]]:
-    """Do the work on several shards at a time. After an error or Ctrl-C, no thread reads another clip."""
-    stopped, pool = Event(), ThreadPoolExecutor(max_workers=threads)
+    """Do the work on several shards at a time. After an error or Ctrl-C, no thread begins another clip or layer."""
+    stopped, thread_ids = Event(), set[int]()
+    pool = ThreadPoolExecutor(max_workers=threads, initializer=lambda: thread_ids.add(get_ident()))
 
-    def check_stopped() -> None:
-        if stopped.is_set():
+    def check_stopped(*_: object) -> None:
+        if stopped.is_set() and get_ident() in thread_ids:
             raise CancelledError
 
     try:
@@ -44,4 +55,5 @@ def embed_in_threads(work: ShardWork, shards: Sequence[str], *, threads: int) ->
             yield names[finished], finished.result()
     finally:
         stopped.set()
-        pool.shutdown(cancel_futures=True)
+        with register_module_forward_pre_hook(check_stopped):  # One batch of a large encoder takes many seconds.
+            pool.shutdown(cancel_futures=True)

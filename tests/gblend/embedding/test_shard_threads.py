@@ -1,6 +1,7 @@
 """`embed` with a shard on each core."""
 
 import shutil
+import signal
 import threading
 import time
 
@@ -10,9 +11,10 @@ import torch
 
 import gblend as gb
 from gblend.data.shard_reader import ClipReader
-from gblend.embedding.embed_dataset import EmbedConfig, ShardEmbedder
+from gblend.embedding.embed_dataset import EmbedConfig
+from gblend.embedding.extractor import MOTION
 from gblend.embedding.layer_outputs import LayerOutputs
-from gblend.embedding.shard_threads import suits_shard_threads
+from gblend.embedding.shard_threads import THREAD_SAFE, suits_shard_threads
 from gblend.schemas import RgbSpec
 from gblend.storage.dataset_files import read_dataset_info
 from tests.support.audio_models import write_whisper
@@ -25,7 +27,7 @@ SHARDS = 16
 
 @pytest.fixture(scope="module")
 def made(tmp_path_factory):
-    """A dataset with another clip in each shard."""
+    """A dataset with a different clip in each shard."""
     folder = tmp_path_factory.mktemp("shards")
     for at in range(SHARDS):
         write_media(
@@ -39,12 +41,14 @@ def made(tmp_path_factory):
         write_in_one_process(patch)
         manifest, rgb = gb.Manifest.from_table(rows, videos=folder / "videos"), RgbSpec(short_side_px=32)
         return gb.preprocess(
-            manifest, out=folder / "data", modalities=("rgb", "waveform"), rgb=rgb, clips_per_shard=1
+            manifest, out=folder / "data", modalities=("rgb", "flow", "waveform"), rgb=rgb, clips_per_shard=1
         ).path
 
 
 @pytest.fixture
-def two_cores(monkeypatch):
+def two_cores(monkeypatch, tmp_path):
+    """Also lets the small model of `encoder_in` stand for that of a preset."""
+    monkeypatch.setattr("gblend.embedding.shard_threads.THREAD_SAFE", {*THREAD_SAFE, f"transformers:{tmp_path}/model"})
     monkeypatch.setattr("gblend.api.embedding.count_threads", lambda: 2)
 
 
@@ -98,23 +102,32 @@ def test_a_damaged_shard_ends_the_job_and_the_next_one_continues_with_the_same_b
 
 
 @pytest.mark.slow
-def test_ctrl_c_does_not_wait_for_the_end_of_a_shard(data, tmp_path, two_cores, monkeypatch):
-    encoder, reading, read = encoder_in(tmp_path, write_dinov2), threading.Event(), []
+def test_motion_has_the_same_bits_in_threads(data, two_cores, monkeypatch):
+    gb.Dataset(data).extract(MOTION, name="at_once", device="cpu")
+    monkeypatch.setattr("gblend.api.embedding.count_threads", lambda: 1)
+    gb.Dataset(data).extract(MOTION, name="in_turn", device="cpu")
+    np.testing.assert_array_equal(features(data, "at_once"), features(data, "in_turn"))
 
-    def make(embedder, shard, clips, clip_ids):
-        if shard == "train/00000":
-            assert reading.wait(60)
-            raise KeyboardInterrupt
-        for clip in clips:
-            read.append(clip)
-            reading.set()
-            time.sleep(0.01)
 
-    monkeypatch.setattr(ShardEmbedder, "make", make)
-    monkeypatch.setattr("gblend.embedding.finished_dataset.range", lambda _: [0] * 3000, raising=False)
-    with pytest.raises(KeyboardInterrupt):
-        gb.Dataset(data).embed(encoder, name="x", device="cpu")
-    assert 0 < len(read) < 3000
+@pytest.mark.slow
+def test_ctrl_c_does_not_wait_for_the_end_of_a_batch(data, tmp_path, two_cores, monkeypatch):
+    encoder, compute, deadline_s = encoder_in(tmp_path, write_dinov2), LayerOutputs.compute, time.monotonic() + 120
+    both = threading.Barrier(2, lambda: signal.pthread_kill(threading.main_thread().ident, signal.SIGINT), timeout=60)
+
+    def for_minutes(layers, forward):
+        both.wait()
+        while time.monotonic() < deadline_s:
+            compute(layers, forward)
+        return compute(layers, forward)
+
+    monkeypatch.setattr(LayerOutputs, "compute", for_minutes)
+    former = signal.signal(signal.SIGINT, signal.default_int_handler)  # Background jobs of a shell ignore it.
+    try:
+        with pytest.raises(KeyboardInterrupt):
+            gb.Dataset(data).embed(encoder, name="x", layers=(1,), device="cpu")
+    finally:
+        signal.signal(signal.SIGINT, former)
+    assert not [*data.rglob("x.arrow")]
 
 
 @pytest.mark.parametrize(
@@ -127,10 +140,10 @@ def test_ctrl_c_does_not_wait_for_the_end_of_a_shard(data, tmp_path, two_cores, 
         ({}, [], 2, False),
         ({}, [5] * 100, 8, False),
         ({"batch_size": 4}, [5] * 16, 2, False),
-        ({"text": "said"}, [5] * 16, 2, False),
+        ({"encoder": "transformers:facebook/wav2vec2-conformer-rope-large"}, [5] * 16, 2, False),
         ({"encoder": "mine:Encoder"}, [5] * 16, 2, False),
     ],
 )
-def test_only_encoders_of_libraries_on_many_shards_and_few_cores_get_threads(settings, shard_clips, threads, suits):
-    config = EmbedConfig(**{"data": "data", "encoder": "transformers:model", "name": "x", **settings})
+def test_only_encoders_of_presets_on_many_shards_and_few_cores_get_threads(settings, shard_clips, threads, suits):
+    config = EmbedConfig(**{"data": "data", "encoder": "transformers:facebook/dinov2-small", "name": "x", **settings})
     assert suits_shard_threads(config, shard_clips, threads=threads) == suits
