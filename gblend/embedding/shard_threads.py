@@ -31,8 +31,9 @@ def suits_shard_threads(config: EmbedConfig, shard_clips: Sequence[int], *, thre
 
     Finished shards count too, so that a resumed job has the same batches, and the same bits.
     """
+    is_thread_safe = config.encoder in THREAD_SAFE and not config.text  # A tokenizer has a state.
     is_balanced = sum(shard_clips) >= MIN_SHARDS * threads * max(shard_clips, default=1)
-    return config.encoder in THREAD_SAFE and is_balanced and 1 < threads <= config.batch_size // MIN_BATCH_SIZE
+    return is_thread_safe and is_balanced and 1 < threads <= config.batch_size // MIN_BATCH_SIZE
 
 
 def with_divided_batch(config: EmbedConfig, *, threads: int) -> EmbedConfig:

@@ -141,6 +141,7 @@ def test_ctrl_c_does_not_wait_for_the_end_of_a_batch(data, tmp_path, two_cores, 
         ({}, [5] * 100, 8, False),
         ({"batch_size": 4}, [5] * 16, 2, False),
         ({"encoder": "transformers:facebook/wav2vec2-conformer-rope-large"}, [5] * 16, 2, False),
+        ({"encoder": "transformers:google/siglip2-base-patch16-224", "text": "title"}, [5] * 16, 2, False),
         ({"encoder": "mine:Encoder"}, [5] * 16, 2, False),
     ],
 )
