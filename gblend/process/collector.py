@@ -4,22 +4,12 @@ Importing PyTorch makes a million objects that live as long as the process. With
 cycles takes a third of the time of a short command.
 """
 
-import atexit
 import gc
-import sys
 
 THRESHOLDS = (700, 10, 500)
 """Only full collections become rare. Young cycles, which may hold the tensors of a step, are freed as early as ever."""
 
 
 def collect_rarely() -> None:
-    """Let this process look for cycles less often, and not at all when it exits."""
+    """Let this process look for cycles less often. The collection at its exit stays: it closes users' files."""
     gc.set_threshold(*THRESHOLDS)
-    atexit.register(_skip_last_collection)
-
-
-def _skip_last_collection() -> None:
-    # Python clears the globals of modules that are still alive, which flushes the files that custom code left open.
-    modules: list[object] = [*sys.modules.values()]
-    modules.append(modules)
-    gc.freeze()

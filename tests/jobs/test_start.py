@@ -47,7 +47,8 @@ def test_a_report_is_written_again_if_it_is_cut_or_its_scores_change(train, tmp_
 
 
 def test_a_file_that_custom_code_leaves_open_is_flushed_at_the_exit(tmp_path):
-    (tmp_path / "mine.py").write_text("log = open('log', 'w')\ndef recipe(): log.write('called')\n")
+    """A class is part of a cycle, so only the last garbage collection closes its file."""
+    (tmp_path / "mine.py").write_text("class Mine: log = open('log', 'w')\ndef recipe(): Mine.log.write('called')\n")
     with pytest.raises(subprocess.CalledProcessError):  # The recipe returns nothing.
         python("-m", "gblend", "train", "mine:recipe", cwd=tmp_path)
     assert (tmp_path / "log").read_text() == "called"
