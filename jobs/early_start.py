@@ -4,7 +4,7 @@ import os
 from collections.abc import Mapping
 from typing import Any
 
-from gblend.process.fork_server import start_fork_server
+from gblend.process.fork_server import fork_server
 from gblend.process.machine_limits import is_on_cluster
 from gblend.process.system import IS_UNIX
 
@@ -19,4 +19,4 @@ def start_workers_early(job: str, arguments: Mapping[str, Any]) -> None:
     needs_ray = is_on_cluster() or compute.world_size > 1 or compute.ingest == "ray"
     has_finished = os.path.exists(os.path.join(arguments["out"], REPORT_FILE))
     if not (compute.in_process or needs_ray or has_finished):
-        start_fork_server()
+        fork_server()

@@ -44,7 +44,7 @@ from gblend.errors import InputError
 from gblend.inspection.ultrasound import ultrasound_note
 from gblend.methods.average import Average
 from gblend.pipelines.annotations.notes import LeftOutNote
-from gblend.process.fork_server import start_fork_server
+from gblend.process.fork_server import fork_server
 from gblend.process.logs import RESULT
 from gblend.process.machine_limits import is_on_cluster
 from gblend.recipes import features
@@ -143,7 +143,7 @@ def auto(
             dataset, data, manifest = source, source.path, None
         else:
             manifest = list_clips(source, videos, groups=groups, out=out, follow_links=follow_links)
-            start_fork_server()
+            fork_server()
             update_settings(out, encoders={name: by.to_json() for name, by in encoders.items()})
             dataset = embedded_dataset(
                 manifest, encoders, out=out, device=device, max_error_rate=max_error_rate, follow_links=follow_links

@@ -2,8 +2,14 @@
 
 import atexit
 import gc
+import json
 import os
 import sys
+
+from gblend.process.global_state import set_variables
+
+USER_VARIABLES = "GBLEND_USER_VARIABLES"
+"""Environment variable with the user's values, as JSON, of the variables that only the start of the server needs."""
 
 
 def _set_up() -> None:
@@ -20,6 +26,7 @@ def _set_up() -> None:
         if os.getpid() == server:
             os._exit(0)
 
+    set_variables(json.loads(os.environ.pop(USER_VARIABLES)))
     gc.disable()
     os.register_at_fork(before=keep_imports)
     atexit.register(exit_at_once)
@@ -27,5 +34,7 @@ def _set_up() -> None:
     sys.excepthook = lambda kind, *error: None if kind is KeyboardInterrupt else show_error(kind, *error)
 
 
-if any("from multiprocessing.forkserver import main" in argument for argument in sys.orig_argv):
+if USER_VARIABLES in os.environ and any(
+    "from multiprocessing.forkserver import main" in argument for argument in sys.orig_argv
+):
     _set_up()

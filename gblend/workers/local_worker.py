@@ -25,7 +25,7 @@ from typing import Any
 from gblend.config import ComputeConfig
 from gblend.data.shared_loader import Failure, end_with_parent
 from gblend.process.durations import Report
-from gblend.process.fork_server import fork_server
+from gblend.process.fork_server import current_environment, fork_server
 from gblend.process.machine_limits import visible_gpus
 from gblend.process.termination import defer_sigterm, is_stop_requested
 from gblend.workers.placement import workers_per_gpu
@@ -145,7 +145,7 @@ def worker_environment(worker: int, compute: ComputeConfig) -> dict[str, str]:
     """Return the environment variables of a worker. Each sees the GPUs that it may use."""
     gpus = visible_gpus()
     mine = "" if compute.gpus_per_worker == 0.0 else gpus[worker // workers_per_gpu(compute)]
-    return {**os.environ, "CUDA_VISIBLE_DEVICES": mine}
+    return {**current_environment(), "CUDA_VISIBLE_DEVICES": mine}
 
 
 @contextmanager

@@ -28,6 +28,7 @@ from typing import Any
 
 from gblend.pipelines.decoding.clip_types import AudioFile, ClipRequest, SourceRequest
 from gblend.pipelines.decoding.errors import DecoderStartError
+from gblend.process.import_path import import_path
 from gblend.process.system import grow_pipe, require_unix
 
 LENGTH = struct.Struct("<I")
@@ -116,8 +117,6 @@ class ChildProcess:
             return self._process.pid
         require_unix("decoding media files")
         self.close()
-        # The packages may come from anywhere, such as the working directory of a submitted job.
-        path = os.pathsep.join(entry or os.getcwd() for entry in sys.path)
         gpus = {} if self._gpus is None else {"CUDA_VISIBLE_DEVICES": ",".join(map(str, self._gpus))}
         with self._start_or_stop:
             self._require_not_stopped()
@@ -125,7 +124,7 @@ class ChildProcess:
                 [sys.executable, "-P", "-m", "gblend.pipelines.decoding.subprocess_main"],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
-                env={**os.environ, **SETTINGS, **gpus, "PYTHONPATH": path},
+                env={**os.environ, **SETTINGS, **gpus, "PYTHONPATH": import_path()},
                 bufsize=0,
                 process_group=0,  # Ctrl-C reaches the whole group of a terminal, and the child would print a traceback.
             )
@@ -201,7 +200,7 @@ class ChildProcess:
             raise ChildDiedError("its response made no sense")
         try:
             values = json.loads(self.read(length, timeout_s))
-        except ValueError as error:
+        except (RecursionError, ValueError) as error:
             raise ChildDiedError(f"its response made no sense: {error}") from None
         if not isinstance(values, dict):
             raise ChildDiedError("its response made no sense")
