@@ -111,7 +111,7 @@ def resolve_training_clips(config: TrainConfig, methods: Sequence[str], *, data:
 
 
 def group_by_training_clips(
-    config: TrainConfig, methods: Sequence[str], *, data: str
+    config: TrainConfig, methods: Sequence[str], *, data: str, out: str
 ) -> list[tuple[TrainConfig, list[str]]]:
     """Return the settings and the methods of each plan.
 
@@ -120,7 +120,9 @@ def group_by_training_clips(
     info = read_dataset_info(data)
     if config.blend.train_on != "all" or config.blend.holdout_share or config.fold or "val" in info.splits:
         return [(config, list(methods))]
-    needing = [name for name in methods if needing_holdout([name], resolve_modalities(info, config.modalities), config)]
+    modalities = resolve_modalities(info, config.modalities)
+    begun = {stored.get("method") for stored in _stored_settings(out)}
+    needing = [name for name in methods if needing_holdout([name], modalities, config, has_begun=name in begun)]
     renamed = [method_name(join_settings(name, {TRAIN_ON: "rest"})) for name in needing]
     groups = [
         (config, [name for name in methods if name not in needing]),
@@ -146,13 +148,18 @@ def started_version(out: str) -> int:
     return _started_settings(out, has_multi_label=False).get(VERSION_KEY, VERSION)
 
 
-def _started_settings(out: str, *, has_multi_label: bool) -> dict[str, Any]:
-    """Return the settings, by dotted name, of the run, comparison or search that has started in a directory, if any."""
+def _stored_settings(out: str) -> list[dict[str, Any]]:
+    """Return the stored settings of every run, or of the search, in a directory."""
     base = out.rstrip("/")
     folders = (f"{base}/runs", f"{base}/probes")  # A run begins with those that it builds on.
     runs = (f"{folder}/{name}/{CONFIG_FILE}" for folder in folders for name in list_directory(folder))
-    files = filter(exists, (f"{base}/{CONFIG_FILE}", f"{base}/{SEARCH_FILE}", *runs))
-    started = [flatten_settings(upgrade_settings(read_object(file), has_multi_label=has_multi_label)) for file in files]
+    return [read_object(file) for file in (f"{base}/{CONFIG_FILE}", f"{base}/{SEARCH_FILE}", *runs) if exists(file)]
+
+
+def _started_settings(out: str, *, has_multi_label: bool) -> dict[str, Any]:
+    """Return the settings, by dotted name, of the run, comparison or search that has started in a directory, if any."""
+    stored = _stored_settings(out)
+    started = [flatten_settings(upgrade_settings(each, has_multi_label=has_multi_label)) for each in stored]
     # A later version may have added runs, and a method with arguments may have settings of its own.
     first = min(started, key=lambda settings: (settings[VERSION_KEY], "(" in settings.get("method", "")), default={})
     _, has_arguments, arguments = first.get("method", "").partition("(")

@@ -214,7 +214,7 @@ def train_comparison(
         plans = join_refusals(
             partial(plan_fold, *group, seeds=its_seeds)
             for of_fold, its_seeds in each_fold
-            for group in group_by_training_clips(of_fold, names, data=data)
+            for group in group_by_training_clips(of_fold, names, data=data, out=out)
         )
         if not all(plan.splits for plan in plans):
             raise InputError(f"no clip of val or test in {data} has a label to compare by; `gblend train` needs none")

@@ -1,13 +1,15 @@
-"""Find methods of a custom class that were meant to override one of its base class, and are never called."""
+"""Which attributes of a custom class override a method of its base class. Only names and signatures decide that.
+
+Base classes get new methods with every release, so older custom code may use their names for helpers and fields.
+"""
 
 import difflib
 import inspect
 import logging
-import sys
-from collections.abc import Iterator
-from types import CodeType
+from collections.abc import Callable
+from functools import cache
+from typing import Any
 
-from gblend.config.custom_code import is_user_file
 from gblend.errors import InputError
 
 logger = logging.getLogger(__name__)
@@ -17,62 +19,65 @@ MISSPELT_FROM = 0.88
 
 CALLBACK_PREFIXES = ("before_", "after_", "on_")
 
+IF_HELPER = "if it is a helper, begin its name with an underscore"
+
+
+def overrides(code: object, base: type, name: str) -> bool:
+    """Return whether an object replaces a method of ``base`` by something that takes the arguments of that method."""
+    value, original = getattr(code, name), getattr(base, name)
+    if not inspect.ismethod(value):
+        return callable(value)
+    return value.__func__ is not original and _takes_arguments_of(value.__func__, original)
+
+
+def callback(code: object, base: type, name: str) -> Callable[..., Any]:
+    """Return a bound method: the override, or that of ``base`` if the object uses the name for something else."""
+    return getattr(code, name) if overrides(code, base, name) else getattr(base, name).__get__(code)
+
+
+@cache
+def _takes_arguments_of(function: Callable[..., Any], original: Callable[..., Any]) -> bool:
+    parameters = inspect.signature(original).parameters
+    keywords = {name: None for name, each in parameters.items() if each.kind is each.KEYWORD_ONLY}
+    try:
+        inspect.signature(function, follow_wrapped=False).bind(*[None] * (len(parameters) - len(keywords)), **keywords)
+    except TypeError:
+        return False
+    return True
+
 
 def check_overrides(code: object, base: type) -> None:
-    """Raise `InputError` for a misspelt method of ``base``, and warn of others that are named like callbacks.
+    """Warn of attributes that are named like a method of ``base``, and that gblend does not call.
 
-    A method whose name the custom code itself uses is a helper, and may have any name.
+    With nearly the name of such a method and exactly its parameters, that is an `InputError`.
 
     >>> class Base:
-    ...     def after_backward(self): ...
+    ...     def after_backward(self, model): ...
     >>> class Mine(Base):
-    ...     def after_backwards(self): ...
+    ...     def after_backwards(self, model): ...
     >>> check_overrides(Mine(), Base)
     Traceback (most recent call last):
         ...
-    gblend.errors.InputError: gblend never calls Mine.after_backwards; rename it to after_backward
+    gblend.errors.InputError: gblend never calls Mine.after_backwards; rename it to after_backward, or, if it is ...
     """
-    known = [name for name, value in vars(base).items() if inspect.isfunction(value) and not name.startswith("_")]
-    classes = [each for each in type(code).__mro__ if each is not base and issubclass(each, base)]
-    defined = {name for each in classes for name, value in vars(each).items() if inspect.isfunction(value)}
-    used = names_in_custom_code(code, base)
-    for name in sorted(name for name in defined - used if not name.startswith("_") and not hasattr(base, name)):
-        problem = f"gblend never calls {type(code).__name__}.{name}"
-        meant = difflib.get_close_matches(name, [each for each in known if each not in defined], 1, MISSPELT_FROM)
-        if meant:
-            raise InputError(f"{problem}; rename it to {meant[0]}")
-        if name.startswith(CALLBACK_PREFIXES):
-            logger.warning(f"warning: {problem}; the methods of {base.__name__} are {', '.join(known)}")
+    known = {name: value for name, value in vars(base).items() if inspect.isfunction(value) and name[0] != "_"}
+    classes = [each for each in reversed(type(code).__mro__) if each is not base and issubclass(each, base)]
+    defined = {name: value for each in classes for name, value in vars(each).items() if name[0] != "_"}
+    for name in sorted(defined.keys() - getattr(code, "__dataclass_fields__", {}).keys()):
+        value, own = defined[name], f"{type(code).__name__}.{name}"
+        if name in known and value is not known[name] and not overrides(code, base, name):
+            expected = f"{base.__name__}.{name}({', '.join(_parameters(known[name]))})"
+            logger.warning(f"warning: {own} does not override {expected}; give it that signature, or, {IF_HELPER}")
+        if hasattr(base, name) or not inspect.isfunction(value):
+            continue
+        if meant := difflib.get_close_matches(name, known.keys() - defined, 1, MISSPELT_FROM):
+            problem = f"gblend never calls {own}; rename it to {meant[0]}, or, {IF_HELPER}"
+            if _parameters(value) == _parameters(known[meant[0]]) or inspect.getfullargspec(value).varargs:
+                raise InputError(problem)
+            logger.warning(f"warning: {problem}")
+        elif name.startswith(CALLBACK_PREFIXES):
+            logger.warning(f"warning: gblend never calls {own}; it calls {', '.join(known)}; {IF_HELPER}")
 
 
-def names_in_custom_code(code: object, base: type) -> set[str]:
-    """Return `names_used` of the modules that define a custom subclass of ``base``, and of the user's that they use."""
-    classes = [each for each in type(code).__mro__ if issubclass(each, base)]
-    parts: list[object] = [each for each in classes if not each.__module__.startswith("gblend.")]
-    modules = [each.__module__ for each in parts]
-    for module in modules:  # The list grows.
-        for value in list(getattr(sys.modules.get(module), "__dict__", {}).values()):
-            if inspect.ismodule(value) or inspect.isclass(value) or inspect.isfunction(value):
-                home = value.__name__ if inspect.ismodule(value) else value.__module__
-                if home == module:
-                    parts.append(value)
-                elif home not in modules and is_user_file(getattr(sys.modules.get(home), "__file__", None) or "<>"):
-                    modules.append(home)
-    return {name for part in parts for name in names_used(part)}
-
-
-def names_used(code: object) -> Iterator[str]:
-    """Yield the attributes, globals and string constants that a function uses, or the methods of a class."""
-    if isinstance(code, str):
-        yield code
-    if isinstance(code, CodeType):
-        yield from code.co_names
-        parts = code.co_consts
-    elif isinstance(code, type):
-        parts = [value for value in vars(code).values() if not isinstance(value, type)]
-    elif isinstance(code, property):
-        parts = [code.fget]
-    else:
-        parts = [getattr(inspect.unwrap(code), "__code__", None)] if callable(code) else []
-    for part in parts:
-        yield from names_used(part)
+def _parameters(function: Callable[..., Any]) -> list[str]:
+    return list(inspect.signature(function).parameters)

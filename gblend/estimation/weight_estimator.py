@@ -22,6 +22,7 @@ from dataclasses import asdict, dataclass, field, replace
 from gblend.config import TrainConfig
 from gblend.config.settings import config_at
 from gblend.data.run_data import RunData
+from gblend.errors import InputError
 from gblend.estimation.estimate_weights import ProbeLosses, estimate, probe_losses
 from gblend.estimation.probes import Probes, SubmitProbes
 from gblend.networks.model import BlendModel
@@ -69,6 +70,7 @@ class WeightEstimator:
 
         Call `prepare_next_probes` afterwards.
         """
+        self._require_holdout()  # Before the probes train.
         if self.probes is None:
             self.probes = self._create_and_announce_probes(self.model)
         self.probes.run(after_step=self.after_step, after_epoch=self.after_epoch)
@@ -143,6 +145,13 @@ class WeightEstimator:
             if model is not self.model:
                 self.probes.begin()
 
+    def _require_holdout(self) -> None:
+        if self.data.trains_on_heldout:
+            raise InputError(
+                "loss weights are estimated on holdout clips, and this run trains on all clips; let "
+                "Method.needs_holdout return True, which is the default, and choose another --out"
+            )
+
     def _create_and_announce_probes(self, model: BlendModel) -> Probes:
         """Create probes for a super-epoch and announce them. They may be shorter than the super-epoch."""
         epoch_range = replace(self.super_epoch, epochs=self.config.blend.probe_length(self.super_epoch.epochs))
@@ -166,6 +175,7 @@ class WeightEstimator:
 
         ``stale_epochs`` are the epochs of the run between the start of the probes and the super-epoch.
         """
+        self._require_holdout()
         blend = config_at(self.config, self.super_epoch.start_epoch).blend
         weights: dict[str, float] = {}
         for heads in heads_by_task(self.model.head_names).values():

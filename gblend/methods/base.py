@@ -6,7 +6,6 @@ from typing import Any, ClassVar, Literal
 
 from gblend.config import TrainConfig
 from gblend.config.custom_code import name_of
-from gblend.config.overrides import names_in_custom_code
 from gblend.data.run_data import RunData
 from gblend.estimation.weight_estimator import WeightEstimator
 from gblend.networks.checkpoint import read_checkpoint
@@ -168,11 +167,9 @@ class Method:
     def needs_holdout(self, config: TrainConfig) -> bool:
         """Return whether it decides anything by holdout clips, so that its runs may not train on them.
 
-        A custom method does by default if its code reads ``heldout``.
+        A custom method does, unless it overrides this to return False.
         """
-        joins_heads = self.heads in ("all", "none") and config.predict_by in (BEST_HEAD, STACK)
-        decides = self.estimates_weights or self.keeps_best_epoch or self.has_solver
-        return joins_heads or decides or "heldout" in names_in_custom_code(self, Method)
+        return not type(self).__module__.startswith("gblend.") or declares_holdout(self, config)
 
     def reads(self, setting: str) -> bool:
         """Return whether it reads a field of `BlendConfig` that only some methods read."""
@@ -197,6 +194,16 @@ class Method:
     def has_super_epochs(self) -> bool:
         """Whether it may decide its loss weights several times."""
         return type(self).super_epochs is not Method.super_epochs
+
+
+def declares_holdout(method: Method, config: TrainConfig) -> bool:
+    """Return whether the attributes of a method, or its predictor, show that it needs holdout clips."""
+    return fits_predictor(method, config) or method.estimates_weights or method.keeps_best_epoch or method.has_solver
+
+
+def fits_predictor(method: Method, config: TrainConfig) -> bool:
+    """Return whether its main predictor chooses or weights the heads by their holdout scores."""
+    return method.heads in ("all", "none") and config.predict_by in (BEST_HEAD, STACK)
 
 
 @dataclass(frozen=True)

@@ -5,11 +5,11 @@ from dataclasses import fields
 
 from gblend.config import BlendConfig, TrainConfig
 from gblend.config.blend_config import ROBUST
-from gblend.config.overrides import check_overrides
+from gblend.config.overrides import callback, check_overrides, overrides
 from gblend.config.settings import change_epochs, changes_of, check_later, config_at, settings_to_repeat
 from gblend.config.versions import VERSION
 from gblend.errors import InputError
-from gblend.methods.base import Method, Unimodal, unimodal_methods
+from gblend.methods.base import Method, Unimodal, declares_holdout, fits_predictor, unimodal_methods
 from gblend.methods.baselines import Dropout, Ensemble, EnsembleWithNaive, Equal, Naive, PretrainEqual
 from gblend.methods.gradient_blending import Offline, Online
 from gblend.methods.linear import Linear, reads_features
@@ -162,10 +162,22 @@ def _require_own_settings_used(name: str, own: TrainConfig, shared: TrainConfig)
             raise InputError(f"method {name} cannot have its own {setting}; leave it out")
 
 
-def needing_holdout(methods: Sequence[str], modalities: Sequence[str], config: TrainConfig) -> list[str]:
-    """Return those of the methods, and of the ones that they build on, that decide anything by holdout clips."""
+def needing_holdout(
+    methods: Sequence[str], modalities: Sequence[str], config: TrainConfig, *, has_begun: bool = False
+) -> list[str]:
+    """Return those of the methods, and of the ones that they build on, that decide anything by holdout clips.
+
+    Release 0.4.0 trained most custom methods on all clips. Work that ``has_begun`` so needs only what they declare.
+    """
+
+    def needs(method: Method) -> bool:
+        if not has_begun:
+            return callback(method, Method, "needs_holdout")(config) or fits_predictor(method, config)
+        is_overridden = overrides(method, Method, "needs_holdout")
+        return method.needs_holdout(config) if is_overridden else declares_holdout(method, config)
+
     runs = with_needed_runs([RunSpec(method=name, seed=0) for name in methods], modalities, config)
-    return [run.method for run in runs if find_method(run.method).needs_holdout(config)]
+    return [run.method for run in runs if needs(find_method(run.method))]
 
 
 def _check_interface(name: str, method: Method, shared: TrainConfig) -> None:

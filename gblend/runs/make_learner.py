@@ -7,7 +7,6 @@ import torch
 from torch import Tensor, nn
 
 from gblend.config import ComputeConfig, TrainConfig
-from gblend.config.overrides import check_overrides
 from gblend.data.run_data import RunData
 from gblend.errors import InputError
 from gblend.methods import Method
@@ -17,7 +16,7 @@ from gblend.schemas.heads import FUSED
 from gblend.training.feature_pass import fit_pooling, start_at_class_frequencies
 from gblend.training.loop import make_optimizer
 from gblend.training.randomness import ALL_RANKS, preserve_random_state, seed_generators, seed_of
-from gblend.training.step_hooks import StepHook
+from gblend.training.step_hooks import StepHook, check_hook
 from gblend.training.train_state import Learner
 
 
@@ -50,7 +49,7 @@ def make_learner(
     for hook in hooks:
         if not isinstance(hook, StepHook):
             raise InputError(f"method {method.name}: step_hooks must return instances of gblend.StepHook, got {hook!r}")
-        check_overrides(hook, StepHook)
+        check_hook(hook)
     modules = nn.ModuleList(hook for hook in hooks if isinstance(hook, nn.Module)).to(device)
     prepare_for_training(model, config, compute)
     return Learner(model=model, weights={}, optimizer=make_optimizer(model, config, modules), hooks=hooks), fresh_head

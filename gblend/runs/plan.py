@@ -149,7 +149,8 @@ def make_plan(
             micro_batches=micro_batches,
         )
     unfinished = [run.spec.method for run in runs if not run.is_finished]
-    needing = ["a search"] if test == "hidden" else needing_holdout(unfinished, modalities, config)
+    # New work has holdout clips by now, if it needs them (`gblend.api.settings.resolve_training_clips`).
+    needing = ["a search"] if test == "hidden" else needing_holdout(unfinished, modalities, config, has_begun=True)
     if loaded.trains_on_heldout and needing:
         raise InputError(
             f"{needing[0]} needs holdout clips, and the runs here train on all clips (blend.train_on); choose another "

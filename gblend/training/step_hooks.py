@@ -1,14 +1,16 @@
 """Step hooks: what a method changes in the training. Its methods are called in the order below."""
 
 import inspect
-from collections.abc import Iterable, Mapping
-from functools import cache
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
+from typing import Any
 
 import torch
 from torch import Tensor
 
-from gblend.config.overrides import names_used
+from gblend.config.overrides import IF_HELPER, check_overrides, overrides
 from gblend.data.batches import Batch
+from gblend.errors import InputError
 from gblend.networks.model import BlendModel
 from gblend.training.hook_arguments import Epoch, ForwardPass, Step
 
@@ -61,28 +63,49 @@ class StepHook:
 
 
 FIRST_CALLBACKS = ("before_forward", "loss_weights", "before_backward", "after_backward")
-LATER_CALLBACKS = ("before_epoch", "before_step", "before_fusion", "after_forward")
-"""Release 0.2.0 lacked these, so its hooks may have helpers with the same names."""
+LATER_CALLBACKS = {
+    "before_epoch": Epoch,
+    "before_step": Step,
+    "before_fusion": ForwardPass,
+    "after_forward": ForwardPass,
+}
+"""With the type of their argument. Release 0.2.0 lacked these, so its hooks may have helpers with the same names."""
 
 
 def overriding(hooks: Iterable[StepHook], name: str) -> list[StepHook]:
     """Return the hooks that override a method."""
-    return [
-        hook
-        for hook in hooks
-        if getattr(getattr(hook, name), "__func__", None) is not getattr(StepHook, name)
-        and not _is_helper(type(hook), name)
+    return [hook for hook in hooks if overrides(hook, StepHook, name)]
+
+
+def check_hook(hook: StepHook) -> None:
+    """Raise `InputError` for a callback that gblend cannot call, and let a clash of names fail with its cause.
+
+    That a helper has both the name and the signature of a callback shows only in a call: it cannot use gblend's
+    argument, or the hook passes it an argument of its own.
+    """
+    defined = [
+        name
+        for name in (*FIRST_CALLBACKS, *LATER_CALLBACKS)
+        if getattr(type(hook), name) is not getattr(StepHook, name)
     ]
+    unusable = [name for name in defined if not overrides(hook, StepHook, name)]
+    # Without any callback, nothing could call a helper.
+    if mistakes := [name for name in unusable if name in FIRST_CALLBACKS or unusable == defined]:
+        expected = ", ".join(inspect.signature(getattr(StepHook, mistakes[0])).parameters)
+        raise InputError(f"{type(hook).__name__}.{mistakes[0]} must take the arguments ({expected})")
+    check_overrides(hook, StepHook)
+    if any(name in FIRST_CALLBACKS for name in defined):
+        for name, kind in LATER_CALLBACKS.items():
+            if name not in vars(hook) and overrides(hook, StepHook, name):
+                clash = f"gblend calls {type(hook).__name__}.{name} with a gblend.{kind.__name__}; {IF_HELPER}"
+                vars(hook)[name] = partial(_call_checked, getattr(hook, name), kind, clash)
 
 
-@cache
-def _is_helper(hook: type, name: str) -> bool:
-    """Whether a hook calls this method itself, where it cannot have the argument that gblend would pass."""
-    method = inspect.getattr_static(hook, name)
-    if name not in LATER_CALLBACKS or not inspect.isfunction(method):
-        return False
+def _call_checked(method: Callable[..., Any], kind: type, clash: str, /, *given: Any, **named: Any) -> Any:
+    if not any(isinstance(argument, kind) for argument in (*given, *named.values())):
+        raise InputError(f"a hook calls one of its callbacks with other arguments: {clash}")
     try:
-        inspect.signature(method).bind("self", "argument")
-    except TypeError:
-        return any(name in names_used(each) for each in hook.__mro__)
-    return any(name in names_used(getattr(hook, callback)) for callback in FIRST_CALLBACKS)
+        return method(*given, **named)
+    except (AttributeError, KeyError, TypeError) as error:
+        error.add_note(clash)
+        raise

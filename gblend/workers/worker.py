@@ -124,7 +124,7 @@ def set_up_process(compute: ComputeConfig) -> None:
 
 
 USER_FRAME = "gblend_user_frame"
-"""Attribute of an exception that names the user's file and line."""
+"""Attribute of an exception that names the user's file and line, after its other notes."""
 
 
 def run_task(task: "WorkerTask", process: WorkerProcess) -> Any:
@@ -135,8 +135,8 @@ def run_task(task: "WorkerTask", process: WorkerProcess) -> Any:
         vars(error)[KIND_ATTRIBUTE] = failure_kind(error)
         frames = [frame for frame in traceback.extract_tb(error.__traceback__) if is_user_file(frame.filename)]
         if frames:
-            vars(error)[USER_FRAME] = where = f"raised in {frames[-1].filename}, line {frames[-1].lineno}"
-            error.add_note(where)
+            error.add_note(f"raised in {frames[-1].filename}, line {frames[-1].lineno}")
+            vars(error)[USER_FRAME] = " ".join("; ".join(error.__notes__).split())
         raise
 
 

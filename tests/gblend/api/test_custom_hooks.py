@@ -251,6 +251,7 @@ def test_solve_draws_by_the_seed(data, lab):
     ("hook", "message"),
     [
         ("def after_backwards(self, *_): ...", "never calls Hook.after_backwards; rename it to after_backward"),
+        ("def after_forward(self, model, batch): ...", r"after_forward must take the arguments \(self, forward\)"),
         ("def before_fusion(self, f): f.features", "must return a dictionary with the features of a, b; got NoneType"),
         ("def after_forward(self, f): return f.logits['a'][:, 0]", r"mean loss of the clips; got shape \(20,\)"),
         ("def loss_weights(self, w): return {'a': 1.0}", "a weight for each of a, b, fused; got a"),
@@ -286,22 +287,41 @@ def test_a_worker_has_real_streams_and_logging_and_quiet_prints_only_the_path(da
     assert (tmp_path / "mine.log").read_text() == "INFO:mine:into the file\n"
 
 
-def test_helpers_may_have_the_names_of_later_callbacks_or_nearly_those_of_others(data, lab):
+def test_helpers_may_have_the_names_of_later_callbacks_or_nearly_those_of_others(data, lab, caplog):
     hook = """
         calls = []
         class Hook(gb.StepHook):
             def before_forward(self, model, batch):
                 self.before_epoch()
-                self.before_step("mine")
+                self.before_step("mine", batch)
             def before_epoch(self): calls.append("mine")
-            def before_step(self, whose): calls.append(whose)
+            def before_step(self, whose, batch): calls.append(whose)
         """
     method = METHOD.replace("[Hook()]", "[Hook()] * self.loss_weight()") + "    def loss_weight(self): return 1\n"
     gb.fit(data, CONFIG, out="run", method=lab(hook, method=method), compute=HERE)
     assert sys.modules["my_lab"].calls == ["mine"] * 2 * 12
+    assert "Hook.before_epoch does not override StepHook.before_epoch(self, epoch)" in caplog.text
 
 
-def test_a_method_needs_holdout_clips_if_a_hook_in_another_module_reads_them(lab):
-    lab("class Hook(gb.StepHook):\n    def before_epoch(self, e): e.outputs('heldout')\n", name="my_hooks", method="")
-    lab("from my_hooks import Hook\n")
-    assert importlib.import_module("my_lab").Mine().needs_holdout(CONFIG)
+@pytest.mark.parametrize("body", ["pass", "number + 1"])
+def test_a_helper_with_the_name_and_the_signature_of_a_callback_is_named_in_the_error(body, data, lab):
+    method = lab(f"""
+        class Hook(gb.StepHook):
+            def before_forward(self, model, batch): self.before_step(3)
+            def before_step(self, number): {body}
+        """)
+    with pytest.raises(gb.JobError, match=r"gblend calls Hook.before_step with a gblend.Step; if it is a helper"):
+        gb.fit(data, CONFIG, out="run", method=method)
+
+
+def test_a_callback_is_called_whatever_names_the_others_mention(data, lab, caplog):
+    method = lab("""
+        calls = []
+        class Hook(gb.StepHook):
+            def after_forward(self, forward): calls.append("loss")
+            def after_backward(self, model, batch, noise): calls.append("after_forward")
+            def summarize(self): ...
+        """)
+    gb.fit(data, CONFIG, out="run", method=method, compute=HERE)
+    assert sys.modules["my_lab"].calls == ["loss", "after_forward"] * 12
+    assert "Hook." not in caplog.text

@@ -104,6 +104,51 @@ def test_a_method_that_needs_holdout_clips_gets_a_fifth_with_a_note(method, with
     assert "36 of the 180 training clips are held out" in caplog.text
 
 
+class Probed(gb.Method):
+    def loss_weights(self, super_epoch):
+        return super_epoch.estimator.from_probes()
+
+
+class OnAllClips(gb.Method):
+    def needs_holdout(self, config):
+        return False
+
+
+class ProbedOnAllClips(OnAllClips, Probed):
+    pass
+
+
+@dataclass(frozen=True)
+class WithLaterNames(gb.Method):
+    """`Method` has had methods with these names only since 0.4.0."""
+
+    final_epochs: int = 1
+    needs_holdout: str = "mine"
+
+
+@pytest.mark.parametrize(
+    ("method", "predictor", "held_out"),
+    [(Probed, "fused", 36), (WithLaterNames, "fused", 36), (OnAllClips, "fused", 0), (OnAllClips, "stack", 36)],
+)
+def test_a_custom_method_has_holdout_clips_unless_it_needs_none(method, predictor, held_out, without_val, tmp_path):
+    run = gb.fit(without_val, CONFIG.with_settings({"predict_by": predictor}), method=method, out=tmp_path)
+    assert result_of(run)["heldout_clips"] == held_out
+    assert run.scores["test"] > 0.6
+
+
+def test_weights_are_never_estimated_on_training_clips(without_val, tmp_path):
+    with pytest.raises(gb.InputError, match="estimated on holdout clips, and this run trains on all clips"):
+        gb.fit(without_val, CONFIG, method=ProbedOnAllClips, out=tmp_path)
+
+
+def test_a_custom_method_that_began_on_all_clips_keeps_them(without_val, tmp_path, monkeypatch):
+    with monkeypatch.context() as as_in_0_4_0:
+        as_in_0_4_0.setattr(gb.Method, "needs_holdout", lambda self, config: False)
+        gb.compare(without_val, CONFIG, methods=[WithLaterNames], seeds=[0], out=tmp_path)
+    runs = gb.compare(without_val, CONFIG, methods=[WithLaterNames], seeds=[0, 1], out=tmp_path).runs
+    assert [result_of(run)["train_clips"] for run in runs if run.method != "linear"] == [180, 180]
+
+
 def test_a_run_that_0_3_0_has_started_keeps_its_clips_and_its_mmpareto(without_val, tmp_path):
     gb.fit(without_val, CONFIG, method="mmpareto", out=tmp_path / "new")
     stored = json.loads((tmp_path / "new/config.json").read_text()) | {"settings_version": 3}
