@@ -57,7 +57,13 @@ from gblend.search.trial_files import (
     require_same_search,
     write_search,
 )
-from gblend.search.trial_points import draw_points, require_not_drawn, require_same_trials, require_usable_points
+from gblend.search.trial_points import (
+    count_trials,
+    draw_points,
+    require_not_drawn,
+    require_same_trials,
+    require_usable_points,
+)
 from gblend.search.trial_results import (
     Trial,
     count_unfinished,
@@ -153,10 +159,7 @@ def tune(  # pyright: ignore[reportInconsistentOverload]
         require_usable_points(searched, options, [each for at, each in enumerate(points) if at not in kept], tasks)
         if len(points) < num_samples:
             logger.info(f"this space has only {len(points)} different points for {num_samples} trials")
-        # Earlier releases let Optuna repeat points, so their searches may have more trials than points.
-        tried = [trial.point for trial in begun if search == "optuna"]
-        repeats = sum(point in tried[:at] for at, point in enumerate(tried))
-        options = replace(options, samples=min(num_samples, len(points) + repeats))
+        options = replace(options, samples=count_trials(options, points, begun))
         cost = search_cost(searched, options, [each.output for each in points], seeds=len(set(final_seeds)))
         if dry_run:
             return cost

@@ -31,7 +31,7 @@ from gblend.search.schedulers import make_scheduler
 from gblend.search.search_config import CUTTING, Search, SearchOptions
 from gblend.search.trial_callback import TrialCallback, trial_number
 from gblend.search.trial_files import collect_trials, load_trials, retry_trial
-from gblend.search.trial_points import draw_points
+from gblend.search.trial_points import count_trials, draw_points
 from gblend.search.trial_relay import TrialRelay
 from gblend.search.trial_results import Trial
 from gblend.workers.placement import amounts_text, count_fitting_workers, fitting_runs, resources_of, without_clips
@@ -115,9 +115,11 @@ def _run_search(
     search: Search, options: SearchOptions, budget: Budget, step: Step | None, workers: Sequence[Worker] | None
 ) -> None:
     drawn = draw_points(search, options)
-    trials = _reopen_trials(search.out, len(drawn))
+    begun = load_trials(search.out)
+    samples = count_trials(options, drawn, begun)
+    trials = _reopen_trials(begun, samples)
     ended = {number for number, trial in trials.items() if trial.state != "running"}
-    remaining = set(range(len(drawn))) - ended
+    remaining = set(range(samples)) - ended
     if not remaining:
         return
     points, searcher = dict(enumerate(drawn)), None
@@ -128,7 +130,7 @@ def _run_search(
         searcher = OptunaPoints(search, points, spare=drawn)
     relay = start_on_this_node(TrialRelay, threads=4 + 4 * options.max_concurrent)
     callback = TrialCallback(
-        search=search, relay=relay, step=step, samples=len(drawn), points=points, trials=trials, budget=budget
+        search=search, relay=relay, step=step, samples=samples, points=points, trials=trials, budget=budget
     )
     try:
         with listen_to_workers(search.compute) as listener:
@@ -140,14 +142,14 @@ def _run_search(
                     train_population(search, drawn, train=run)
                 else:  # Schedulers and Optuna compare new trials with ended ones, which report their results again.
                     needs_ended = searcher is not None or options.scheduler in CUTTING
-                    run(range(len(drawn)) if needs_ended else remaining, searcher=searcher)
+                    run(range(samples) if needs_ended else remaining, searcher=searcher)
     finally:
         ray.kill(relay)
 
 
-def _reopen_trials(out: str, samples: int) -> dict[int, Trial]:
+def _reopen_trials(begun: Sequence[Trial], samples: int) -> dict[int, Trial]:
     """Return the trials that have begun, by number. Failed ones go on, because the cause may have been removed."""
-    trials = {trial.number: trial for trial in load_trials(out)}
+    trials = {trial.number: trial for trial in begun}
     for number, trial in trials.items():
         if trial.state == "failed" and number < samples:
             logger.info(f"trial {number} is tried again; it had failed: {trial.reason}")

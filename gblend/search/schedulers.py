@@ -35,7 +35,10 @@ class _Asha(_KeepsDecisions, ASHAScheduler):
 
 
 class _Median(_KeepsDecisions, MedianStoppingRule):
-    pass
+    def on_trial_result(self, tune_controller: Any, trial: Any, result: dict[str, Any]) -> str:
+        # Ray 2.60 ignores all later results of a trial that it wanted to stop, and has no public way to take that back.
+        self._stopped_trials.discard(trial)
+        return super().on_trial_result(tune_controller, trial, result)
 
 
 def make_scheduler(name: SchedulerName) -> TrialScheduler:
@@ -44,7 +47,6 @@ def make_scheduler(name: SchedulerName) -> TrialScheduler:
     if name == "asha":
         return _Asha(max_t=LAST_STAGE, reduction_factor=REDUCTION_FACTOR, **shared)
     if name == "median":
-        # It would pause trials while there are too few to compare, and reject results of a trial that it has stopped.
-        shared |= {"min_time_slice": math.inf, "hard_stop": False}
-        return _Median(min_samples_required=3, **shared)
+        # Without the endless time slice, it would pause trials while there are too few to compare.
+        return _Median(min_samples_required=3, min_time_slice=math.inf, **shared)
     return FIFOScheduler()

@@ -1,5 +1,6 @@
 """The points of a search, checked before the first trial: against the data, the flags and begun trials."""
 
+import logging
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -15,15 +16,23 @@ from gblend.search.final_comparison import winner_and_baselines
 from gblend.search.sampling import Sample, is_same_point, random_grid_points, random_points
 from gblend.search.search_config import Search, SearchOptions, require_usable_settings
 from gblend.search.search_spaces import DRAWN_AROUND_RECIPE
-from gblend.search.trial_config import TrialConfig
+from gblend.search.trial_config import TrialConfig, search_version
 from gblend.search.trial_files import edited_code
 from gblend.search.trial_results import Trial
+
+logger = logging.getLogger(__name__)
 
 
 def draw_points(search: Search, options: SearchOptions) -> list[Sample]:
     """Return the points of all trials by number. For Optuna, which chooses later, they are random examples."""
     choose = random_grid_points if options.search == "grid" else random_points
     return choose(search.draw_trial, seed=search.seed, count=options.samples)
+
+
+def count_trials(options: SearchOptions, points: Sequence[Sample], begun: Sequence[Trial]) -> int:
+    """Return the number of trials. Up to 0.3.0, Optuna repeated points, so there may be more trials than points."""
+    tried = [trial.point for trial in begun if options.search == "optuna"]
+    return min(options.samples, len(points) + sum(point in tried[:at] for at, point in enumerate(tried)))
 
 
 def require_same_trials(
@@ -74,15 +83,19 @@ def require_usable_points(
     for sample in points:
         try:
             _require_usable(search, options, sample.output, tasks)
-        except (InputError, TypeError) as error:  # The latter for a value of the wrong type.
+        except (InputError, TypeError) as error:  # The latter for a value that is no JSON.
             drawn = ", ".join(f"{name} {flag_text(value)}" for name, value in sample.point.items())
             raise InputError(f"{error} (--space {search.space} at {drawn or 'its only point'})") from error
     metrics = {chosen_metric(sample.output.config(search.recipe).to_json()) for sample in points}
     if len(metrics) > 1 and [task.kind for task in tasks.values()] == ["single"]:
-        raise InputError(
+        version = search_version(search.out)
+        problem = (
             f"--space {search.space} would rank some trials by {' and some by '.join(sorted(metrics))}; choose one "
-            "metric for all with --measure-by"
+            f"metric for all with --measure-by{', and another --out' if version else ''}"
         )
+        if not version or version > 3:
+            raise InputError(problem)
+        logger.warning(f"warning: the search continues as it began, although {problem}")  # 0.3.0 allowed it.
 
 
 def _require_usable(search: Search, options: SearchOptions, trial: TrialConfig, tasks: Mapping[str, Task]) -> None:

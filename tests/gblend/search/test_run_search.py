@@ -91,6 +91,18 @@ def test_a_bad_trial_stops_and_failed_ones_are_named_and_continued_by_the_same_c
     assert not list(tmp_path.glob("ray-*"))
 
 
+def test_an_optuna_search_of_0_3_0_that_has_repeated_a_point_ends(tmp_path, ray_session):
+    search = make_search(tmp_path, space="tests.support.search_lab:two_points")
+    first, second = random_points(search.draw_trial, seed=0, count=9)
+    for number in range(2):
+        directory = trial_directory(search.out, number)
+        begin_trial(directory, number=number, point=first.point, trial_config=first.output, seed=0)
+        end_trial(directory, "finished")
+    options = SearchOptions(search="optuna", scheduler="none", samples=9)
+    trials = run_search(search, options, workers=[FakeWorker(None, None, 0.5)])
+    assert [(trial.state, trial.point) for trial in trials[2:]] == [("finished", second.point)]
+
+
 def test_a_search_whose_trials_have_all_ended_starts_nothing(tmp_path, monkeypatch):
     search = make_search(tmp_path)
     for number, sample in enumerate(random_points(search.draw_trial, seed=0, count=2)):

@@ -15,6 +15,7 @@ from gblend.schemas import Task
 from gblend.search.search_config import SearchOptions
 from gblend.search.trial_files import begin_trial, code_checksums, end_trial, load_trials, trial_directory
 from gblend.search.trial_points import draw_points, require_same_trials, require_usable_points
+from gblend.storage.documents import write_json
 from tests.support.tiny_search import make_search
 
 OPTIONS = SearchOptions(search="random", scheduler="none", samples=3)
@@ -115,3 +116,11 @@ def test_a_space_with_an_unusable_point_is_refused(edit, name, values, message):
     tasks = {"": Task(name="action", kind="single", classes=("a", "b"))}
     with pytest.raises(InputError, match=message):
         require_usable_points(search, options, draw_points(search, options), tasks)
+
+
+def test_a_search_of_0_3_0_that_ranks_by_two_metrics_continues_with_a_warning(edit, caplog):
+    search = edit('"model.tensor_width": 2', '"sampling": draw.choice("x", ["uniform", "balanced"])')
+    write_json(f"{search.out}/search.json", {"settings_version": 3})
+    options, tasks = replace(OPTIONS, samples=8), {"": Task(name="action", kind="single", classes=("a", "b"))}
+    require_usable_points(search, options, draw_points(search, options), tasks)
+    assert "with --measure-by, and another --out" in caplog.text

@@ -39,15 +39,16 @@ def test_the_second_cut_of_asha_is_at_three_times_the_first():
     assert replay("asha", [[0.5] * 45, [0.9] * 5 + [0.1] * 40], [5, 5]) == [45, 15]
 
 
-@pytest.mark.parametrize("name", ["asha", "median"])
-def test_a_trial_that_has_passed_its_cut_is_not_stopped_by_a_restart_of_the_search(name):
-    scheduler, decisions = make_scheduler(name), set()
+@pytest.mark.parametrize(("name", "next_decision"), [("asha", "CONTINUE"), ("median", "STOP")])
+def test_a_restart_of_the_search_keeps_past_decisions_and_makes_the_next_one(name, next_decision):
+    """ASHA has no rung at the fourth epoch, and the median rule decides after every epoch."""
+    scheduler = make_scheduler(name)
     for value in (0.7, 0.8, 0.9, 0.1):
         trial = TuneTrial(trial_id=str(value))
         scheduler.on_trial_add(None, trial)
-        results = [epoch_result(epoch, value, first_cut=2, is_decided=epoch < 4) for epoch in range(1, 6)]
-        decisions |= {scheduler.on_trial_result(None, trial, result) for result in results}
-    assert decisions == {scheduler.CONTINUE}
+        results = [epoch_result(epoch, value, first_cut=2, is_decided=epoch < 4) for epoch in range(1, 5)]
+        decisions = [scheduler.on_trial_result(None, trial, result) for result in results]
+    assert decisions == ["CONTINUE"] * 3 + [next_decision]
 
 
 def nested_choices(draw, config, heads):
