@@ -14,7 +14,7 @@ from typing import Any
 import ray
 import ray.train
 import torch.distributed as dist
-from ray.train.torch import TorchConfig
+from ray.train.torch import TorchConfig, get_device
 
 from gblend.storage.scratch import process_scratch
 
@@ -47,7 +47,15 @@ def _join(*, backend: str, path: str, timeout_s: int) -> None:
     context = ray.train.get_context()
     rank, size = context.get_world_rank(), context.get_world_size()
     # Ray sets these for libraries that read them.
-    os.environ.update(RANK=str(rank), WORLD_SIZE=str(size), LOCAL_RANK=str(context.get_local_rank()))
+    variables = {
+        "RANK": rank,
+        "WORLD_SIZE": size,
+        "LOCAL_RANK": context.get_local_rank(),
+        "LOCAL_WORLD_SIZE": context.get_local_world_size(),
+        "NODE_RANK": context.get_node_rank(),
+        "ACCELERATE_TORCH_DEVICE": get_device(),
+    }
+    os.environ.update({name: str(value) for name, value in variables.items()})
     for name in ("GLOO_SOCKET_IFNAME", "NCCL_SOCKET_IFNAME"):
         os.environ.setdefault(name, socket.if_indextoname(1))  # The first interface is loopback.
     dist.init_process_group(backend, f"file://{path}", rank=rank, world_size=size, timeout=timedelta(seconds=timeout_s))
