@@ -149,7 +149,7 @@ def parse_keywords(arguments: str) -> dict[str, Any]:
         raise ValueError("its arguments need names")
     try:
         return {str(keyword.arg).replace(dot, "."): ast.literal_eval(keyword.value) for keyword in call.keywords}
-    except ValueError:
+    except (TypeError, ValueError):
         raise ValueError("its values must be literals, and text needs quotes") from None
 
 

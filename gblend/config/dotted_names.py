@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 import numpy as np
 
 from gblend.config.custom_code import name_of
+from gblend.config.setting_types import typed_value
 from gblend.errors import InputError
 
 Settings = Mapping[str, Any]
@@ -37,7 +38,8 @@ def with_settings(config: Config, settings: Settings, prefix: str = "") -> Confi
         if is_dataclass(getattr(part, first, None)) and (rest or isinstance(value, Mapping)):
             sections.setdefault(first, {}).update({rest: value} if rest else value)
         else:
-            changes[checked_name(part, name, prefix)] = _plain(value, f"{prefix}{name}")
+            setting = prefix + checked_name(part, name, prefix)
+            changes[name] = typed_value(type(part), name, _plain(value, setting), setting=setting)
     for name, section_settings in sections.items():
         changes[name] = with_settings(getattr(part, name), section_settings, f"{prefix}{name}.")
     return replace(part, **changes)

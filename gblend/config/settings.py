@@ -13,6 +13,7 @@ result is a run that anybody can repeat from the start.
 """
 
 import json
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from operator import attrgetter
@@ -187,13 +188,13 @@ def parse_change(text: str) -> Change:
     """
     epoch, _, rest = text.strip().partition(" ")
     name, _, value = rest.strip().partition(" ")
-    if not epoch.isdecimal() or not value.strip():
+    if not re.fullmatch(r"\d{1,9}", epoch) or not value.strip():
         raise InputError(f"later must be of the form 'EPOCH NAME VALUE', got {text!r}")
     if name not in CHANGEABLE:
         raise InputError(f"later can change {', '.join(CHANGEABLE)}, got {name}")
     try:  # All numbers that can change are real numbers, so 1 means 1.0.
         parsed = json.loads(value, parse_int=float)
-    except json.JSONDecodeError:
+    except (json.JSONDecodeError, RecursionError):
         parsed = value.strip()
     return Change(epoch=int(epoch), name=name, value=parsed)
 
@@ -239,11 +240,8 @@ def check_later(config: TrainConfig) -> None:
             )
         try:
             with_settings(config, {change.name: change.value})
-        except TypeError:  # The setting has a value of another kind.
-            form = (
-                "a list, such as [0.2, 0.3, 0.5]" if change.name == "blend.fixed_weights" else "a number, such as 0.02"
-            )
-            raise InputError(f"later cannot set {change.name} to {change.value!r}; give {form}") from None
+        except InputError as error:
+            raise InputError(f"later cannot set {change.name} to {change.value!r}: {error}") from None
     times = [(change.epoch, change.name) for change in changes]
     if len(set(times)) < len(times):
         raise InputError(f"later changes a setting twice after the same epoch: {'; '.join(map(str, changes))}")

@@ -60,7 +60,7 @@ def split_settings(name: str) -> tuple[str, dict[str, Any]]:
         if len(arguments) == len(given):
             return name, {}
     settings = {_setting(key, name): value for key, value in given.items() if key not in arguments}
-    return format_call(path, arguments), {key: _typed(value, key, name) for key, value in settings.items()}
+    return format_call(path, arguments), {key: _one_spelling(value, key) for key, value in settings.items()}
 
 
 def join_settings(name: str, settings: Mapping[str, Any]) -> str:
@@ -82,19 +82,13 @@ def with_own_settings(name: str, config: TrainConfig) -> TrainConfig:
         return config.with_settings(settings) if settings else config
     except InputError as error:
         raise InputError(f"method {name}: {error}") from None
-    except TypeError as error:
-        raise InputError(
-            f"method {name}: a value has the wrong type ({error}); see `gblend train --help-all`"
-        ) from None
 
 
-def _typed(value: Any, setting: str, method: str) -> Any:
-    """Return a value in the type of its setting, so that it has one spelling."""
+def _one_spelling(value: Any, setting: str) -> Any:
+    """Return a value in the type of its setting, so that equal methods have one name. `with_settings` checks it."""
     kind = type(setting_of(TrainConfig(name=""), setting))
-    value = tuple(value) if isinstance(value, list) else float(value) if (type(value), kind) == (int, float) else value
-    if kind in (int, tuple) and type(value) is not kind:
-        raise InputError(f"method {method}: {setting} has the wrong type; it must be {kind.__name__}, got {value!r}")
-    return value
+    is_whole = type(value) in (int, float) and abs(value) < 2**53 and value == int(value)
+    return tuple(value) if isinstance(value, list) else kind(value) if is_whole and kind in (int, float) else value
 
 
 def _matches(key: str) -> list[str]:

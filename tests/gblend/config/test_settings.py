@@ -4,6 +4,7 @@ import pytest
 
 from gblend.config import TrainConfig
 from gblend.config.settings import setting_differences, setting_of, with_settings
+from gblend.errors import InputError
 
 CONFIG = TrainConfig(name="base")
 
@@ -43,3 +44,22 @@ def test_a_setting_that_does_not_exist_is_refused(name, message):
         with_settings(CONFIG, {name: 1})
     with pytest.raises(ValueError, match=message):
         setting_of(CONFIG, name)
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "allowed"),
+    [
+        ("epochs", 2.5, "a whole number"),
+        ("optim.learning_rate", "1e-3", "a number"),
+        ("optim.clip_norm", "none", "a number or None"),
+        ("modalities", "rgb", "a list of values, each text"),
+        ("input.time_masks", [1], "a list of 2 values, each a whole number"),
+    ],
+)
+def test_a_value_of_the_wrong_type_is_one_line(name, value, allowed):
+    with pytest.raises(InputError, match=f"^{name} has the wrong type or value; it must be {allowed}, got "):
+        TrainConfig(name="test").with_settings({name: value})
+
+
+def test_a_whole_number_may_be_a_float():
+    assert repr(TrainConfig(name="test").with_settings({"epochs": 3.0}).epochs) == "3"
