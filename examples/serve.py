@@ -14,9 +14,10 @@ from importlib.util import find_spec
 from tempfile import SpooledTemporaryFile
 from typing import Annotated, Any
 
-from fastapi import Depends, FastAPI, HTTPException, Request
+from fastapi import Depends, FastAPI, Request
 from fastapi.responses import JSONResponse
 from ray import serve
+from starlette.exceptions import HTTPException  # The parser of forms raises this base class of FastAPI's.
 from starlette.types import Message
 
 import gblend

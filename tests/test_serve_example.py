@@ -55,6 +55,8 @@ def test_a_form_gives_the_prediction_of_its_file_or_names_the_package_for_that(m
     else:
         assert answer.json() == post(port, data=upload).json()
         assert post(port, files={"one": upload, "two": upload}).status_code == 400
+        without_boundary = post(port, data=upload, headers={"content-type": "multipart/form-data"})
+        assert (without_boundary.status_code, [*without_boundary.json()]) == (400, ["error"])
 
 
 def test_requests_beyond_the_queue_get_503(port):

@@ -13,11 +13,11 @@ import pyarrow as pa
 
 from gblend.errors import InputError
 from gblend.inference.sources import Source
-from gblend.pipelines.annotations.audio_files import pair_audio
+from gblend.pipelines.annotations.audio_files import folders_near, pair_audio, pairs_by_stem
 from gblend.pipelines.annotations.column_names import COMMON_NAMES
 from gblend.pipelines.annotations.columns import empty_to_null, pc, to_array
 from gblend.pipelines.annotations.files import list_files
-from gblend.pipelines.annotations.match_files import match_files, without_root
+from gblend.pipelines.annotations.match_files import match_files, to_plain_paths, without_root
 from gblend.pipelines.annotations.table import OWN_PREFIX, AnnotationRows, Annotations
 from gblend.pipelines.annotations.text_files import plain_name
 from gblend.pipelines.annotations.user_table import Cells, read_spans
@@ -28,6 +28,9 @@ from gblend.storage.files import Store
 from gblend.storage.store_errors import is_missing, is_refused
 
 logger = logging.getLogger(__name__)
+
+MAX_LISTED_FOLDERS = 1000
+"""For a table with more folders, the whole root is listed, which takes a store fewer requests."""
 
 
 def find_column(schema: pa.Schema, meaning: str) -> str | None:
@@ -108,18 +111,28 @@ def _match_files(clips: Annotations, *, follow_links: bool) -> tuple[list[Any], 
 
 
 def _files_below(clips: Annotations, *, follow_links: bool) -> Any:
-    """List the root. If that is not possible, as on most web servers, return the files that the table names."""
+    """List the root near the clips. If that is not possible, as on most web servers, return the files of the table."""
+    columns = [name for name in ("name", OWN_PREFIX + clips.audio_column) if name in clips.table.column_names]
+    named = pc.unique(pa.concat_arrays([to_array(clips.table[name]) for name in columns]).drop_null())
     problem = "it is the whole file system"
     if clips.root.strip("/"):
         try:
-            if len(files := list_files(clips.root, follow_links=follow_links)):
+            if len(files := _list_near(named, clips.root, follow_links=follow_links)):
                 return files
-            problem = "it shows no files"
+            problem = "it shows no files in the folders of the clips"
         except OSError as error:
             if not (Store(clips.root).is_web or is_refused(error) or is_missing(error)):
                 raise  # An outage must not take the audio files from the clips.
             problem = str(error)
     logger.warning(f"note: the root is not listed ({problem}), so only audio files that the table names are used")
-    columns = [name for name in ("name", OWN_PREFIX + clips.audio_column) if name in clips.table.column_names]
-    named = pa.concat_arrays([to_array(clips.table[name]) for name in columns]).drop_null()
-    return pc.unique(named)
+    return named
+
+
+def _list_near(named: Any, root: str, *, follow_links: bool) -> Any:
+    plain = to_plain_paths(named)
+    paths = pc.unique(pa.concat_arrays([named, plain, without_root(plain, root)])).to_pylist()
+    if len({path.rpartition("/")[0] for path in paths}) <= MAX_LISTED_FOLDERS:
+        files = list_files(root, follow_links=follow_links, enters=folders_near(paths))
+        if not pairs_by_stem(files):
+            return files
+    return list_files(root, follow_links=follow_links)

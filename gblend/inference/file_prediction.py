@@ -10,6 +10,7 @@ from itertools import groupby
 import numpy as np
 
 from gblend.data.choose_window import CENTRAL, Views
+from gblend.embedding.extractor import MOTION, is_extractor
 from gblend.errors import JobError
 from gblend.inference.clip_prediction import predict_windows, required_modalities, without_speech
 from gblend.inference.clip_windows import embed_windows
@@ -79,10 +80,12 @@ def predict_files(
     for source, decoded in _decode_ahead(sources, job, model.decoders, most=ahead, only_remote=is_busy):
         try:
             prediction = _predict_source(source, decoded, model, views)
+            if catches and prediction.error is None:
+                model.last_good_clip = source, decoded
         except Exception as error:
             if not catches:
                 raise
-            require_working(model, job, on_features=source.is_tensors)
+            _require_still_working(model, job, views, on_features=source.is_tensors)
             message = one_line(f"{type(error).__name__}: {error}")
             prediction = Prediction(file=source.name, error=message, reason="internal-error")
         if prediction.reason == TooLongError.reason:  # The decoder's remedy is for a manifest.
@@ -90,12 +93,26 @@ def predict_files(
         yield replace(prediction, clip_id=source.clip_id, start_s=source.start_s, end_s=source.end_s)
 
 
-def require_working(model: LoadedModel, job: DecodeJob, *, on_features: bool = False) -> None:
-    """Load all that a model needs, and raise `JobError` unless it predicts an example clip.
+def _require_still_working(model: LoadedModel, job: DecodeJob, views: Views, *, on_features: bool) -> None:
+    """After an exception, raise `JobError` if it was a fault of the model or its device, and not of the clip.
 
-    After an exception, that tells a fault of the model or its device from one of a clip. The type of the exception
-    cannot: after some errors of CUDA, every later call fails, and after others none.
+    The type of the exception cannot tell: after some errors of CUDA, every later call fails, and after others none.
     """
+    if model.last_good_clip is not None:
+        source, decoded = model.last_good_clip
+        try:
+            _predict_source(source, decoded, model, views)
+        except Exception as error:  # Custom code and devices raise anything.
+            raise _broken(model, "whatever the clip", one_line(f"{type(error).__name__}: {error}")) from error
+    # A custom extractor may refuse the example, too. If it refuses every clip, the error rate ends the job.
+    elif not any(
+        each.encoder != MOTION and is_extractor(each.encoder) for each in model.trained.inputs.encoders.values()
+    ):
+        require_working(model, job, on_features=on_features)
+
+
+def require_working(model: LoadedModel, job: DecodeJob, *, on_features: bool = False) -> None:
+    """Load all that a model needs, and raise `JobError` unless it predicts noise as long as its training clips."""
     trained = model.trained
     columns = {name: spec for name, spec in trained.inputs.columns.items() if name in trained.model.modalities}
     on_features = on_features or not columns.keys().isdisjoint(trained.inputs.not_in_videos)
@@ -106,18 +123,19 @@ def require_working(model: LoadedModel, job: DecodeJob, *, on_features: bool = F
             means = {name: np.full(spec.shape, spec.mean, np.float32) for name, spec in columns.items()}
             (prediction,) = predict_features([FeatureClip(name="example", tensors=means)], model)
         else:  # The user's limits may not allow it, and the paused caller may hold the last decoder.
+            example = example_source(trained.inputs.clip_s)
             with model.decoders.borrow(wait=False) as decoder:
-                (decoded,) = decode([example_source()], replace(job, limits=LIMITS), decoder)
-            prediction = _predict_source(example_source(), decoded, model, CENTRAL)
+                (decoded,) = decode([example], replace(job, limits=LIMITS), decoder)
+            prediction = _predict_source(example, decoded, model, CENTRAL)
     except Exception as error:  # Custom code and devices raise anything.
-        raise _broken(model, one_line(f"{type(error).__name__}: {error}")) from error
+        raise _broken(model, "for an example clip", one_line(f"{type(error).__name__}: {error}")) from error
     if prediction.error is not None and prediction.reason != "missing-modality":  # An extractor may find nothing in it.
-        raise _broken(model, prediction.error)
+        raise _broken(model, "for an example clip", prediction.error)
 
 
-def _broken(model: LoadedModel, why: str) -> JobError:
+def _broken(model: LoadedModel, when: str, why: str) -> JobError:
     return JobError(
-        f"the model in {model.trained.directory} does not work on {model.device}, whatever the clip ({why}); "
+        f"the model in {model.trained.directory} does not work on {model.device}, {when} ({why}); "
         "remove the cause, and start a new process"
     )
 

@@ -30,6 +30,8 @@ class LoadedModel:
         self.decoders = DecoderPool(min(count_cores(), MAX_DECODERS))
         self._encoders: dict[str, ClipEncoder] | None = None
         self._is_on_device = False
+        self.last_good_clip: Any = None
+        """The source and the decoded clip of a job's last prediction, to test the model with after an exception."""
 
     def on_device(self) -> TrainedNetwork:
         """Return the model after moving it to its device."""

@@ -14,6 +14,7 @@ import pyarrow.parquet as pq
 
 from gblend.data.choose_window import Views
 from gblend.errors import InputError, JobError
+from gblend.inference.prediction_files import with_current_labels
 from gblend.networks.backbones.identity import checksum_of
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.storage.documents import read_object, reading, write_json
@@ -57,6 +58,8 @@ class PredictionDirectory:
             raise self.refusal("a later release of gblend")
         self.store.clear_unfinished("")
         write_json(f"{path}/{SETTINGS_FILE}", stored)
+        self._tasks = trained.inputs.by_key
+        self._has_former_labels = "format" not in stored and any(task.kind == "multi" for task in self._tasks.values())
         self._was_complete = SUCCESS_FILE in names
         by_default = max(MAX_ERROR_RATE * clips, TOLERATED_CLIPS) if "format" in stored else clips
         self._allowed = int(by_default if max_error_rate is None else max_error_rate * clips + 1e-9)
@@ -82,8 +85,13 @@ class PredictionDirectory:
             raise self.refusal(f"other files, such as {example}")
 
     def begin(self) -> None:
-        """Mark the directory as incomplete."""
+        """Mark the directory as incomplete. Parts of format 1 get today's labels, so that all rows follow one rule."""
         self.store.remove(SUCCESS_FILE)
+        for name in self.parts if self._has_former_labels else ():
+            stored = self.read(name)
+            if (updated := with_current_labels(stored, self._tasks))["label"] != stored["label"]:
+                write_part(self.store, name, updated, {})
+        self._has_former_labels = False
 
     def has_too_many(self, failed: Counter[str]) -> bool:
         """Whether the job fails for these clips, by reason."""

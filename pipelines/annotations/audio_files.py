@@ -12,6 +12,8 @@ audio, or silence (`gblend.pipelines.decoding.paired_audio`).
 """
 
 import re
+import unicodedata
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any
 
@@ -46,7 +48,29 @@ def _folders(paths: Any) -> Any:
     return pc.replace_substring_regex(paths, r"[^/]*$", "")
 
 
-def _pair_by_path(files: Any) -> np.ndarray:
+def folders_near(paths: Iterable[str]) -> Callable[[str], bool]:
+    """Return a test for the folders that may hold some files, or their audio files.
+
+    >>> [*map(folders_near(["video/dog/1.mp4"]), ["video", "audio/dog", "audio/cat", "archive"])]
+    [True, True, False, False]
+    """
+
+    def key(path: str) -> tuple[str, ...]:
+        parts = unicodedata.normalize("NFC", path).split("/")
+        return tuple(part for part in parts if not re.fullmatch(f"{MEDIA_FOLDER}|{AUDIO_FOLDER}", part, re.IGNORECASE))
+
+    stems = [path.rpartition(".")[0] or path for path in paths]  # 1.mp4 may have 1/audio.wav.
+    keys = {key(each) for stem in stems for each in (stem, re.sub(SUFFIX, "", stem))}
+    near = {each[:depth] for each in keys for depth in range(len(each) + 1)}
+    return lambda folder: key(folder) in near
+
+
+def pairs_by_stem(files: Any) -> bool:
+    """Return whether a pair rests on a unique stem, which files in any other folder may have as well."""
+    return bool((_pair_by_path(files) != _pair_by_path(files, by_stem=False)).any())
+
+
+def _pair_by_path(files: Any, *, by_stem: bool = True) -> np.ndarray:
     """Return the position of each video's audio file among the files; -1 for all others."""
     position = np.full(len(files), -1)
     is_audio = are_audio(files)
@@ -65,12 +89,14 @@ def _pair_by_path(files: Any) -> np.ndarray:
         is_free[position[position >= 0]] = False
         if not is_free.any() or (position[is_video] >= 0).all():
             return position
+    if not by_stem:
+        return position
     videos = np.flatnonzero(is_video)
     folders = _folders(files)
     is_free &= to_mask(pc.match_substring_regex(folders, rf"(?i)(^|/){AUDIO_FOLDER}/"))
     audio = np.flatnonzero(is_free & ~to_mask(pc.is_in(folders, folders.take(videos))))
-    by_stem = np.append(audio, -1)[_by_unique_stem(names.take(videos), names.take(audio))]
-    position[videos] = np.where(position[videos] < 0, by_stem, position[videos])
+    of_stem = np.append(audio, -1)[_by_unique_stem(names.take(videos), names.take(audio))]
+    position[videos] = np.where(position[videos] < 0, of_stem, position[videos])
     return position
 
 

@@ -10,7 +10,7 @@ of network drives.
 
 import re
 import shlex
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from fnmatch import fnmatchcase
 from typing import Any
 
@@ -217,12 +217,13 @@ def list_files(
     note: Callable[[str], object] = lambda _: None,
     follow_links: bool = False,
     passed: PassedOver | None = None,
+    enters: Callable[[str], bool] | None = None,
 ) -> pa.Array:
     """List all files below a video root, relative to it and sorted. The "files" of a table of features are its clips.
 
     Links to directories may lead out of the root, so they need ``follow_links``. Folders that cannot be read are left
     out, and so are names that are not UTF-8, because Arrow cannot store them. ``note`` gets a line about each kind, and
-    ``passed`` the paths.
+    ``passed`` the paths. ``enters`` chooses the folders to list, for which a store gets one request each.
     """
     if is_table(videos):
         names = _clip_names(videos)
@@ -230,7 +231,10 @@ def list_files(
     store, passed = Store(videos), passed or PassedOver()
     if not store.request("", lambda fs, root: fs.isdir(root)):
         raise FileNotFoundError(no_root_text(store))
-    directories = walk(store.root, passed, follow_links=follow_links) if store.is_local else [store.find_files()]
+    if store.is_local:
+        directories = walk(store.root, passed, follow_links=follow_links, enters=enters)
+    else:
+        directories = [store.find_files()] if enters is None or store.is_web else _walk_store(store, "", enters)
     chunks, not_utf8 = [], list[str]()
     for paths in directories:
         not_utf8 += [path for path in paths if not is_utf8(path)]
@@ -249,6 +253,14 @@ def list_files(
         )
     paths = pa.chunked_array(chunks, pa.string()).combine_chunks()
     return paths.take(pc.sort_indices(paths))
+
+
+def _walk_store(store: Store, folder: str, enters: Callable[[str], bool]) -> Iterator[list[str]]:
+    entries = {f"{folder}/{name}".lstrip("/"): kind for name, kind in store.entries(folder).items()}
+    yield [path for path, kind in entries.items() if kind != "directory"]
+    for path, kind in entries.items():
+        if kind == "directory" and enters(path):
+            yield from _walk_store(store, path, enters)
 
 
 def _clip_names(path: str) -> pa.Array:

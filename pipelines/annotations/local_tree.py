@@ -4,7 +4,7 @@ Local files are listed without fsspec, which makes a dictionary per file: 2 GB f
 """
 
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
 
@@ -19,15 +19,20 @@ class PassedOver:
     """Folders."""
 
 
-def walk(root: str, passed: PassedOver, *, follow_links: bool = False) -> Iterator[list[str]]:
+def walk(
+    root: str, passed: PassedOver, *, follow_links: bool = False, enters: Callable[[str], bool] | None = None
+) -> Iterator[list[str]]:
     """Yield the files of each directory below a root, relative to it.
 
     ``follow_links`` enters links to folders, except those that lead back to a folder on the way to them.
+    ``enters`` chooses the folders by their path below the root; by default, all.
     """
     real_root = os.path.realpath(root)
     pending: list[tuple[str, tuple[str, ...]]] = [("", ())]  # With the real folders of the links on the way.
     while pending:
         directory, way = pending.pop()
+        if directory and enters is not None and not enters(directory):
+            continue
         try:
             with os.scandir(os.path.join(root, directory)) as scanned:
                 entries = list(scanned)

@@ -20,7 +20,7 @@ from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.pipelines.shards.media_digests import digest_media
 from gblend.storage.files import Store
 from tests.support.media import steady, write_media
-from tests.support.small_classifiers import BLUE, RED, image, photo_model
+from tests.support.small_classifiers import BLUE, HERE, RED, image, photo_model, write_audio, write_photos
 
 
 @pytest.fixture(scope="module")
@@ -266,3 +266,47 @@ def test_an_error_of_the_encoder_costs_only_its_clip_but_a_lasting_one_stops_the
     assert (written.predicted, written.failed) == (20, {"internal-error": 1})
     assert written.to_arrow()["error"][0].as_py() == "RuntimeError: it fails"
     assert len(predicted) < 10
+
+
+class TwoSeconds(gb.Extractor):
+    """Raises for less than 2 s of audio."""
+
+    reads = "logmel"
+
+    def __call__(self, clip):
+        return np.lib.stride_tricks.sliding_window_view(clip.logmel, 200, axis=0).mean(axis=2).max(axis=0)
+
+
+def test_files_that_are_too_short_for_an_extractor_cost_only_their_rows(tmp_path):
+    for number in range(12):
+        write_audio(
+            tmp_path / f"media/{'alarm' if number % 2 else 'quiet'}/{number}.wav", (number % 2, 2.5), seed=number
+        )
+    data = gb.preprocess(gb.Manifest.from_folder(tmp_path / "media"), out=tmp_path / "data", modalities=["logmel"])
+    for number, length_s in enumerate([1.5, 2.5, 1.5, 2.5]):
+        write_audio(tmp_path / f"new/{number}.wav", (True, length_s))
+    data = data.extract(TwoSeconds(), name="windows")
+    with gb.fit(data, "features", method="linear", out=tmp_path / "run", compute=HERE).warm_up() as run:
+        written = run.write_predictions(tmp_path / "new", out=tmp_path / "out")
+    assert written.to_arrow()["label"].to_pylist() == [None, "alarm", None, "alarm"]
+
+
+def test_multi_label_rows_of_release_0_3_0_get_the_labels_of_new_rows(tmp_path, predicted):
+    media, out = write_photos(tmp_path / "media", {"red": RED}, count=20) / "red", tmp_path / "out"
+    rows = [{"path": f"{at}.png", "label": [f"c{at % 5}", f"d{at % 4}"], "split": "train"} for at in range(20)]
+    for row in rows[1:]:  # With one image for all labels, no class is probable.
+        shutil.copy(media / "0.png", media / row["path"])
+    data = gb.preprocess(gb.Manifest.from_table(rows, videos=media), out=tmp_path / "data", modalities=["rgb"])
+    data = data.embed("tests.support.small_classifiers:Colours", name="visual")
+    with gb.fit(data, "features", method="linear", out=tmp_path / "run", compute=HERE) as run:
+        run.write_predictions([media / "0.png"], out=out)
+        settings, (part,) = json.loads((out / "_settings.json").read_text()), out.glob("part-*")
+        del settings["format"]
+        (out / "_settings.json").write_text(json.dumps(settings))
+        table = pq.read_table(part)
+        for name, former in (("label", "d0"), ("probability", 0.25)):
+            table = table.set_column(table.schema.get_field_index(name), name, [[former]])
+        pq.write_table(table, part)
+        table = run.write_predictions([media / "0.png", media / "1.png"], out=out).to_arrow()
+    assert table["label"].to_pylist() == table["probability"].to_pylist() == [None, None]
+    assert predicted == ["0.png", "1.png"]

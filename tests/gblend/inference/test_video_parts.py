@@ -8,7 +8,7 @@ from gblend.inference import video_parts
 from gblend.inference.video_parts import SlidingWindow, decode_video, frames_read
 from gblend.pipelines.decoding.clip_types import ClipFailure, DecodeJob, DecodeLimits, EncodedClip, VideoLength
 from gblend.schemas import FeatureSpec, RgbSpec
-from tests.support.media import moving_square, steady, write_media
+from tests.support.media import gray_level, moving_square, steady, write_media
 
 FPS, SECONDS = 10.0, 37
 FEATURES = FeatureSpec(modalities=("rgb", "flow"), rgb=RgbSpec(fps=FPS))
@@ -36,12 +36,14 @@ def test_only_frames_that_windows_read_are_encoded_and_keep_their_bytes(tmp_path
 
 
 def test_a_page_finds_a_frame_for_every_second_at_any_rate(tmp_path):
-    write_media(tmp_path / "a.mp4", pts_s=steady(SECONDS, FPS), image=lambda i: moving_square(i % 12))
+    write_media(tmp_path / "a.mp4", pts_s=steady(SECONDS, FPS), image=lambda i: gray_level(6 * round(i / FPS)))
     features, window_s = FeatureSpec(modalities=("rgb",), rgb=RgbSpec(fps=7.5)), 18 / 7.5
     window = SlidingWindow(every_s=1.0, length_s=window_s, reads=frames_read(window_s, InputConfig(frames=18), 7.5))
     look = Timeline(features=features)
     for part in decode_video("a.mp4", DecodeJob(videos=str(tmp_path), features=features), window):
         look.add(part)
+    seconds = {number * look.every_s: round(image.mean() / 6) for number, image in look.images.items()}
+    assert seconds == {second: second for second in range(0, SECONDS, int(look.every_s))}
 
 
 def test_after_the_end_of_a_video_no_more_than_one_part_is_looked_for(tmp_path):
