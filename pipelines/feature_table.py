@@ -320,7 +320,8 @@ def _to_numbers(column: pa.ChunkedArray) -> Float64[np.ndarray, " rows"]:
     """Return times as numbers; NaN for cells without one."""
     cells: Any = column.combine_chunks()
     if pa.types.is_temporal(cells.type):
-        cells = cells.cast(pa.int64())
+        cells = cells.cast(pa.int64() if cells.type.bit_width == 64 else pa.int32())
     if pa.types.is_string(cells.type):
         cells = _parse_numbers(cells)
-    return cells.cast(pa.float64()).to_numpy(zero_copy_only=False)
+    # Times only order the rows, so today's timestamps in nanoseconds may be rounded, to 256 ns.
+    return cells.cast(pa.float64(), safe=False).to_numpy(zero_copy_only=False)

@@ -18,6 +18,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from hypothesis import HealthCheck, Phase, settings
 
 from tests.support.paths import ROOT, SHARED
 from tests.support.type_checks import check_types
@@ -31,6 +32,19 @@ check_types()
 os.environ.setdefault("OMP_NUM_THREADS", "1")
 # Without credentials, the S3 client would ask the metadata address of EC2 for some.
 os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
+
+# Every run tries the same examples. `pytest tests/properties --hypothesis-profile long` tries many new ones.
+settings.register_profile(
+    "long",
+    max_examples=3000,
+    phases=[Phase.explicit, Phase.generate],  # Shrinking one failure can take minutes.
+    derandomize=False,
+    deadline=None,
+    database=None,
+    suppress_health_check=[HealthCheck.too_slow],
+)
+settings.register_profile("seeded", settings.get_profile("long"), max_examples=60, derandomize=True)
+settings.load_profile("seeded")
 
 FIXTURES = SHARED / "fixtures"
 

@@ -1,10 +1,12 @@
 """Measures time and memory for two million annotations: from annotations to a manifest, and from there to shard plans.
 
-    python -m benchmarks.manifest [--rows N] [--check]
+    python -m benchmarks.manifest [--rows N] [--reader-rows N] [--check]
 
 The script writes synthetic AudioSet annotations and a list of files to a temporary directory. Ids, labels and paths are
 as long as real ones, 7 % of the files are missing, and some files have no annotation. Both steps run in their own
 process. The peak memory is that of the whole process with all imported packages.
+
+Then every reader of users' annotations gets ten times the rows, which may take at most twelve times as long.
 """
 
 import argparse
@@ -127,6 +129,7 @@ STARTED_S = time.perf_counter()
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rows", type=int, default=2_000_000, help="number of annotated clips")
+    parser.add_argument("--reader-rows", type=int, default=4000, help="the smaller number of rows for each reader")
     parser.add_argument("--check", action="store_true", help="exit with 1 if a limit is exceeded")
     parser.add_argument("--step", choices=STEPS, help=argparse.SUPPRESS)
     parser.add_argument("--folder", type=Path, help=argparse.SUPPRESS)
@@ -151,6 +154,11 @@ def main() -> int:
         f"plan {totals[1][0]:.1f} s and {totals[1][1]:.0f} MiB; "
         f"limit {MAX_S:.0f} s and {MAX_MIB:.0f} MiB each: {'passed' if passed else 'exceeded'}"
     )
+    from benchmarks.speed.reader_growth import report_growth  # Not at the top: it would count as memory of the steps.
+
+    print()
+    with tempfile.TemporaryDirectory(prefix="gblend-manifest-") as folder:
+        passed &= report_growth(Path(folder), args.reader_rows)
     return 0 if passed or not args.check else 1
 
 

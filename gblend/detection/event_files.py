@@ -81,7 +81,7 @@ def _srt(events: Sequence[Event]) -> str:
 def _vtt(events: Sequence[Event]) -> str:
     text = "WEBVTT\n"
     for event in events:
-        label = html.escape(_one_line(event.label), quote=False)
+        label = html.escape(_one_line(event.label), quote=False).replace("{\\", "&#123;\\")
         text += f"\n{clock(event.start_s, '.')} --> {clock(event.end_s, '.')}\n{label}\n"
     return text
 
@@ -96,8 +96,8 @@ def _label_studio(events: Sequence[Event], *, frame_rate: float) -> str:
         data = {"video": event.file, "fps": frame_rate}  # For projects with frameRate="$fps".
         predictions = [{"model_version": "gblend", "result": []}]
         task = tasks.setdefault(event.file, {"data": data, "predictions": predictions})
-        # Label Studio counts frames from 1, and the last one belongs to the span.
-        first, last = int(event.start_s * frame_rate) + 1, round(event.end_s * frame_rate)
+        # Label Studio counts frames from 1, and the last one belongs to the span. 70.6 * 25 is just below 1765.
+        first, last = int(round(event.start_s * frame_rate, 6)) + 1, round(event.end_s * frame_rate)
         results = task["predictions"][0]["result"]
         results.append(
             {

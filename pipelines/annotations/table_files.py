@@ -3,10 +3,9 @@
 Whatever the format, annotations become text cells, so that all of them pass the same checks.
 """
 
-import json
 import re
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from itertools import islice
 from typing import Any
@@ -17,6 +16,7 @@ import pyarrow.parquet as pq
 from gblend.errors import InputError
 from gblend.pipelines.annotations.column_names import Columns, is_column_name
 from gblend.pipelines.annotations.columns import is_list, pc
+from gblend.pipelines.annotations.json_text import DECODER, parse_json, without_lone_surrogates
 from gblend.pipelines.annotations.labels import LABEL_SEPARATOR, NO_CLASS, join_labels
 from gblend.pipelines.annotations.table import OWN_PREFIX
 from gblend.pipelines.annotations.text_files import (
@@ -58,19 +58,34 @@ def is_typed_table(path: str) -> bool:
 @contextmanager
 def open_table(path: str) -> Iterator[TableFile]:
     """Open a table, given as path or fsspec URL. A damaged file, or one of another format, is an `InputError`."""
-    with _open_binary(path) as file:
+    with _open_binary(path) as file, ExitStack() as stack:
         start = file.read(6)
         file.seek(0)
-        try:
+        with _as_damage(path):
             if start.startswith(b"PAR1"):
-                yield _open_parquet(file)
+                table = _open_parquet(file)
             elif start.startswith((b"ARROW1", ARROW_STREAM)):
-                yield _open_arrow(file, has_index=start == b"ARROW1")
+                table = _open_arrow(file, has_index=start == b"ARROW1")
             else:
-                with open_texts([path]) as texts:
-                    yield _open_text(texts[path], what=path)
-        except pa.ArrowInvalid as error:
-            raise InputError(f"{path} is not a whole table ({' '.join(str(error).split())}); write it again") from None
+                table = _open_text(stack.enter_context(open_texts([path]))[path], what=path)
+
+        def read(columns: Sequence[str]) -> Iterator[pa.Table]:
+            with _as_damage(path):
+                yield from table.read(columns)
+
+        try:
+            yield TableFile(schema=table.schema, read=read)
+        except (pa.ArrowInvalid, pa.ArrowNotImplementedError) as error:
+            why = " ".join(str(error).split())
+            raise InputError(f"{path} has a column of an unusable type ({why}); store it as text or numbers") from None
+
+
+@contextmanager
+def _as_damage(path: str) -> Iterator[None]:
+    try:
+        yield
+    except pa.ArrowInvalid as error:
+        raise InputError(f"{path} is not a whole table ({' '.join(str(error).split())}); write it again") from None
 
 
 @contextmanager
@@ -139,6 +154,8 @@ def to_text(column: pa.ChunkedArray) -> pa.Array:
     cells: Any = column.combine_chunks()
     if pa.types.is_dictionary(cells.type):
         cells = cells.dictionary_decode()
+    if cells.type == pa.uuid():
+        return pa.array([each and str(each) for each in cells.to_pylist()], pa.string())
     if pa.types.is_floating(cells.type):
         cells = pc.if_else(pc.is_nan(cells), None, cells)
     if pa.types.is_duration(cells.type):
@@ -172,7 +189,7 @@ def json_rows(text: Text, *, what: str, bad: list[BadRow]) -> list[tuple[int, di
     rows = []
     for number, line in lines:
         try:
-            entry = json.loads(line)
+            entry = parse_json(line)
         except ValueError:
             bad.append(BadRow(source=what, line=number, reason=f"not JSON: {line[:60]!r}"))
             continue
@@ -196,33 +213,38 @@ def json_rows(text: Text, *, what: str, bad: list[BadRow]) -> list[tuple[int, di
 
 def _is_object(text: str) -> bool:
     try:
-        return isinstance(json.loads(text), dict)
+        return isinstance(parse_json(text), dict)
     except ValueError:
         return False
 
 
 def _objects_in(text: str) -> Iterator[tuple[int, dict[str, Any]]]:
     """Yield the objects of an array, or those that follow each other, with the number of line ends before each."""
-    decoder, at = json.JSONDecoder(), 0
+    text, at, counted, line_ends = without_lone_surrogates(text), 0, 0, 0
     while gap := re.compile(r"[\s,\[\]]*").match(text, at):
         at = gap.end()
         if at == len(text):
             return
-        entry, end = decoder.raw_decode(text, at)
+        entry, end = DECODER.raw_decode(text, at)
         if not isinstance(entry, dict):
             raise InputError("not an object")
-        yield text.count("\n", 0, at), entry
-        at = end
+        line_ends += text.count("\n", counted, at)
+        yield line_ends, entry
+        counted, at = at, end
 
 
 def annotation_cells(table: TableFile, columns: Columns, *, what: str) -> pa.Table:
     """Return the text cells of a table. Of columns with lists, only labels are read, and of those with bytes, none."""
     names: dict[str, str] = {}
     for field, name in zip(table.schema, columns.kept, strict=True):
-        if pa.types.is_nested(field.type):
+        stored = field.type.value_type if pa.types.is_dictionary(field.type) else field.type
+        stored = getattr(stored, "storage_type", stored)  # Of an extension type, such as a UUID or a tensor.
+        if pa.types.is_nested(stored):
             is_read = name in columns.tasks
         else:
-            is_bytes = pa.types.is_binary(field.type) or pa.types.is_large_binary(field.type)
+            is_bytes = stored in (pa.binary(), pa.large_binary(), pa.binary_view()) or pa.types.is_fixed_size_binary(
+                stored
+            )
             is_read = name != "" and not (is_bytes and name.startswith(OWN_PREFIX))
         if is_read:
             names[field.name] = name

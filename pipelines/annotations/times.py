@@ -128,7 +128,8 @@ def _find_unit(names: Sequence[str], word: str) -> tuple[int, float | None] | No
 def _other_words(name: str, role_words: str) -> list[str] | None:
     """Return the words beside one that tells the role of a column; None if the name has unknown words."""
     match = re.fullmatch(rf"((?:{ANY_WORD})*)(?:{role_words})((?:{ANY_WORD})*)", name)
-    return None if match is None else [word for part in match.groups() for word in re.findall(ANY_WORD, part)]
+    whole_word = rf"(?:{ANY_WORD})(?=(?:{ANY_WORD})*$)"  # The rest must be words, too: "timesamples" has no "times".
+    return None if match is None else [word for part in match.groups() for word in re.findall(whole_word, part)]
 
 
 def _unit_s(words: Sequence[str]) -> float | None:
@@ -146,11 +147,12 @@ CLOCK = r"(?:(?P<d>\d{1,3}) days?,? )?(?:(?P<h>\d{1,4}):)?(?P<m>\d{1,4}):(?P<s>[
 """Matches ``1:02:03.5``, ``62:03.5`` and, as pandas writes it, ``0 days 00:00:03.5``."""
 
 SPELLED = (
-    r"(?=.*[hms])(?P<d>)(?:(?P<h>\d{1,4}) ?h)? ?(?:(?P<m>\d{1,4}) ?m(?:in)?)? ?(?:(?P<s>\d+(?:[.,]\d+)?) ?s(?:ec)?)?"
+    r"(?=.*[hms])(?P<d>)(?:(?P<h>\d{1,4}) ?h)? ?(?:(?P<m>\d{1,4}) ?m(?:in)?)? ?"
+    r"(?:(?P<s>\d{1,15}(?:[.,]\d+)?) ?s(?:ec)?)?"
 )
 """Matches ``1h2m3.5s``, ``2 min 3 s`` and ``3.5 s``."""
 
-ISO = r"P(?:(?P<d>\d{1,3})D)?T(?:(?P<h>\d{1,4})H)?(?:(?P<m>\d{1,4})M)?(?:(?P<s>\d+(?:[.,]\d+)?)S)?"
+ISO = r"P(?!T$)(?:(?P<d>\d{1,3})D)?T(?:(?P<h>\d{1,4})H)?(?:(?P<m>\d{1,4})M)?(?:(?P<s>\d{1,15}(?:[.,]\d+)?)S)?"
 """Matches ``PT3.5S`` and ``P0DT0H0M3.5S``, as ISO 8601 has it."""
 
 THOUSANDS = r"[1-9]\d{0,2}(?P<group>[.,' \u00a0\u202f’])\d{3}(?:(?P=group)\d{3})*(?:[.,]\d+)?"

@@ -158,7 +158,7 @@ class DecoderClient(ChildProcess):
     ) -> ClipResult[EncodedClip]:
         """Read the record batches behind a message. All of it is checked, because the child's memory may be damaged."""
         try:
-            index = head["index"]
+            index = range(len(request.clips)).index(head["index"])
             clip = request.clips[index]
             if "failure" in head:
                 return ClipResult(index=index, outcome=ClipFailure(**head["failure"]))
@@ -175,7 +175,7 @@ class DecoderClient(ChildProcess):
             notes = tuple(ClipNote(**values) for values in head["notes"])
             encoded = EncodedClip(presence=head["presence"], batches=batches, notes=notes)
             return ClipResult(index=index, outcome=encoded)
-        except (KeyError, IndexError, TypeError, ValueError, pa.ArrowException) as error:
+        except (EOFError, KeyError, OSError, OverflowError, TypeError, ValueError, pa.ArrowException) as error:
             raise ChildDiedError(f"its response made no sense: {error}") from error
 
 

@@ -285,3 +285,14 @@ def test_a_table_of_features_is_named_as_the_place_of_its_clips(audio, tmp_path,
         capsys.readouterr().err
     )
     assert main(["manifest", "csv", "--annotations", path, "--videos", path, "--out", out]) == 0
+
+
+@pytest.mark.parametrize(
+    ("kind", "first"), [(pa.timestamp("ns"), 17 * 10**17), (pa.int64(), 17 * 10**17), (pa.time32("ms"), 0)]
+)
+def test_timestamps_order_the_steps(kind, first, tmp_path):
+    names, steps, path = [*"aaabbb"], [2, 0, 1] * 2, str(tmp_path / "steps.parquet")
+    times = pa.array([first + 1001 * step for step in steps], kind)
+    pq.write_table(pa.table({**annotations(names), "time": times, "imu_0": steps, "imu_1": [0.5] * 6}), path)
+    run(config(path))
+    assert read(f"{path}.data", "imu")["a"][:, 0].tolist() == [0, 1, 2]

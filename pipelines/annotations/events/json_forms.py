@@ -14,6 +14,7 @@ from gblend.errors import InputError
 from gblend.pipelines.annotations.events.video_names import is_other_format, path_of
 from gblend.pipelines.annotations.events.videos import LABEL_STUDIO_RATE, EventList, Mark, SourceVideos
 from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS, is_media
+from gblend.pipelines.annotations.json_text import parse_json
 from gblend.pipelines.annotations.splits import canonical_split
 from gblend.pipelines.annotations.text_files import BadRow, counted, plain_name
 from gblend.pipelines.annotations.times import time_meaning, to_seconds
@@ -129,7 +130,7 @@ def read_short_form(rows: Sequence[Entry], *, what: str, videos: SourceVideos) -
         for value in row.values():
             if isinstance(value, str) and re.match(r"\[\s*\{", value):
                 try:
-                    value = json.loads(value)
+                    value = parse_json(value)
                 except ValueError:
                     is_cut_off = True
             if isinstance(value, list):
@@ -166,7 +167,7 @@ def _frame_rate(data: Entry, videos: SourceVideos) -> tuple[float, str]:
 def _number(value: Any) -> float:
     """Return a number or a time, also if it is in quotes; NaN if it is none."""
     if isinstance(value, int | float):
-        return value
+        return float(value)
     number = to_seconds(value.strip()) if isinstance(value, str) else None
     return math.nan if number is None else number
 

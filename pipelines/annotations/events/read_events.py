@@ -1,7 +1,6 @@
 """Read the events of an annotation tool. The content tells which one it is."""
 
 import codecs
-import json
 import re
 from collections.abc import Sequence
 from dataclasses import replace
@@ -24,6 +23,7 @@ from gblend.pipelines.annotations.events.unread_forms import refuse_unread_form
 from gblend.pipelines.annotations.events.videos import EventList, SourceVideos, place_segments
 from gblend.pipelines.annotations.events.xml_forms import parse_xml, read_cvat, read_elan
 from gblend.pipelines.annotations.files import are_media, list_files
+from gblend.pipelines.annotations.json_text import parse_json
 from gblend.pipelines.annotations.notes import ColumnsNote
 from gblend.pipelines.annotations.splits import named_split
 from gblend.pipelines.annotations.table import BadRows, check_bad_rows
@@ -166,7 +166,7 @@ def _read_export(path: str, *, video: str, videos: SourceVideos, tiers: Sequence
             return read_short_form([dict(zip(header, row, strict=False)) for _, row in rows], what=path, videos=videos)
     except InputError:
         raise
-    except (AttributeError, IndexError, KeyError, TypeError, ValueError) as error:
+    except (AttributeError, IndexError, KeyError, OverflowError, TypeError, ValueError) as error:
         why = f"an entry lacks {error}" if isinstance(error, KeyError) else "an entry has a value of another kind"
         raise InputError(f"{path} is not as its annotation tool writes it: {why}; export it again") from error
     return None
@@ -174,6 +174,6 @@ def _read_export(path: str, *, video: str, videos: SourceVideos, tiers: Sequence
 
 def _content(text: str) -> Any:
     try:
-        return json.loads(text)
+        return parse_json(text)
     except ValueError:
         return None  # JSON lines, or damaged: the reader of tables says where.
