@@ -12,6 +12,7 @@ from torch.optim.optimizer import register_optimizer_step_post_hook
 import gblend as gb
 from gblend.jobs.cli import main
 from tests.releases import interface
+from tests.releases.previous_tests import only_documented
 from tests.support.paths import ROOT
 
 ARCHIVES = sorted(Path(__file__).parent.glob("*.tar.xz"))
@@ -107,3 +108,15 @@ def test_a_stopped_run_trains_only_its_remaining_epochs(release):
     assert 0 < len(steps) <= 6 * 2  # At least 6 of 12 epochs were saved, each of two steps.
     assert len(Path("stopped/history.jsonl").read_text().splitlines()) == 13
     assert gb.load_run("stopped").scores == gb.load_run("finished").scores == {"val": 1.0, "test": 1.0}
+
+
+def test_of_a_release_only_the_tests_of_documented_names_are_kept():
+    source = """
+from gblend.api import fit, resolve
+LIMIT = resolve()
+def data(): return LIMIT
+def test_by_fixture(data): fit(data)
+def test_by_patch(monkeypatch): monkeypatch.setattr("gblend.api.resolve", None)
+def test_kept(): fit("gblend.json")
+"""
+    assert only_documented(source, {"fit"}) == "from gblend.api import fit\n\ndef test_kept():\n    fit('gblend.json')"
