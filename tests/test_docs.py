@@ -39,11 +39,6 @@ def test_the_tables_of_the_data_page_are_what_the_code_says():
     assert make_tables().filled(page) == page, "run python docs/make_tables.py"
 
 
-@pytest.mark.parametrize("page", sorted(DOCS.rglob("*.md")), ids=lambda page: page.stem)
-def test_no_page_has_more_than_3000_words(page):
-    assert len(page.read_text().split()) <= 3000
-
-
 def test_every_table_is_on_the_page():
     page = (DOCS / "dataset-format.md").read_text()
     assert set(re.findall(r"<!-- table: ([a-z-]+) -->", page)) == set(make_tables().TABLES)

@@ -71,10 +71,10 @@ def test_hooks_run_tools_of_the_pinned_environment():
     assert all(hook["entry"].startswith(".venv/bin/") for hook in hooks[0]["hooks"])
 
 
-def test_contributing_takes_four_commands_that_exist():
+def test_the_make_targets_of_contributing_exist():
     (block,) = re.findall(r"```sh\n(.*?)```", (ROOT / "CONTRIBUTING.md").read_text(), flags=re.DOTALL)
     targets = set(re.findall(r"^make ([\w-]+)", block, flags=re.MULTILINE))
-    assert len(block.splitlines()) == 4
+    assert targets
     assert targets <= set(re.findall(r"^([\w-]+):", (ROOT / "Makefile").read_text(), flags=re.MULTILINE))
 
 

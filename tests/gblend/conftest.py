@@ -17,7 +17,7 @@ from tests.support.flaky_store import Flaky
 torch.set_num_threads(1)
 
 
-@pytest.fixture
+@pytest.fixture(scope="session")
 def need_hub() -> Callable[[str], None]:
     """Function that skips a test if a model of the hub cannot be downloaded. So an error of gblend is not a reason."""
 

@@ -69,15 +69,14 @@ def over_noise(speech_at, *, length_s, level):
     return audio
 
 
-def load_whisper():
-    try:
-        return load_recogniser(WHISPER, FeatureSpec(modalities=("waveform",)), device="cpu", language="en")
-    except ValueError as error:
-        pytest.skip(str(error))
+@pytest.fixture(scope="module")
+def load_whisper(need_hub):
+    need_hub(WHISPER.partition(":")[2])
+    return lambda: load_recogniser(WHISPER, FeatureSpec(modalities=("waveform",)), device="cpu", language="en")
 
 
 @pytest.fixture(scope="module")
-def whisper():
+def whisper(load_whisper):
     if shutil.which("espeak-ng") is None:
         pytest.skip("there is no espeak-ng, which makes the speech")
     return load_whisper()
@@ -111,7 +110,7 @@ def test_a_clear_word_is_kept_although_whisper_expects_no_speech(whisper, tmp_pa
 
 
 @pytest.mark.slow
-def test_a_whisper_that_never_predicts_the_no_speech_token_gets_a_warning(monkeypatch, caplog):
+def test_a_whisper_that_never_predicts_the_no_speech_token_gets_a_warning(load_whisper, monkeypatch, caplog):
     """As large-v3-turbo, which is too large for a test."""
     load_whisper()
     assert "does not detect silence" not in caplog.text

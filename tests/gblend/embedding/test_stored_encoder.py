@@ -64,11 +64,11 @@ def former_transformers(tmp_path_factory):
     """A directory with the last version before DINOv2's parameters were renamed."""
     folder = tmp_path_factory.mktemp("transformers")
     packages = ["--no-deps", "--no-compile", "--target", str(folder), "transformers==5.17.0", "huggingface-hub<2"]
-    done = subprocess.run(
-        [sys.executable, "-m", "pip", "install", *packages], capture_output=True, text=True, check=False
-    )
-    if done.returncode:
-        pytest.skip(f"transformers 5.17 cannot be installed here: {done.stderr[-200:]}")
+    pip = [sys.executable, "-m", "pip"]
+    if subprocess.run([*pip, "index", "versions", "--retries", "0", "transformers"], check=False).returncode:
+        subprocess.run([*pip, "--version"], check=True)
+        pytest.skip("pip reaches no package index")
+    subprocess.run([*pip, "install", *packages], check=True)
     return folder
 
 
