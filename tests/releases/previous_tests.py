@@ -27,7 +27,8 @@ def only_documented(source, documented):
     """Return a test file without the statements that depend on names of gblend whose last part is not documented."""
 
     def is_internal(path):
-        return path.partition(".")[0] in PACKAGES and path.rpartition(".")[2] not in documented
+        is_of_other_test = path.startswith("tests.") and ".test_" in path  # It may be removed there.
+        return is_of_other_test or (path.partition(".")[0] in PACKAGES and path.rpartition(".")[2] not in documented)
 
     def internal_imports(node):
         prefix = f"{node.module}." if isinstance(node, ast.ImportFrom) else ""
@@ -72,6 +73,9 @@ def run_tests(commit=PREVIOUS_RELEASE, *pytest_arguments):
         for package in PACKAGES:
             shutil.rmtree(code / package)
             shutil.copytree(ROOT / package, code / package, symlinks=True)
+        (code / "tests/test_site.py").unlink(
+            missing_ok=True
+        )  # It reads the repository, and the tests that change here.
         for file in code.glob("tests/**/test_*.py"):
             file.write_text(only_documented(file.read_text(), documented))
         quick = ["-n", "2", "-m", "not slow", "--continue-on-collection-errors", "-o", "testpaths=tests"]

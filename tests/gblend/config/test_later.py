@@ -110,7 +110,7 @@ def test_a_later_change_of_one_setting_replaces_an_earlier_one():
         (["2 blend.smoothing 0.1", "2 blend.smoothing 0.2"], r"changes a setting twice after the same epoch"),
         (["2 blend.fixed_weights [1, 1, 1]"], r"blend.fixed_weights is read by fixed only"),
         (["2 blend.weight_cap 0.2"], r"blend.weight_cap \(0.2\) must be at least 1 / 3 for 3 heads"),
-        (["2 blend.smoothing 0,2"], r"later cannot set blend.smoothing to '0,2'; give a number, such as 0.02"),
+        (["2 blend.smoothing 0,2"], r"later cannot set blend.smoothing to '0,2': .* it must be a number"),
     ],
 )
 def test_a_change_that_cannot_be_made_is_refused(later, message):

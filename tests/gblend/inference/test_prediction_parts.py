@@ -152,7 +152,7 @@ def test_an_outage_of_the_listing_stops_the_job_but_a_refusal_does_not(run, phot
 
     root, table = f"memory://{tmp_path.name}", pa.table({"path": ["a.png"]})
     Store(root).put("a.png", (photos / "media/red/0.png").read_bytes())
-    monkeypatch.setattr(MemoryFileSystem, "find", fail)
+    monkeypatch.setattr(MemoryFileSystem, "ls", fail)
     monkeypatch.setattr("gblend.storage.store_errors.WAITS_S", ())
     error = ConnectionError()
     with pytest.raises(OSError, match="attempts failed"):
@@ -293,7 +293,10 @@ def test_files_that_are_too_short_for_an_extractor_cost_only_their_rows(tmp_path
 
 def test_multi_label_rows_of_release_0_3_0_get_the_labels_of_new_rows(tmp_path, predicted):
     media, out = write_photos(tmp_path / "media", {"red": RED}, count=20) / "red", tmp_path / "out"
-    rows = [{"path": f"{at}.png", "label": [f"c{at % 5}", f"d{at % 4}"], "split": "train"} for at in range(20)]
+    rows = [
+        {"path": f"{at}.png", "label": [f"c{at % 5}", f"d{at % 4}"], "split": ("train", "train", "val")[at % 3]}
+        for at in range(20)
+    ]
     for row in rows[1:]:  # With one image for all labels, no class is probable.
         shutil.copy(media / "0.png", media / row["path"])
     data = gb.preprocess(gb.Manifest.from_table(rows, videos=media), out=tmp_path / "data", modalities=["rgb"])
