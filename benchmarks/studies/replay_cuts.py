@@ -51,15 +51,25 @@ class TuneTrial:
     trial_id: str
 
 
-def replay(name: SchedulerName, curves: Sequence[Sequence[float]], first_cuts: Sequence[int]) -> list[int]:
-    """Return the epochs that each trial trains, one after another, given its objective after every epoch."""
+def replay(
+    name: SchedulerName,
+    curves: Sequence[Sequence[float]],
+    first_cuts: Sequence[int],
+    rung_fraction: float | None = None,
+    epochs: int = 0,
+) -> list[int]:
+    """Return the epochs that each trial trains, one after another, given its objective after every epoch.
+
+    ``epochs`` is the length of all trials, if some curves end early.
+    """
     scheduler: Any = make_scheduler(name)
     trained = []
     for number, (curve, cut) in enumerate(zip(curves, first_cuts, strict=True)):
         trial, epoch = TuneTrial(trial_id=str(number)), 0
         scheduler.on_trial_add(None, trial)
         for epoch, value in enumerate(curve, 1):
-            result = epoch_result(epoch, value, first_cut=cut if cut < len(curve) else cut + 1)
+            rung = rung_fraction and rung_fraction * (epochs or len(curve))
+            result = epoch_result(epoch, value, first_cut=cut if cut < len(curve) else cut + 1, rung_epochs=rung)
             if scheduler.on_trial_result(None, trial, result) == scheduler.STOP:
                 break
         trained.append(epoch)
@@ -71,10 +81,11 @@ def saved_and_lost(rule: str, study: dict[str, Any], config: gb.TrainConfig) -> 
     (name, first_cut), curves = RULES[rule], study["curves"]
     trials = map(gb.TrialConfig.from_json, study["trials"])
     cuts = [first_cut(trial.method, trial.config(config), config) for trial in trials]
+    rung_fraction = first_cut("equal", config, config) / config.epochs
     best, saved, lost = max(curve[-1] for curve in curves if len(curve) == config.epochs), [], []
     for seed in range(ORDERS):
         order = np.random.default_rng(seed).permutation(len(curves))
-        trained = replay(name, [curves[at] for at in order], [cuts[at] for at in order])
+        trained = replay(name, [curves[at] for at in order], [cuts[at] for at in order], rung_fraction, config.epochs)
         finished = [curves[at][-1] for at, epochs in zip(order, trained, strict=True) if epochs == config.epochs]
         saved.append(1 - sum(trained) / sum(map(len, curves)))
         lost.append(best - max(finished, default=0.0))

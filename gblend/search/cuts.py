@@ -1,7 +1,8 @@
 """When a scheduler may first stop a trial. docs/tuning.md has the replay by which the default was chosen.
 
-Early scores rank trials by how fast they start, and during a warm-up even in reverse. So every trial is first judged at
-the same stage of its own training, which is a later epoch if it has more epochs or a longer first super-epoch.
+Early scores rank trials by how fast they start, and during a warm-up even in reverse. So trials are first compared
+at a rung after the warm-up, at the same fraction of their epochs. A trial whose settings apply late stops only at its
+later cut. Comparing it there with the others' earlier epochs would favor it.
 """
 
 import math
@@ -35,6 +36,16 @@ def default_first_cut(
     moved = {*config.optim.milestones} ^ {*recipe.optim.milestones}
     starts += sorted(epoch for epoch in config.optim.milestones if moved and min(moved) <= epoch < config.epochs)[:1]
     return max(math.ceil(fraction * config.epochs), 1 + max(starts))
+
+
+def default_rung_fraction(recipe: TrainConfig, *, fraction: float = FIRST_CUT_FRACTION) -> float:
+    """Return the fraction of their epochs at which all trials are first compared.
+
+    >>> from gblend.recipes import paper_r3d50
+    >>> [default_rung_fraction(paper_r3d50().with_settings({"epochs": epochs})) for epochs in (45, 20)]
+    [0.5, 0.55]
+    """
+    return min(1.0, max(fraction, (math.ceil(recipe.optim.warmup_epochs) + 1) / recipe.epochs))
 
 
 def former_first_cut(epochs: int) -> int:

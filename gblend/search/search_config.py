@@ -58,11 +58,18 @@ class Search:
     """What trials are scored on (`gblend.data.run_data.without_test`)."""
     first_cut: int | None = None
     """First epoch after which a trial may stop. None: it follows from the trial's settings."""
+    rung_fraction: float | None = None
+    """Fraction of their epochs at which trials are first compared. None, as up to 0.4.0: each at its own first cut."""
+
+    def rung_epochs_of(self, trial_config: TrialConfig) -> float | None:
+        """Return `rung_fraction` in the epochs of a trial."""
+        return self.rung_fraction and round(self.rung_fraction * self.epochs_of(trial_config), 12)
 
     def first_cut_of(self, trial_config: TrialConfig) -> int:
         """Return the first epoch after which a trial may stop. If there is none, it is beyond the last one."""
         config = trial_config.config(self.recipe)
         cut = self.first_cut or default_first_cut(trial_config.method, config, self.recipe)
+        cut = max(cut, math.ceil(self.rung_epochs_of(trial_config) or 0))
         return cut if cut < self.epochs_of(trial_config) else cut + 1
 
     def modalities_of(self, config: TrainConfig) -> tuple[str, ...]:

@@ -114,8 +114,9 @@ class TrialCallback(tune.Callback):
     def _results(self, trial: Trial, *, is_open: bool = False) -> list[EpochResult]:
         """Return the results of a trial for Tune. If it ``is_open``, a scheduler may stop it for the last one."""
         cut, undecided = self.search.first_cut_of(trial.trial_config), trial.last if is_open else None
+        rung = self.search.rung_epochs_of(trial.trial_config)
         return [
-            epoch_result(each.epoch, each.value, first_cut=cut, is_decided=each is not undecided)
+            epoch_result(each.epoch, each.value, first_cut=cut, rung_epochs=rung, is_decided=each is not undecided)
             for each in trial.reached
         ]
 

@@ -37,10 +37,10 @@ from gblend.runs.run_files import (
     unchosen_settings,
 )
 from gblend.schemas.run import CHECKPOINT_FILE, CONFIG_FILE, STATE_DIRECTORY
-from gblend.search.cuts import former_first_cut
+from gblend.search.cuts import default_rung_fraction, former_first_cut
 from gblend.search.final_comparison import WINNER, former_final_runs
 from gblend.search.sampling import Point, plain_value
-from gblend.search.search_config import CUTTING
+from gblend.search.search_config import CUTTING, Search
 from gblend.search.trial_config import BEST_FILE, SEARCH_FILE, TrialConfig, search_version
 from gblend.search.trial_results import Trial, TrialEpoch, best_trial, trial_epoch, write_trials
 from gblend.storage.documents import read_json, read_object, to_json, write_json
@@ -48,8 +48,8 @@ from gblend.storage.files import delete, exists, list_directory
 
 TRIALS_DIRECTORY, TRIALS_FILE = "trials", "trials.parquet"
 
-FIRST_CUT = "first_cut_epoch"
-"""Key in ``search.json``. Earlier releases did not write it."""
+FIRST_CUT, RUNG_FRACTION = "first_cut_epoch", "rung_fraction"
+"""Keys in ``search.json``. Earlier releases did not write them."""
 
 TRIAL_FILE, REACHED_FILE, END_FILE, RUN_DIRECTORY = "trial.json", "reached.json", "end.json", "run"
 
@@ -105,6 +105,13 @@ def begun_first_cut(out: str) -> int | None:
     if FIRST_CUT not in stored and stored.get("scheduler") in CUTTING:
         return former_first_cut(stored["epochs"])
     return stored.get(FIRST_CUT)
+
+
+def rung_fraction_of(search: Search) -> float | None:
+    """Return `Search.rung_fraction`. A search that has begun keeps its rule."""
+    if (stored := _read(f"{search.out}/{SEARCH_FILE}")) is not None:
+        return stored.get(RUNG_FRACTION)
+    return search.first_cut / search.recipe.epochs if search.first_cut else default_rung_fraction(search.recipe)
 
 
 def trial_directory(out: str, number: int) -> str:

@@ -9,17 +9,20 @@ import threading
 from dataclasses import dataclass, field
 from typing import Any
 
-EPOCH, OBJECTIVE, STAGE, DECIDED = "epoch", "value", "stage", "decided"
-"""What Ray Tune gets of a trial: its epochs, its objective, its time for `gblend.search.schedulers`, and whether an
-earlier start of the search has decided that it goes on."""
+EPOCH, OBJECTIVE, STAGE, MAY_STOP, DECIDED = "epoch", "value", "stage", "may_stop", "decided"
+"""What Ray Tune gets of a trial: its epochs, its objective, its time for `gblend.search.schedulers`, whether it has
+reached its first cut, and whether an earlier start of the search has decided that it goes on."""
 
 EpochResult = dict[str, Any]
 """What Tune gets after an epoch."""
 
 
-def epoch_result(epoch: int, objective: float, *, first_cut: int, is_decided: bool = False) -> EpochResult:
-    """Return what Tune gets after an epoch."""
-    return {EPOCH: epoch, OBJECTIVE: objective, STAGE: epoch / first_cut, DECIDED: is_decided}
+def epoch_result(
+    epoch: int, objective: float, *, first_cut: int, rung_epochs: float | None = None, is_decided: bool = False
+) -> EpochResult:
+    """Return what Tune gets after an epoch. The trial is first compared at ``rung_epochs``; None: at its cut."""
+    stage = round(epoch / (rung_epochs or first_cut), 9)
+    return {EPOCH: epoch, OBJECTIVE: objective, STAGE: stage, MAY_STOP: epoch >= first_cut, DECIDED: is_decided}
 
 
 @dataclass(kw_only=True)

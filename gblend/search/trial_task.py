@@ -47,6 +47,7 @@ class TrialTask:
     run: RunSpec
     trial_directory: str
     first_cut: int
+    rung_epochs: float | None = None
     needed: Mapping[str, str]
     pause_epoch: int | None
     """Epoch after which the trial pauses. None: it trains to the end."""
@@ -140,7 +141,7 @@ class TrialEvaluator:
             self.objectives[epoch] = score.value
             write_reached(task.trial_directory, score.metric, self.epochs, split=split)
             if epoch not in (task.pause_epoch, trainer.config.epochs):  # The driver reports the last one.
-                result = epoch_result(epoch, score.value, first_cut=task.first_cut)
+                result = epoch_result(epoch, score.value, first_cut=task.first_cut, rung_epochs=task.rung_epochs)
                 goes_on = bool(ray.get(task.relay.report.remote(task.number, result)))
         device = next(trainer.model.parameters()).device
         if epoch == task.pause_epoch or not distributed.all_true(goes_on, device=device):
@@ -180,6 +181,7 @@ def add_trial(
             run=run,
             trial_directory=trial_directory(search.out, number),
             first_cut=search.first_cut_of(trial_config),
+            rung_epochs=search.rung_epochs_of(trial_config),
             needed={head: f"{directory}/{spec.name}" for head, spec in needed.items()},
             pause_epoch=pause_epoch,
             relay=relay,

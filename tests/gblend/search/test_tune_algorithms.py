@@ -7,6 +7,7 @@ from gblend.recipes import paper_r3d50
 from gblend.search.sampling import random_points
 from gblend.search.schedulers import make_scheduler
 from gblend.search.trial_config import TrialConfig
+from gblend.search.trial_files import rung_fraction_of
 from gblend.search.trial_relay import OBJECTIVE, epoch_result
 from tests.support.tiny_search import make_search
 
@@ -33,6 +34,37 @@ def test_a_bad_trial_stops_only_when_its_settings_have_applied(tmp_path, schedul
     whole = search.epochs_of(trial)
     curves = [[value] * whole for value in (0.7, 0.8, 0.9, 0.1)]
     assert replay(scheduler, curves, [search.first_cut_of(trial)] * 4) == [whole, whole, whole, epochs]
+
+
+def rising(level, epochs=12):
+    return [level * epoch / epochs for epoch in range(1, epochs + 1)]
+
+
+@pytest.mark.parametrize("scheduler", ["asha", "median"])
+@pytest.mark.parametrize(
+    ("others_cut", "curve", "cut", "epochs"),
+    [
+        (11, rising(0.42), 6, 12),
+        (6, rising(0.2), 11, 11),
+        (6, [0.0] * 10 + [0.5, 0.5], 11, 12),
+        (6, rising(0.35, epochs=30), 15, 30),
+    ],
+    ids=["leads among late trials", "late and behind", "late and then the best", "longer and ahead"],
+)
+def test_trials_are_compared_at_equal_fractions_of_their_epochs(scheduler, others_cut, curve, cut, epochs):
+    others = [rising(level) for level in (0.32, 0.33, 0.34)]
+    assert replay(scheduler, [*others, curve], [*[others_cut] * 3, cut], 0.5) == [12, 12, 12, epochs]
+
+
+def test_a_rung_between_two_epochs_has_the_value_between_them():
+    """After 2 of 3 epochs, the second trial has 0.2, and the first had 0.17 at its half."""
+    assert replay("asha", [rising(0.34), rising(0.3, epochs=3)], [6, 2], 0.5) == [12, 2]
+
+
+def test_a_search_of_0_4_0_keeps_comparing_each_trial_at_its_own_cut(tmp_path):
+    assert [rung_fraction_of(make_search(tmp_path, first_cut=cut)) for cut in (None, 3)] == [0.5, 3 / 9]
+    (tmp_path / "search.json").write_text('{"scheduler": "asha", "first_cut_epoch": null}')
+    assert replay("asha", [rising(0.34), rising(0.42)], [11, 6], rung_fraction_of(make_search(tmp_path))) == [12, 6]
 
 
 def test_the_second_cut_of_asha_is_at_three_times_the_first():
