@@ -60,7 +60,8 @@ class Batch:
         The CPU reads ``present`` to decide what to compute (`gblend.networks.model.BlendModel.forward`). Copies from
         pinned memory are asynchronous.
         """
-        return replace(self._each(lambda values: values.to(device, non_blocking=True)), present=self.present)
+        moved = replace(self, present={})._each(lambda values: values.to(device, non_blocking=True))
+        return replace(moved, present=self.present)
 
     def _each(self, function: Callable[[Tensor], Tensor]) -> "Batch":
         mapped = {name: {key: function(values) for key, values in getattr(self, name).items()} for name in _DICT_FIELDS}

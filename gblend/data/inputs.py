@@ -175,8 +175,8 @@ def to_inputs(
                 torch.tensor(statistic).to(values.device, non_blocking=True) for statistic in (RGB_MEAN, RGB_STD)
             )
             # With the statistics of whole rows, PyTorch computes several values at a time; with those of a pixel, one.
-            rows, width = values.float().flatten(-2), values.shape[-2]
-            rows = rows.sub(mean.repeat(width)).div_(std.repeat(width))
+            rows, width = values.flatten(-2), values.shape[-2]
+            rows = rows.sub(mean.repeat(width)).div_(std.repeat(width))  # The subtraction also converts to float.
             inputs[name] = rows.view(values.shape).permute(0, 4, 1, 2, 3)
         elif name == "flow":
             factor = 1.0 if enlarged is None else enlarged.view(-1, 1, 1, 1, 1)

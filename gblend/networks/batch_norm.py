@@ -1,11 +1,11 @@
 """BatchNorm with statistics over the clips of all workers, as one worker with the whole batch would compute them.
 
-PyTorch's own `torch.nn.SyncBatchNorm` needs GPUs. This implementation consists of plain tensor operations and two
-all-reduce sums, so it runs on any device and can be tested without a GPU. Every worker writes its mean, variance and
-count to its own row of a zero matrix. So the sum over workers does not depend on the order of addition.
+On GPUs, that is PyTorch's `torch.nn.SyncBatchNorm`, whose fused kernels exist only there. CPUs get plain tensor
+operations and two all-reduce sums, which move three times the bytes (`benchmarks.traffic`). Every worker writes its
+mean, variance and count to its own row of a zero matrix. So the sum does not depend on the order of addition.
 """
 
-from typing import Any, cast
+from typing import Any, TypeVar, cast
 
 import torch
 import torch.nn.functional as F
@@ -20,8 +20,22 @@ REPLACEABLE = (nn.BatchNorm1d, nn.BatchNorm2d, nn.BatchNorm3d, nn.SyncBatchNorm)
 """Classes that `sync_batch_norm` replaces. It refuses classes derived from them, which may behave differently."""
 
 
+class GpuSyncedBatchNorm(nn.SyncBatchNorm):
+    """PyTorch's synchronized BatchNorm. A worker without clips passes an empty batch, if another one has clips."""
+
+    def forward(self, input: Tensor) -> Tensor:
+        """Normalize (batch, channels, ...)."""
+        if len(input):
+            return super().forward(input)
+        # For an empty batch, PyTorch sends statistics in the type of the input, while the other workers send float32.
+        output = super().forward(input.to(torch.promote_types(input.dtype, torch.float32)))
+        if self.affine:  # It also leaves these without a gradient. In this sum of no terms, they get zeros.
+            output = output + (self.weight + self.bias).sum()
+        return output.to(input.dtype)
+
+
 class SyncedBatchNorm(_BatchNorm):
-    """BatchNorm for any number of dimensions, which uses the statistics of all workers in training.
+    """BatchNorm on CPUs for any number of dimensions, which uses the statistics of all workers in training.
 
     Parameters, buffers and eval mode are those of `torch.nn.BatchNorm2d` and its siblings. All workers must call it
     equally often; a worker without clips passes an empty batch.
@@ -30,15 +44,7 @@ class SyncedBatchNorm(_BatchNorm):
     @classmethod
     def of(cls, norm: _BatchNorm) -> "SyncedBatchNorm":
         """Convert a PyTorch BatchNorm. Both modules share parameters and buffers."""
-        synced = cls(
-            norm.num_features,
-            eps=norm.eps,
-            momentum=norm.momentum,
-            affine=norm.affine,
-            track_running_stats=norm.track_running_stats,
-        )
-        synced._parameters, synced._buffers = norm._parameters, norm._buffers
-        return synced.train(norm.training)
+        return _sharing(cls, norm)
 
     def _check_input_dim(self, input: Tensor) -> None:
         if input.dim() < 2:
@@ -69,7 +75,22 @@ class SyncedBatchNorm(_BatchNorm):
             running.lerp_(new.to(running.dtype), (momentum * has_clips).to(running.dtype))
 
 
-_FORWARD = SyncedBatchNorm.forward
+Norm = TypeVar("Norm", bound=_BatchNorm)
+
+
+def _sharing(kind: type[Norm], norm: _BatchNorm) -> Norm:
+    synced = kind(
+        norm.num_features,
+        eps=norm.eps,
+        momentum=norm.momentum,
+        affine=norm.affine,
+        track_running_stats=norm.track_running_stats,
+    )
+    synced._parameters, synced._buffers = norm._parameters, norm._buffers
+    return synced.train(norm.training)
+
+
+_FORWARDS = {kind: kind.forward for kind in (SyncedBatchNorm, GpuSyncedBatchNorm)}
 
 
 def exclude_from_compilation() -> None:
@@ -77,28 +98,43 @@ def exclude_from_compilation() -> None:
 
     Call this only where something is compiled: it imports the compiler, which takes seconds.
     """
-    SyncedBatchNorm.forward = cast(Any, torch.compiler.disable(_FORWARD))
+    for kind, forward in _FORWARDS.items():
+        kind.forward = cast(Any, torch.compiler.disable(forward))
 
 
-def sync_batch_norm(module: nn.Module) -> None:
-    """Replace every BatchNorm inside a model, in place. The names of parameters and buffers stay the same."""
-    for name, child in module.named_children():
-        if type(child) in REPLACEABLE:
-            setattr(module, name, SyncedBatchNorm.of(child))  # type: ignore[arg-type]
-        elif isinstance(child, _BatchNorm) and not isinstance(child, SyncedBatchNorm):
+def sync_batch_norm(model: nn.Module) -> None:
+    """Replace every BatchNorm inside a model that is on its device. The names of parameters and buffers stay."""
+    is_on_cpu = all(parameter.is_cpu for parameter in model.parameters())
+    children = [(module, *child) for module in model.modules() for child in module.named_children()]
+    for module, name, child in children:
+        if not isinstance(child, _BatchNorm) or type(child) in _FORWARDS:
+            continue
+        if type(child) not in REPLACEABLE:
             raise InputError(
                 f"batch_norm sync is for PyTorch's own BatchNorm, and the model has a {type(child).__module__}."
                 f"{type(child).__qualname__}; use batch_norm local, or another model"
             )
-        else:
-            sync_batch_norm(child)
+        setattr(module, name, SyncedBatchNorm.of(child) if is_on_cpu else _sharing(GpuSyncedBatchNorm, child))
 
 
-def exchanges_statistics(module: nn.Module) -> bool:
-    """Return whether a forward pass exchanges statistics with other workers."""
-    return distributed.world_size() > 1 and any(
-        isinstance(part, SyncedBatchNorm) and part.training for part in module.modules()
-    )
+def can_sync_batch_norm(model: nn.Module) -> bool:
+    """Return whether a model trains BatchNorm layers, and `sync_batch_norm` can replace all of them."""
+    norms = [part for part in model.modules() if isinstance(part, _BatchNorm)]
+    is_trained = any(norm.training and (not norm.affine or norm.weight.requires_grad) for norm in norms)
+    return is_trained and all(type(norm) in REPLACEABLE for norm in norms)
+
+
+def must_call(module: nn.Module, *, has_clips: bool, device: torch.device) -> bool:
+    """Return whether this worker must call a module: for its own clips, or because others wait for it inside.
+
+    All workers ask together. If none had a clip, PyTorch's layer would pull its running statistics towards zero.
+    """
+    if distributed.world_size() == 1:
+        return has_clips
+    training = {type(part) for part in module.modules() if part.training}
+    if GpuSyncedBatchNorm in training:
+        return not distributed.all_true(not has_clips, device=device)
+    return has_clips or SyncedBatchNorm in training
 
 
 class _SyncedNormalisation(Function):

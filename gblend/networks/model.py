@@ -22,7 +22,7 @@ from torch._functorch import config as aot_autograd_config
 from gblend.config import EncodersConfig, ModelConfig
 from gblend.errors import InputError
 from gblend.networks.backbones.encoder import PretrainedEncoder
-from gblend.networks.batch_norm import exchanges_statistics
+from gblend.networks.batch_norm import must_call
 from gblend.networks.encoders import DIMS, make_encoder
 from gblend.networks.fusion import LATE_FUSIONS, Concat, MidConcat, fused_head, make_late_fusion
 from gblend.networks.resnet import Trunk
@@ -303,11 +303,11 @@ def _apply_where_present(present: Tensor | None, module: nn.Module, values: Any)
         # An exported graph cannot depend on the data. In eval mode, clips do not influence each other.
         outputs = module(values)
         return torch.where(present.view(-1, *[1] * (outputs.ndim - 1)), outputs, 0.0)
-    if bool(present.all()):
-        return module(values)
-    reference = values[0] if isinstance(values, list) else values
-    if not bool(present.any()) and not exchanges_statistics(module):
+    reference, is_complete = values[0] if isinstance(values, list) else values, bool(present.all())
+    if not must_call(module, has_clips=is_complete or bool(present.any()), device=reference.device):
         return reference.new_zeros(len(present), *_output_shape(module, reference))
+    if is_complete:
+        return module(values)
     positions = present.nonzero()[:, 0].to(reference.device, non_blocking=True)
     outputs = module([x[positions] for x in values] if isinstance(values, list) else values[positions])
     return outputs.new_zeros(len(present), *outputs.shape[1:]).index_put((positions,), outputs)
