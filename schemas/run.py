@@ -7,9 +7,11 @@
     holdout.json     clip ids of V
     history.jsonl    losses of every head before training and after every epoch
     weights.jsonl    estimates of the loss weights, for methods that estimate them
+    steps.jsonl      losses, gradient norms and speed every few steps (`gblend.schemas.steps`)
     predictions.npz  outputs of every head on V and on every scored split
     losses.npz       losses of a single branch after every epoch, clip by clip: the full-length probe of its head
     checkpoint.pt    parameters and buffers
+    last_finite.pt   of a run that has diverged: parameters and buffers of its last checkpoint before that
     refit.pt         parameters of the refitted fused head
     result.json      scores and cost; written last, and marks a finished run
 
@@ -33,7 +35,7 @@ CONFIG_FILE, RESULT_FILE, HOLDOUT_FILE = "config.json", "result.json", "holdout.
 INPUTS_FILE, DATA_FILE = "inputs.json", "data.json"
 HISTORY_FILE, WEIGHTS_FILE = "history.jsonl", "weights.jsonl"
 CHECKPOINT_FILE, REFIT_FILE, OUTPUTS_FILE = "checkpoint.pt", "refit.pt", "predictions.npz"
-STATE_DIRECTORY = "state"
+STATE_DIRECTORY, LAST_FINITE_FILE = "state", "last_finite.pt"
 LOSSES_FILE, REPORT_FILE = "losses.npz", "report.html"
 
 BEST_HEAD, MEAN, STACK, REFIT = "best-head", "mean", "stack", "refit"

@@ -9,6 +9,7 @@ import math
 from dataclasses import dataclass
 from typing import Literal
 
+from gblend.config.defaults import default
 from gblend.errors import InputError
 from gblend.schemas.checks import require, require_choices
 
@@ -17,6 +18,9 @@ from gblend.schemas.checks import require, require_choices
 class ComputeConfig:
     """Workers, their resources and how they work."""
 
+    gpus: int | None = None
+    """GPUs of each run. It chooses workers, cores, loader processes, precision, micro-batches and BatchNorm from the
+    nodes and the model, except those that you set, and logs the choice as flags."""
     workers: int | None = None
     """Number of training processes of each run, which share every batch.
     None: the number that a run in the same directory was started with, otherwise one. Small models train fastest with
@@ -26,15 +30,15 @@ class ComputeConfig:
     None waits until all workers fit. The result is then the same to the bit as without the loss."""
     parallel_runs: int | None = None
     """Number of runs that train at the same time. None: as many as cores, GPUs and memory have room for."""
-    gpus_per_worker: float = 0.0
+    gpus_per_worker: float = default(0.0)
     """GPUs per worker. 0 trains on the CPU."""
-    cpus_per_worker: float = 1.0
+    cpus_per_worker: float = default(1.0)
     """CPU cores per worker, and the number of its threads. Loader processes share them."""
     ingest: Literal["torch", "ray"] = "torch"
     """Where clips are decoded. The batches are the same.
     ``torch``: by each worker on its own node.
     ``ray``: by all free CPUs of the cluster, through Ray Data. Use it if the CPUs of the GPU nodes are too slow."""
-    loader_processes: int = 0
+    loader_processes: int = default(0)
     """Processes per worker that decode clips during training, on its ``cpus_per_worker``.
     With 0, the worker decodes clips itself, between steps."""
     cache_dir: str | None = None
@@ -62,12 +66,15 @@ class ComputeConfig:
     log: tuple[Literal["tensorboard", "mlflow", "wandb"], ...] = ()
     """Services that get the curves while a run trains, in addition to ``history.jsonl``.
     Each needs its Python package on the first worker; mlflow and wandb are configured by environment variables."""
+    log_every: int = 50
+    """Steps between two records of losses, gradient norms and speed, in ``steps.jsonl`` and at these services.
+    A run that diverges ends within as many steps."""
     in_process: bool = False
     """Train in the calling process, one run after another, for ``breakpoint()``, a profiler or a class in a notebook.
     The results are the same."""
 
     def __post_init__(self) -> None:
-        for name in ("workers", "min_workers", "parallel_runs"):
+        for name in ("gpus", "workers", "min_workers", "parallel_runs", "log_every"):
             number = getattr(self, name)
             require(number is None or number >= 1, name, "at least 1", number)
         if self.workers is not None and self.min_workers is not None:
@@ -91,7 +98,7 @@ class ComputeConfig:
             )
         if self.in_process and (self.world_size > 1 or self.parallel_runs not in (None, 1) or self.ingest == "ray"):
             raise InputError("in_process trains one run on one worker; leave out workers, parallel_runs and ingest")
-        if self.cudnn == "benchmark" and self.gpus_per_worker == 0.0:
+        if self.cudnn == "benchmark" and self.gpus_per_worker == 0.0 and not self.gpus:
             raise InputError("cudnn benchmark is for GPUs, and gpus_per_worker is 0; set it to 1, or leave cudnn out")
 
     @property
@@ -102,4 +109,4 @@ class ComputeConfig:
     @property
     def world_size(self) -> int:
         """Number of training processes of a new run."""
-        return self.workers or self.min_workers or 1
+        return self.workers or self.gpus or self.min_workers or 1

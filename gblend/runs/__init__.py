@@ -9,6 +9,7 @@
           training/step.py             forward pass, loss and update
 
 Meanwhile, ``checkpoints.py`` saves the state, ``loggers.py`` the curves, and ``progress.py`` tells the time left.
+``step_monitor.py`` records every few steps for ``step_log.py``.
 ``history.py`` measures every epoch, and ``run_scores.py`` the result. ``run_files.py`` and
 ``dataset_location.py`` recognize a run and its dataset.
 

@@ -124,6 +124,18 @@ def unfinished_runs(directory: str) -> tuple[str, ...]:
     return tuple(name for name in run_names(directory) if not exists(f"{base}/runs/{name}/{RESULT_FILE}"))
 
 
+def begun_runs(directory: str) -> list[str]:
+    """Return the directories of the unfinished runs of a comparison, or of a run and those that it builds on."""
+    base = directory.rstrip("/")
+    inner = [f"{base}/{folder}/{name}" for folder in ("runs", "probes") for name in list_directory(f"{base}/{folder}")]
+    return [run for run in (base, *inner) if exists(f"{run}/{CONFIG_FILE}") and not exists(f"{run}/{RESULT_FILE}")]
+
+
+def has_scores(directory: str) -> bool:
+    """Return whether a run has finished, or any run of a comparison."""
+    return exists(f"{directory}/{RESULT_FILE}") or len(run_names(directory)) > len(unfinished_runs(directory))
+
+
 def _hint(base: str) -> str:
     """Describe what to give in place of a directory that is not a finished run.
 

@@ -1,6 +1,7 @@
 """The memory of a GPU: free it after a run, and tell what to change if a run has too little."""
 
 import gc
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -11,6 +12,12 @@ from gblend.data.batches import MIN_CLIPS, batch_sizes
 from gblend.errors import JobError
 from gblend.networks import distributed
 
+ALLOCATION_FAILED = re.compile(
+    r"_STATUS_ALLOC_FAILED|_DEVICE_ALLOCATION_FAILED|cudaErrorMemoryAllocation"
+    r"|CUBLAS_STATUS_NOT_INITIALIZED.*cublasCreate"
+)
+"""Status codes of CUDA, cuBLAS and cuDNN, which allocate outside of PyTorch. It passes them on only within a text."""
+
 
 class GpuMemoryError(JobError, torch.OutOfMemoryError):
     """A run does not fit on its GPU."""
@@ -19,9 +26,13 @@ class GpuMemoryError(JobError, torch.OutOfMemoryError):
 @contextmanager
 def using_gpu_memory(device: torch.device, config: TrainConfig, *, clips: int) -> Iterator[None]:
     """Enclose a run on this number of training clips."""
+    if device.type == "cuda" and torch.cuda.is_initialized():
+        torch.cuda.reset_peak_memory_stats(device)  # The log of steps has the peak of this run.
     try:
         yield
-    except torch.OutOfMemoryError as error:
+    except RuntimeError as error:
+        if not isinstance(error, torch.OutOfMemoryError) and not ALLOCATION_FAILED.search(str(error)):
+            raise
         per_worker = min(batch_sizes(clips, config.batch_size)) // distributed.world_size()
         raise GpuMemoryError(out_of_memory_text(config, clips_per_worker=per_worker)) from error
     if device.type == "cuda":

@@ -45,6 +45,8 @@ class LearningCheck:
 
         ``losses`` are those on V after this epoch.
         """
+        if not any(math.isfinite(score.loss_nats) for score in record.heldout.values()):
+            return ""  # It has diverged, which has a message of its own.
         judged = {head: found for head in losses if (found := self._guesses.get(task_key_of(head))) is not None}
         if not judged or any(self._may_beat(head, record, losses[head], found) for head, found in judged.items()):
             return ""

@@ -1,4 +1,4 @@
-"""Curves of a run in TensorBoard, MLflow and Weights & Biases, besides ``history.jsonl``.
+"""Curves of a run in TensorBoard, MLflow and Weights & Biases, besides ``history.jsonl`` and ``steps.jsonl``.
 
 Worker 0 logs the records of a run in a fixed order. A resumed run logs all of them again, from the first. Each service
 knows how many records it has, so that no point is missing and none appears twice. A service that does not respond does
@@ -12,6 +12,7 @@ import math
 import re
 import secrets
 import time
+from bisect import bisect_right
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol, runtime_checkable
@@ -19,6 +20,7 @@ from typing import Any, Protocol, runtime_checkable
 from gblend.config.settings import flatten_settings
 from gblend.errors import InputError
 from gblend.schemas.run import EpochRecord, EstimateRecord
+from gblend.schemas.steps import StepRecord
 from gblend.storage.documents import read_json, write_json
 from gblend.storage.files import delete, exists
 
@@ -26,7 +28,8 @@ logger = logging.getLogger(__name__)
 
 
 RECORD_CURVE = "record"
-"""An extra curve in MLflow with the numbers of the records. It shows which records MLflow has."""
+STEP_CURVE = "step"
+"""Extra curves with the numbers of the records and of the steps. They show how far a service is."""
 
 
 @runtime_checkable
@@ -35,6 +38,12 @@ class LogService(Protocol):
 
     records: int
     """Number of records that the service has, which are the first ones of the run. The caller counts the writes."""
+    step: int
+    """Last step that it has. The caller sets it."""
+
+    def write_step(self, step: int, values: Mapping[str, float]) -> None:
+        """Store the values of a `StepRecord`, by name of their curve."""
+        ...
 
     def write(self, number: int, epoch: int, values: Mapping[str, float]) -> None:
         """Store the values of record ``number``, from 0, by name of their curve. ``epoch`` is their position there."""
@@ -52,13 +61,17 @@ class TensorBoard:
         from torch.utils.tensorboard import SummaryWriter
 
         delete(directory)
-        self.records = 0
+        self.records = self.step = 0
         self._writer = SummaryWriter(directory)
 
     def write(self, number: int, epoch: int, values: Mapping[str, float]) -> None:
         """Store the values of one record."""
+        self.write_step(epoch, values)
+
+    def write_step(self, step: int, values: Mapping[str, float]) -> None:
+        """Store values at a position of their curves."""
         for name, value in values.items():
-            self._writer.add_scalar(name, value, epoch)
+            self._writer.add_scalar(name, value, step)
         self._writer.flush()
 
     def close(self) -> None:
@@ -94,18 +107,28 @@ class MLflow:
         if run_id is None:
             self._run_id: str = mlflow.start_run(run_name=run).info.run_id
             ids.set("mlflow", self._run_id)
-            self.records = 0
+            self.records = self.step = 0
         else:
             self._run_id = mlflow.start_run(run_id=run_id).info.run_id
-            history = mlflow.MlflowClient().get_metric_history(self._run_id, RECORD_CURVE)
-            self.records = 1 + max((round(metric.value) for metric in history), default=-1)
+            self.records, self.step = 1 + self._last_of(RECORD_CURVE), self._last_of(STEP_CURVE)
+
+    def _last_of(self, curve: str) -> int:
+        history = self._mlflow.MlflowClient().get_metric_history(self._run_id, curve)
+        return max((round(metric.value) for metric in history), default=-1)
 
     def write(self, number: int, epoch: int, values: Mapping[str, float]) -> None:
         """Store the values of one record."""
         if number == 0:
             self._mlflow.log_params(flatten_settings(self._settings))  # Here, because a failed write is repeated.
+        self._log({**values, RECORD_CURVE: float(number)}, epoch)
+
+    def write_step(self, step: int, values: Mapping[str, float]) -> None:
+        """Store the values of some steps."""
+        self._log({**values, STEP_CURVE: float(step)}, step)
+
+    def _log(self, values: Mapping[str, float], position: int) -> None:
         allowed = {re.sub(r"[^\w\-. :/]", "_", name): value for name, value in values.items()}
-        self._mlflow.log_metrics({**allowed, RECORD_CURVE: float(number)}, step=epoch)
+        self._mlflow.log_metrics(allowed, step=position)
 
     def close(self) -> None:
         """Mark the run as finished."""
@@ -113,19 +136,31 @@ class MLflow:
 
 
 class WeightsAndBiases:
-    """A run at Weights & Biases, whose environment variables name the project. Its steps number the records."""
+    """A run at Weights & Biases, whose environment variables name the project."""
 
     def __init__(self, ids: ServiceRunIds, *, run: str, settings: Mapping[str, Any]) -> None:
         wandb: Any = importlib.import_module("wandb")
         run_id = ids.get("wandb") or secrets.token_hex(8)
         ids.set("wandb", run_id)
         self._run = wandb.init(id=run_id, name=run, config=dict(settings), resume="allow", reinit="finish_previous")
-        self._run.define_metric("*", step_metric="epoch")
-        self.records = self._run.step
+        self._defined: set[str] = set()
+        # Up to 0.4.0, every row of the service was a record.
+        self.records = 1 + self._run.summary.get(RECORD_CURVE, self._run.step - 1)
+        self.step = self._run.summary.get(STEP_CURVE, 0)
 
     def write(self, number: int, epoch: int, values: Mapping[str, float]) -> None:
         """Store the values of one record."""
-        self._run.log({**values, "epoch": epoch}, step=number, commit=True)
+        self._log({**values, RECORD_CURVE: number}, "epoch", epoch)
+
+    def write_step(self, step: int, values: Mapping[str, float]) -> None:
+        """Store the values of some steps."""
+        self._log(values, STEP_CURVE, step)
+
+    def _log(self, values: Mapping[str, float], axis: str, position: int) -> None:
+        for name in values.keys() - self._defined:
+            self._run.define_metric(name, step_metric=axis)
+            self._defined.add(name)
+        self._run.log({**values, axis: position}, commit=True)
 
     def close(self) -> None:
         """Mark the run as finished."""
@@ -137,6 +172,10 @@ LOGS_FILE, TENSORBOARD_DIRECTORY = "logs.json", "tensorboard"
 
 ESTIMATE_CURVES = ("generalization", "overfitting", "ogr", "weights")
 """Fields of an `EstimateRecord` that are logged, with one curve per head."""
+
+STEP_CURVES = ("learning_rate", "clips_per_s", "waiting_fraction", "gpu_memory_bytes")
+STEP_PREFIXES = {"epochs": "steps", "probes": "probe_steps", "refit": "refit_steps"}
+"""Fields of a `StepRecord` with one curve each, and the first part of the names of its curves, by stage."""
 
 PAUSE_FACTOR, QUICK_S = 9.0, 1.0
 """After a failure that took longer than ``QUICK_S``, a service is left alone for ``PAUSE_FACTOR`` times the excess.
@@ -155,7 +194,7 @@ def require_packages(names: Sequence[str]) -> None:
             )
 
 
-def curve_points(record: Record) -> dict[str, float]:
+def curve_points(record: Record | StepRecord) -> dict[str, float]:
     """Return the values of a record that are logged, by name of the curve."""
     if isinstance(record, EpochRecord):
         values = {
@@ -170,6 +209,11 @@ def curve_points(record: Record) -> dict[str, float]:
         values |= {f"loss_weight/{head}": weight for head, weight in record.weights.items()}
         values |= {f"values/{name}": value for name, value in record.values.items()}
         values["learning_rate"] = record.learning_rate
+    elif isinstance(record, StepRecord):
+        values = {f"loss/{head}": loss for head, loss in record.loss.items()}
+        values |= {f"gradient_norm/{name}": norm for name, norm in record.gradient_norm.items()}
+        values |= {name: value for name in STEP_CURVES if (value := getattr(record, name)) is not None}
+        values = {f"{STEP_PREFIXES[record.stage]}/{name}": value for name, value in values.items()}
     else:
         values = {
             f"estimate/{name}/{head}": value
@@ -189,6 +233,8 @@ class RunLog:
     open_service: Mapping[str, Callable[[], LogService]]
     """Functions that open a service, by its name."""
     records: list[Record] = field(default_factory=list)
+    steps: Sequence[StepRecord] = ()
+    """Their owner appends to them, and then calls `write`."""
     objectives: Mapping[int, float] | None = None
     """The curve ``objective`` of a trial, by epoch. It is measured after the epoch's record, which waits for it."""
     _services: dict[str, LogService] = field(default_factory=dict)
@@ -227,11 +273,15 @@ class RunLog:
                     points["objective"] = self.objectives[record.epoch]
                 service.write(service.records, record.epoch, points)
                 service.records += 1
+            for record in self.steps[bisect_right(self.steps, service.step, key=lambda each: each.step) :]:
+                service.write_step(record.step, curve_points(record))
+                service.step = record.step
         except Exception as error:  # Whatever fails at a service, the training continues.
             ended_s = time.monotonic()
             self._paused_until_s[name] = ended_s + PAUSE_FACTOR * max(0.0, ended_s - started_s - QUICK_S)
             if name in self._services:
                 missing = len(self.records) - self._services[name].records
+                missing += sum(record.step > self._services[name].step for record in self.steps)
                 problem = f"lacks {missing} records, which are kept for later"
             else:
                 problem = "cannot be opened, which is tried again later"

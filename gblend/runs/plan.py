@@ -15,11 +15,8 @@ from torch.autograd.graph import saved_tensors_hooks
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.custom_code import MOVE_TO_MODULE, require_importable
 from gblend.data.batches import training_batches
-from gblend.data.choose_window import Window
-from gblend.data.inputs import cut_window, to_inputs
 from gblend.data.run_data import RunData, load_run_data
 from gblend.data.shared_loader import LoaderSettings
-from gblend.data.stored_clip import StoredClip
 from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.errors import InputError
 from gblend.methods import RunSpec, check_methods, find_method, needed_runs, with_needed_runs
@@ -30,6 +27,7 @@ from gblend.networks.prepare import prepare_for_training, require_audio_rate
 from gblend.runs.checkpoints import require_workers, saved_by
 from gblend.runs.dataset_location import DatasetLocation, read_location, write_location
 from gblend.runs.loggers import require_packages
+from gblend.runs.memory_count import MEASURED_CLIPS, empty_inputs
 from gblend.runs.progress import branch_epochs, network_epochs
 from gblend.runs.run_files import finished_run, identifying_settings, join_refusals, run_settings, settings_to_keep
 from gblend.schemas.run import CONFIG_FILE, STATE_DIRECTORY
@@ -242,9 +240,6 @@ PARAMETER_COPIES = 8
 """Memory of the parameters, as a multiple of their size: the model, its gradients and two moments of the optimizer,
 for the run and for a probe."""
 
-MEASURED_CLIPS = 2
-"""Number of clips to measure. BatchNorm needs at least two."""
-
 
 def estimate_memory_bytes(network: nn.Module, data: RunData, config: TrainConfig, *, workers: int) -> int:
     """Return the memory that each worker of a run needs on a CPU.
@@ -254,11 +249,6 @@ def estimate_memory_bytes(network: nn.Module, data: RunData, config: TrainConfig
 
     ``workers`` processes share every batch.
     """
-    own = {name: torch.zeros(MEASURED_CLIPS, *shape) for name, shape in data.shapes.items()}
-    central = Window(start_frame=0, top=0.5, left=0.5, mirrored=False)
-    modalities = tuple(name for name in data.modalities if name not in own)
-    arrays = cut_window(StoredClip(), central, config.input, data.spec, modalities)
-    stored = {name: torch.from_numpy(array).expand(MEASURED_CLIPS, *array.shape) for name, array in arrays.items()}
     sizes: dict[int, int] = {}
 
     def keep(tensor: Tensor) -> Tensor:
@@ -268,7 +258,7 @@ def estimate_memory_bytes(network: nn.Module, data: RunData, config: TrainConfig
 
     parameters = {parameter.untyped_storage().data_ptr() for parameter in network.parameters()}
     with torch.random.fork_rng(devices=[]), saved_tensors_hooks(keep, lambda tensor: tensor):
-        outputs = network(to_inputs({**stored, **own}, data.spec))
+        outputs = network(empty_inputs(data, config))
     clip_bytes = sum(size for at, size in sizes.items() if at not in parameters) / MEASURED_CLIPS
     del outputs  # Until here, no storage was freed, so no two had the same address.
     clips = math.ceil(config.batch_size / config.micro_batches / workers)

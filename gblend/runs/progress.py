@@ -18,6 +18,7 @@ from gblend.estimation.probes import Probes
 from gblend.methods import Method, find_method
 from gblend.methods.base import FORWARD_PASS
 from gblend.process.durations import LINE_EVERY_S, PROGRESS_INTERVAL_S, Rate, Report, Timer, duration_text
+from gblend.schemas.steps import StepRecord
 from gblend.training.loop import EpochRange
 from gblend.training.train_state import TrainState
 
@@ -55,9 +56,8 @@ def branch_epochs(method: str, config: TrainConfig, *, modalities: int, probe_sh
     """
     found = find_method(method)
     config = found.configure(config)
-    own = (found.count_models(modalities) + found.solver_epochs(config)) * config.epochs + callback(
-        found, Method, "final_epochs"
-    )(config)
+    own = (found.count_models(modalities) + found.solver_epochs(config)) * config.epochs
+    own += callback(found, Method, "final_epochs")(config)
     return own + (modalities + 1) * probe_share * found.probe_epochs(config)
 
 
@@ -176,10 +176,17 @@ class ProgressReporter:
     rate: Rate = field(init=False)
     """Speed since the end of the first step, which may include compilation."""
     timer: Timer = field(init=False)
+    recent: str = ""
+    """Loss and speed of the last steps."""
 
     def __post_init__(self) -> None:
         every_s = LINE_EVERY_S if self.report is None else PROGRESS_INTERVAL_S
         self.rate, self.timer = Rate(clock=self.clock), Timer(every_s=every_s, clock=self.clock)
+
+    def show(self, record: StepRecord) -> None:
+        """Let the next reports have the speed of these steps, and the loss of their last head, mostly the fused one."""
+        losses = [f", {head} loss {loss:.3g}" for head, loss in record.loss.items()]
+        self.recent = f"{''.join(losses[-1:])}, {record.clips_per_s:,.{int(record.clips_per_s < 100)}f} clips/s"
 
     def count_step(self, status: RunStatus) -> None:
         """Count a finished step, and report the progress if it is time to."""
@@ -190,10 +197,11 @@ class ProgressReporter:
             return
         left, text = status.steps_left, f"{self.title}: {status}"
         if self.report is not None:
-            self.report(1.0 - left / self.whole, text)
+            self.report(1.0 - left / self.whole, text + self.recent)
         else:
             time_left = self._time_text(left)
-            logger.info(f"{text} ({status.steps_per_epoch} an epoch){f', {time_left} left' if time_left else ''}")
+            text += f" ({status.steps_per_epoch} an epoch){self.recent}"
+            logger.info(f"{text}, {time_left} left" if time_left else text)
 
     def announce_probes(self, epoch_range: EpochRange, status: RunStatus) -> None:
         """Report the cost of the probes for these epochs before they start."""

@@ -6,6 +6,7 @@ Starting a stopped run again in the same directory resumes it from its newest sa
 import copy
 import json
 import logging
+import sys
 import time
 from collections.abc import Callable, Mapping
 from contextlib import closing
@@ -31,6 +32,7 @@ from gblend.process.logs import redirect_log
 from gblend.runs.average_trainer import AverageTrainer, begin_fit
 from gblend.runs.checkpoints import CheckpointManager
 from gblend.runs.dataset_location import DatasetLocation, write_location
+from gblend.runs.divergence import divergence_note, keep_last_finite
 from gblend.runs.environment import describe_environments
 from gblend.runs.gpu_memory import using_gpu_memory
 from gblend.runs.loggers import open_log
@@ -45,6 +47,7 @@ from gblend.runs.run_files import (
     with_kept_settings,
 )
 from gblend.runs.run_scores import RunScores, join_runs, score_run
+from gblend.runs.step_log import StepLog
 from gblend.runs.trainer import Trainer
 from gblend.schemas.heads import FUSED, head_names
 from gblend.schemas.run import (
@@ -160,6 +163,8 @@ class Runner:
             trainer = self._trainer(spec, with_kept_settings(settings, self.config), needed, checkpoints, started_s)
             with closing(trainer):
                 self._train(trainer, checkpoints, directory, settings)
+            if trainer.has_no_model:
+                keep_last_finite(checkpoints, directory)
             scores = score_run(
                 trainer.final_model,
                 replace(self.data, splits={k: v for k, v in self.data.splits.items() if k not in self._refitted(spec)}),
@@ -215,6 +220,7 @@ class Runner:
             needed=needed,
             checkpoints=checkpoints,
             checkpoint_every=self.compute.checkpoint_every,
+            log_every=self.compute.log_every,
             submit_probes=self.elsewhere,
             after_epoch=self.after_epoch,
             started_s=started_s,
@@ -241,7 +247,7 @@ class Runner:
             logger.info(f"{title} was stopped and goes on: {trainer.status}")
         if trainer.config.precision == "bf16" and (warning := slow_bf16_warning(self.device)):
             logger.warning(warning)
-        trainer.reporter = ProgressReporter(title=title, whole=whole, report=self.step)
+        trainer.reporter = reporter = ProgressReporter(title=title, whole=whole, report=self.step)
         log = open_log(self.compute.log, directory, run=with_label(self.label, trainer.spec.name), settings=settings)
         if self.objectives is not None and (measure := self.after_epoch) is not None:
             log.objectives = self.objectives
@@ -256,11 +262,17 @@ class Runner:
                 write_lines(f"{directory}/{WEIGHTS_FILE}", trainer.estimates)
             log.write(*records)
 
+        steps = StepLog(directory, steps=trainer.monitor.steps, trackers=log, compute=self.compute, title=title)
+        trainer.monitor.after_record = lambda record: (reporter.show(record), steps.add(record))
         with closing(log):
             # In the order in which they were made: an estimate comes after the epoch from which it holds.
             write(*sorted([*trainer.history, *trainer.estimates], key=lambda record: record.epoch))
             trainer.after_record = write
-            trainer.train()
+            try:
+                trainer.train()
+            finally:
+                if not isinstance(sys.exception(), OSError):  # A store that has failed would take long to fail again.
+                    steps.close(trainer.monitor.seconds)
 
     def _result(
         self,
@@ -276,6 +288,8 @@ class Runner:
         passes = 1 if trainer is None else passes_per_epoch(len(self.data.train), trainer.config)
         refitted = trainer is not None and trainer.refitted is not None
         warning = "" if trainer is None else trainer.learning_warning(trainer.kept_epoch or trainer.train_state.epoch)
+        if trainer is not None and trainer.train_state.has_diverged:
+            warning = divergence_note(spec.name, epoch=trainer.train_state.epoch, kept_epoch=trainer.kept_epoch)
         untrained = untrained_classes(self.data.tasks, self.data.class_counts or {})
         return RunResult(
             method=spec.method,

@@ -11,13 +11,14 @@ import logging
 import math
 import time
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Literal
 
 from torch import Tensor
 
-from gblend.config import TrainConfig
+from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.settings import config_at, next_change
 from gblend.data.run_data import RunData
 from gblend.errors import InputError
@@ -28,11 +29,13 @@ from gblend.networks import distributed
 from gblend.networks.model import BlendModel
 from gblend.process.termination import RunStoppedError, is_stop_requested
 from gblend.runs.checkpoints import CheckpointManager
+from gblend.runs.divergence import check_divergence
 from gblend.runs.environment import UNRECORDED, distinct
 from gblend.runs.history import RunHistory
 from gblend.runs.learning_check import first_judged_epoch
 from gblend.runs.progress import ProgressReporter, Refit, RunStatus
 from gblend.runs.run_scores import best_epoch
+from gblend.runs.step_monitor import StepMonitor
 from gblend.schedule import super_epoch_at
 from gblend.schemas.run import EpochRecord, EstimateRecord, HeadScore, epoch_record
 from gblend.storage.documents import field_values
@@ -49,6 +52,10 @@ refit the fused head, or compute the scores."""
 
 STEPS_BETWEEN_VOTES = 4
 """Several workers agree only this often on whether to stop, because a GPU must finish its queued work for that."""
+
+
+class _DivergedError(Exception):
+    """Leaves the loop over the epochs."""
 
 
 @dataclass(kw_only=True)
@@ -68,6 +75,8 @@ class Trainer:
     """None if the run is not saved."""
     checkpoint_every: int = 0
     """Largest number of steps between two saves; 0 saves only at the ends of epochs."""
+    log_every: int = ComputeConfig().log_every
+    """Steps in a record of ``monitor``."""
     submit_probes: SubmitProbes | None = None
     """Starts ``spread`` probes on other workers; on worker 0 only."""
     after_epoch: Callable[["Trainer"], object] | None = None
@@ -81,6 +90,7 @@ class Trainer:
     refit_state: TrainState | None = None
     """The model with the refitted fused head, once its training has started."""
     measured: RunHistory = field(init=False)
+    monitor: StepMonitor = field(init=False)
     workers: list[int] = field(default_factory=lambda: [distributed.world_size()])
     """Sizes of the worker groups that trained the run, in order."""
     environments: list[dict[str, str]] = field(default_factory=list)
@@ -99,6 +109,7 @@ class Trainer:
     def __post_init__(self) -> None:
         self.method = find_method(self.spec.method)
         self.measured = RunHistory(self.model, self.data, self.config, self.method)
+        self.monitor = StepMonitor(every=self.log_every, micro_batches=self.config.micro_batches)
         self.estimator = WeightEstimator(
             model=self.model,
             data=self.data,
@@ -142,17 +153,22 @@ class Trainer:
             if stage == "start":
                 self._record(0, {}, 0.0, {})
             elif stage == "weights":
-                self.weights = self.decide_weights(self.super_epoch)
+                with self.monitor.timing("probes"):
+                    self.weights = self.decide_weights(self.super_epoch)
+                    self.monitor.end_probes()
                 self.save()
             elif stage == "epochs":
-                self._train_super_epoch(self.super_epoch)
+                with self.monitor.timing("steps"), suppress(_DivergedError):
+                    self._train_super_epoch(self.super_epoch)
             else:
-                self._refit()
+                with self.monitor.timing("steps"):
+                    self._refit()
+        self.monitor.record()
         self._return_to_kept_epoch()
 
     def close(self) -> None:
         """Drop the callbacks that refer to this trainer. Their cycles would keep the model on its GPU."""
-        self.after_record = self.after_epoch = None
+        self.after_record = self.after_epoch = self.monitor.after_record = None
         self.estimator.announce = self.estimator.after_step = self.estimator.after_epoch = lambda *_: None
 
     def score_main_predictor(self, split: str) -> HeadScore:
@@ -181,17 +197,24 @@ class Trainer:
             return "start"
         if not self.is_trained:
             return "weights" if self.weights is None else "epochs"
+        if self.has_no_model:
+            return "scores"
         refitted_epochs = 0 if self.refit_state is None else self.refit_state.epoch
         if self.planned_refit is not None and refitted_epochs < self.planned_refit.epochs:
             return "refit"
         return "scores"
 
     @property
+    def has_no_model(self) -> bool:
+        """Whether the run has diverged, and keeps no earlier epoch."""
+        return self.train_state.has_diverged and not self.kept_parameters
+
+    @property
     def is_trained(self) -> bool:
-        """Whether all epochs are trained, or ``patience`` has ended the training."""
+        """Whether all epochs are trained, or ``patience`` or a divergence has ended the training."""
         epoch, patience = self.train_state.epoch, self.config.patience
         is_stopped = patience > 0 and self.kept_epoch is not None and epoch - self.kept_epoch >= patience
-        return is_stopped or epoch >= self.config.epochs
+        return is_stopped or self.train_state.has_diverged or epoch >= self.config.epochs
 
     @property
     def super_epoch(self) -> EpochRange:
@@ -243,6 +266,9 @@ class Trainer:
             "environments": self.environments,
             "kept_epoch": self.kept_epoch,
             "seconds": time.monotonic() - self.started_s,
+            "has_diverged": self.train_state.has_diverged,
+            "steps": self.monitor.steps,
+            "activity_seconds": self.monitor.seconds,
         }
         # The names must stay, so that states saved by earlier versions can be loaded.
         return {
@@ -269,6 +295,9 @@ class Trainer:
         snapshots = state.get(APPENDED) or [without_prefix(state, "moments")]  # The latter in earlier releases.
         self.measured.restore(map(epoch_record, records["history"]), snapshots)
         self.train_state.load_state_dict(without_prefix(state, "lesson"))
+        self.train_state.has_diverged = records.get("has_diverged", False)  # Up to 0.4.0, these three were not saved.
+        self.monitor.steps = records.get("steps", 0)
+        self.monitor.seconds |= records.get("activity_seconds", {})
         self.estimator.load_state_dict(without_prefix(state, "weights"))
         if self.config.later and not self.method.estimates_weights and self.train_state.step == 0:
             # The state may come from a run whose settings do not change the weights at this epoch.
@@ -282,7 +311,8 @@ class Trainer:
         """Save the current state, if the run is saved at all. If the run is asked to stop, it does so here."""
         self.unsaved_steps = 0
         if self.checkpoints is not None:
-            self.checkpoints.write(self.state_dict(), at=str(self.status))
+            with self.monitor.timing("checkpoints"):
+                self.checkpoints.write(self.state_dict(), at=str(self.status))
             if self._is_asked_to_stop():
                 raise RunStoppedError(f"it was stopped and saved: {self.status}")
 
@@ -325,14 +355,19 @@ class Trainer:
         self.train_state.learners = [learner]
 
         def after_epoch(epoch: int, learning_rate: float) -> None:
+            has_diverged = check_divergence(self.train_state)
             self._record(epoch, learner.mean_weights(), learning_rate, learner.values.values())
-            if self.config.patience > 0 or self.method.keeps_best_epoch:
-                self._keep_best_epoch()
-            if epoch == super_epoch.end_epoch or self.is_trained:
-                self.weights = None
-            self.save()
+            if not has_diverged:  # The last finite checkpoint stays.
+                if self.config.patience > 0 or self.method.keeps_best_epoch:
+                    self._keep_best_epoch()
+                if epoch == super_epoch.end_epoch or self.is_trained:
+                    self.weights = None
+                self.save()
             if self.after_epoch is not None:
-                self.after_epoch(self)
+                with self.monitor.timing("measuring"):
+                    self.after_epoch(self)
+            if has_diverged:
+                raise _DivergedError
 
         # A change of settings divides the super-epoch, and so does every epoch that may be the last one; `train` calls
         # this method again for the rest.
@@ -384,7 +419,8 @@ class Trainer:
         return begin_refit(self.model, self.config, fresh_head=self.fresh_head)
 
     def _record(self, epoch: int, weights: Mapping[str, float], learning_rate: float, values: dict[str, float]) -> None:
-        record = self.measured.measure(epoch, dict(weights), learning_rate, values)
+        with self.monitor.timing("measuring"):
+            record = self.measured.measure(epoch, dict(weights), learning_rate, values)
         if self.after_record is not None:
             self.after_record(record)
         is_judged = epoch == first_judged_epoch(self.config) and distributed.rank() == 0
@@ -397,11 +433,20 @@ class Trainer:
         return warning and f"{self.spec.method} seed {self.spec.seed}: {warning}"
 
     def _count_step(self) -> None:
+        state, stage = self.train_state, "epochs"
+        if self.refit_state is not None:
+            state, stage = self.refit_state, "refit"
+        elif (probes := self.estimator.probes) is not None and probes.train_state is not None:
+            state, stage = probes.train_state, "probes"
+        record = self.monitor.count_step(state, stage)
+        if record is not None and not all(map(math.isfinite, record.loss.values())):
+            check_divergence(state)
         if self.reporter is not None:
             self.reporter.count_step(self.status)
         self.unsaved_steps += 1
         may_stop = distributed.world_size() == 1 or self.unsaved_steps % STEPS_BETWEEN_VOTES == 0
-        if self.unsaved_steps == self.checkpoint_every or (may_stop and self._is_asked_to_stop()):
+        is_due = 0 < self.checkpoint_every <= self.unsaved_steps or (may_stop and self._is_asked_to_stop())
+        if is_due and not check_divergence(state):
             self.save()
 
     def _announce_probes(self, epoch_range: EpochRange) -> None:

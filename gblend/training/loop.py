@@ -36,6 +36,7 @@ from gblend.training.pooled_inputs import pool_inputs
 from gblend.training.randomness import ALL_RANKS, preserve_random_state, seed_generators, seed_of
 from gblend.training.step import ActiveLearner, head_masks, parameters_outside, repeat_first_pass, train_step
 from gblend.training.step_hooks import overriding
+from gblend.training.step_trace import StepTrace, mark, with_marks
 from gblend.training.train_state import RATE_FACTOR, Learner, TrainState
 
 RUN_STREAM = 0
@@ -159,18 +160,32 @@ def train_networks(
         is_resumed = False
 
         first_step = None if weights is None else train_state.step
-        for batch in map(pooled.add_to, training_loader(clips, batches[train_state.step :], entropy, first_step)):
+        loader = (
+            () if train_state.has_diverged else training_loader(clips, batches[train_state.step :], entropy, first_step)
+        )
+        for batch, requested, arrived in with_marks(map(pooled.add_to, loader), device):
             masks = [head_masks(learner, batch, device) for learner in learners]
             batch = _to_network_inputs(batch, data, device)
-            rate = rates[train_state.step]
+            rate, outcomes = rates[train_state.step], []
             at = StepPosition(entropy=entropy, number=train_state.step, clips=sizes[train_state.step])
             for active, mask in zip(active_learners, masks, strict=True):
                 with active.randomness.in_use():
-                    train_step(active, batch, mask, rate, position=at, config=config, class_weights=class_weights)
+                    outcomes.append(
+                        train_step(active, batch, mask, rate, position=at, config=config, class_weights=class_weights)
+                    )
             train_state.step += 1
+            train_state.last_step = StepTrace(
+                outcomes=outcomes,
+                epoch=train_state.epoch + train_state.step / len(batches),
+                learning_rate=rate,
+                clips=at.clips,
+                marks=(requested, arrived, mark(device)),
+            )
             train_state.generators = [active.generators() for active in active_learners]
             if after_step is not None:
                 after_step()
+            if train_state.has_diverged:
+                break
 
         for learner in learners:
             distributed.average_buffers(learner.model)

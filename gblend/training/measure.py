@@ -43,6 +43,10 @@ VECTORS_AT_ONCE, SEQUENCES_AT_ONCE = 1024, 128
 """Clips per forward pass of a model that reads only tensors of the user. They are small, so starting the operations
 takes most of the time. Both are multiples of `MEASURE_BATCH`."""
 
+MEMORY_PER_INPUT = 200
+"""A measurement's batch is divided until a GPU has this many times the bytes of its input. The activations of R3D-50
+then take about a third of the memory."""
+
 PIECE_BYTES = 16 << 20
 """Memory of every worker for the outputs of a split, which is measured piece by piece."""
 
@@ -266,7 +270,7 @@ def _forward_clips(
     was_training = model.training
     model.eval()
     try:
-        for batch in _load_clips(model, data, chosen):
+        for batch in _fitting_gpu(_load_clips(model, data, chosen), device):
             moved = batch.to(device)
             inputs = to_inputs({name: moved.arrays[name] for name in model.modalities}, spec)
             present = {name: moved.present[name] & (name not in without) for name in model.modalities}
@@ -291,6 +295,27 @@ def _forward_clips(
             )
     finally:
         model.train(was_training)
+
+
+def clips_to_measure(*, input_bytes: int, gpu_bytes: int) -> int:
+    """Return the most clips of a forward pass on a GPU, given the size of one clip's input in float32.
+
+    >>> [clips_to_measure(input_bytes=4 * 3 * 16 * 224**2, gpu_bytes=gigabytes * 10**9) for gigabytes in (16, 80)]
+    [8, 41]
+    """
+    return max(1, gpu_bytes // (MEMORY_PER_INPUT * input_bytes))
+
+
+def _fitting_gpu(batches: Iterator[Batch], device: torch.device) -> Iterator[Batch]:
+    if device.type != "cuda":
+        yield from batches
+        return
+    gpu_bytes = torch.cuda.get_device_properties(device).total_memory
+    for batch in batches:
+        input_bytes = 4 * sum(values[0].numel() for values in batch.arrays.values())
+        yield from batch.split(
+            -(-len(batch.position) // clips_to_measure(input_bytes=input_bytes, gpu_bytes=gpu_bytes))
+        )
 
 
 def _keep_features(kept: dict[str, Tensor], features: Mapping[str, Tensor]) -> Mapping[str, Tensor]:

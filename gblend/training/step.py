@@ -23,6 +23,7 @@ from gblend.training.loss import as_vector, labelled, trained_heads, weighted_lo
 from gblend.training.mixed_precision import bf16_autocast
 from gblend.training.randomness import ALL_RANKS, Randomness, seed_of
 from gblend.training.step_hooks import overriding
+from gblend.training.step_trace import LossTerms, StepOutcome
 from gblend.training.train_state import RATE_FACTOR, Learner
 
 MULTI_LABEL_CLIP_NORM = 5.0
@@ -79,9 +80,9 @@ def train_step(
     position: StepPosition,
     config: TrainConfig,
     class_weights: Mapping[str, Tensor | None],
-) -> None:
+) -> StepOutcome:
     """Train a model on this worker's part of a batch, which is on its device. ``masks`` come from `head_masks`."""
-    learner = active.learner
+    learner, terms, clipped_by = active.learner, list[LossTerms](), None
     counts = _loss_counts(learner.possible_heads, masks, batch.labels, class_weights)
     for update in range(max((hook.updates_per_batch for hook in learner.hooks), default=1)):
         for group in learner.optimizer.param_groups:
@@ -103,8 +104,9 @@ def train_step(
             if overriding([hook], "before_step"):
                 hook.before_step(step)
             hook.before_forward(learner.model, batch)
-        _accumulate_gradients(active, step, masks, counts, config=config, class_weights=class_weights)
-        _update(active, batch, config)
+        terms += _accumulate_gradients(active, step, masks, counts, config=config, class_weights=class_weights)
+        clipped_by = _update(active, batch, config)
+    return StepOutcome(terms=terms, clipped_by=clipped_by)
 
 
 def _accumulate_gradients(
@@ -115,9 +117,9 @@ def _accumulate_gradients(
     *,
     config: TrainConfig,
     class_weights: Mapping[str, Tensor | None],
-) -> None:
+) -> list[LossTerms]:
     """Do the forward and backward pass of every micro-batch. Workers average the gradients in the last one."""
-    learner, first = active.learner, 0
+    learner, first, terms = active.learner, 0, []
     possible, hook_losses = learner.possible_heads, HookLosses(learner.hooks)
     pieces = step.batch.split(config.micro_batches)
     for piece, piece_masks in zip(pieces, masks.tensor_split(config.micro_batches, dim=1), strict=True):
@@ -129,15 +131,17 @@ def _accumulate_gradients(
             # If hooks set all weights to 0, the backward pass still needs a graph.
             heads = trained_heads({name: weights[name] for name in possible}) or possible
             rows = slice(None) if heads == possible else [possible.index(name) for name in heads]
+            vector, counted = as_vector([weights[name] for name in heads], piece_masks.device), counts[rows]
             losses = weighted_losses(
                 {name: logits[name] for name in heads},
                 piece.labels,
                 piece_masks[rows],
-                as_vector([weights[name] for name in heads], piece_masks.device),
-                counts[rows],
+                vector,
+                counted,
                 loss=config.loss,
                 class_weights=class_weights,
             )
+            terms.append(LossTerms(heads=tuple(heads), values=(losses.detach(), vector.detach(), counted)))
             loss = losses.sum()  # The sum of w_i L_i (Eq. 7).
             if learner.hooks:
                 forward = fusion_hooks.forward
@@ -148,19 +152,21 @@ def _accumulate_gradients(
                 learner.loss_weights.add({name: weights[name] for name in learner.weights})
             loss.backward()
         first += len(piece.position)
+    return terms
 
 
-def _update(active: ActiveLearner, batch: Batch, config: TrainConfig) -> None:
-    """Let hooks change the gradients, clip them, and update the parameters."""
-    learner = active.learner
+def _update(active: ActiveLearner, batch: Batch, config: TrainConfig) -> Tensor | None:
+    """Let hooks change the gradients, clip them, and update the parameters. Return `StepOutcome.clipped_by`."""
+    learner, clipped_by = active.learner, None
     for hook in learner.hooks:
         if isinstance(hook, torch.nn.Module) and distributed.world_size() > 1:
             distributed.average_gradients(parameters_outside(hook, learner.model))
         hook.after_backward(learner.model, batch, active.noise)
     if (limit := max_gradient_norm(config, batch.labels)) is not None:
         trained = [parameter for group in learner.optimizer.param_groups for parameter in group["params"]]
-        torch.nn.utils.clip_grad_norm_(trained, limit)
+        clipped_by = torch.nn.utils.clip_grad_norm_(trained, limit) / limit
     learner.optimizer.step()
+    return clipped_by
 
 
 def parameters_outside(hooks: torch.nn.Module, model: torch.nn.Module) -> list[torch.nn.Parameter]:
@@ -219,7 +225,9 @@ def _forward(
     present = {name: piece.present[name] for name in model.modalities}
     drops = config.modality_dropout > 0 and FUSED in model.heads
     fused = drop_modalities(present, config.modality_dropout) if drops else None
-    arguments = (piece.arrays, None if piece.is_complete else present, fused, before_fusion)
+    # With masks, synchronized workers agree on which encoders run, so either all of them pass masks or none.
+    needs_masks = config.batch_norm == "sync" or not piece.is_complete
+    arguments = (piece.arrays, present if needs_masks else None, fused, before_fusion)
     if model.compiled:
         for name in model.modalities:
             # Batch sizes differ by one clip. Without this mark, PyTorch would compile the model again for the second.

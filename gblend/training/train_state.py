@@ -10,6 +10,7 @@ only at the end of an epoch) and random generators differ, so each worker saves 
 the others.
 """
 
+import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -19,9 +20,11 @@ from torch import Tensor, nn
 
 from gblend.errors import InputError
 from gblend.networks.model import BlendModel
+from gblend.schemas.heads import FUSED, branches_of
 from gblend.training.epoch_means import EpochMeans
 from gblend.training.loss import trained_heads
 from gblend.training.step_hooks import StepHook, overriding
+from gblend.training.step_trace import StepTrace
 
 State = dict[str, Any]
 """Values by dotted name. Tensors are not copied, so write a state before the next step."""
@@ -58,6 +61,17 @@ class Learner:
         """Heads that a step may train: those with a weight, or all if hooks change the weights."""
         return list(self.weights) if overriding(self.hooks, "loss_weights") else trained_heads(self.weights)
 
+    def has_finite_branch(self) -> bool:
+        """Return whether a trained head, and all that it reads, has finite parameters. This waits for a GPU."""
+        model = self.model
+        for branch in branches_of(self.possible_heads):
+            encoders = [encoder for name, encoder in model.encoders.items() if branch in (name, FUSED)]
+            parameters = model.parameters_of(branch).union(*(encoder.parameters() for encoder in encoders))
+            trained = [each.detach() for each in parameters if each.requires_grad and each.numel()]
+            if nn.utils.get_total_norm(trained, math.inf).isfinite():
+                return True
+        return False
+
     def mean_weights(self) -> dict[str, float]:
         """Return the mean loss weights of the current epoch."""
         return self.loss_weights.values() or dict(self.weights)
@@ -89,6 +103,10 @@ class TrainState:
     continues with another number of workers; the generators are then seeded anew."""
     sample_weights: Tensor | None = None
     """How often the current epoch draws each clip, if a hook has changed that (`gblend.Epoch.sample_weights`)."""
+    last_step: StepTrace | None = None
+    """For the log. It is not saved."""
+    has_diverged: bool = False
+    """If set, the loop skips all further steps. It is not saved, because the parameters tell it."""
 
     def state_dict(self) -> State:
         """Return all values that the rest of the training depends on, besides the settings."""

@@ -18,9 +18,11 @@ from gblend.online_blend import OnlineBlend
 from gblend.recipes import paper_r3d50
 from gblend.runs.finished_runs import read_run
 from gblend.runs.runner import Runner
+from gblend.runs.step_log import read_steps
 from gblend.schemas.run import RunResult
 from gblend.training.loop import EpochRange, train
 from gblend.training.measure import measure
+from tests.support import gpu_workers
 from tests.support.custom_loop import HELDOUT, TRAINING, net
 from tests.support.interrupted_runs import stop_before
 from tests.support.memory_formats import OtherFormats
@@ -140,10 +142,8 @@ def test_no_step_synchronises_with_the_gpu(cuda):
 def test_gpu_memory_does_not_grow_with_the_number_of_super_epochs(cuda, tmp_path):
     """The memory of finished probes and their optimizers is freed."""
     train_run(tmp_path / "short", cuda, epochs=3)
-    torch.cuda.reset_peak_memory_stats(cuda)
     train_run(tmp_path / "one", cuda, epochs=3)
     once = torch.cuda.max_memory_allocated(cuda)
-    torch.cuda.reset_peak_memory_stats(cuda)
     train_run(tmp_path / "many", cuda, epochs=8)
     assert torch.cuda.max_memory_allocated(cuda) <= 1.1 * once
 
@@ -204,3 +204,29 @@ def test_a_measurement_does_not_wait_for_its_batches(cuda):
     finally:
         torch.cuda.set_sync_debug_mode("default")
     assert waits[1] <= waits[0]
+
+
+def test_the_log_waits_for_the_gpu_once_in_each_record(cuda, tmp_path):
+    waits, records = [], []
+    train_run(tmp_path / "first", cuda, epochs=1)
+    torch.cuda.set_sync_debug_mode("warn")
+    try:
+        for every in (1000, 2):
+            with pytest.warns(UserWarning, match="synchronizing") as warned:
+                train_run(tmp_path / str(every), cuda, ComputeConfig(log_every=every), epochs=1)
+            waits.append(len(warned))
+            records.append(read_steps(f"{tmp_path}/{every}"))
+    finally:
+        torch.cuda.set_sync_debug_mode("default")
+    assert waits[1] - waits[0] == len(records[1]) - len(records[0]) > 0
+    assert records[1][-1].gpu_memory_bytes > 0
+
+
+@pytest.mark.skipif(torch.cuda.device_count() < 2, reason="needs two CUDA devices")
+def test_two_workers_with_synchronized_batch_norm_agree_with_one(tmp_path):
+    torch.multiprocessing.spawn(gpu_workers.run_worker, args=(tmp_path,), nprocs=2)
+    of_two = torch.load(tmp_path / "states.pt", weights_only=True)
+    for case, state in gpu_workers.states_after_a_step().items():
+        # TF32 keeps 10 bits of each factor, and bf16 7.
+        tolerance = 4 * 2.0 ** (-7 if "bf16" in case else -10)
+        torch.testing.assert_close({case: of_two[case]}, {case: state}, rtol=tolerance, atol=tolerance / 10)

@@ -21,6 +21,7 @@ import torch
 from benchmarks.shared.processes import descendants
 from gblend.runs.checkpoints import CheckpointManager
 from gblend.runs.trainer import Trainer
+from gblend.schemas.steps import STEPS_FILE
 from gblend.storage.documents import read_json
 
 WATCHED = {
@@ -133,14 +134,14 @@ def files_below(directory: Path) -> dict[str, Path]:
 
 
 def assert_same_run(actual: Path, expected: Path) -> None:
-    """Check that two run directories are equal to the bit, except for the wall time in ``result.json``."""
+    """Check that two run directories are equal to the bit, except for times: in ``result.json``, and of steps."""
     assert_same_files(actual, expected)
 
 
 def assert_same_files(actual: Path, expected: Path, *, but: Container[str] = ()) -> None:
     """Check the same, without the files in ``but``."""
     files, expected_files = (
-        {name: path for name, path in files_below(directory).items() if name not in but}
+        {name: path for name, path in files_below(directory).items() if name not in but and path.name != STEPS_FILE}
         for directory in (actual, expected)
     )
     assert list(files) == list(expected_files)

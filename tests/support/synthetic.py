@@ -6,6 +6,7 @@ from pathlib import Path
 
 from gblend.schemas.heads import FUSED
 from gblend.schemas.run import EpochRecord, EstimateRecord, HeadScore, RunResult
+from gblend.schemas.steps import StepRecord
 from gblend.storage.documents import to_json, write_json, write_lines
 
 MODALITIES = ("rgb", "flow", "logmel")
@@ -131,3 +132,17 @@ def write_run(
     write_lines(f"{base}/history.jsonl", records)
     if estimates:
         write_lines(f"{base}/weights.jsonl", estimates)
+
+
+def step_line(*, step=50, waiting_fraction=0.0, gpu_memory_bytes=2**30) -> StepRecord:
+    return StepRecord(
+        step=step,
+        stage="epochs",
+        epoch=step / 100,
+        loss={"fused": 1.0},
+        learning_rate=0.1,
+        gradient_norm={"rgb": 2.0},
+        clips_per_s=75.0,
+        waiting_fraction=waiting_fraction,
+        gpu_memory_bytes=gpu_memory_bytes,
+    )

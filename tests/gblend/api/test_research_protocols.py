@@ -12,6 +12,7 @@ import torch
 
 import gblend as gb
 from gblend.jobs.cli import main
+from gblend.runs.gpu_memory import using_gpu_memory
 from tests.support.feature_tables import SPLITS, noisy_vectors, write_features
 from tests.support.trained_runs import assert_same_parameters, history_of
 
@@ -208,3 +209,11 @@ def test_a_run_that_is_out_of_memory_continues_with_more_micro_batches_and_frees
         gc.enable()
     assert any("goes on: 1 of 2 epochs" in line for line in lines)
     assert run.scores["test"] > 0.6
+
+
+@pytest.mark.parametrize(
+    ("status", "message"), [("ALLOC_FAILED", "--micro-batches 2"), ("EXECUTION_FAILED", "^CUDA error")]
+)
+def test_cublas_out_of_memory_gets_the_same_advice_and_its_other_errors_do_not(status, message):
+    with pytest.raises(RuntimeError, match=message), using_gpu_memory(torch.device("cpu"), CONFIG, clips=120):
+        raise RuntimeError(f"CUDA error: CUBLAS_STATUS_{status} when calling `cublasCreate(handle)`")

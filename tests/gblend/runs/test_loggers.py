@@ -12,15 +12,17 @@ from tensorboard.backend.event_processing.event_accumulator import EventAccumula
 from gblend.config import ComputeConfig
 from gblend.methods import RunSpec
 from gblend.runs import loggers
-from gblend.runs.loggers import RECORD_CURVE, RunLog, curve_points, open_log, require_packages
+from gblend.runs.loggers import RECORD_CURVE, STEP_CURVE, RunLog, curve_points, open_log, require_packages
 from gblend.runs.runner import Runner
+from gblend.runs.step_log import read_steps
 from tests.support.interrupted_runs import stop_before
-from tests.support.synthetic import estimate, history
+from tests.support.synthetic import estimate, history, step_line
 from tests.support.tiny import tiny_config, tiny_data
 from tests.support.trained_runs import estimates_of, history_of
 
 HEADS = ("rgb", "logmel", "fused")
 EQUAL = dict.fromkeys(HEADS, 1 / 3)
+COUNTERS = (RECORD_CURVE, STEP_CURVE, "epoch")
 SETTINGS = {"epochs": 2, "optim": {"name": "adamw"}}
 
 
@@ -51,7 +53,10 @@ def test_values_that_are_not_finite_are_not_logged():
 def test_tensorboard_has_every_point_of_a_resumed_run_once(tmp_path):
     def train_run() -> None:
         runner = Runner(
-            data=tiny_data(), config=tiny_config(), data_path="memory", compute=ComputeConfig(log=("tensorboard",))
+            data=tiny_data(),
+            config=tiny_config(),
+            data_path="memory",
+            compute=ComputeConfig(log=("tensorboard",), log_every=2),
         )
         runner.run(RunSpec(method="online", seed=0), str(tmp_path))
 
@@ -62,6 +67,10 @@ def test_tensorboard_has_every_point_of_a_resumed_run_once(tmp_path):
     for record in (*history_of(tmp_path), *estimates_of(tmp_path)):
         for name, value in curve_points(record).items():
             expected.setdefault(name, {})[record.epoch] = pytest.approx(value, rel=1e-6)
+    for record in read_steps(str(tmp_path)):
+        for name, value in curve_points(record).items():
+            expected.setdefault(name, {})[record.step] = pytest.approx(value, rel=1e-6)
+    assert {"steps/loss/fused", "steps/gradient_norm/rgb", "probe_steps/clips_per_s"} < expected.keys()
     assert len(expected["heldout/fused/loss_nats"]) == 4
     assert len(expected["estimate/weights/flow"]) == 2
     assert set(events.Tags()["scalars"]) == set(expected)
@@ -127,7 +136,7 @@ class FakeMLflow:
 
     def points(self) -> list[tuple[str, int, float]]:
         (run,) = self.runs.values()
-        return [point for point in run.metrics if point[0] != RECORD_CURVE]
+        return [point for point in run.metrics if point[0] not in COUNTERS]
 
 
 class FakeWandb:
@@ -135,32 +144,36 @@ class FakeWandb:
 
     def __init__(self) -> None:
         self.rows: dict[str, list[dict]] = {}
+        self.axes: dict[str, str] = {}
         self.configs: dict[str, Any] = {}
 
     def init(self, *, id=None, name=None, config=None, resume=None, reinit=None) -> "FakeWandbRun":
         self.configs[id] = config
-        return FakeWandbRun(self.rows.setdefault(id, []))
+        return FakeWandbRun(self.rows.setdefault(id, []), self.axes)
 
     def points(self) -> list[tuple[str, int, float]]:
         (rows,) = self.rows.values()
-        return [(name, row["epoch"], value) for row in rows for name, value in row.items() if name != "epoch"]
+        return [
+            (name, row[self.axes[name]], value) for row in rows for name, value in row.items() if name not in COUNTERS
+        ]
 
 
 class FakeWandbRun:
     """A run at the service: one row per step. Steps can only increase."""
 
-    def __init__(self, rows: list[dict]) -> None:
-        self.rows = rows
+    def __init__(self, rows: list[dict], axes: dict[str, str]) -> None:
+        self.rows, self.axes = rows, axes
+        self.summary = {name: value for row in rows for name, value in row.items()}
 
     @property
     def step(self) -> int:
         return len(self.rows)
 
     def define_metric(self, name, step_metric=None, step_sync=None, hidden=None, summary=None, overwrite=None) -> None:
-        assert (name, step_metric) == ("*", "epoch")
+        self.axes[name] = step_metric
 
     def log(self, data: dict[str, Any], step: int | None = None, commit: bool | None = None) -> None:
-        assert (step, commit) == (len(self.rows), True)
+        assert (step, commit) == (None, True)
         self.rows.append(data)
 
     def finish(self, exit_code: int | None = None) -> None:
@@ -191,6 +204,16 @@ def test_service_gets_every_record_once_although_a_resumed_run_logs_all_again(se
     second.write(*records())
     second.close()
     assert fake.points() == expected_points()
+
+
+def test_service_gets_every_step_once_among_the_records_of_a_resumed_run(service, tmp_path):
+    name, fake = service
+    for count in (2, 5):
+        log = make_log(tmp_path, name)
+        log.steps = [step_line(step=50 * number) for number in range(1, count)]
+        log.write(*records()[:count])
+    assert [step for curve, step, _ in fake.points() if curve == "steps/loss/fused"] == [50, 100, 150, 200]
+    assert [point for point in fake.points() if not point[0].startswith("steps/")] == expected_points()
 
 
 def test_service_gets_the_settings_of_the_run(service, tmp_path):

@@ -1,0 +1,117 @@
+"""Count the memory that a worker needs on its GPU, by running a step on meta tensors, which have no values."""
+
+import copy
+import weakref
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+import torch
+from torch import Tensor
+from torch.utils._python_dispatch import TorchDispatchMode
+
+from gblend.config import TrainConfig
+from gblend.data.choose_window import Window
+from gblend.data.inputs import cut_window, to_inputs
+from gblend.data.run_data import RunData
+from gblend.data.stored_clip import StoredClip
+from gblend.networks.model import BlendModel
+from gblend.networks.resnet import Trunk
+from gblend.training.measure import MEASURE_BATCH, clips_to_measure
+
+MEASURED_CLIPS = 2
+"""Number of clips to measure. BatchNorm needs at least two."""
+
+CONTEXT_BYTES = 2 * 2**30
+"""Allowance for the CUDA context, NCCL and the workspace of cuDNN."""
+
+FRAGMENTATION = 1.1
+
+TRAINED_COPIES = 3.5
+"""Of a trained parameter, besides the optimizer's moments: itself, its gradient, the bucket of
+DistributedDataParallel, and autocast's copy."""
+
+MODELS = 3
+"""The probes of `online` together have every encoder twice more. They always count, so that methods can be added."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class MemoryCount:
+    """Bytes of one model in fp32. All but the first are for each clip."""
+
+    model_bytes: float
+    """Parameters with their gradients and the optimizer."""
+    input_bytes: int
+    training_bytes: float
+    measuring_bytes: float
+    bf16_factor: float
+    """What mixed precision leaves of ``training_bytes``."""
+
+    def peak_bytes(self, *, clips: int, micro_batches: int, precision: str, gpu_bytes: int) -> float:
+        """Return the most memory that a worker with these clips in a step needs on a GPU of this size."""
+        factor = self.bf16_factor if precision == "bf16" else 1.0
+        training = clips * self.input_bytes + -(-clips // micro_batches) * factor * self.training_bytes
+        measured = min(MEASURE_BATCH, clips_to_measure(input_bytes=self.input_bytes, gpu_bytes=gpu_bytes))
+        measuring = measured * (self.input_bytes + self.measuring_bytes)
+        return CONTEXT_BYTES + FRAGMENTATION * (MODELS * self.model_bytes + max(training, measuring))
+
+
+def empty_inputs(data: RunData, config: TrainConfig) -> dict[str, Tensor]:
+    """Return the inputs of `MEASURED_CLIPS` clips without content."""
+    own = {name: torch.zeros(MEASURED_CLIPS, *shape) for name, shape in data.shapes.items()}
+    central = Window(start_frame=0, top=0.5, left=0.5, mirrored=False)
+    modalities = tuple(name for name in data.modalities if name not in own)
+    arrays = cut_window(StoredClip(), central, config.input, data.spec, modalities)
+    stored = {name: torch.from_numpy(array).expand(MEASURED_CLIPS, *array.shape) for name, array in arrays.items()}
+    return to_inputs({**stored, **own}, data.spec)
+
+
+def count_memory(
+    model: BlendModel, inputs: Mapping[str, Tensor], config: TrainConfig, *, copies: int = 1
+) -> MemoryCount:
+    """Count for a model that must not be trained afterwards. A method may have several ``copies`` of its encoders."""
+    try:
+        training, measuring = _peaks(
+            copy.deepcopy(model).to("meta"), {name: x.to("meta") for name, x in inputs.items()}
+        )
+    except (RuntimeError, TypeError):  # An encoder reads the values of its tensors, so it has to compute them.
+        training, measuring = _peaks(model, inputs)
+    per_trained = TRAINED_COPIES + (2 if config.optim.name in ("adam", "adamw") else 1)
+    return MemoryCount(
+        model_bytes=sum(each.nbytes * (per_trained if each.requires_grad else 1) for each in model.parameters()),
+        input_bytes=sum(values[0].nbytes for values in inputs.values()),
+        training_bytes=copies * training / MEASURED_CLIPS,
+        measuring_bytes=measuring / MEASURED_CLIPS,
+        # Autocast ignores meta tensors. It halves the maps of a ResNet, but keeps LayerNorm and softmax in fp32.
+        bf16_factor=0.5 if all(isinstance(encoder, Trunk) for encoder in model.encoders.values()) else 0.75,
+    )
+
+
+def _peaks(model: BlendModel, inputs: Mapping[str, Tensor]) -> tuple[int, int]:
+    """Return the bytes of the activations of a training step, and of a measurement."""
+    for parameter in (each for each in model.parameters() if each.requires_grad):
+        parameter.grad = torch.zeros_like(parameter)
+    existing = [*model.parameters(), *model.buffers(), *(p.grad for p in model.parameters() if p.grad is not None)]
+    with torch.random.fork_rng(devices=[]):
+        with _PeakBytes(existing) as measuring, torch.no_grad():
+            model.eval()(inputs)
+        with _PeakBytes(existing) as training, torch.enable_grad():
+            torch.stack([logits.sum() for logits in model.train()(inputs).values()]).sum().backward()
+    return training.peak, measuring.peak
+
+
+class _PeakBytes(TorchDispatchMode):
+    """Tracks the most bytes that the results of operations hold at once, without views of existing tensors."""
+
+    def __init__(self, existing: list[Tensor]) -> None:
+        super().__init__()
+        self.peak, self._live = 0, {id(each.untyped_storage()): 0 for each in existing}
+
+    def __torch_dispatch__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        results = func(*args, **(kwargs or {}))
+        for each in results if isinstance(results, tuple | list) else [results]:
+            if isinstance(each, Tensor) and id(storage := each.untyped_storage()) not in self._live:
+                self._live[id(storage)] = storage.nbytes()
+                weakref.finalize(storage, self._live.pop, id(storage))
+        self.peak = max(self.peak, sum(self._live.values()))
+        return results

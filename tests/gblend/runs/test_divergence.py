@@ -1,0 +1,93 @@
+"""A run whose parameters are no longer finite ends soon, and keeps what it had."""
+
+import math
+from dataclasses import dataclass
+
+import pytest
+import torch
+
+import gblend as gb
+from gblend.runs.step_log import read_steps
+from tests.support.feature_tables import noisy_vectors, write_features
+from tests.support.trained_runs import history_of, parameters
+
+CONFIG = gb.recipes.features().with_settings(
+    {
+        "epochs": 9,
+        "min_epoch_steps": 24,
+        "batch_size": 20,
+        "model.tensor_width": 16,
+        "optim.schedule": "constant",
+        "optim.learning_rate": 0.01,
+    }
+)
+TOO_FAST = {"optim.name": "sgd", "optim.learning_rate": 1e9}
+HERE = gb.ComputeConfig(in_process=True, log_every=5)
+
+
+@pytest.fixture(scope="module")
+def data(tmp_path_factory):
+    return write_features(tmp_path_factory.mktemp("data"), {name: noisy_vectors(8, seed=ord(name)) for name in "ab"})
+
+
+class Spoil(gb.StepHook):
+    """Makes the loss of step 50 NaN, the second one of the third epoch."""
+
+    def __init__(self, head):
+        self.head = head
+
+    def after_forward(self, forward):
+        is_due = (forward.step.epoch, forward.step.number) == (2, 1)
+        return math.nan * forward.logits[self.head].mean() if is_due else 0.0
+
+
+@dataclass(frozen=True)
+class Spoiled(gb.Method):
+    head: str = "fused"
+
+    def build_model(self, joint):
+        joint.detached = self.head != "fused"  # Otherwise NaN reaches all encoders through the fused head.
+        return joint
+
+    def step_hooks(self, model, config, runs):
+        return [Spoil(self.head)]
+
+
+def test_a_run_ends_within_a_record_of_its_divergence_and_keeps_its_last_checkpoint(data, tmp_path, caplog):
+    for _ in range(2):
+        with pytest.raises(gb.InputError, match=r"not numbers after epoch 3; lower --optim.learning-rate"):
+            gb.fit(data, CONFIG, method=Spoiled, out=tmp_path / "run", compute=HERE)
+    assert read_steps(f"{tmp_path}/run")[-1].step == 55
+    assert "last_finite.pt" in caplog.text
+    assert "check the labels" not in caplog.text
+    gb.fit(data, CONFIG.with_settings({"epochs": 2}), method=Spoiled, out=tmp_path / "short", compute=HERE)
+    kept = torch.load(tmp_path / "run/last_finite.pt", weights_only=True)
+    torch.testing.assert_close(kept, dict(parameters(tmp_path / "short")), rtol=0, atol=0)
+
+
+def test_with_patience_it_keeps_its_best_epoch(data, tmp_path):
+    config = CONFIG.with_settings({"patience": 5, "blend.refit_epochs": 1})
+    assert gb.fit(data, config, method=Spoiled, out=tmp_path, compute=HERE).scores["test"] > 0.6
+    assert history_of(tmp_path)[-1].epoch == 3
+
+
+def test_a_run_with_one_finite_branch_continues(data, tmp_path):
+    gb.fit(data, CONFIG, method=Spoiled("a"), out=tmp_path, compute=HERE)
+    last = history_of(tmp_path)[-1]
+    assert (last.epoch, math.isnan(last.heldout["a"].loss_nats), last.heldout["b"].value > 0.6) == (9, True, True)
+
+
+def test_a_comparison_continues_with_its_other_runs_and_probes_end_too(data, tmp_path):
+    methods = ["online(optim.name='sgd',learning_rate=1e9)", "equal"]
+    diverged, equal, _ = gb.compare(data, CONFIG, methods=methods, seeds=[0], out=tmp_path, compute=HERE).runs
+    assert read_steps(diverged.path)[-1].step <= 20
+    assert equal.scores["test"] > 0.6
+
+
+def test_two_workers_end_together(data, tmp_path, ray_session):
+    with pytest.raises(gb.InputError, match="not numbers after epoch 1"):
+        gb.fit(data, CONFIG.with_settings(TOO_FAST), out=tmp_path, compute=gb.ComputeConfig(workers=2, log_every=5))
+    assert read_steps(str(tmp_path))[-1].step <= 10
+    assert all(
+        values.isfinite().all() for values in torch.load(tmp_path / "last_finite.pt", weights_only=True).values()
+    )
