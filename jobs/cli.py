@@ -85,7 +85,7 @@ JOBS = {
     "tune": "search hyperparameters: loss weights, their schedule, learning rates",
     "evaluate": "score a trained model on a split",
     "predict": "classify media files, or detect events in them",
-    "report": "write a report about finished runs",
+    "report": "write a report about runs, also while they train",
     "export": "write datasets and models for other tools",
     "demo": "try everything on clips of Atari games",
 }

@@ -1,4 +1,4 @@
-r"""Write one self-contained HTML page about finished runs.
+r"""Write one self-contained HTML page about runs.
 
 ray job submit --working-dir . -- \
     gblend report s3://b/comparison --out s3://b/report.html
@@ -30,11 +30,11 @@ def report(
     predict_by: Literal["fused", "best-head", "mean", "stack"] | None = None,
     measure_by: Literal["accuracy", "balanced-accuracy", "f1"] | None = None,
 ) -> Result:
-    """Write one HTML page about finished runs: results, overfitting curves, OGR, weights, sample clips and data.
+    """Write one HTML page about runs: results, overfitting curves, OGR, weights, sample clips and data.
 
     Args:
-        runs: Run directories or comparison directories, or the directory of one search, which may be running.
-            Paths or fsspec URLs.
+        runs: Run directories or comparison directories, or the directory of one search. Of unfinished runs, the page
+            shows the steps so far. Paths or fsspec URLs.
         out: HTML file to write.
         title: Title of the page.
         data: Dataset directory for the sample clips and the data section. Default: that of the runs.
@@ -51,6 +51,7 @@ def report(
         "measure_by": measure_by,
     }
     defaults = inspect.signature(report).parameters
+    from gblend.runs.finished_runs import begun_runs, has_scores
     from gblend.search.trial_config import is_search  # Not at the top, so that `--help` responds at once.
 
     if len(runs) == 1 and is_search(absolute(runs[0])):
@@ -60,6 +61,15 @@ def report(
         require_writable_file(absolute(out))
         title = "" if title == defaults["title"].default else title
         return Result(path=write_search_report(absolute(runs[0]), out=absolute(out), title=title))
+    begun = [[] if has_scores(path) else begun_runs(path) for path in map(absolute, runs)]
+    if begun and all(begun):
+        from gblend.report.step_figures import write_progress_report
+
+        refuse_unused(report, "before a run has finished", **{k: v for k, v in given.items() if k != "title"})
+        require_writable_file(absolute(out))
+        unfinished = [run for of_path in begun for run in of_path]
+        page = write_progress_report(unfinished, out=absolute(out), title=title)
+        return Result(path=page, data={"runs": [], "unfinished": [run.rpartition("/")[2] for run in unfinished]})
     flags = to_flags({name: value for name, value in given.items() if value != defaults[name].default})
     comparison = gblend.load_comparison(*runs, predict_by=predict_by, measure_by=measure_by)
     with invoked_as(command=shlex.join(["gblend", "report", *runs, "--out", out, *flags])):

@@ -18,7 +18,7 @@ from gblend.report.freshness import update_report
 from gblend.results.comparison import ComparisonResult, compare_runs
 from gblend.results.run_notes import name_by_settings
 from gblend.results.table_columns import table_cells
-from gblend.runs.finished_runs import FinishedRun, read_run, read_runs, unfinished_runs
+from gblend.runs.finished_runs import FinishedRun, begun_runs, read_run, read_runs, unfinished_runs
 from gblend.schemas.checks import require_one_of
 from gblend.schemas.heads import FUSED
 from gblend.schemas.run import BEST_HEAD, MEAN, REPORT_FILE, STACK
@@ -160,8 +160,9 @@ class Comparison(Tabular):
             title=title,
             data=absolute(data) if data else self._data,
             clips_per_split=clips_per_split,
-            notes=[f"Not finished, so not on this page: {', '.join(self.unfinished)}."] if self.unfinished else [],
+            notes=[f"Not finished, so without scores: {', '.join(self.unfinished)}."] if self.unfinished else [],
             next_steps=self._next_steps,
+            unfinished=begun_runs(self.path) if self.unfinished else (),
         )
 
     def _figure(self) -> str:

@@ -32,6 +32,7 @@ def report_on(
     next_steps: Sequence[str] | None = None,
     model: ModelReport | None = None,
     checksum: str = "",
+    unfinished: Sequence[str] = (),
 ) -> str:
     """Find the data, sample clips and commands of a comparison, write its page, and return the path.
 
@@ -76,6 +77,7 @@ def report_on(
         next_steps=next_steps,
         model=model,
         checksum=checksum,
+        unfinished=unfinished,
     )
 
 

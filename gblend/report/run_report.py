@@ -17,6 +17,7 @@ from gblend.report.ogr_figure import ogr_figure
 from gblend.report.page import Section, figure_section, setting_texts, settings, write_page
 from gblend.report.sample_clips import SampleClip, SamplePredictions, animation, logmel_svg, right_counts
 from gblend.report.score_figures import accuracy_figure, advice_caption, advice_figure
+from gblend.report.step_figures import step_views
 from gblend.results.advice import best_joint_method, best_method
 from gblend.results.comparison import ComparisonResult, next_steps_title
 from gblend.results.method_runs import ACCURACY_UNITS, estimated_groups
@@ -43,21 +44,25 @@ def write_report(
     next_steps: Sequence[str] = (),
     model: ModelReport | None = None,
     checksum: str = "",
+    unfinished: Sequence[str] = (),
 ) -> str:
     """Write the report to a path or fsspec URL, and return this path.
 
     Without samples, predictions or a summary of the dataset, the page lacks what they would show. ``command`` are those
     that train the runs and write the page, shown at its end. ``next_steps`` train and use the recommended method.
     The page of `gblend auto` begins with its ``model``, and leaves out sections that would only say why they are empty.
+    ``unfinished`` are the directories of further runs, whose steps are shown.
     """
     runs, table, advice = comparison.runs, comparison.table, comparison.advice
     read = {name for run in runs for name in run.config.get("modalities") or ("rgb", "flow", "logmel")}
     stored = [name for name in ("rgb", "flow", "logmel") if any(getattr(s, name) is not None for s in samples)]
     shown = [name for name in stored if name in read] or stored  # Features were computed from what is stored.
+    steps = step_views([run.directory for run in runs if run.directory and not model], unfinished, names=table.heads)
     return write_page(
         out,
         "report.html.jinja",
-        names=table.heads,
+        names=steps.names,
+        steps=steps,
         title=title,
         subtitle=_subtitle(comparison, dataset_summary),
         notes=notes,
