@@ -1,7 +1,7 @@
 r"""Score a finished run, or all runs of a comparison, on a split, with several windows per clip.
 
 ray job submit --working-dir . -- \
-    gblend evaluate --run s3://b/runs/online --data s3://b/data --split test --workers 8
+    gblend evaluate --run s3://b/runs/online --data s3://b/data --split test --gpus 8
 """
 
 import sys
@@ -9,10 +9,12 @@ from typing import Literal
 
 import gblend
 from gblend.config import ComputeConfig
+from gblend.config.defaults import default, is_default
 from gblend.data.choose_window import Crops
 from gblend.errors import InputError
 from gblend.jobs.cli import EventsFlag, MinDurationFlag, StrideFlag, main, prints_log, refuse_unused
 from gblend.jobs.terminal import Result, echo, terminal_columns
+from gblend.schemas.checks import require
 from gblend.schemas.run import AUTO_FILE
 from gblend.storage.files import exists, is_directory
 from gblend.storage.paths import absolute, require_suffix
@@ -40,7 +42,8 @@ def evaluate(
     smooth: int | None = None,
     shortest: MinDurationFlag = None,
     out: str = "",
-    workers: int = COMPUTE.world_size,
+    gpus: int | None = None,
+    workers: int = default(COMPUTE.world_size),
     gpus_per_worker: float = COMPUTE.gpus_per_worker,
     cpus_per_worker: float = COMPUTE.cpus_per_worker,
     loader_processes: int = COMPUTE.loader_processes,
@@ -75,6 +78,7 @@ def evaluate(
         smooth: For --events, the number of steps over which probabilities are averaged.
         shortest: For --events, the length in seconds below which an event is left out.
         out: JSON file to write. Default: RUN/evaluation/SPLIT-<clips>x<crops>.json, or SPLIT-over-time.json.
+        gpus: Number of GPUs. It chooses those of the next four flags that you leave out.
         workers: Processes that share the clips.
         gpus_per_worker: GPUs per worker. 0 computes on the CPU.
         cpus_per_worker: CPU cores, and threads, per worker.
@@ -99,6 +103,7 @@ def evaluate(
             cache_dir=cache_dir,
             cache_gib=cache_gib,
         )
+        require(gpus in (None, 1), "--gpus", "1 with --events", gpus)
         events = finished.evaluate_events(
             annotations,
             videos=videos,
@@ -109,7 +114,7 @@ def evaluate(
             smooth=smooth,
             min_duration_s=shortest,
             bad_rows=bad_rows,
-            device="cuda" if gpus_per_worker else "cpu",
+            device="cuda" if gpus or gpus_per_worker else "cpu",
             out=out,
         )
         echo(str(events))
@@ -127,7 +132,8 @@ def evaluate(
         shortest=shortest,
     )
     compute = ComputeConfig(
-        workers=workers,
+        gpus=gpus,
+        workers=None if is_default(workers) else workers,
         gpus_per_worker=gpus_per_worker,
         cpus_per_worker=cpus_per_worker,
         loader_processes=loader_processes,

@@ -10,7 +10,7 @@ _TRAINING = {
     "--batch-size N": "clips per step, over all workers",
     "--optim.learning-rate RATE": "peak learning rate",
     "--workers N": "data-parallel workers of each run",
-    "--gpus-per-worker N": "1 trains on GPUs",
+    "--gpus N": "GPUs of each run; chooses workers, loaders, precision and micro-batches",
 }
 _DATA = {"--data DIR": "dataset from `gblend preprocess`"}
 _RUN = {"--run DIR": "run directory"}
@@ -58,6 +58,7 @@ COMMON_FLAGS = {
         "--run DIR": "run directory, or comparison directory",
         "--data DIR": "dataset; default: the one that the run was trained on",
         "--split NAME": "train, val or test",
+        "--gpus N": "number of GPUs",
         "--events": "score event detection; needs --annotations and --videos",
     },
     "predict": {

@@ -7,6 +7,7 @@ from typing import Any
 
 import pyarrow as pa
 
+from gblend.api.gpus import with_gpu_resources
 from gblend.api.settings import resolve_compute
 from gblend.api.tabular import Tabular
 from gblend.config import ComputeConfig, TrainConfig
@@ -74,7 +75,9 @@ class Evaluation(Tabular):
 def evaluate_and_save(task: EvaluationTask, compute: ComputeConfig | None, *, out: str) -> Evaluation:
     """Carry out an evaluation, and write its files, unless ``out`` is empty."""
     task = replace(task, clips_out=clip_scores_path(out))
-    scores = evaluate_split(task, resolve_compute(compute, task.data), storage=out.rpartition("/")[0])
+    scores = evaluate_split(
+        task, with_gpu_resources(resolve_compute(compute, task.data)), storage=out.rpartition("/")[0]
+    )
     if out:
         write_json(out, to_json(scores))
     return Evaluation(scores, path=out)

@@ -11,6 +11,7 @@ from typing import Any
 
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.custom_code import parse_keywords
+from gblend.config.defaults import is_default
 from gblend.config.settings import flatten_settings, settings_to_repeat
 from gblend.config.train_config import Auto
 from gblend.config.versions import (
@@ -44,6 +45,7 @@ from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import read_object
 from gblend.storage.files import exists, is_local, list_directory
 from gblend.storage.paths import PathLike, absolute
+from gblend.workers.gpu_choice import SETTINGS
 
 logger = logging.getLogger(__name__)
 
@@ -68,10 +70,12 @@ def resolve_config(config: TrainConfig, *, data: str, out: str, schedule: TrialC
     """Return the settings for the work in ``out`` on a dataset."""
     if schedule is not None:
         recipe = recipe_to_tune(config)
-        config = schedule.config(recipe).with_settings(settings_to_repeat(recipe, config))
+        # A flag with the default value is no change of the recipe, but --gpus must still leave it alone.
+        given = {name: getattr(config, name) for name in SETTINGS if name not in schedule.settings}
+        config = replace(schedule.config(recipe), **given).with_settings(settings_to_repeat(recipe, config))
     info = read_dataset_info(data)
     has_multi_label = any(task.kind == "multi" for task in info.tasks)
-    started = _started_settings(out, has_multi_label=has_multi_label)
+    started = started_settings(out, has_multi_label=has_multi_label)
     clips = sum(shard.clips for shard in info.shards)
     if isinstance(config.batch_size, Auto) and "batch_size" in started:
         config = replace(config, batch_size=started["batch_size"])
@@ -103,7 +107,7 @@ def resolve_training_clips(config: TrainConfig, methods: Sequence[str], *, data:
     info = read_dataset_info(data)
     if config.blend.holdout_share or config.blend.train_on == "rest" or config.fold or "val" in info.splits:
         return config
-    if started := _started_settings(out, has_multi_label=False):
+    if started := started_settings(out, has_multi_label=False):
         return config.with_settings({TRAIN_ON: started.get(TRAIN_ON, "auto")})
     if needing := needing_holdout(methods, resolve_modalities(info, config.modalities), config):
         logger.info(f"holdout clips are needed by {', '.join(needing)}")
@@ -145,7 +149,7 @@ def _with_former_defaults(config: TrainConfig, started: dict[str, Any], *, has_m
 
 def started_version(out: str) -> int:
     """Return the version of the settings that the work in a directory began with; today's if there is none."""
-    return _started_settings(out, has_multi_label=False).get(VERSION_KEY, VERSION)
+    return started_settings(out, has_multi_label=False).get(VERSION_KEY, VERSION)
 
 
 def _stored_settings(out: str) -> list[dict[str, Any]]:
@@ -156,7 +160,7 @@ def _stored_settings(out: str) -> list[dict[str, Any]]:
     return [read_object(file) for file in (f"{base}/{CONFIG_FILE}", f"{base}/{SEARCH_FILE}", *runs) if exists(file)]
 
 
-def _started_settings(out: str, *, has_multi_label: bool) -> dict[str, Any]:
+def started_settings(out: str, *, has_multi_label: bool) -> dict[str, Any]:
     """Return the settings, by dotted name, of the run, comparison or search that has started in a directory, if any."""
     stored = _stored_settings(out)
     started = [flatten_settings(upgrade_settings(each, has_multi_label=has_multi_label)) for each in stored]
@@ -171,8 +175,11 @@ def _started_settings(out: str, *, has_multi_label: bool) -> dict[str, Any]:
 
 
 def resolve_compute(compute: ComputeConfig | None, data: str) -> ComputeConfig:
-    """Make the cache directory absolute, and tell the user if cache flags have no effect because the data are local."""
+    """Give each of ``gpus`` a worker, make the cache directory absolute, and log cache flags that have no effect."""
     compute = compute or ComputeConfig()
+    if compute.gpus:
+        each = 1.0 if is_default(compute.gpus_per_worker) else compute.gpus_per_worker
+        compute = replace(compute, workers=compute.world_size, gpus_per_worker=each)
     flags = [] if compute.cache_dir is None else [f"--cache-dir {compute.cache_dir}"]
     if compute.cache_gib != ComputeConfig().cache_gib:
         flags.append(f"--cache-gib {compute.cache_gib:g}")

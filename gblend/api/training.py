@@ -8,6 +8,7 @@ from numbers import Integral
 from typing import Any, SupportsIndex
 
 from gblend.api.comparison import Comparison
+from gblend.api.gpus import with_gpu_resources, with_gpu_settings
 from gblend.api.run import Run
 from gblend.api.settings import (
     Schedule,
@@ -44,7 +45,7 @@ from gblend.runs.finished_runs import keep_choices, read_run, run_names
 from gblend.runs.plan import Plan, make_plan
 from gblend.runs.run_files import join_refusals
 from gblend.schemas.checks import require
-from gblend.schemas.run import CONFIG_FILE, REPORT_FILE
+from gblend.schemas.run import CONFIG_FILE, LAST_FINITE_FILE, REPORT_FILE
 from gblend.search.trial_config import TrialConfig
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import read_json
@@ -90,6 +91,7 @@ def fit(
     config = resolve_training_clips(config, [name], data=data, out=out)
     require_no_live_comparison(out)
     with claim_output(out):
+        config = with_gpu_settings(config, compute, [name], data=data, out=out)
         plan = make_plan(
             data,
             config,
@@ -110,6 +112,8 @@ def fit(
             logger.info(result_text(finished.result))
         comparison = compare_runs([finished])
         update_report(comparison, out=f"{out}/{REPORT_FILE}", title=f"{name} on {data}", data=data, next_steps=[])
+    if exists(f"{out}/{LAST_FINITE_FILE}"):
+        logger.warning(f"note: the last checkpoint before the run diverged is {out}/{LAST_FINITE_FILE}")
     require_useful(finished)
     for note in comparison.notes:
         if not plan.pending or note not in plan.notes:
@@ -120,6 +124,7 @@ def fit(
 def _train(plans: Sequence[Plan], compute: ComputeConfig, out: str) -> None:
     if any(plan.pending for plan in plans):
         import_figures()
+        compute = with_gpu_resources(compute, plans[0].config)
     train_plans(plans, compute, storage=out)
 
 
@@ -209,12 +214,13 @@ def train_comparison(
         recipe=recipe,
         directory_of=lambda run: f"{out}/runs/{run.name}",
     )
-    each_fold = _fold_configs(data, config, folds, seeds) if folds else [(config, seeds)]
+    each_fold = _fold_seeds(data, config, folds, seeds) if folds else {config.fold: seeds}
     with claim_output(out):
+        config = with_gpu_settings(config, compute, names, data=data, out=out, fold=next(iter(each_fold)))
         plans = join_refusals(
             partial(plan_fold, *group, seeds=its_seeds)
-            for of_fold, its_seeds in each_fold
-            for group in group_by_training_clips(of_fold, names, data=data, out=out)
+            for fold, its_seeds in each_fold.items()
+            for group in group_by_training_clips(replace(config, fold=fold), names, data=data, out=out)
         )
         if not all(plan.splits for plan in plans):
             raise InputError(f"no clip of val or test in {data} has a label to compare by; `gblend train` needs none")
@@ -253,10 +259,8 @@ def _choose_methods(
     return tuple(name for name in dict.fromkeys(names) if name not in repeated)
 
 
-def _fold_configs(
-    data: str, config: TrainConfig, column: str, seeds: tuple[int, ...]
-) -> list[tuple[TrainConfig, tuple[int, ...]]]:
-    """Return the settings and the seed of every fold, and log how many clips the folds have."""
+def _fold_seeds(data: str, config: TrainConfig, column: str, seeds: tuple[int, ...]) -> dict[str, tuple[int, ...]]:
+    """Return the seed of every fold, and log how many clips the folds have."""
     if seeds != SEEDS or config.fold:
         other = "--fold" if config.fold else "--seeds"
         raise InputError(f"--folds trains once on every fold, with a seed for each; leave {other} out")
@@ -265,7 +269,7 @@ def _fold_configs(
     logger.info(f"clips by {column}: {', '.join(f'{name} {count}' for name, count in folds.clips.items())}")
     if folds.left_out:
         logger.info(f"clips without {column}, which are left out: {folds.left_out}")
-    return [(replace(config, fold=f"{column}={name}"), (seed,)) for seed, name in enumerate(folds.clips)]
+    return {f"{column}={name}": (seed,) for seed, name in enumerate(folds.clips)}
 
 
 def _planned(plans: Sequence[Plan], chosen: Sequence[str], *, seeds: Sequence[int], folds: str) -> str:

@@ -6,6 +6,7 @@ from contextlib import nullcontext
 from dataclasses import replace
 from typing import Any, Literal, get_args, overload
 
+from gblend.api.gpus import with_gpu_resources, with_gpu_settings
 from gblend.api.search_result import SearchResult, about, best_of
 from gblend.api.settings import resolve_compute, resolve_config
 from gblend.config import BlendConfig, ComputeConfig, TrainConfig
@@ -43,9 +44,17 @@ from gblend.search.search_config import (
     require_usable_flags,
 )
 from gblend.search.search_spaces import SearchSpace, find_space
-from gblend.search.trial_config import BEST_FILE, CHOICE_OF_CLIPS, TrialConfig, search_version, write_schedule
+from gblend.search.trial_config import (
+    BEST_FILE,
+    CHOICE_OF_CLIPS,
+    TrialConfig,
+    is_search,
+    search_version,
+    write_schedule,
+)
 from gblend.search.trial_files import (
     FIRST_CUT,
+    RUNG_FRACTION,
     begun_first_cut,
     begun_workers,
     collect_trials,
@@ -55,6 +64,7 @@ from gblend.search.trial_files import (
     load_trials,
     read_about,
     require_same_search,
+    rung_fraction_of,
     write_search,
 )
 from gblend.search.trial_points import (
@@ -148,8 +158,11 @@ def tune(  # pyright: ignore[reportInconsistentOverload]
     require_usable_budget(scheduler, first_cut=first_cut_epoch, time_limit_s=time_limit_s)
     options = SearchOptions(search=search, scheduler=scheduler, samples=num_samples)
     with nullcontext() if dry_run else claim_output(out):
-        searched, tasks, plan = open_search(data, out, config, compute, space=space, seed=seed, defaults=plain)
+        is_estimate = dry_run and not is_search(out)  # It needs no GPU.
+        chosen = config if is_estimate else with_gpu_settings(config, compute, data=data, out=out)
+        searched, tasks, plan = open_search(data, out, chosen, compute, space=space, seed=seed, defaults=plain)
         searched = replace(searched, first_cut=first_cut_epoch or begun_first_cut(out))
+        searched = replace(searched, rung_fraction=rung_fraction_of(searched))
         points, identity = draw_points(searched, options), identifying_settings(searched, options)
         require_not_drawn(replace(searched, recipe=config), points, recipe=plain)
         require_same_search(out, identity, searched.checksums)
@@ -238,6 +251,7 @@ def identifying_settings(search: Search, options: SearchOptions) -> dict[str, An
         "search": options.search,
         "scheduler": options.scheduler,
         FIRST_CUT: search.first_cut,
+        RUNG_FRACTION: search.rung_fraction,
         # A trial that joined a population later would never take over.
         **({"num_samples": options.samples} if options.scheduler == "pbt" else {}),
     }
@@ -257,6 +271,7 @@ def run_trials(
     if budget.is_over or not count_unfinished(ended, options.samples):
         write_search(search.out, identity, search.checksums)
         return collect_trials(search.out)
+    search = replace(search, compute=with_gpu_resources(search.compute, search.recipe))
     with connect():
         require_room(search.compute, spread=False)
         count, why = max_parallel_trials(cluster_nodes(), search.compute, max_concurrent, plan)
@@ -328,7 +343,8 @@ def train_rows(search: Search, winner: TrialConfig, seeds: Sequence[int], budget
     plans = list({row.directories[0]: row.plan for row in rows if row.plan.pending}.values())
     if plans and budget.is_over:
         raise TimeLimitError
-    train_plans(plans, search.compute, storage=f"{search.out}/{FINAL_DIRECTORY}", deadline_s=budget.deadline_s)
+    compute = with_gpu_resources(search.compute, search.recipe) if plans else search.compute
+    train_plans(plans, compute, storage=f"{search.out}/{FINAL_DIRECTORY}", deadline_s=budget.deadline_s)
     return {row.name: row.directories for row in rows}
 
 

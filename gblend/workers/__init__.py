@@ -11,6 +11,7 @@
         worker_log.py          lines and progress on their way from a cluster to the terminal
         worker_output.py       what custom code prints, warns and logs, on its way to the driver
 
+``gpu_choice.py`` has the choices of ``--gpus`` for the devices that ``gpu_nodes.py`` finds.
 ``probe_service.py`` trains probes beside their run, and ``evaluate_run.py`` evaluates one. ``embed_workers.py`` adds
 features to a dataset, and ``ray_loader.py`` reads clips with Ray Data. ``session.py`` joins a cluster or starts a
 private one, which ``private_access.py`` protects. ``cross_validation.py`` trains the folds of `gblend.auto`.

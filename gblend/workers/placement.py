@@ -189,13 +189,13 @@ def idle_gpus(nodes: Iterable[Resources], compute: ComputeConfig) -> str | None:
     """Return a line of advice if training uses only CPUs and there are GPUs.
 
     >>> idle_gpus([{"CPU": 8.0, "GPU": 4.0}], ComputeConfig())
-    'training uses CPUs only, although there are 4 GPUs; to use one for each run, add --gpus-per-worker 1'
+    'training uses CPUs only, although there are 4 GPUs; to use one for each run, add --gpus 1'
     """
     gpus = int(sum(node.get("GPU", 0.0) for node in nodes))
     if compute.gpus_per_worker > 0 or gpus == 0:
         return None
     found = "there is 1 GPU" if gpus == 1 else f"there are {gpus} GPUs"
-    return f"training uses CPUs only, although {found}; to use one for each run, add --gpus-per-worker 1"
+    return f"training uses CPUs only, although {found}; to use one for each run, add --gpus 1"
 
 
 def require_group_beside(nodes: Iterable[Resources], compute: ComputeConfig) -> None:

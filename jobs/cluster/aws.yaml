@@ -60,7 +60,7 @@ available_node_types:
       InstanceMarketOptions: {"MarketType": spot}
       BlockDeviceMappings:  # The image, and a video for each core; the 16 longest of EPIC-KITCHENS have up to 260 GB.
         - {"DeviceName": /dev/sda1, "Ebs": {"VolumeSize": 350, "VolumeType": gp3}}
-  # For train, compare and tune: --workers 8 --gpus-per-worker 1 asks for two of them.
+  # For train, compare and tune: --gpus 8 asks for two of them.
   gpu:
     resources: {}
     labels: {gblend-gpu: "yes"}  # keeps work for CPUs away

@@ -15,9 +15,7 @@ metadata:
   name: gblend-train
 spec:
   entrypoint: >-
-    gblend train paper-r3d50 --data /shared/data --out /shared/runs/online --method online
-    --workers 8 --gpus-per-worker 1 --cpus-per-worker 11 --loader-processes 10
-    --micro-batches 8 --precision bf16 --batch-norm sync
+    gblend train paper-r3d50 --data /shared/data --out /shared/runs/online --method online --gpus 8
   shutdownAfterJobFinishes: true
   # The job replaces lost workers itself (--restarts). This retry is for the loss of the head node: the job continues on
   # a new cluster from its last save. Use 0 if a useless retry after an error costs too much.

@@ -151,8 +151,7 @@ def test_the_nodes_of_a_training_rayjob_hold_its_workers_and_those_of_a_search_t
     flag = {name: float(value) for name, value in re.findall(r"--([a-z-]+) (\d+)", spec["entrypoint"])}
     (group,) = spec["rayClusterSpec"]["workerGroupSpecs"]
     node = group["template"]["spec"]["containers"][0]["resources"]["limits"]
-    fitting = min(node["nvidia.com/gpu"] // flag["gpus-per-worker"], float(node["cpu"]) // flag["cpus-per-worker"])
-    assert flag["workers"] * groups == fitting * group["replicas"]
+    assert flag["gpus"] * groups == node["nvidia.com/gpu"] * group["replicas"]
 
 
 def test_both_bases_of_the_image_have_the_pinned_ray_and_a_python_it_is_pinned_for():
