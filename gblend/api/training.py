@@ -45,7 +45,7 @@ from gblend.runs.finished_runs import keep_choices, read_run, run_names
 from gblend.runs.plan import Plan, make_plan
 from gblend.runs.run_files import join_refusals
 from gblend.schemas.checks import require
-from gblend.schemas.run import CONFIG_FILE, LAST_FINITE_FILE, REPORT_FILE
+from gblend.schemas.run import CONFIG_FILE, REPORT_FILE
 from gblend.search.trial_config import TrialConfig
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import read_json
@@ -112,8 +112,6 @@ def fit(
             logger.info(result_text(finished.result))
         comparison = compare_runs([finished])
         update_report(comparison, out=f"{out}/{REPORT_FILE}", title=f"{name} on {data}", data=data, next_steps=[])
-    if exists(f"{out}/{LAST_FINITE_FILE}"):
-        logger.warning(f"note: the last checkpoint before the run diverged is {out}/{LAST_FINITE_FILE}")
     require_useful(finished)
     for note in comparison.notes:
         if not plan.pending or note not in plan.notes:

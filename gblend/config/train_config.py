@@ -17,7 +17,6 @@ from dataclasses import asdict, dataclass, field
 from typing import Any, Literal, LiteralString
 
 from gblend.config.blend_config import BlendConfig
-from gblend.config.defaults import default
 from gblend.config.dotted_names import with_settings
 from gblend.config.model_config import ModelConfig
 from gblend.errors import InputError
@@ -224,13 +223,13 @@ class TrainConfig:
     sampling: Literal["uniform", "balanced"] = "uniform"
     """Which training clips an epoch has. ``uniform``: every clip once.
     ``balanced``: as many clips, drawn so that rare classes come about as often as frequent ones."""
-    micro_batches: int = default(1)
+    micro_batches: int = 1
     """Number of pieces into which each worker cuts its share of a batch, to save memory.
     The gradient stays the same except for rounding, BatchNorm and dropout."""
-    precision: Literal["fp32", "bf16"] = default("fp32")
+    precision: Literal["fp32", "bf16"] = "fp32"
     """Precision of the forward and backward passes in training. ``bf16`` is PyTorch's automatic mixed precision.
     Parameters, losses, the optimizer and all measurements stay in fp32."""
-    batch_norm: Literal["local", "sync"] = default("local")
+    batch_norm: Literal["local", "sync"] = "local"
     """Clips from which BatchNorm computes its statistics in training: those of each worker, or those of all workers."""
     missing: Literal["drop", "zero"] = "drop"
     """What to do with clips that lack a modality.

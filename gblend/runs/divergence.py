@@ -3,10 +3,16 @@
 The parameters decide, because a model can recover from an infinite loss of some batches, but never from these.
 """
 
+import logging
+
+from torch import nn
+
 from gblend.networks import distributed
 from gblend.runs.checkpoints import CheckpointManager, save_state
 from gblend.schemas.run import LAST_FINITE_FILE
-from gblend.training.train_state import TrainState, without_prefix
+from gblend.training.train_state import TrainState, are_finite, without_prefix
+
+logger = logging.getLogger(__name__)
 
 
 def check_divergence(state: TrainState) -> bool:
@@ -17,15 +23,27 @@ def check_divergence(state: TrainState) -> bool:
     return state.has_diverged
 
 
-def keep_last_finite(checkpoints: CheckpointManager, directory: str) -> None:
-    """Write the model of the newest checkpoint as a ``state_dict``. All workers call it together."""
+def is_finite(model: nn.Module) -> bool:
+    """Return whether all workers have finite parameters and buffers. BatchNorm's statistics often overflow first."""
+    tensors = [*model.parameters(), *model.buffers()]
+    return distributed.all_true(are_finite(tensors), device=tensors[0].device)
+
+
+def keep_last_finite(checkpoints: CheckpointManager, directory: str, *, title: str) -> None:
+    """Write the model of the newest checkpoint as a ``state_dict``, and warn. All workers call it together."""
     state = checkpoints.newest()
     if state is not None and distributed.rank() == 0:
-        model = without_prefix(state, "lesson.0")
-        save_state(model["parameters"] | model["buffers"], f"{directory}/{LAST_FINITE_FILE}")
+        model, path = without_prefix(state, "lesson.0"), f"{directory}/{LAST_FINITE_FILE}"
+        save_state(model["parameters"] | model["buffers"], path)
+        logger.warning(
+            f"warning: {title} diverges, as its model has values that are not finite; lower --optim.learning-rate, or "
+            f"set --optim.clip-norm; {path} has its last finite checkpoint"
+        )
 
 
 def divergence_note(name: str, *, epoch: int, kept_epoch: int | None) -> str:
     """Describe why a run has ended early, and what is left of it."""
-    left = f"{LAST_FINITE_FILE} has its last checkpoint" if kept_epoch is None else f"it keeps epoch {kept_epoch}"
+    left = (
+        f"{LAST_FINITE_FILE} has its last finite checkpoint" if kept_epoch is None else f"it keeps epoch {kept_epoch}"
+    )
     return f"{name} has diverged in epoch {epoch}, and has ended there; {left}."

@@ -154,7 +154,7 @@ class WeightsAndBiases:
 
     def write_step(self, step: int, values: Mapping[str, float]) -> None:
         """Store the values of some steps."""
-        self._log(values, STEP_CURVE, step)
+        self._log({**values, RECORD_CURVE: self.records - 1}, STEP_CURVE, step)
 
     def _log(self, values: Mapping[str, float], axis: str, position: int) -> None:
         for name in values.keys() - self._defined:

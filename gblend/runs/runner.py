@@ -163,8 +163,6 @@ class Runner:
             trainer = self._trainer(spec, with_kept_settings(settings, self.config), needed, checkpoints, started_s)
             with closing(trainer):
                 self._train(trainer, checkpoints, directory, settings)
-            if trainer.has_no_model:
-                keep_last_finite(checkpoints, directory)
             scores = score_run(
                 trainer.final_model,
                 replace(self.data, splits={k: v for k, v in self.data.splits.items() if k not in self._refitted(spec)}),
@@ -233,6 +231,7 @@ class Runner:
         """Train from the newest saved state, or from the start; write and log the records on the way."""
         whole = trainer.status.steps_left
         title = with_label(self.label, f"{trainer.spec.method} seed {trainer.spec.seed}")
+        trainer.after_overflow = partial(keep_last_finite, checkpoints, directory, title=title)
         state = checkpoints.newest()
         if state is not None and not trainer.can_resume(state):
             logger.info(f"{title} starts anew, because the release that began it saved none of its epochs")

@@ -68,8 +68,8 @@ def waiting_advice(records: Sequence[StepRecord], compute: ComputeConfig) -> str
         return ""
     loaders = max(3, 2 * compute.loader_processes)
     remedy = (
-        f"repeat the command with --loader-processes {loaders} --cpus-per-worker {loaders + 1}, or, if the nodes lack "
-        "these cores, with --ingest ray in place of both; the run then continues"
+        f"if the GPU nodes have free cores, use --loader-processes {loaders} --cpus-per-worker {loaders + 1}, and else "
+        "--ingest ray with CPU nodes; the repeated command continues the run"
     )
     if compute.ingest == "ray":
         remedy = "add CPU nodes for --ingest ray"

@@ -29,7 +29,7 @@ from gblend.networks import distributed
 from gblend.networks.model import BlendModel
 from gblend.process.termination import RunStoppedError, is_stop_requested
 from gblend.runs.checkpoints import CheckpointManager
-from gblend.runs.divergence import check_divergence
+from gblend.runs.divergence import check_divergence, is_finite
 from gblend.runs.environment import UNRECORDED, distinct
 from gblend.runs.history import RunHistory
 from gblend.runs.learning_check import first_judged_epoch
@@ -105,6 +105,9 @@ class Trainer:
     reporter: ProgressReporter | None = None
     """Reports the progress; on worker 0 only."""
     after_record: Callable[[EpochRecord | EstimateRecord], object] | None = None
+    after_overflow: Callable[[], object] = lambda: None
+    """Called on every worker when the model first has a value that is not finite, before that is saved."""
+    _is_finite: bool = False
 
     def __post_init__(self) -> None:
         self.method = find_method(self.spec.method)
@@ -146,6 +149,7 @@ class Trainer:
 
     def train(self) -> None:
         """Train from the current state to the end of the run."""
+        self._is_finite = is_finite(self.model)  # A custom model may have infinite masks from the start.
         is_at_end_of_epoch = self.train_state.epoch > 0 and self.train_state.step == 0 and self.refit_state is None
         if self.after_epoch is not None and is_at_end_of_epoch:
             self.after_epoch(self)  # The run may have stopped between the save and this call.
@@ -355,7 +359,7 @@ class Trainer:
         self.train_state.learners = [learner]
 
         def after_epoch(epoch: int, learning_rate: float) -> None:
-            has_diverged = check_divergence(self.train_state)
+            has_diverged = self._has_diverged(self.train_state)
             self._record(epoch, learner.mean_weights(), learning_rate, learner.values.values())
             if not has_diverged:  # The last finite checkpoint stays.
                 if self.config.patience > 0 or self.method.keeps_best_epoch:
@@ -440,14 +444,23 @@ class Trainer:
             state, stage = probes.train_state, "probes"
         record = self.monitor.count_step(state, stage)
         if record is not None and not all(map(math.isfinite, record.loss.values())):
-            check_divergence(state)
+            self._has_diverged(state)
         if self.reporter is not None:
             self.reporter.count_step(self.status)
         self.unsaved_steps += 1
         may_stop = distributed.world_size() == 1 or self.unsaved_steps % STEPS_BETWEEN_VOTES == 0
         is_due = 0 < self.checkpoint_every <= self.unsaved_steps or (may_stop and self._is_asked_to_stop())
-        if is_due and not check_divergence(state):
+        if is_due and not self._has_diverged(state):
             self.save()
+
+    def _has_diverged(self, state: TrainState) -> bool:
+        """Check what is being trained. This comes before every save, so that the last finite one can be kept."""
+        if state is self.train_state and self._is_finite:
+            self._is_finite = is_finite(self.model)
+            if self._is_finite:
+                return False
+            self.after_overflow()
+        return check_divergence(state)
 
     def _announce_probes(self, epoch_range: EpochRange) -> None:
         if self.reporter is not None:

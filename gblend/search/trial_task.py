@@ -112,10 +112,13 @@ class TrialEvaluator:
         """Evaluate the models after an epoch.
 
         Raises:
-            RuntimeError: The objective is not finite.
+            RuntimeError: The trial has diverged, or its objective is not finite.
             PauseError: The trial pauses after this epoch, or Tune has stopped it.
         """
         task, epoch = self.task, trainer.train_state.epoch
+        if trainer.train_state.has_diverged:
+            rate = trainer.config.optim.learning_rate
+            raise RuntimeError(f"it has diverged in epoch {epoch}, with optim.learning_rate {rate:g}")
         (split,) = trainer.data.splits
         score = trainer.score_main_predictor(split)
         if not math.isfinite(score.value):

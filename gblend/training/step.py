@@ -137,7 +137,7 @@ def _accumulate_gradients(
                 piece.labels,
                 piece_masks[rows],
                 vector,
-                counted,
+                torch.where(counted > 0, counted, 1.0),
                 loss=config.loss,
                 class_weights=class_weights,
             )
@@ -226,7 +226,7 @@ def _forward(
     drops = config.modality_dropout > 0 and FUSED in model.heads
     fused = drop_modalities(present, config.modality_dropout) if drops else None
     # With masks, synchronized workers agree on which encoders run, so either all of them pass masks or none.
-    needs_masks = config.batch_norm == "sync" or not piece.is_complete
+    needs_masks = (config.batch_norm == "sync" and config.missing == "zero") or not piece.is_complete
     arguments = (piece.arrays, present if needs_masks else None, fused, before_fusion)
     if model.compiled:
         for name in model.modalities:
@@ -267,5 +267,4 @@ def _loss_counts(
         label, weights = labels[task_key_of(name)], class_weights.get(task_key_of(name))
         if weights is not None and label.dim() == 1:
             counted[row] *= weights[label.clamp(min=0)]
-    totals = distributed.all_reduce_sum(counted.sum(dim=1))
-    return torch.where(totals > 0, totals, 1.0) / distributed.world_size()
+    return distributed.all_reduce_sum(counted.sum(dim=1)) / distributed.world_size()

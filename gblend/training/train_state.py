@@ -11,7 +11,7 @@ the others.
 """
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -67,8 +67,7 @@ class Learner:
         for branch in branches_of(self.possible_heads):
             encoders = [encoder for name, encoder in model.encoders.items() if branch in (name, FUSED)]
             parameters = model.parameters_of(branch).union(*(encoder.parameters() for encoder in encoders))
-            trained = [each.detach() for each in parameters if each.requires_grad and each.numel()]
-            if nn.utils.get_total_norm(trained, math.inf).isfinite():
+            if are_finite(each for each in parameters if each.requires_grad):
                 return True
         return False
 
@@ -106,7 +105,7 @@ class TrainState:
     last_step: StepTrace | None = None
     """For the log. It is not saved."""
     has_diverged: bool = False
-    """If set, the loop skips all further steps. It is not saved, because the parameters tell it."""
+    """If set, the loop skips all further steps."""
 
     def state_dict(self) -> State:
         """Return all values that the rest of the training depends on, besides the settings."""
@@ -153,6 +152,12 @@ class TrainState:
         """
         steps = f" and {self.step} step{'s' if self.step > 1 else ''}" if self.step else ""
         return f"{self.epoch - start_epoch} of {epochs} epochs{steps}"
+
+
+def are_finite(tensors: Iterable[Tensor]) -> bool:
+    """Return whether all values are finite. This waits for a GPU once."""
+    floats = [each.detach() for each in tensors if each.is_floating_point() and each.numel()]
+    return bool(nn.utils.get_total_norm(floats, math.inf).isfinite())
 
 
 def _stateful_hooks(learner: Learner) -> dict[str, nn.Module]:

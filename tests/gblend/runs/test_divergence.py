@@ -9,7 +9,8 @@ import torch
 import gblend as gb
 from gblend.runs.step_log import read_steps
 from tests.support.feature_tables import noisy_vectors, write_features
-from tests.support.trained_runs import history_of, parameters
+from tests.support.tiny import tiny_config
+from tests.support.trained_runs import history_of, parameters, train_run
 
 CONFIG = gb.recipes.features().with_settings(
     {
@@ -91,3 +92,22 @@ def test_two_workers_end_together(data, tmp_path, ray_session):
     assert all(
         values.isfinite().all() for values in torch.load(tmp_path / "last_finite.pt", weights_only=True).values()
     )
+
+
+@pytest.mark.parametrize("rate", [1e3, 1e5])
+def test_the_kept_checkpoint_has_finite_statistics_of_batch_norm(rate, tmp_path):
+    config = tiny_config(epochs=9).with_settings({"optim.learning_rate": rate, "optim.schedule": "constant"})
+    train_run(tmp_path, "equal", config=config)
+    assert all(
+        values.isfinite().all() for values in torch.load(tmp_path / "last_finite.pt", weights_only=True).values()
+    )
+
+
+def two_rates(draw, config, heads):
+    return gb.TrialConfig(method="equal", settings=TOO_FAST if draw.choice("diverges", (0, 1)) else {})
+
+
+def test_a_search_names_the_cause_and_continues_with_its_other_trials(data, tmp_path, ray_session, lines):
+    gb.tune(data, CONFIG.with_settings({"epochs": 2}), out=tmp_path, space=two_rates, num_samples=2, final_seeds=[1])
+    assert any("failed" in line and "diverged in epoch 1, with optim.learning_rate 1e+09" in line for line in lines)
+    assert gb.load_run(tmp_path).scores["test"] > 0.6
