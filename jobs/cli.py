@@ -32,6 +32,7 @@ from gblend import __version__
 from gblend.aliases import old_names
 from gblend.errors import GblendError, InputError, JobError
 from gblend.jobs.early_start import start_workers_early
+from gblend.jobs.gpu_flags import with_kept_flags
 from gblend.jobs.help import COMMON_FLAGS, metavar, short_help, unwrap_arguments
 from gblend.jobs.hints import did_you_mean, refuse_misspelt_methods, refuse_unknown_subcommand, shorten_complaint
 from gblend.jobs.terminal import (
@@ -276,10 +277,10 @@ def _call(job: Job, arguments: list[str], prog: str | None) -> object:
     try:
         with redirect_stderr(complaint):
             if callable(job):
-                return tyro.cli(_with_output_flags(job, begin), args=arguments, prog=prog)
+                return tyro.cli(_with_output_flags(job, begin, arguments), args=arguments, prog=prog)
             refuse_unknown_subcommand(job, arguments)
             subcommands: dict[str, Callable[..., Any]] = {
-                name: _with_output_flags(each, begin) for name, each in job.items()
+                name: _with_output_flags(each, begin, arguments) for name, each in job.items()
             }
             return tyro.extras.subcommand_cli_from_dict(subcommands, args=arguments, prog=prog)
     except SystemExit:
@@ -287,10 +288,12 @@ def _call(job: Job, arguments: list[str], prog: str | None) -> object:
         raise
 
 
-def _with_output_flags(job: Callable[..., object], begin: Callable[[], object]) -> Callable[..., object]:
+def _with_output_flags(
+    job: Callable[..., object], begin: Callable[[], object], words: Sequence[str]
+) -> Callable[..., object]:
     """Add the output flags to a job, for its help and for hints on misspelt flags. `split_output_flags` has read them.
 
-    ``begin`` is called before the job.
+    ``begin`` is called before the job. ``words`` are the arguments of the command.
     """
     signature = inspect.signature(job)
     added = inspect.Parameter(
@@ -302,7 +305,7 @@ def _with_output_flags(job: Callable[..., object], begin: Callable[[], object]) 
         if "config" in named:
             start_workers_early(plain.__name__, named)
             refuse_misspelt_methods(named.get("methods") or [named.get("method")])  # It imports PyTorch.
-        return job(*given, **named)
+        return job(*given, **with_kept_flags(named, words))
 
     plain = _plain(job)
     call.__doc__ = unwrap_arguments(plain.__doc__)

@@ -5,14 +5,13 @@ ray job submit --working-dir . -- \
 """
 
 import sys
-from typing import Literal
+from typing import Any, Literal
 
 import gblend
 from gblend.config import ComputeConfig
-from gblend.config.defaults import default, is_default
 from gblend.data.choose_window import Crops
 from gblend.errors import InputError
-from gblend.jobs.cli import EventsFlag, MinDurationFlag, StrideFlag, main, prints_log, refuse_unused
+from gblend.jobs.cli import EventsFlag, MinDurationFlag, StrideFlag, Unchanged, main, prints_log, refuse_unused
 from gblend.jobs.terminal import Result, echo, terminal_columns
 from gblend.schemas.checks import require
 from gblend.schemas.run import AUTO_FILE
@@ -43,12 +42,13 @@ def evaluate(
     shortest: MinDurationFlag = None,
     out: str = "",
     gpus: int | None = None,
-    workers: int = default(COMPUTE.world_size),
+    workers: int = COMPUTE.world_size,
     gpus_per_worker: float = COMPUTE.gpus_per_worker,
     cpus_per_worker: float = COMPUTE.cpus_per_worker,
     loader_processes: int = COMPUTE.loader_processes,
     cache_dir: str | None = COMPUTE.cache_dir,
     cache_gib: float = COMPUTE.cache_gib,
+    keep: Unchanged[tuple[Any, ...]] = None,
 ) -> Result:
     """Score every head and every predictor of a finished run, averaged over several windows of each clip.
 
@@ -85,6 +85,7 @@ def evaluate(
         loader_processes: Processes per worker that decode clips ahead. With 0, the worker decodes between batches.
         cache_dir: Directory on each node for copies of remote data, as for `gblend train`.
         cache_gib: Largest size of these copies together.
+        keep: The flags that win over --gpus even with their default values.
     """
     require_suffix(out, ".json", holds="JSON")
     if over_time:
@@ -133,7 +134,8 @@ def evaluate(
     )
     compute = ComputeConfig(
         gpus=gpus,
-        workers=None if is_default(workers) else workers,
+        keep=keep or (),
+        workers=None if workers == 1 and "workers" not in (keep or ()) else workers,
         gpus_per_worker=gpus_per_worker,
         cpus_per_worker=cpus_per_worker,
         loader_processes=loader_processes,

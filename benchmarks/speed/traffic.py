@@ -68,7 +68,7 @@ class Traffic(TorchDispatchMode):
             self.waits += 1
             results = torch.zeros_like(args[0], device="cpu")
         else:
-            results = CUDA_ONLY.get(name, func)(*args, **kwargs)
+            results = (CUDA_ONLY.get(name) or func)(*args, **kwargs)
         # This kernel takes the activations only for their type.
         read = size(args[1:] if name == "batch_norm_gather_stats_with_counts" else args)
         if func.namespace == "c10d":

@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from gblend.api.settings import started_settings
 from gblend.config import ComputeConfig, TrainConfig
-from gblend.config.defaults import is_default
+from gblend.config.compute_config import GPU_RESOURCES, GPU_SETTINGS
 from gblend.config.settings import to_flags
 from gblend.data.batches import batch_sizes
 from gblend.data.run_data import load_run_data
@@ -17,7 +17,7 @@ from gblend.methods import find_method
 from gblend.networks.batch_norm import can_sync_batch_norm
 from gblend.networks.model import make_model
 from gblend.runs.memory_count import count_memory, empty_inputs
-from gblend.workers.gpu_choice import RESOURCES, SETTINGS, choose_resources, choose_settings
+from gblend.workers.gpu_choice import choose_resources, choose_settings
 from gblend.workers.gpu_nodes import find_gpus, gpu_nodes
 
 logger = logging.getLogger(__name__)
@@ -30,7 +30,7 @@ def with_gpu_settings(
 
     Of a cross-validation, ``fold`` is the one that stands for all.
     """
-    unchosen = [name for name in SETTINGS if is_default(getattr(config, name))]
+    unchosen = [name for name in GPU_SETTINGS if compute.leaves_open(name, config)]
     if not (compute.gpus and unchosen):
         return config
     if started := started_settings(out, has_multi_label=False):
@@ -58,7 +58,7 @@ def with_gpu_resources(compute: ComputeConfig, config: TrainConfig | None = None
     if not compute.gpus:
         return compute
     chosen = choose_resources(compute, gpu_nodes(compute)) if compute.gpus_per_worker else compute
-    values = {name: f"{getattr(chosen, name):g}" for name in RESOURCES}
-    values |= {name: getattr(config, name) for name in SETTINGS if config is not None}
+    values = {name: f"{getattr(chosen, name):g}" for name in GPU_RESOURCES}
+    values |= {name: getattr(config, name) for name in GPU_SETTINGS if config is not None}
     logger.info(f"--gpus {compute.gpus} stands for {' '.join(to_flags(values))}")
     return replace(chosen, gpus=None)

@@ -11,7 +11,6 @@ from typing import Any
 
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.custom_code import parse_keywords
-from gblend.config.defaults import is_default
 from gblend.config.settings import flatten_settings, settings_to_repeat
 from gblend.config.train_config import Auto
 from gblend.config.versions import (
@@ -45,7 +44,6 @@ from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import read_object
 from gblend.storage.files import exists, is_local, list_directory
 from gblend.storage.paths import PathLike, absolute
-from gblend.workers.gpu_choice import SETTINGS
 
 logger = logging.getLogger(__name__)
 
@@ -70,9 +68,7 @@ def resolve_config(config: TrainConfig, *, data: str, out: str, schedule: TrialC
     """Return the settings for the work in ``out`` on a dataset."""
     if schedule is not None:
         recipe = recipe_to_tune(config)
-        # A flag with the default value is no change of the recipe, but --gpus must still leave it alone.
-        given = {name: getattr(config, name) for name in SETTINGS if name not in schedule.settings}
-        config = replace(schedule.config(recipe), **given).with_settings(settings_to_repeat(recipe, config))
+        config = schedule.config(recipe).with_settings(settings_to_repeat(recipe, config))
     info = read_dataset_info(data)
     has_multi_label = any(task.kind == "multi" for task in info.tasks)
     started = started_settings(out, has_multi_label=has_multi_label)
@@ -178,7 +174,7 @@ def resolve_compute(compute: ComputeConfig | None, data: str) -> ComputeConfig:
     """Give each of ``gpus`` a worker, make the cache directory absolute, and log cache flags that have no effect."""
     compute = compute or ComputeConfig()
     if compute.gpus:
-        each = 1.0 if is_default(compute.gpus_per_worker) else compute.gpus_per_worker
+        each = 1.0 if compute.leaves_open("gpus_per_worker") else compute.gpus_per_worker
         compute = replace(compute, workers=compute.world_size, gpus_per_worker=each)
     flags = [] if compute.cache_dir is None else [f"--cache-dir {compute.cache_dir}"]
     if compute.cache_gib != ComputeConfig().cache_gib:

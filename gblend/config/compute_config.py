@@ -7,11 +7,14 @@ count the same steps; they would have to agree on the time at every step.
 
 import math
 from dataclasses import dataclass
-from typing import Literal
+from typing import Any, Literal, LiteralString
 
-from gblend.config.defaults import default
 from gblend.errors import InputError
-from gblend.schemas.checks import require, require_choices
+from gblend.schemas.checks import require, require_choices, require_one_of
+
+GPU_RESOURCES = ("workers", "gpus_per_worker", "cpus_per_worker", "loader_processes")
+GPU_SETTINGS = ("precision", "micro_batches", "batch_norm")
+"""What ``gpus`` chooses: fields of `ComputeConfig`, and fields of `TrainConfig`, which affect the result."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -21,6 +24,9 @@ class ComputeConfig:
     gpus: int | None = None
     """GPUs of each run. It chooses workers, cores, loader processes, precision, micro-batches and BatchNorm from the
     nodes and the model, except those that you set, and logs the choice as flags."""
+    keep: tuple[LiteralString, ...] = ()  # tyro makes no flag of this type.
+    """Settings that ``gpus`` must not choose although they have their default values, such as ``("precision",)``.
+    The command line names all flags that it got."""
     workers: int | None = None
     """Number of training processes of each run, which share every batch.
     None: the number that a run in the same directory was started with, otherwise one. Small models train fastest with
@@ -30,15 +36,15 @@ class ComputeConfig:
     None waits until all workers fit. The result is then the same to the bit as without the loss."""
     parallel_runs: int | None = None
     """Number of runs that train at the same time. None: as many as cores, GPUs and memory have room for."""
-    gpus_per_worker: float = default(0.0)
+    gpus_per_worker: float = 0.0
     """GPUs per worker. 0 trains on the CPU."""
-    cpus_per_worker: float = default(1.0)
+    cpus_per_worker: float = 1.0
     """CPU cores per worker, and the number of its threads. Loader processes share them."""
     ingest: Literal["torch", "ray"] = "torch"
     """Where clips are decoded. The batches are the same.
     ``torch``: by each worker on its own node.
     ``ray``: by all free CPUs of the cluster, through Ray Data. Use it if the CPUs of the GPU nodes are too slow."""
-    loader_processes: int = default(0)
+    loader_processes: int = 0
     """Processes per worker that decode clips during training, on its ``cpus_per_worker``.
     With 0, the worker decodes clips itself, between steps."""
     cache_dir: str | None = None
@@ -91,6 +97,8 @@ class ComputeConfig:
         for name in ("loader_processes", "restarts", "checkpoint_every"):
             require(getattr(self, name) >= 0, name, "at least 0", getattr(self, name))
         require_choices(self, "")
+        for name in self.keep:
+            require_one_of("keep", name, GPU_RESOURCES + GPU_SETTINGS)
         if self.ingest == "ray" and self.loader_processes > 0:
             raise InputError(
                 f"loader_processes ({self.loader_processes}) need ingest torch; with ingest ray, free CPUs of the "
@@ -100,6 +108,11 @@ class ComputeConfig:
             raise InputError("in_process trains one run on one worker; leave out workers, parallel_runs and ingest")
         if self.cudnn == "benchmark" and self.gpus_per_worker == 0.0 and not self.gpus:
             raise InputError("cudnn benchmark is for GPUs, and gpus_per_worker is 0; set it to 1, or leave cudnn out")
+
+    def leaves_open(self, name: str, config: Any = None) -> bool:
+        """Return whether ``gpus`` may choose one of these fields, or one of a `TrainConfig`."""
+        owner = config or self
+        return name not in self.keep and getattr(owner, name) == owner.__dataclass_fields__[name].default
 
     @property
     def memory_bytes(self) -> int | None:

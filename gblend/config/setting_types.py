@@ -10,6 +10,9 @@ from gblend.errors import InputError
 
 TYPE_NAMES = {int: "a whole number", float: "a number", str: "text", LiteralString: "text", NoneType: "None"}
 
+THRESHOLDS = ("patience", "ogm_last_epoch", "holdout_max_clips")
+"""Whole numbers that are mostly compared, so that stored runs may have other numbers there."""
+
 _annotations = cache(get_type_hints)
 
 
@@ -20,7 +23,7 @@ def typed_value(section: type, name: str, value: Any, *, setting: str) -> Any:
     >>> typed_value(OptimConfig, "milestones", (3.0, 5), setting="optim.milestones")
     (3, 5)
     """
-    annotation = _annotations(section)[name]
+    annotation = float if name in THRESHOLDS else _annotations(section)[name]
     try:
         return _convert(value, annotation)
     except TypeError:

@@ -163,7 +163,7 @@ class OptimConfig:
     """Weight decay: decoupled for ``adamw``, an L2 penalty for the others."""
     schedule: Literal["constant", "cosine", "step"] = "cosine"
     """Learning-rate schedule. ``step`` multiplies the learning rate by 0.1 at each of ``milestones``."""
-    milestones: tuple[int, ...] = ()
+    milestones: tuple[int | float, ...] = ()
     """Epochs at which ``step`` lowers the learning rate."""
     warmup_epochs: float = 0.0
     """Epochs in which the learning rate first rises linearly from 0."""

@@ -6,7 +6,7 @@ from typing import Any
 
 from gblend.config import TrainConfig
 from gblend.config.custom_code import accepted_keywords, format_call, parse_keywords
-from gblend.config.settings import flatten_settings, setting_names
+from gblend.config.settings import setting_names, setting_of
 from gblend.errors import InputError
 from gblend.methods.base import UNIMODAL_PREFIX
 
@@ -28,7 +28,7 @@ SHARED_SETTINGS = (
 )
 """Those that all methods of a comparison share, because they decide its clips, its scores or its workers."""
 
-SETTINGS, DEFAULTS = setting_names(TrainConfig(name="")), flatten_settings(TrainConfig(name="").to_json())
+SETTINGS = setting_names(TrainConfig(name=""))
 
 
 def is_custom(name: str) -> bool:
@@ -86,7 +86,7 @@ def with_own_settings(name: str, config: TrainConfig) -> TrainConfig:
 
 def _one_spelling(value: Any, setting: str) -> Any:
     """Return a value in the type of its setting, so that equal methods have one name. `with_settings` checks it."""
-    kind = type(DEFAULTS.get(setting))
+    kind = type(setting_of(TrainConfig(name=""), setting))
     is_whole = type(value) in (int, float) and abs(value) < 2**53 and value == int(value)
     return tuple(value) if isinstance(value, list) else kind(value) if is_whole and kind in (int, float) else value
 

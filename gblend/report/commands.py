@@ -214,4 +214,6 @@ def compute_flags(compute: ComputeConfig) -> list[str]:
     >>> compute_flags(ComputeConfig(workers=2, gpus_per_worker=1.0))
     ['--workers', '2', '--gpus-per-worker', '1.0']
     """
-    return to_flags(changed_settings(asdict(ComputeConfig()), asdict(compute)))
+    values = {name: value for name, value in asdict(compute).items() if name != "keep"}
+    kept = {name: values[name] for name in compute.keep if name in values}
+    return to_flags(changed_settings(asdict(ComputeConfig()), values) | kept)

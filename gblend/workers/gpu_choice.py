@@ -9,16 +9,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from gblend.config import ComputeConfig, TrainConfig
-from gblend.config.defaults import is_default
 from gblend.data.batches import MIN_CLIPS
 from gblend.runs.memory_count import MemoryCount
 from gblend.workers.placement import Resources
 
 logger = logging.getLogger(__name__)
-
-RESOURCES = ("workers", "gpus_per_worker", "cpus_per_worker", "loader_processes")
-SETTINGS = ("precision", "micro_batches", "batch_norm")
-"""The chosen fields of `ComputeConfig`, and those of `TrainConfig`, which affect the result."""
 
 LOCAL_NORM_CLIPS = 8
 """Clips of a forward pass from which BatchNorm stays local. It is the usual number for each GPU in video models."""
@@ -50,11 +45,13 @@ def choose_resources(compute: ComputeConfig, nodes: Sequence[Resources]) -> Comp
     )
     # Ray takes fractions only below one core.
     cores = float(math.floor(cores)) if cores >= 1 else math.floor(100 * cores) / 100
-    cores = cores if is_default(compute.cpus_per_worker) else compute.cpus_per_worker
+    cores = cores if compute.leaves_open("cpus_per_worker") else compute.cpus_per_worker
     loaders = compute.loader_processes
-    if is_default(loaders) and compute.ingest == "torch":  # The worker itself needs a core, and memory.
+    if (
+        compute.leaves_open("loader_processes") and compute.ingest == "torch"
+    ):  # The worker itself needs a core, and memory.
         loaders = max(0, int(min(cores - 1, memory_bytes / LOADER_BYTES - 2, MAX_LOADERS)))
-    cores = min(cores, loaders + 1.0) if is_default(compute.cpus_per_worker) else cores
+    cores = min(cores, loaders + 1.0) if compute.leaves_open("cpus_per_worker") else cores
     return replace(compute, cpus_per_worker=cores, loader_processes=loaders)
 
 
@@ -67,18 +64,18 @@ def choose_settings(
     batch_sizes: Sequence[int],
     can_sync: bool,
 ) -> TrainConfig:
-    """Choose those of `SETTINGS` that nobody has set, for steps with these numbers of clips on all workers together."""
+    """Choose those of `GPU_SETTINGS` that nobody has set, for these sizes of the batches of all workers."""
     gpu_bytes = min(gpu.memory_bytes for gpu in gpus)
     available_bytes = compute.gpus_per_worker * gpu_bytes
     fewest = min(batch_sizes) // compute.world_size
     most = math.ceil(max(batch_sizes) / (compute.min_workers or compute.world_size))
-    if is_default(config.precision):
+    if compute.leaves_open("precision", config):
         config = replace(config, precision="bf16" if all(gpu.has_bf16 for gpu in gpus) else "fp32")
 
     def peak_bytes(count: int) -> float:
         return memory.peak_bytes(clips=most, micro_batches=count, precision=config.precision, gpu_bytes=gpu_bytes)
 
-    if is_default(config.micro_batches):
+    if compute.leaves_open("micro_batches", config):
         counts = range(1, max(1, fewest // MIN_CLIPS) + 1)
         fitting = (count for count in counts if peak_bytes(count) <= available_bytes)
         config = replace(config, micro_batches=next(fitting, counts[-1]))
@@ -87,7 +84,7 @@ def choose_settings(
             f"warning: with --micro-batches {config.micro_batches}, a worker may need {needed_bytes / 2**30:.1f} GiB, "
             f"and has {available_bytes / 2**30:.1f}; if it runs out of memory, the error names what to change"
         )
-    if is_default(config.batch_norm):
+    if compute.leaves_open("batch_norm", config):
         # Rounded, because the batches of a dataset are a clip larger or smaller than ``batch_size``.
         clips = round(min(batch_sizes) / compute.world_size / config.micro_batches)
         needs_sync = can_sync and compute.world_size > 1 and clips < LOCAL_NORM_CLIPS

@@ -63,3 +63,8 @@ def test_a_value_of_the_wrong_type_is_one_line(name, value, allowed):
 
 def test_a_whole_number_may_be_a_float():
     assert repr(TrainConfig(name="test").with_settings({"epochs": 3.0}).epochs) == "3"
+
+
+def test_a_milestone_may_lie_within_an_epoch():
+    config = TrainConfig(name="test").with_settings({"optim": {"schedule": "step", "milestones": [1.5, 3]}})
+    assert config.optim.milestones == (1.5, 3)

@@ -3,9 +3,11 @@
 import json
 import subprocess
 import sys
+from dataclasses import asdict
 
 import pytest
 import torch
+import yaml
 
 import gblend as gb
 from gblend.api.settings import resolve_compute
@@ -20,6 +22,11 @@ from tests.support.gpu_memory import A10G, A4000, H100, T4, chosen, counted
 from tests.support.growing_cluster import growing_cluster
 
 AUDIO_VISUAL = ("rgb", "logmel")
+
+
+def test_settings_consist_of_plain_values_that_users_can_store():
+    stored = yaml.safe_load(yaml.safe_dump([asdict(paper_r3d50()), asdict(gb.ComputeConfig())]))
+    assert (stored[0]["precision"], stored[1]["loader_processes"]) == ("fp32", 0)
 
 
 def test_the_count_agrees_with_the_recipe():
@@ -58,7 +65,7 @@ def test_an_encoder_that_reads_values_is_counted_on_the_cpu():
     ],
 )
 def test_settings_follow_the_smallest_gpu_and_the_flags(gpus, settings, expected, lines):
-    config, compute = paper_r3d50().with_settings(settings), gb.ComputeConfig(gpus=len(gpus))
+    config, compute = paper_r3d50().with_settings(settings), gb.ComputeConfig(gpus=len(gpus), keep=tuple(settings))
     assert (chosen(config, compute, gpus, counted(AUDIO_VISUAL)), lines) == (expected, [])
 
 
@@ -75,7 +82,7 @@ def test_a_model_that_may_not_fit_gets_the_smallest_micro_batches_and_a_warning(
         ([{"GPU": 4, "CPU": 48}, {"GPU": 3, "CPU": 16}, {"GPU": 1, "CPU": 8}, {"CPU": 2}], {}, (5, 4)),
         ([{"GPU": 8, "CPU": 96, "memory": 32 * 2**30}], {}, (3, 2)),
         ([{"GPU": 8, "CPU": 4}], {}, (0.5, 0)),
-        ([{"GPU": 8, "CPU": 96}], {"loader_processes": 0}, (1, 0)),
+        ([{"GPU": 8, "CPU": 96}], {"keep": ("loader_processes",)}, (1, 0)),
         ([{"GPU": 8, "CPU": 96}], {"cpus_per_worker": 3}, (3, 2)),
         ([{"GPU": 8, "CPU": 96}], {"ingest": "ray"}, (1, 0)),
     ],
