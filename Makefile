@@ -2,31 +2,42 @@
 PYTHON ?= python3
 VENV := .venv
 STAMP := $(VENV)/.installed
-DEMO_STAMP := $(VENV)/.installed-demo
+USER_STAMP := $(VENV)/.installed-user
 BOUNDS_VENV = .venv-$@
 USER_EXTRAS := backbones,demo,huggingface,lance,lightning,mlflow,onnx,s3,tensorboard,tune,wandb,webdataset
 
-.PHONY: venv demo test test-slow compat lower-bounds upper-bounds lint types docs clean
+.PHONY: install venv demo demo-ray test test-slow compat previous-tests lower-bounds upper-bounds lint types docs clean
 
+# For users: what the README's commands need.
+install: $(USER_STAMP)
+
+# For contributors: all extras, and the development tools.
 venv: $(STAMP)
 
-# pip would compile on one core, and also the packages' own tests. Like pip, this skips files for other Python versions.
+define install_extras
+@$(PYTHON) -c 'import sys; sys.exit(0 if (3, 11) <= sys.version_info < (3, 14) else "the pinned packages exist for Python 3.11 to 3.13, this is " + sys.version.split()[0] + "; run make PYTHON=/path/to/python3.11")'
+@echo 'installing the pinned packages into $(VENV): 7 to 8 GB'
+$(PYTHON) -m venv $(VENV)
+$(VENV)/bin/python scripts/install.py $(1)
+endef
+
+$(USER_STAMP): pyproject.toml constraints.txt
+	$(call install_extras)
+	touch $@
+
+# The tests import far more than the jobs do, in hundreds of processes. This skips files for other Python versions.
 COMPILE := import compileall, re; compileall.compile_dir("$(VENV)/lib", rx=re.compile("/tests/"), quiet=2, workers=0)
 
-# The demo and training need no development tools.
-$(STAMP): EXTRA := dev
-$(DEMO_STAMP): EXTRA := demo
-$(STAMP) $(DEMO_STAMP): pyproject.toml constraints.txt
-	@$(PYTHON) -c 'import sys; sys.exit(0 if (3, 11) <= sys.version_info < (3, 14) else "the pinned packages exist for Python 3.11 to 3.13, this is " + sys.version.split()[0] + "; run make PYTHON=/path/to/python3.11")'
-	@echo 'installing the pinned packages into $(VENV): about 7 minutes, 8.3 GB'
-	$(PYTHON) -m venv $(VENV)
-	$(VENV)/bin/python -m pip install --quiet -c constraints.txt pip setuptools wheel
-	$(VENV)/bin/python -m pip install --quiet --no-compile --no-build-isolation -c constraints.txt -e '.[$(EXTRA)]'
+$(STAMP): pyproject.toml constraints.txt
+	$(call install_extras,dev)
 	$(VENV)/bin/python -W ignore -c '$(COMPILE)'
-	touch $@ $(DEMO_STAMP)
+	touch $@ $(USER_STAMP)
 
-demo: $(DEMO_STAMP)
+demo: install
 	$(VENV)/bin/gblend demo --out demo-out
+
+demo-ray: install
+	$(VENV)/bin/gblend demo --ray --out demo-out
 
 # Every test is in exactly one of these two. TESTS selects a part of the slow ones.
 test: venv
@@ -39,6 +50,10 @@ test-slow: venv
 # Programs written against earlier releases, and data stored with them, must work with this one. `make test` includes this.
 compat: venv
 	$(VENV)/bin/python -m pytest tests/releases
+
+# Before a release: the previous release's quick tests of documented behaviour, on today's source. RELEASE names another commit.
+previous-tests: venv
+	$(VENV)/bin/python -m tests.releases.previous_tests $(RELEASE)
 
 # The README's commands with other versions than the pinned ones, each in a new environment of up to 9 GB.
 INSTALL = $(BOUNDS_VENV)/bin/uv pip install --quiet --python $(BOUNDS_VENV)/bin/python

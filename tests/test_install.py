@@ -1,0 +1,61 @@
+"""scripts/install.py takes packages from where pip would."""
+
+import os
+import subprocess
+import sys
+import zipfile
+
+import pytest
+
+from scripts import install
+
+
+@pytest.fixture
+def pip_config(tmp_path, monkeypatch):
+    for name in [name for name in os.environ if name.startswith(("PIP_", "UV_"))]:
+        monkeypatch.delenv(name)
+    monkeypatch.setenv("PIP_CONFIG_FILE", str(tmp_path / "pip.conf"))
+    return tmp_path / "pip.conf"
+
+
+def test_settings_have_the_precedence_that_pip_gives_them(pip_config, monkeypatch):
+    pip_config.write_text(
+        "[global]\nquiet = 1\ncert = a\nindex-url = a\n[install]\nindex-url = b\n[download]\nindex-url = c\n"
+    )
+    monkeypatch.setenv("PIP_CERT", "my certificates.pem")
+    settings = install.pip_settings()
+    _, variables = install.translate({name: settings[name] for name in ("quiet", "cert", "index-url")})
+    assert variables == {"SSL_CERT_FILE": "my certificates.pem", "UV_INDEX_URL": "b"}
+
+
+def test_uv_takes_the_best_version_of_all_indexes_that_a_constraint_allows(pip_config, tmp_path):
+    pytest.importorskip("uv")
+    for version in (1, 2, 3):
+        folder, name = tmp_path / f"{version}/tiny", f"tiny-{version}-py3-none-any.whl"
+        folder.mkdir(parents=True)
+        (folder / "index.html").write_text(f'<a href="{name}">{name}</a>')
+        with zipfile.ZipFile(folder / name, "w") as wheel:
+            metadata = f"Metadata-Version: 2.1\nName: tiny\nVersion: {version}\n"
+            for file, text in {"METADATA": metadata, "WHEEL": "Wheel-Version: 1.0\n", "RECORD": ""}.items():
+                wheel.writestr(f"tiny-{version}.dist-info/{file}", text)
+    (tmp_path / "limits.txt").write_text("tiny<3")
+    root = tmp_path.as_uri()
+    indexes = {"index-url": f"{root}/2", "extra-index-url": f"{root}/1\n{root}/3"}
+    flags, variables = install.translate({**indexes, "constraint": "limits.txt", "no-cache-dir": "1"})
+    line = [*install.UV_INSTALL, *flags, "--offline", "--target", "target", "tiny"]
+    subprocess.run(line, env={**os.environ, **variables}, cwd=tmp_path, check=True)
+    assert (tmp_path / "target/tiny-2.dist-info").is_dir()
+
+
+@pytest.mark.parametrize(
+    ("settings", "uv_fails", "installer"), [({}, False, "uv"), ({}, True, "pip"), ({"no-index": "1"}, False, "pip")]
+)
+def test_pip_installs_if_uv_fails_or_would_ignore_a_setting(settings, uv_fails, installer, monkeypatch, capfd):
+    def program(name: str, status: int) -> tuple[str, ...]:
+        return sys.executable, "-Sc", f"import sys; print({name!r}, sys.argv[-1]); sys.exit({status})"
+
+    monkeypatch.setattr(install, "pip_settings", lambda: settings)
+    monkeypatch.setattr(install, "PIP", program("pip", 0))
+    monkeypatch.setattr(install, "UV_INSTALL", program("uv", int(uv_fails)))
+    install.install_packages(".[demo]")
+    assert [line for line in capfd.readouterr().out.splitlines() if ".[demo]" in line] == [f"{installer} .[demo]"]
