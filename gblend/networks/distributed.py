@@ -5,6 +5,7 @@ With one process, every function is the identity.
 
 import io
 import warnings
+import weakref
 from collections.abc import Iterable
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any
@@ -88,7 +89,25 @@ def wrap_ddp(model: nn.Module, *, unused: bool) -> nn.Module:
     with warnings.catch_warnings():
         # Newer releases of PyTorch rename this setting. Older ones, which we support, know only this name.
         warnings.filterwarnings("ignore", "`broadcast_buffers` is deprecated", FutureWarning)
-        return DistributedDataParallel(model, broadcast_buffers=False, find_unused_parameters=unused)
+        wrapped = DistributedDataParallel(model, broadcast_buffers=False, find_unused_parameters=unused)
+    for parameter in model.parameters():
+        if parameter.requires_grad and 1 in parameter.shape:
+            hook = parameter.register_post_accumulate_grad_hook(_match_strides)
+            weakref.finalize(wrapped, hook.remove)  # A model is wrapped again for every super-epoch.
+    return wrapped
+
+
+def _match_strides(parameter: Tensor) -> None:
+    """Give a gradient the strides of its parameter, without a copy, if they differ only in axes of size 1.
+
+    The stride of such an axis has no meaning, and a convolution chooses it by its kernel, which depends on the batch
+    size. But DistributedDataParallel compares all strides, and warns of a loss of speed.
+    """
+    gradient, strides = parameter.grad, parameter.stride()
+    if gradient is None or gradient.is_sparse or gradient.stride() == strides:
+        return
+    if all(size == 1 or gradient.stride(axis) == strides[axis] for axis, size in enumerate(parameter.shape)):
+        gradient.as_strided_(parameter.shape, strides)
 
 
 def keep_gradients(network: nn.Module) -> AbstractContextManager[object]:
