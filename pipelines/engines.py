@@ -16,6 +16,7 @@ from gblend.pipelines.decoding.subprocess_client import DecoderClient, shared_de
 from gblend.pipelines.settings import PreprocessConfig, is_table
 from gblend.pipelines.shards.finished_shards import FinishedShard
 from gblend.pipelines.shards.shard_task import DECODERS_PER_GPU, ShardTask, group_tasks, hold_source, write_task
+from gblend.process.logs import log_engine
 from gblend.process.machine_limits import count_cores, is_on_cluster, visible_gpus
 from gblend.schemas.features import FeatureSpec
 from gblend.storage.scratch import process_scratch
@@ -52,16 +53,19 @@ def open_engine(config: PreprocessConfig, *, cluster: Callable[[], AbstractConte
     """Provide the engine for a job. ``cluster`` connects to a Ray cluster, and is called only if Ray is needed."""
     cores, features = count_cores(), config.features
     if is_table(config.videos):  # It is read once, by one process.
+        log_engine("preprocess", "this process")
         with LocalEngine(features, threads=1) as engine:
             yield engine
     elif uses_ray():
         from gblend.pipelines.ray_writer import RayEngine  # Only here, because importing Ray takes a second.
 
+        log_engine("preprocess", "Ray Data")
         with cluster():
             yield RayEngine(features=features)
     else:
         gpus = visible_gpus() if features.wants_gpu else []
         threads = min(cores, DECODERS_PER_GPU * len(gpus)) if gpus else cores
+        log_engine("preprocess", "local processes")
         with LocalEngine(features, threads=threads, gpus=gpus) as engine:
             yield engine
 

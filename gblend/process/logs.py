@@ -16,6 +16,11 @@ RESULT = "gblend.result"
 """Name of the logger for warnings that the commands print as a part of their result, and so not from the log."""
 
 
+def log_engine(job: str, engine: str) -> None:
+    """Name what does the work of a job. The line counts as progress, because programs read the output of some jobs."""
+    logging.getLogger(PROGRESS).info(f"engine of {job}: {engine}")
+
+
 class CallbackHandler(logging.Handler):
     """Passes every record to a function. Unlike in other handlers, an error of that function is raised."""
 

@@ -19,6 +19,7 @@ from gblend.estimation.probes import SubmitProbes
 from gblend.methods import find_method
 from gblend.process.durations import Report
 from gblend.process.global_state import compute_threads
+from gblend.process.logs import log_engine
 from gblend.process.machine_limits import is_on_cluster
 from gblend.process.progress import progress
 from gblend.process.system import require_unix
@@ -91,6 +92,7 @@ def train_in_process(plans: Sequence[Plan], compute: ComputeConfig) -> None:
     """
     if any(plan.workers > 1 or plan.config.blend.probes == "spread" for plan in plans):
         raise InputError("in_process cannot train spread probes, or a run that several workers began; leave it out")
+    log_engine("train", "this process")
     process, threads = WorkerProcess.alone(compute, sharers=1), max(1, int(compute.cpus_per_worker))
     runs = [(plan, run) for plan in plans for run in plan.unfinished]
     with compute_threads(torch_threads=threads, opencv_threads=threads):
@@ -127,6 +129,7 @@ def train_here(
         )
     for line in filter(None, (idle_gpus([machine], compute), clips_in_memory_text([machine], compute, plans), hint)):
         logger.info(line)
+    log_engine("train", "local processes")
     workers = [LocalWorker(number, sharers=count, compute=compute) for number in range(count)]
     train_on_workers(plans, workers, report=report, deadline_s=deadline_s)
 
@@ -171,6 +174,7 @@ def train_on_cluster(
         count, hint = 1, None
     if hint is not None:
         logger.info(hint)
+    log_engine("train", ray_engine(compute))
     with (
         listen_to_workers(compute) as listener,
         serve_probes(plans[0].data, compute, listener=listener, storage=storage)
@@ -179,6 +183,17 @@ def train_on_cluster(
     ):
         workers = make_ray_workers(count, compute=compute, listener=listener, storage=storage)
         train_on_workers(plans, workers, report=report, submit_probes=submit_probes, deadline_s=deadline_s)
+
+
+def ray_engine(compute: ComputeConfig) -> str:
+    """Return the name of what trains or evaluates a run on a cluster.
+
+    >>> ray_engine(ComputeConfig()), ray_engine(ComputeConfig(workers=8, ingest="ray"))
+    ('a Ray actor per run', 'Ray Train with 8 workers per run, fed by Ray Data')
+    """
+    limit = "" if compute.min_workers in (None, compute.world_size) else "up to "
+    workers = "a Ray actor" if compute.world_size == 1 else f"Ray Train with {limit}{compute.world_size} workers"
+    return f"{workers} per run{', fed by Ray Data' if compute.ingest == 'ray' else ''}"
 
 
 def train_on_workers(
