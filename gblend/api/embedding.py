@@ -16,6 +16,7 @@ from gblend.embedding.shard_threads import embed_in_threads, suits_shard_threads
 from gblend.embedding.transcribe_dataset import TranscribeConfig, transcribe_dataset
 from gblend.errors import InputError
 from gblend.process.global_state import compute_threads
+from gblend.process.logs import log_engine
 from gblend.process.machine_limits import count_cores, count_threads, is_on_cluster
 from gblend.process.progress import progress
 from gblend.schemas.checks import require_one_of
@@ -72,10 +73,12 @@ def on_devices(work: Callable[..., Summary], config: Any, device: Device, *, tit
         if is_on_cluster() or (device != "cpu" and torch.cuda.device_count() > 1):
             from gblend.workers.embed_workers import embed_on_cluster  # Only here, because Ray takes a second to load.
 
+            log_engine(title, "Ray Data")
             with connect():
                 return work(config, step=bar.step, embed_shards=partial(embed_on_cluster, device=device))
         if device == "cuda" and not torch.cuda.is_available():
             raise InputError("device cuda: there is no such GPU here; leave --device out")
+        log_engine(title, "this process")
         threads = count_threads()
         if device != "cpu" and torch.cuda.is_available():
             config = replace(config, device="cuda")

@@ -18,6 +18,7 @@ from gblend.inference.prediction import Prediction
 from gblend.inference.prediction_directory import PredictionDirectory, reasons_text
 from gblend.inference.prediction_parts import PartWriter, write_in_order, write_parts
 from gblend.pipelines.decoding.clip_types import DecodeJob
+from gblend.process.logs import log_engine
 from gblend.process.machine_limits import is_on_cluster
 from gblend.process.progress import progress
 from gblend.schemas.checks import require
@@ -49,11 +50,13 @@ def write_predictions(
     with claim_output(out):
         directory = PredictionDirectory(out, model.trained, views, clips=total, max_error_rate=max_error_rate)
         if inputs.sources is None or any(source.contents is not None for source in sources):
+            log_engine("predict", "this process")
             listed = inputs if inputs.sources is None else Inputs(sources=sources, total=total)
             failed = write_in_order(predict_inputs(listed, model, job, views), model.trained, directory)
         else:
             uses_ray = is_on_cluster() or (model.device == "cuda" and torch.cuda.device_count() > 1)
             _check_crops(inputs, model, views)
+            log_engine("predict", "Ray Data" if uses_ray else "this process")
             writer = PartWriter(model=model, job=job, views=views, out=out)
             with connect() if uses_ray else nullcontext(), progress("predict", "clips", total=total) as bar:
                 failed = write_parts(

@@ -16,6 +16,7 @@ from gblend.config.versions import VERSION
 from gblend.data.run_data import HOLDOUT_SPLIT, load_run_data, without_test
 from gblend.errors import InputError, JobError
 from gblend.methods import Equal, Online
+from gblend.process.logs import log_engine
 from gblend.process.progress import progress
 from gblend.recipes import Recipe, load_recipe, recipe_to_tune
 from gblend.report.search_page import trial_row, write_search_report
@@ -89,7 +90,7 @@ from gblend.storage.paths import PathLike, absolute
 from gblend.workers.resources import cluster_nodes, require_room
 from gblend.workers.run_queue import TimeLimitError
 from gblend.workers.session import connect
-from gblend.workers.train_runs import train_plans
+from gblend.workers.train_runs import ray_engine, train_plans
 
 logger = logging.getLogger(__name__)
 
@@ -276,6 +277,7 @@ def run_trials(
         require_room(search.compute, spread=False)
         count, why = max_parallel_trials(cluster_nodes(), search.compute, max_concurrent, plan)
         write_search(search.out, identity, search.checksums)  # not before it is known that this one can run
+        log_engine("tune", f"Ray Tune, and {ray_engine(search.compute)}")
         logger.info(why)
         options = replace(options, max_concurrent=count)
         with progress("tune", "epochs", total=options.samples * search.recipe.epochs) as bar:

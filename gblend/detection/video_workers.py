@@ -28,6 +28,7 @@ from gblend.pipelines.decoding.errors import DecoderCrashError
 from gblend.pipelines.decoding.subprocess_client import DecoderClient, shared_decoder
 from gblend.process.durations import Step
 from gblend.process.global_state import compute_threads
+from gblend.process.logs import log_engine
 from gblend.process.machine_limits import count_cores, count_threads, is_on_cluster
 from gblend.workers.session import connect
 
@@ -89,6 +90,7 @@ def predict_videos(
     ``total`` is the number of videos. If it is unknown, each is predicted before the next is asked for. ``step``
     receives the number of finished videos, with parts of videos, and a note on the latest.
     """
+    log_engine("predict", "Ray Data" if is_on_cluster() else "this process")
     if not is_on_cluster():
         # The decoders need cores, too. Threads of a model that wait for a busy core take ten times as long.
         with compute_threads(torch_threads=min(count_threads(), max(1, count_cores() // 2))):

@@ -10,12 +10,14 @@ from gblend.data.shared_loader import LoaderSettings
 from gblend.errors import InputError, JobError
 from gblend.process.durations import Report
 from gblend.process.global_state import compute_threads
+from gblend.process.logs import log_engine
 from gblend.process.machine_limits import is_on_cluster
 from gblend.process.progress import progress
 from gblend.runs.evaluation import SplitData, evaluate, open_evaluation
 from gblend.runs.evaluation_files import SplitScores
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.workers.session import connect
+from gblend.workers.train_runs import ray_engine
 from gblend.workers.worker import WorkerProcess
 
 logger = logging.getLogger(__name__)
@@ -85,6 +87,7 @@ def evaluate_split(task: EvaluationTask, compute: ComputeConfig, *, storage: str
         raise InputError(f"--without takes some of {', '.join(known)}, but not all; got {' '.join(task.without)}")
     for note in opened.notes:
         logger.warning(note)
+    log_engine("evaluate", "this process" if is_alone else ray_engine(compute))
     with progress("evaluate", "clips", total=len(opened.clips.index)) as bar:
         try:
             if process is None:
