@@ -18,8 +18,9 @@ from gblend.results.table_columns import table_to_text
 from gblend.results.text_format import wrapped
 from gblend.scoring.head_metrics import metric_text
 from gblend.search.final_comparison import (
-    LEGEND,
     WINNER,
+    rows_legend,
+    with_labels,
 )
 from gblend.search.search_config import (
     Search,
@@ -87,9 +88,12 @@ class SearchResult(Tabular):
 
     def to_text(self, *, columns: int | None = None) -> str:
         """Return the winner beside its baselines, and `notes`, wrapped at a width."""
-        legend = f"'{WINNER}' is the best trial ({self.best_method}), trained again with new seeds. {LEGEND}"
+        epochs = self.best_config.epochs
+        legend = (
+            f"'{WINNER}' is the best trial ({self.best_method}), trained again with new seeds. {rows_legend(epochs)}"
+        )
         first = legend if self._tables else headline(self._best, (), metric_text(self._best.metric))
-        tables = [table_to_text(table, columns=columns) for table in self._tables]
+        tables = [table_to_text(with_labels(table, epochs), columns=columns) for table in self._tables]
         return "\n".join([*tables, *(wrapped(text, columns) for text in (first, *self.notes))])
 
     def __fspath__(self) -> str:

@@ -26,7 +26,7 @@ from gblend.runs.dataset_location import read_location
 from gblend.runs.finished_runs import FinishedRun, read_run
 from gblend.scoring.head_metrics import metric_text
 from gblend.search.budget import planned_trials
-from gblend.search.final_comparison import EQUAL, LEGEND, PAPER_SCHEDULE, WINNER, compare_rows
+from gblend.search.final_comparison import EQUAL, PAPER_SCHEDULE, WINNER, compare_rows, rows_legend, with_labels
 from gblend.search.trial_config import SEARCH_FILE
 from gblend.search.trial_files import RUN_DIRECTORY, final_runs, load_trials, read_about
 from gblend.search.trial_results import Trial, best_so_far, best_trial, pareto_trials, scored_split, search_notes
@@ -45,7 +45,7 @@ IMPORTANCE = (
 )
 COST = "Finished trials. Numbered ones are not beaten by any other trial at the same or a lower cost."
 FINAL_COLUMNS: tuple[Group, ...] = ("heads", "metrics", "differences", "cost", "repeats")
-BASELINES = {PAPER_SCHEDULE: "the paper's schedule (10, 5)", EQUAL: label_of_row(EQUAL)}
+BASELINES = {PAPER_SCHEDULE: "the paper's schedule", EQUAL: label_of_row(EQUAL)}
 """Baselines of the winner, with their names in a sentence."""
 WEIGHTS = "Loss weights of the best trial, after each estimate."
 
@@ -93,6 +93,7 @@ def write_search_page(
     """
     best, metric = best_so_far(trials), metric_text(next((t.metric for t in trials if t.metric), "objective"))
     methods, heads = methods_of(trials), () if best_run is None else all_heads([best_run])
+    epochs = 0 if best is None else len(best.reached)
     names = (*heads, *methods)
     weights = Figure(missing="No trial was finished.") if best_run is None else weights_figure([best_run])
     section = partial(figure_section, names=names, legend=methods if len(methods) > 1 else (), layout="panels wide")
@@ -105,7 +106,7 @@ def write_search_page(
         headline=headline(best, tables, metric),
         facts=[*(compare_with(tables[0], WINNER, BASELINES) if tables else []), *notes],
         split=scored_split(trials),
-        final_legend=LEGEND,
+        final_legend=rows_legend(epochs),
         best=None
         if best is None
         else [(name, value_text(value)) for name, value in best.trial_config.settings.items()],
@@ -128,7 +129,7 @@ def write_search_page(
             ),
         },
         front=[trial_row(trial, best) for trial in pareto_trials(trials)],
-        final=_final_table(tables[0]) if tables else None,
+        final=_final_table(with_labels(tables[0], epochs)) if tables else None,
         metric=metric,
         trials=[trial_row(trial, best) for trial in sorted(trials, key=lambda t: t.number)],
         settings=settings([config]),

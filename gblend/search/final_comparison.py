@@ -20,6 +20,7 @@ from gblend.results.comparison_table import ComparisonTable, comparison_tables
 from gblend.runs.finished_runs import read_run
 from gblend.runs.plan import Plan, make_plan
 from gblend.runs.run_files import identifying_settings
+from gblend.schedule import super_epochs
 from gblend.schemas.run import CONFIG_FILE, RESULT_FILE
 from gblend.search.trial_config import TrialConfig
 from gblend.storage.documents import read_object
@@ -28,12 +29,7 @@ from gblend.storage.files import exists, list_directory
 FINAL_DIRECTORY, FINAL_FILE = "final", "final.json"
 
 WINNER, PAPER_SCHEDULE, EQUAL, RECIPE = "found", f"{Online().name} (10, 5)", Equal().name, "recipe"
-"""Names of the rows in the final table."""
-
-LEGEND = (
-    f"'{PAPER_SCHEDULE}' is the paper's schedule. It and '{EQUAL}' have all settings of the best trial but its "
-    f"blending. '{RECIPE}' has equal weights and the settings without a search."
-)
+"""Names of the rows in the final table, as files have them. Readers see `row_label`."""
 
 PAPER_SUPER_EPOCHS: dict[str, Any] = {"blend.first_epochs": 10, "blend.next_epochs": 5}
 """Lengths of the super-epochs in the paper's experiments."""
@@ -51,6 +47,33 @@ class Row:
     def directories(self) -> list[str]:
         """Directories of its own runs, by seed."""
         return [run.directory for run in self.plan.runs if run.spec.method == self.method]
+
+
+def row_label(row: str, epochs: int) -> str:
+    """Return the name of a row for readers. That of the paper's schedule has the super-epochs that fit into the run.
+
+    >>> [row_label(PAPER_SCHEDULE, epochs) for epochs in (6, 12, 45)]
+    ['online (6)', 'online (10, 2)', 'online (10, 5)']
+    """
+    if row != PAPER_SCHEDULE:
+        return row
+    lengths = super_epochs(epochs, *PAPER_SUPER_EPOCHS.values())
+    return f"{Online().name} ({', '.join(map(str, lengths[:2]))})"
+
+
+def with_labels(table: ComparisonTable, epochs: int) -> ComparisonTable:
+    """Return a final table with the `row_label` of each row, to show it."""
+    return replace(table, rows=tuple(replace(row, method=row_label(row.method, epochs)) for row in table.rows))
+
+
+def rows_legend(epochs: int) -> str:
+    """Explain the baselines of a winner with so many epochs."""
+    label = row_label(PAPER_SCHEDULE, epochs)
+    cut = "" if label == PAPER_SCHEDULE else f", cut off after epoch {epochs}"
+    return (
+        f"'{label}' is the paper's schedule{cut}. It and '{EQUAL}' have all settings of the best trial but its "
+        f"blending. '{RECIPE}' has equal weights and the settings without a search."
+    )
 
 
 def winner_and_baselines(winner: TrialConfig, recipe: TrainConfig) -> dict[str, TrialConfig]:
@@ -101,7 +124,8 @@ def plan_rows(
             return f"{directory}/{run.name}"
 
         plan = make_plan(data, config, [row.method], seeds, compute=compute, directory_of=run_directory, recipe=recipe)
-        rows.append(Row(name=name, method=row.method, plan=replace(plan, label="" if name == row.method else name)))
+        label = "" if name == row.method else row_label(name, config.epochs)
+        rows.append(Row(name=name, method=row.method, plan=replace(plan, label=label)))
     return rows
 
 

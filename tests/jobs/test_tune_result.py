@@ -84,7 +84,9 @@ def test_the_controls_have_the_winners_model_and_the_recipe_has_its_own_row(sear
     runs = {row: gb.load_run(run) for row, (run,) in final_runs(search.result.path, None).items()}
     sizes = {row: (run.config.model.tensor_width, run.config.epochs) for row, run in runs.items()}
     assert sizes == {"found": (32, 4), "online (10, 5)": (32, 4), "equal": (32, 4), "recipe": (4, 2)}
-    assert all(any(f"/4] {row}" in line for line in search.lines) for row in runs)
+    assert all(any(f"/4] {row}" in line for line in search.lines) for row in ("found", "online (4)", "equal", "recipe"))
+    assert "online (4)" in search.result.to_text()
+    assert "(10, 5)" not in search.result.to_text()
     assert sum(run.to_json()["branch_epochs"] for run in runs.values()) == search.cost.final_branch_epochs[1] == 26
     assert sum(search.result.trials["branch_epochs"].to_pylist()) == search.cost.search_branch_epochs[1]
 
@@ -98,7 +100,7 @@ def test_the_winners_model_predicts(search):
 
 def test_the_report_shows_every_trial_and_row_and_asks_nothing_of_the_network(search):
     page = Path(search.result, "report.html").read_text()
-    assert all(part in page for part in ('data-trial="0"', 'data-trial="1"', 'data-method="online (10, 5)"'))
+    assert all(part in page for part in ('data-trial="0"', 'data-trial="1"', 'data-method="online (4)"'))
     assert page.count("<svg") >= 3
     assert "http://" not in page.replace("http://www.w3.org", "")
 

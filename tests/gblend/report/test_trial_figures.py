@@ -98,7 +98,7 @@ def final_table(winner=(0.9, 0.8, 0.85), paper=(0.8, 0.75, 0.7), equal=(0.85, 0.
 def test_the_winner_is_compared_with_the_baselines_seed_by_seed():
     against_paper, against_equal = compare_with(final_table(), WINNER, BASELINES)
     # Differences 0.1, 0.05, 0.15 and three times 0.05, with their standard deviations (n - 1).
-    assert against_paper.startswith("Against the paper's schedule (10, 5): +0.100 ± 0.050, ")
+    assert against_paper.startswith("Against the paper's schedule: +0.100 ± 0.050, ")
     assert against_equal.startswith("Against equal weights: +0.050 ± 0.000, ")
 
 
