@@ -19,7 +19,6 @@ import logging
 import math
 import os
 import threading
-from collections import Counter
 from collections.abc import Generator, Iterable, Sequence
 from functools import cache
 from typing import Any, Literal, cast
@@ -30,6 +29,7 @@ from ray.data import ActorPoolStrategy
 from ray.exceptions import RayError
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
+from gblend.pipelines.row_attempts import Attempts
 from gblend.process.durations import LINE_EVERY_S
 from gblend.process.logs import PROGRESS
 from gblend.process.machine_limits import GPU_LABEL, can_add_nodes, read_node_limits
@@ -52,27 +52,6 @@ NOT_ON_GPU_NODES = {GPU_LABEL: "!yes"}
 
 class WorkerError(RayError):
     """Workers of the cluster failed, although nothing is known to be wrong with a row. The text is one line."""
-
-
-class Attempts:
-    """Counts how often the steps of a job began each row. An actor on the node of the driver, which ends with it."""
-
-    def __init__(self, claims: Sequence[str] = ()) -> None:
-        self._begun, self._claims, self._has_begun = Counter[str](), claims, False
-
-    def begin(self, name: str) -> tuple[int, Sequence[str]]:
-        """Count an attempt. Return the number of attempts so far, and the driver's claims of its outputs."""
-        self._begun[name] += 1
-        self._has_begun = True
-        return self._begun[name], self._claims
-
-    def has_begun(self) -> bool:
-        """Whether any row has got a worker."""
-        return self._has_begun
-
-    def forget(self, name: str) -> None:
-        """Count from 0 again, after an attempt has succeeded."""
-        del self._begun[name]
 
 
 def count_attempts() -> Any:

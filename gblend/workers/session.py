@@ -44,8 +44,10 @@ ONE_MACHINE_SETTINGS = {
 NO_USAGE_STATS = {"RAY_USAGE_STATS_ENABLED": "0"}
 """A driver needs this as well as the head: for these statistics, Ray Data polls a Prometheus server on port 9090."""
 
+ONE_THREAD = {"OMP_NUM_THREADS": "1"}
+
 WORKER_SETUP = {"worker_process_setup_hook": "gblend.process.collector.collect_rarely"}
-"""What the processes of a private cluster call before they import PyTorch. Elsewhere, the hook is the user's."""
+"""What the workers of a private cluster, or of a submitted job without a hook, call before they import PyTorch."""
 
 SCRATCH_PREFIX = "gb-"
 """Prefix of the directories of private clusters."""
@@ -97,23 +99,14 @@ def _start(num_cpus: int | None) -> Scratch | None:
     import ray
 
     address = os.environ.get("RAY_ADDRESS")
-    environment = {"OMP_NUM_THREADS": "1"}
     quiet: dict[str, Any] = {"logging_level": logging.WARNING, "log_to_driver": False}
     if address:
-        if _sets_threads():
-            environment.clear()  # Ray refuses variables that the submitted job sets too.
         with _connection_errors(f"cannot join the Ray cluster at {address} (from RAY_ADDRESS)"):
-            ray.init(address=address, runtime_env={"env_vars": environment}, **quiet)
+            ray.init(address=address, runtime_env=_added_runtime_env(), **quiet)
         scratch = None
     else:
-        environment |= {name: os.environ.get(name, value) for name, value in ONE_MACHINE_SETTINGS.items()}
-        environment["PYTHONPATH"] = os.pathsep.join(_import_paths())
-        # Ray puts sockets below this directory, and a socket path may have 107 bytes.
-        scratch = make_scratch(SCRATCH_PREFIX, root=short_temporary_directory())
-        environment |= offline_head_environment(scratch.path) | LOOPBACK_ENVIRONMENT
-        # Ray makes its directory writable for everybody, so it lies in one that only the user can enter.
-        directory = os.path.join(scratch.path, "r")
-        os.mkdir(directory)
+        scratch, directory = make_head_directory()
+        environment = private_head_environment(scratch.path)
         # Workers need the user's credentials and cached models.
         of_workers = {"HOME": os.path.expanduser("~")}
         with _connection_errors("cannot start a private Ray cluster"), environment_variables(environment):
@@ -125,13 +118,34 @@ def _start(num_cpus: int | None) -> Scratch | None:
                 _temp_dir=directory,
                 # Without a dashboard nobody reads metrics, and their thread has crashed a driver of Ray 2.60.
                 _system_config={"enable_metrics_collection": False},
-                **_memory_of_allocation(),
+                **memory_of_allocation(),
                 **quiet,
             )
     return scratch
 
 
-def _memory_of_allocation() -> dict[str, Any]:
+def make_head_directory() -> tuple[Scratch, str]:
+    """Make the temporary directory of a private cluster. Return it, and the directory in it for Ray's own files."""
+    # Ray puts sockets below this directory, and a socket path may have 107 bytes.
+    scratch = make_scratch(SCRATCH_PREFIX, root=short_temporary_directory())
+    # Ray makes its directory writable for everybody, so it lies in one that only the user can enter.
+    directory = os.path.join(scratch.path, "r")
+    os.mkdir(directory)
+    return scratch, directory
+
+
+def private_head_environment(directory: str) -> dict[str, str]:
+    """Return the environment variables of a head for this machine alone, except for its token."""
+    return {
+        **ONE_THREAD,
+        **{name: os.environ.get(name, value) for name, value in ONE_MACHINE_SETTINGS.items()},
+        "PYTHONPATH": os.pathsep.join(_import_paths()),
+        **offline_head_environment(directory),
+        **LOOPBACK_ENVIRONMENT,
+    }
+
+
+def memory_of_allocation() -> dict[str, Any]:
     """Return the memory of a private cluster if a cgroup limits it. Ray reads only the root of the cgroups."""
     free = free_memory_bytes()
     if free >= ALLOCATION_SHARE * machine_free_bytes():
@@ -152,20 +166,24 @@ def offline_head_environment(directory: str | os.PathLike[str]) -> dict[str, str
     """Return environment variables with which a Ray head sends nothing to other hosts. Its home is in ``directory``.
 
     Even with usage statistics off, the head of Ray 2.60 asks the metadata addresses of three clouds where it runs,
-    unless its home directory has the configuration file of a cluster. An empty one is enough.
+    unless its home directory has the configuration file of a cluster. An empty one is enough. A head of ``ray start``
+    also tells Ray's server that the statistics are off, unless the URL of that server is empty.
     """
     home = Path(directory, "home")
     home.mkdir()
     (home / CLUSTER_CONFIG_FILE).write_text("{}")
     # Python looks for the packages of `pip install --user` in the home directory.
-    return {"HOME": str(home), "PYTHONUSERBASE": site.getuserbase(), **NO_USAGE_STATS}
+    return {"HOME": str(home), "PYTHONUSERBASE": site.getuserbase(), **NO_USAGE_STATS, "RAY_USAGE_STATS_REPORT_URL": ""}
 
 
-def _sets_threads() -> bool:
-    """Tell whether the environment or the submitted job sets the number of threads."""
-    submitted = json.loads(os.environ.get(JOB_CONFIG) or "{}")
-    variables = (submitted.get("runtime_env") or {}).get("env_vars") or {}
-    return "OMP_NUM_THREADS" in os.environ or "OMP_NUM_THREADS" in variables
+def _added_runtime_env() -> dict[str, Any]:
+    """Return the settings for workers that the user has not made. Ray refuses those that the submitted job has too."""
+    job = json.loads(os.environ.get(JOB_CONFIG) or "{}")
+    submitted = job.get("runtime_env") or {}
+    sets_threads = not ONE_THREAD.keys().isdisjoint([*os.environ, *(submitted.get("env_vars") or {})])
+    # Only the driver of a submitted job shows that gblend can be imported on the cluster, also by Ray's own actors.
+    hook = WORKER_SETUP if job and WORKER_SETUP.keys().isdisjoint(submitted) else {}
+    return {"env_vars": {} if sets_threads else {**ONE_THREAD}, **hook}
 
 
 @contextmanager

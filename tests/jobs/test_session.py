@@ -87,6 +87,14 @@ def test_threads_that_a_submitted_job_has_set_are_not_set_again(init, monkeypatc
         assert init["runtime_env"]["env_vars"] == sent
 
 
+@pytest.mark.parametrize("runtime_env", [{}, {"worker_process_setup_hook": "mine.set_up"}])
+def test_a_submitted_job_gets_a_setup_hook_unless_it_has_one(init, monkeypatch, runtime_env):
+    monkeypatch.setenv("RAY_ADDRESS", "head:6379")
+    monkeypatch.setenv("RAY_JOB_CONFIG_JSON_ENV_VAR", json.dumps({"runtime_env": runtime_env}))
+    with connect():
+        assert ("worker_process_setup_hook" in init["runtime_env"]) == (not runtime_env)
+
+
 @pytest.mark.parametrize(
     "error", [RuntimeError("x"), ConnectionError("x"), AuthenticationError("x"), ValueError("x"), Exception("x")]
 )
