@@ -1,6 +1,7 @@
 r"""Run every step on recordings of Atari games: play, make a manifest and a dataset, train, compare, report.
 
 gblend demo --out demo-out
+gblend demo --ray --out demo-out    # as jobs on a Ray cluster
 """
 
 import os
@@ -8,21 +9,24 @@ import shlex
 import sys
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
+from dataclasses import asdict
 from pathlib import Path
 
 from gblend.config import ComputeConfig
-from gblend.demo.atari import GAMES, generate, plan_clips
-from gblend.jobs.cli import main, prints_log
+from gblend.demo.atari import GAMES, ClipPlan, generate, plan_clips
+from gblend.jobs.cli import main, prints_log, refuse_unused
 from gblend.jobs.compare import compare
 from gblend.jobs.manifest import manifest
 from gblend.jobs.preprocess import preprocess
 from gblend.jobs.shell import gblend_here
 from gblend.jobs.terminal import Result, echo
 from gblend.pipelines.sources.build import SpanFlags
+from gblend.process.machine_limits import count_cores
 from gblend.process.progress import progress
 from gblend.recipes import demo as recipe
 from gblend.schemas.features import FlowSpec, RgbSpec
+from gblend.schemas.run import REPORT_FILE
 from gblend.storage.outputs import claim_output
 
 CLIPS_PER_CLASS = {"train": 32, "val": 6, "test": 24}
@@ -43,7 +47,12 @@ FLOW = FlowSpec(bound_px=16.0, codec="raw")
 
 @prints_log
 def demo(
-    *, out: str = "demo-out", seeds: tuple[int, ...] = (0, 1), seed: int = 0, workers: int | None = None
+    *,
+    out: str = "demo-out",
+    seeds: tuple[int, ...] = (0, 1),
+    seed: int = 0,
+    workers: int | None = None,
+    ray: bool = False,
 ) -> Result:
     """Make an audio-visual dataset from Atari games, compare methods on it and write a report.
 
@@ -54,20 +63,17 @@ def demo(
         seeds: Training seeds of every method.
         seed: Seed of the clips.
         workers: Number of training processes of each run. Default: one, with several runs at the same time.
+        ray: Instead, start a Ray cluster on this machine and submit four jobs to it: preprocess, tune, train on two
+            workers, and predict. The results go to OUT/ray.
     """
+    if ray:
+        refuse_unused(demo, "with --ray", seeds=seeds, workers=workers)
+        return demo_on_ray(Path(out, "ray").resolve(), seed=seed)
     root = Path(out).resolve()
     plans = plan_clips(GAMES, clips_per_class=CLIPS_PER_CLASS, seed=seed)
     echo(f"four steps, with two seeds 6 to 15 minutes on two cores: {', '.join(STEPS)}; the last takes most of it")
-    playing = f"playing {', '.join(GAMES)}: {len(plans)} clips of 2 s with audio"
     with claim_output(str(root)):
-        with stage(1, playing), progress("play", "clips", total=len(plans)) as shown:
-            made = generate(plans, root / "videos", on_progress=lambda done, total: shown.step(done, total, ""))
-        with stage(2, "manifest"):
-            clips = manifest["csv"](
-                annotations=str(made.annotations),
-                flags=SpanFlags(videos=str(root / "videos"), out=str(root / "clips.parquet")),
-                task="action",
-            ).path
+        clips = record_clips(plans, root, steps=len(STEPS))
         with stage(3, "decoding, optical flow, log-mel, Arrow shards"):
             preprocess(
                 manifest=clips,
@@ -94,6 +100,47 @@ def demo(
     return report
 
 
+def demo_on_ray(root: Path, *, seed: int) -> Result:
+    """Record one game, and submit the jobs that lead from its clips to predictions."""
+    # Not at the top, because they import PyTorch, which `--help` must not wait for.
+    from gblend.demo import ray_jobs
+    from gblend.demo.ray_head import SUBMIT, start_head
+    from gblend.inference.prediction_directory import read_parts
+
+    plans, commands = ray_jobs.plan_game(root / "videos", seed=seed), ray_jobs.job_commands(root)
+    steps = 3 + len(commands)
+    with claim_output(str(root)), ExitStack() as cluster:
+        record_clips(plans, root, steps=steps)
+        with stage(3, "starting a Ray cluster on this machine", steps=steps):
+            # On a single core, the workers take turns.
+            head = cluster.enter_context(start_head(num_cpus=max(ray_jobs.WORKERS, count_cores())))
+            echo(f"Ray's dashboard, until the demo ends: {head.address}")
+            echo(f"it asks for the token in this file:   {head.token_file}")
+        for number, (title, command) in enumerate(commands.items(), start=4):
+            with stage(number, title, steps=steps):
+                echo(f"$ {shlex.join([*SUBMIT, *command])}")
+                head.submit(command)
+    paths = {"run": f"{root}/run", "search": f"{root}/search", "predictions": f"{root}/predictions.parquet"}
+    score, examples = ray_jobs.score_predictions(read_parts(paths["predictions"]), plans)
+    echo(f"the cluster has stopped\n\n{score}\n\n{examples}\n")
+    echo(f"the trials of the search: {paths['search']}/{REPORT_FILE}")
+    echo("for the model and its loss weights over time, open this file in a browser:")
+    return Result(path=f"{paths['run']}/{REPORT_FILE}", data={"score": asdict(score), **paths})
+
+
+def record_clips(plans: Sequence[ClipPlan], root: Path, *, steps: int) -> str:
+    """Play the games and list their clips, as the first two of so many steps. Return the path of the manifest."""
+    playing = f"playing {', '.join(dict.fromkeys(plan.game for plan in plans))}: {len(plans)} clips of 2 s with audio"
+    with stage(1, playing, steps=steps), progress("play", "clips", total=len(plans)) as shown:
+        made = generate(plans, root / "videos", on_progress=lambda done, total: shown.step(done, total, ""))
+    with stage(2, "manifest", steps=steps):
+        return manifest["csv"](
+            annotations=str(made.annotations),
+            flags=SpanFlags(videos=str(root / "videos"), out=str(root / "clips.parquet")),
+            task="action",
+        ).path
+
+
 def next_steps(out: str, *, seeds: Sequence[int], command: str) -> list[str]:
     """Return more commands to try. ``command`` calls gblend, and ``out`` is as the user gave it.
 
@@ -113,9 +160,9 @@ def next_steps(out: str, *, seeds: Sequence[int], command: str) -> list[str]:
 
 
 @contextmanager
-def stage(number: int, title: str) -> Iterator[None]:
+def stage(number: int, title: str, *, steps: int = len(STEPS)) -> Iterator[None]:
     """Print the title of a step, and how long it took."""
-    echo(f"== {number}/{len(STEPS)} {title}")
+    echo(f"== {number}/{steps} {title}")
     started_s = time.monotonic()
     yield
     echo(f"   {time.monotonic() - started_s:.0f} s")

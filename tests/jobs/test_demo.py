@@ -1,5 +1,6 @@
 """`gblend demo` at a small size, and what it says around its steps."""
 
+import re
 import shlex
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -7,10 +8,13 @@ from pathlib import Path
 import pytest
 
 import gblend.jobs.demo
+from gblend.demo.ray_jobs import job_commands
 from gblend.jobs.cli import main, run
 from gblend.jobs.demo import next_steps
 from gblend.jobs.terminal import Result
 from gblend.storage.dataset_files import read_dataset_info
+from tests.support.commands import commands_in
+from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.report
 
@@ -73,3 +77,24 @@ def test_what_it_says_to_run_next_can_be_copied_from_a_folder_with_a_space_in_it
     methods, inspect, _ = next_steps("my demo", seeds=[3], command="gblend")
     assert shlex.split(methods.split(":", 1)[1])[4:] == ["my demo/data", "--out", "my demo/comparison", "--seeds", "3"]
     assert shlex.split(inspect.split(":", 1)[1])[2] == "my demo/data"
+
+
+@pytest.mark.parametrize("flag", ["--seeds", "--workers"])
+def test_flags_of_the_comparison_are_refused_on_ray(flag, tmp_path, capsys):
+    assert main(["demo", "--ray", "--out", str(tmp_path), flag, "3"]) == 1
+    assert f"{flag} changes nothing with --ray" in capsys.readouterr().err
+
+
+def test_clips_of_another_seed_are_refused_on_ray_before_anything_is_recorded(tmp_path, capsys):
+    clip = tmp_path / "ray/videos/train/enduro-0-noop.mp4"
+    clip.parent.mkdir(parents=True)
+    clip.touch()
+    assert main(["demo", "--ray", "--out", str(tmp_path), "--seed", "1"]) == 1
+    assert "is no clip of --seed 1" in capsys.readouterr().err
+    assert [*tmp_path.rglob("*.*")] == [clip]
+
+
+def test_the_tutorial_has_the_commands_of_the_demo():
+    blocks = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/tutorial.md").read_text(), flags=re.DOTALL)
+    shown = commands_in("\n".join(blocks))
+    assert all(command[1:] in shown for command in job_commands(Path("$OUT")).values())

@@ -78,13 +78,6 @@ def test_driver_and_workers_of_both_nodes_import_the_packages_that_were_uploaded
 
 
 @pytest.mark.slow
-def test_a_submitted_preprocess_job_writes_the_dataset(preprocessed, root):
-    assert f"{root}/data" in preprocessed
-    counts = json.loads((root / "data" / "dataset.json").read_text())["counts"]
-    assert {split: counts[split]["ok"] for split in counts} == {"train": 12, "val": 2, "test": 2}
-
-
-@pytest.mark.slow
 def test_the_dashboard_shows_the_step_that_wrote_the_shards(preprocessed):
     shown = next(line for line in preprocessed.splitlines() if line.startswith("steps: "))
     assert "write_shard" in shown

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from benchmarks.shared.processes import descendants
+from gblend.demo.ray_head import free_port
 from gblend.workers.private_access import new_token_environment
 from gblend.workers.session import ONE_MACHINE_SETTINGS, offline_head_environment
 from tests.support import ray_worker
@@ -51,12 +52,6 @@ class JobServer:
         ended = self.ended("-m", *line.split())
         assert ended.returncode == 0, ended.stdout + ended.stderr
         return ended.stdout
-
-
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
 
 
 def responds(url: str, token: str) -> bool:

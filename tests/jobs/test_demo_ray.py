@@ -1,0 +1,139 @@
+"""`gblend demo --ray` with fewer clips and a smaller search: interrupted in its last job, and then continued."""
+
+import ipaddress
+import json
+import os
+import re
+import select
+import signal
+import socket
+import subprocess
+import sys
+import urllib.error
+import urllib.request
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import numpy as np
+import psutil
+import pytest
+
+import gblend as gb
+from gblend.demo.atari import ACTIONS, AUDIO_HZ, CLIP_S, FPS, Recording, plan_clips, write_clip
+from gblend.demo.ray_jobs import GAME
+from gblend.runs.finished_runs import read_run
+
+CLIPS_PER_CLASS = {"train": 6, "val": 1, "test": 2}
+
+SMALL_SEARCH = (
+    "--num-samples 1 --modalities rgb logmel --input.frames 2 --input.crop-px 8 --input.scale-px 8 "
+    "--input.mel-frames 8 --model.visual-layers 1 --model.audio-layers 1 --batch-size 8 --optim.learning-rate 0.01"
+)
+
+SMALL_DEMO = f"""
+import signal, sys
+from gblend.demo import ray_jobs
+from gblend.jobs.cli import main
+
+signal.signal(signal.SIGINT, signal.default_int_handler)  # Tests that run in the background would ignore Ctrl-C.
+ray_jobs.CLIPS_PER_CLASS = {CLIPS_PER_CLASS}
+ray_jobs.JOBS[[*ray_jobs.JOBS][1]] += " {SMALL_SEARCH}"
+sys.exit(main())
+"""
+
+
+def write_easy_clips(videos: Path) -> None:
+    """Nothing can be learned from so few games. So the demo finds all episodes but one, with a color for each class."""
+    for plan in plan_clips([GAME], clips_per_class=CLIPS_PER_CLASS)[len(ACTIONS) :]:
+        number = 1 + ACTIONS.index(plan.action)
+        color = [200 * int(bit) + plan.seed for bit in f"{number:03b}"]
+        frames = np.full((round(CLIP_S * FPS), 48, 48, 3), color, np.uint8)
+        samples = 8000 * np.sin(0.1 * number * np.arange(CLIP_S * AUDIO_HZ))
+        write_clip(Recording(frames=frames, samples=samples.astype(np.int16)), videos / plan.path)
+
+
+@contextmanager
+def started_demo(out: Path, other_server: socket.socket, *flags: str) -> Iterator[subprocess.Popen[str]]:
+    """The demo of a user who has a proxy and another cluster, both at this socket."""
+    address = f"http://127.0.0.1:{other_server.getsockname()[1]}"
+    environment = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
+    environment |= dict.fromkeys(("http_proxy", "https_proxy", "RAY_ADDRESS"), address)
+    line = [sys.executable, "-c", SMALL_DEMO, "demo", "--ray", "--out", str(out), *flags]
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
+    with subprocess.Popen(line, env=environment, cwd=out.parent, start_new_session=True, **pipes) as demo:
+        try:
+            yield demo
+        finally:
+            demo.kill()
+
+
+def read_until(demo: subprocess.Popen[str], start: str) -> str:
+    logged = ""
+    for line in demo.stdout:
+        logged += line
+        if line.startswith(start):
+            return logged
+    raise AssertionError(logged)
+
+
+def submitted_jobs(address: str, token: str) -> list[tuple[str, str]]:
+    request = urllib.request.Request(f"{address}/api/jobs/", headers={"Authorization": f"Bearer {token}"})
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=60) as response:
+        jobs = sorted(json.load(response), key=lambda job: job["start_time"])
+    return [(job["entrypoint"], job["status"]) for job in jobs if job["type"] == "SUBMISSION"]
+
+
+def processes_in(directory: Path) -> list[psutil.Process]:
+    """All processes of the demo inherit its working directory, whoever their parent is now."""
+    return [process for process in psutil.process_iter(["cwd"]) if process.info["cwd"] == str(directory)]
+
+
+def listening_hosts(processes: list[psutil.Process]) -> Iterator[str]:
+    for process in processes:
+        with suppress(psutil.NoSuchProcess):
+            yield from (each.laddr.ip for each in process.net_connections() if each.status == "LISTEN")
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(1500)
+def test_four_submitted_jobs_train_a_model_and_ctrl_c_leaves_no_process(tmp_path):
+    pytest.importorskip("ale_py", reason="the games need gblend[demo]")
+    out = tmp_path / "my demo"
+    write_easy_clips(out / "ray/videos")
+    with socket.create_server(("127.0.0.1", 0)) as other_server:
+        with started_demo(out, other_server) as demo:
+            logged = read_until(demo, "engine of predict")
+            demo.send_signal(signal.SIGSTOP)  # So it cannot end before Ctrl-C, however slow this test is.
+            address, token_file = re.search(r"dashboard.*: (\S+)\n.*: +(\S+)", logged).groups()
+            commands, statuses = zip(*submitted_jobs(address, Path(token_file).read_text().strip()), strict=True)
+            assert [command.split()[1] for command in commands] == ["preprocess", "tune", "train", "predict"]
+            assert statuses[:3] == ("SUCCEEDED",) * 3
+            assert [*commands] == re.findall(r"^\$ ray job submit .*?-- (.*)", logged, flags=re.MULTILINE)
+            with pytest.raises(urllib.error.HTTPError, match="403"):
+                submitted_jobs(address, "another-token")
+            hosts = listening_hosts(processes_in(tmp_path))
+            assert {ipaddress.ip_address(host.removeprefix("::ffff:")).is_loopback for host in hosts} == {True}
+            os.killpg(demo.pid, signal.SIGINT)
+            demo.send_signal(signal.SIGCONT)
+            assert demo.stdout.read().endswith("run the same command again to continue\n")
+            assert demo.wait() == 130
+        assert psutil.wait_procs(processes_in(tmp_path), timeout=60)[1] == []
+        assert not Path(token_file).parent.exists()
+        for engine in ("preprocess: Ray Data", "tune: Ray Tune", "train: Ray Train with 2", "predict: Ray Data"):
+            assert f"engine of {engine}" in logged
+        assert "Grad strides" not in logged
+
+        with started_demo(out, other_server, "--json") as demo:
+            logged = demo.stdout.read()
+            assert demo.wait() == 0, logged
+        assert psutil.wait_procs(processes_in(tmp_path), timeout=60)[1] == []
+        assert select.select([other_server], [], [], 0)[0] == []
+    assert {*re.findall(r"engine of (\w+)", logged)} == {"predict"}  # The other jobs have nothing left to do.
+    assert "constructor arguments" not in logged
+    result = json.loads(logged.splitlines()[-1])
+    score, run = result["score"], read_run(result["run"])
+    assert score["value"] >= 2 * score["guessing"]
+    assert score["value"] == pytest.approx(gb.load_run(result["run"]).scores["test"], abs=0.1)
+    assert (run.result.method, run.result.workers, len(run.estimates)) == ("online", 2, 4)
+    assert Path(result["result"]).is_file()
