@@ -26,6 +26,8 @@ extra:
 nav:
   - Start: index.md
   - Quickstart: quickstart.md
+  - Tutorial on Ray: tutorial.md
+  - Architecture: architecture.md
   - Guides:
       - Kinetics: guides/kinetics.md
       - AudioSet: guides/audioset.md

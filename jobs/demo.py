@@ -146,14 +146,14 @@ def next_steps(out: str, *, seeds: Sequence[int], command: str) -> list[str]:
 
     >>> for line in next_steps("demo-out", seeds=[0, 1], command="gblend"):
     ...     print(line)
-    all methods:        gblend compare demo --data demo-out/data --out demo-out/comparison --seeds 0 1
+    add the ensembles:  gblend compare demo --data demo-out/data --out demo-out/comparison --seeds 0 1
     look at the clips:  gblend inspect demo-out/data --contact-sheet demo-out/sheet.png
     your own videos:    README.md, "Your own videos"
     """
     more = [command, "compare", "demo", "--data", f"{out}/data", "--out", f"{out}/comparison"]
     look = [command, "inspect", f"{out}/data", "--contact-sheet", f"{out}/sheet.png"]
     return [
-        f"all methods:        {shlex.join([*more, '--seeds', *map(str, seeds)])}",
+        f"add the ensembles:  {shlex.join([*more, '--seeds', *map(str, seeds)])}",
         f"look at the clips:  {shlex.join(look)}",
         'your own videos:    README.md, "Your own videos"',
     ]
