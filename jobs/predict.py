@@ -19,6 +19,7 @@ from gblend.pipelines.annotations.events.videos import LABEL_STUDIO_RATE
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.pipelines.settings import is_clip_table
 from gblend.process.logs import log_engine
+from gblend.process.machine_limits import is_on_cluster
 from gblend.schemas.checks import require
 from gblend.storage.outputs import require_writable_file
 from gblend.storage.paths import absolute, require_suffix
@@ -120,7 +121,8 @@ def predict(
             require_writable_file(absolute(out))
         with gblend.load_run(run) as model:
             predictions = model.iter_predictions(given, **options)
-            log_engine("predict", "this process")  # Not in the API, which a service calls for every request.
+            if is_on_cluster():  # Elsewhere there is no other engine, and programs read both outputs of this job.
+                log_engine("predict", "this process; Ray Data needs an --out that ends with .parquet")
             is_single = len(files) == 1 and files[0] != "-" and not is_clip_table(files[0]) and not is_folder(files[0])
             return print_predictions(
                 predictions, top=top, out=out and absolute(out), format=format, is_single=is_single

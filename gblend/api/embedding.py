@@ -2,7 +2,7 @@
 
 import logging
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import asdict, replace
 from functools import partial
 from typing import Any, Literal, TypeVar, get_args
@@ -12,6 +12,7 @@ import torch
 from gblend.data.clip_texts import have_texts_changed
 from gblend.data.embedding_source import read_embedding_sources
 from gblend.embedding.embed_dataset import EmbedConfig, embed_dataset
+from gblend.embedding.finished_dataset import EmbedShards, embed_here
 from gblend.embedding.shard_threads import embed_in_threads, suits_shard_threads, with_divided_batch
 from gblend.embedding.transcribe_dataset import TranscribeConfig, transcribe_dataset
 from gblend.errors import InputError
@@ -69,17 +70,25 @@ def on_devices(work: Callable[..., Summary], config: Any, device: Device, *, tit
     """Embed or transcribe a dataset on this machine or, on the cluster or several GPUs, in workers of Ray."""
     require_one_of("device", device, get_args(Device))
     require_one_of("on_change", config.on_change, ("refuse", "redo"))
+
+    def named(engine: str, embed_shards: EmbedShards) -> EmbedShards:
+        def embed(shard_work: Any, shards: Sequence[str]) -> Any:
+            if shards:  # Only now the input is checked, and there is work.
+                log_engine(title, engine)
+            return embed_shards(shard_work, shards)
+
+        return embed
+
     with claim_output(config.data), progress(title, "clips") as bar:
         if is_on_cluster() or (device != "cpu" and torch.cuda.device_count() > 1):
             from gblend.workers.embed_workers import embed_on_cluster  # Only here, because Ray takes a second to load.
 
-            log_engine(title, "Ray Data")
             with connect():
-                return work(config, step=bar.step, embed_shards=partial(embed_on_cluster, device=device))
+                on_cluster = named("Ray Data", partial(embed_on_cluster, device=device))
+                return work(config, step=bar.step, embed_shards=on_cluster)
         if device == "cuda" and not torch.cuda.is_available():
             raise InputError("device cuda: there is no such GPU here; leave --device out")
-        log_engine(title, "this process")
-        threads = count_threads()
+        threads, here = count_threads(), embed_here
         if device != "cpu" and torch.cuda.is_available():
             config = replace(config, device="cuda")
             if isinstance(config, EmbedConfig):  # A GPU is faster than one core can decode, so every core decodes.
@@ -87,7 +96,7 @@ def on_devices(work: Callable[..., Summary], config: Any, device: Device, *, tit
         elif isinstance(config, EmbedConfig):
             shard_clips = [shard.clips for shard in read_dataset_info(config.data).shards]
             if suits_shard_threads(config, shard_clips, threads=threads):
-                work = partial(work, embed_shards=partial(embed_in_threads, threads=threads))
+                here = partial(embed_in_threads, threads=threads)
                 config, threads = with_divided_batch(config, threads=threads), 1
         with compute_threads(torch_threads=threads):
-            return work(config, step=bar.step)
+            return work(config, step=bar.step, embed_shards=named("this process", here))
