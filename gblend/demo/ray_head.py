@@ -23,6 +23,7 @@ from typing import Any
 from gblend.demo import supervisor
 from gblend.errors import ClusterError, InputError, JobError
 from gblend.process.termination import GRACE_S, Terminated
+from gblend.storage.shared_memory import remove_unused_memory
 from gblend.workers.private_access import new_token_environment
 from gblend.workers.session import make_head_directory, memory_of_allocation, private_head_environment
 
@@ -127,6 +128,7 @@ def start_head(*, num_cpus: int) -> Iterator[RayHead]:
     with ExitStack() as stack:
         scratch, directory = make_head_directory()
         stack.callback(scratch.remove)
+        stack.callback(remove_unused_memory)  # A job that is killed leaves its clips there.
         # The dashboard would query whatever listens on port 9090. This port refuses, as on a host without Prometheus.
         no_prometheus = stack.enter_context(socket.socket())
         no_prometheus.bind((HOST, 0))
