@@ -18,7 +18,7 @@ from concurrent.futures import ProcessPoolExecutor, as_completed
 from concurrent.futures.process import BrokenProcessPool
 from dataclasses import dataclass
 from itertools import chain
-from multiprocessing import get_context, parent_process
+from multiprocessing import parent_process
 from pathlib import Path
 from threading import Thread
 from types import ModuleType
@@ -29,8 +29,8 @@ import numpy as np
 
 from gblend.errors import InputError
 from gblend.pipelines.annotations.csv_cells import format_csv
+from gblend.process.fork_server import fork_server
 from gblend.process.machine_limits import count_cores
-from gblend.process.system import prepare_child_processes
 from gblend.storage.documents import write_text
 
 ACTIONS = ("noop", "left", "right", "fire", "left-fire", "right-fire")
@@ -199,8 +199,7 @@ def generate(
     kept = done = len(plans) - sum(map(len, missing.values()))
     episodes = list(missing.values())
     tasks = [[*chain(*episodes[at : at + episodes_per_task])] for at in range(0, len(episodes), episodes_per_task)]
-    prepare_child_processes("the demo")
-    with ProcessPoolExecutor(count_cores(), get_context("forkserver"), initializer=_end_with_parent) as pool:
+    with ProcessPoolExecutor(count_cores(), fork_server("the demo", imports=()), initializer=_end_with_parent) as pool:
         try:
             for finished in as_completed([pool.submit(make_clips, task, root) for task in tasks]):
                 done += finished.result()

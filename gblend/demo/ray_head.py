@@ -154,7 +154,7 @@ def start_head(*, num_cpus: int) -> Iterator[RayHead]:
         log, token_file = Path(scratch.path, "start.log"), Path(scratch.path, "token")
         token_file.write_text(f"{environment['RAY_AUTH_TOKEN']}\n")
         process = subprocess.Popen(
-            [sys.executable, "-m", supervisor.__name__, "ray", "start", *START_FLAGS, *flags],
+            [sys.executable, "-P", "-m", supervisor.__name__, "ray", "start", *START_FLAGS, *flags],
             env=environment,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,

@@ -8,15 +8,14 @@ import json
 import logging
 import os
 import site
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import Any
 
-import gblend
 from gblend.errors import ClusterError
 from gblend.process.global_state import environment_variables, log_levels
+from gblend.process.import_path import PACKAGE, has_other_gblend, import_path
 from gblend.process.machine_limits import CLUSTER_CONFIG_FILE, count_cores, free_memory_bytes
 from gblend.process.system import machine_free_bytes, require_unix, short_temporary_directory
 from gblend.process.termination import keep_sigterm_handler
@@ -57,9 +56,6 @@ ALLOCATION_SHARE = 0.95
 
 OBJECT_STORE_SHARE, OBJECT_STORE_BYTES = 0.3, (80 * 2**20, 8 * 2**30)
 """Ray's default fraction of the memory for its object store, and the range that it accepts with any ``/dev/shm``."""
-
-CHECKOUT = Path(gblend.__file__ or "").resolve().parents[1]
-"""The directory that holds ``gblend/``. For an installed gblend, this is ``site-packages``."""
 
 
 @contextmanager
@@ -139,7 +135,9 @@ def private_head_environment(directory: str) -> dict[str, str]:
     return {
         **ONE_THREAD,
         **{name: os.environ.get(name, value) for name, value in ONE_MACHINE_SETTINGS.items()},
-        "PYTHONPATH": os.pathsep.join(_import_paths()),
+        "PYTHONPATH": import_path(),
+        # Later, Ray puts the driver's working directory first, which may have another gblend.
+        "RAY_preload_python_modules": "gblend",
         **offline_head_environment(directory),
         **LOOPBACK_ENVIRONMENT,
     }
@@ -153,13 +151,6 @@ def memory_of_allocation() -> dict[str, Any]:
     least, most = OBJECT_STORE_BYTES
     store = min(max(int(OBJECT_STORE_SHARE * free), least), most)
     return {"object_store_memory": store, "_memory": max(free - store, least)}
-
-
-def _import_paths() -> list[str]:
-    """Return where this process finds gblend and the user's modules. Those of a cluster start in other directories."""
-    installed = tuple(os.path.join(os.path.abspath(prefix), "lib") for prefix in (sys.prefix, sys.base_prefix))
-    paths = [*os.environ.get("PYTHONPATH", "").split(os.pathsep), *map(os.path.abspath, sys.path), str(CHECKOUT)]
-    return [path for path in dict.fromkeys(paths) if os.path.isdir(path) and not path.startswith(installed)]
 
 
 def offline_head_environment(directory: str | os.PathLike[str]) -> dict[str, str]:
@@ -180,10 +171,14 @@ def _added_runtime_env() -> dict[str, Any]:
     """Return the settings for workers that the user has not made. Ray refuses those that the submitted job has too."""
     job = json.loads(os.environ.get(JOB_CONFIG) or "{}")
     submitted = job.get("runtime_env") or {}
-    sets_threads = not ONE_THREAD.keys().isdisjoint([*os.environ, *(submitted.get("env_vars") or {})])
+    of_job = submitted.get("env_vars") or {}
+    variables = {**ONE_THREAD} if ONE_THREAD.keys().isdisjoint([*os.environ, *of_job]) else {}
+    if has_other_gblend(os.curdir) and "PYTHONPATH" not in of_job:
+        # Workers search the driver's directory, where a clone would hide an editable installation.
+        variables["PYTHONPATH"] = os.pathsep.join([str(PACKAGE.parent), "${PYTHONPATH}"])
     # Only the driver of a submitted job shows that gblend can be imported on the cluster, also by Ray's own actors.
     hook = WORKER_SETUP if job and WORKER_SETUP.keys().isdisjoint(submitted) else {}
-    return {"env_vars": {} if sets_threads else {**ONE_THREAD}, **hook}
+    return {"env_vars": variables, **hook}
 
 
 @contextmanager
