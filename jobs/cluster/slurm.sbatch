@@ -19,7 +19,7 @@
 set -u
 
 # Other users can reach the nodes, and other jobs on them may run Ray, too.
-export RAY_AUTH_MODE=${RAY_AUTH_MODE:-token} RAY_USAGE_STATS_ENABLED=0
+export RAY_AUTH_MODE=${RAY_AUTH_MODE:-token} RAY_USAGE_STATS_ENABLED=0 RAY_USAGE_STATS_REPORT_URL=
 port=$((20000 + SLURM_JOB_ID % 10000))
 mapfile -t nodes < <(scontrol show hostnames "$SLURM_JOB_NODELIST")
 head=${SLURMD_NODENAME:-${nodes[0]}} # The node on which this script runs.
