@@ -97,4 +97,4 @@ docs: venv
 	NO_MKDOCS_2_WARNING=1 $(VENV)/bin/mkdocs build --strict
 
 clean:
-	rm -rf $(VENV) .venv-*-bounds demo-out site .pytest_cache .ruff_cache .import_linter_cache
+	rm -rf $(VENV) .venv-*-bounds demo-out site .hypothesis .pytest_cache .ruff_cache .import_linter_cache
