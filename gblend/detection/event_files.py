@@ -69,11 +69,14 @@ def _csv(events: Sequence[Event]) -> str:
     return format_csv([header, *([row[name] for name in header] for row in map(event_row, events))])
 
 
+def _cue_text(label: str) -> str:
+    return _one_line(label).replace("{\\", f"{{{JOINER}\\")  # Players take {\an8} for a position.
+
+
 def _srt(events: Sequence[Event]) -> str:
     cues = []
     for number, event in enumerate(events, start=1):
-        label = _one_line(event.label).replace("<", f"<{JOINER}").replace("-->", f"--{JOINER}>")
-        label = label.replace("{\\", f"{{{JOINER}\\")  # Players take {\an8} for a position.
+        label = _cue_text(event.label).replace("<", f"<{JOINER}").replace("-->", f"--{JOINER}>")
         cues.append(f"{number}\n{clock(event.start_s, ',')} --> {clock(event.end_s, ',')}\n{label}\n")
     return "\n".join(cues)
 
@@ -81,7 +84,7 @@ def _srt(events: Sequence[Event]) -> str:
 def _vtt(events: Sequence[Event]) -> str:
     text = "WEBVTT\n"
     for event in events:
-        label = html.escape(_one_line(event.label), quote=False).replace("{\\", "&#123;\\")
+        label = html.escape(_cue_text(event.label), quote=False)
         text += f"\n{clock(event.start_s, '.')} --> {clock(event.end_s, '.')}\n{label}\n"
     return text
 
