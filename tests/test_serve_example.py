@@ -14,7 +14,8 @@ from tests.support.small_classifiers import Colours, photo_model
 
 pytest.importorskip("ray.serve", reason="the example needs ray[serve]")
 
-from fastapi import HTTPException, Request
+from fastapi import Request
+from starlette.exceptions import HTTPException
 
 from benchmarks.speed.serve_load import post, service, stalling
 from examples import serve as example

@@ -35,7 +35,7 @@ def default_first_cut(
         starts.append(sum(lengths[: 1 + config.blend.staleness]))
     moved = {*config.optim.milestones} ^ {*recipe.optim.milestones}
     starts += sorted(epoch for epoch in config.optim.milestones if moved and min(moved) <= epoch < config.epochs)[:1]
-    return max(math.ceil(fraction * config.epochs), 1 + max(starts))
+    return max(math.ceil(fraction * config.epochs), 1 + math.ceil(max(starts)))
 
 
 def default_rung_fraction(recipe: TrainConfig, *, fraction: float = FIRST_CUT_FRACTION) -> float:

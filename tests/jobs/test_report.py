@@ -129,7 +129,7 @@ def test_data_that_cannot_be_reached_and_unfinished_runs_are_said_on_the_page(tm
     out = report((str(tmp_path / "cmp"),), out=str(tmp_path / "page.html")).path
     text = Path(out).read_text(encoding="utf-8")
     assert "Sample clips and the data section are left out" in text
-    assert "Not finished, so not on this page: online-s0." in text
+    assert "Not finished, so without scores: online-s0." in text
     assert 'id="data"' not in text
 
 

@@ -62,7 +62,8 @@ def test_after_a_failure_the_next_trial_trains_them_again(search):
 )
 def test_a_trial_without_an_objective_says_why(tmp_path, loss_nats, count, reason):
     score = HeadScore(loss_nats=loss_nats, metrics={"mAP": math.nan}, count=count)
-    trainer: Any = SimpleNamespace(train_state=SimpleNamespace(epoch=1), score_main_predictor=lambda _split: score)
+    trainer: Any = SimpleNamespace(score_main_predictor=lambda _split: score)
+    trainer.train_state = SimpleNamespace(epoch=1, has_diverged=False)
     trainer.data = SimpleNamespace(splits={"val": ()})
     task: Any = SimpleNamespace(trial_directory=str(tmp_path))
     with pytest.raises(RuntimeError, match=f"after epoch 1, the mAP is not a number: .*{reason}"):
