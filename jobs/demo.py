@@ -123,6 +123,8 @@ def demo_on_ray(root: Path, *, seed: int) -> Result:
     paths = {"run": f"{root}/run", "search": f"{root}/search", "predictions": f"{root}/predictions.parquet"}
     score, examples = ray_jobs.score_predictions(read_parts(paths["predictions"]), plans)
     echo(f"the cluster has stopped\n\n{score}\n\n{examples}\n")
+    command = [gblend_here(), "predict", "--run", paths["run"], str(root / "videos" / plans[-1].path)]
+    echo(f"to predict without a cluster: {shlex.join(command)}")
     echo(f"the trials of the search: {paths['search']}/{REPORT_FILE}")
     echo("for the model and its loss weights over time, open this file in a browser:")
     return Result(path=f"{paths['run']}/{REPORT_FILE}", data={"score": asdict(score), **paths})

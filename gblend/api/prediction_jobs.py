@@ -58,7 +58,8 @@ def write_predictions(
             _check_crops(inputs, model, views)
             log_engine("predict", "Ray Data" if uses_ray else "this process")
             writer = PartWriter(model=model, job=job, views=views, out=out)
-            with connect() if uses_ray else nullcontext(), progress("predict", "clips", total=total) as bar:
+            cluster = connect(uses_ray_data=True) if uses_ray else nullcontext()
+            with cluster, progress("predict", "clips", total=total) as bar:
                 failed = write_parts(
                     sources, writer, directory, step=bar.step, on_cluster=model.device if uses_ray else None
                 )

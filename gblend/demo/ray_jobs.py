@@ -50,7 +50,9 @@ def plan_game(videos: Path, *, seed: int) -> tuple[ClipPlan, ...]:
     """List the clips to record into a directory. It must have no others, because a search cannot change its data."""
     plans = plan_clips([GAME], clips_per_class=CLIPS_PER_CLASS, seed=seed)
     if others := {*videos.glob("*/*.mp4")} - {videos / plan.path for plan in plans}:
-        raise InputError(f"{min(others)} is no clip of --seed {seed}; use the seed that recorded it, or another --out")
+        raise InputError(
+            f"{min(others)} is not a clip of --seed {seed}; use the seed that recorded it, or another --out"
+        )
     return plans
 
 

@@ -96,7 +96,7 @@ def predict_videos(
         with compute_threads(torch_threads=min(count_threads(), max(1, count_cores() // 2))):
             yield from _predict_here(sources, predictor, total=total, step=step)
         return
-    with connect():
+    with connect(uses_ray_data=True):
         yield from _predict_on_cluster(list(sources), predictor, step=step)
 
 

@@ -195,8 +195,8 @@ def trial_row(trial: Trial, best: Trial | None) -> dict[str, Any]:
         "objective": decimal(trial.objective),
         "to_best": "" if best is None or is_best else decimal(trial.objective - best.objective, signed=True),
         "epochs": 0 if last is None else last.epoch,
-        "branch_epochs": f"{trial.branch_epochs:g}",
-        "estimation_epochs": "0" if last is None else f"{last.estimation_epochs:g}",
+        "branch_epochs": f"{round(trial.branch_epochs, 1):g}",
+        "estimation_epochs": "0" if last is None else f"{round(last.estimation_epochs, 1):g}",
         "seconds": "" if last is None else f"{last.seconds:.0f}",
         "point": ", ".join(
             f"{setting_name(name)} {value_text(value)}" for name, value in trial.point.items() if name != "method"

@@ -204,6 +204,6 @@ def trial_text(trial: Trial) -> str:
     return (
         f"trial {trial.number} {trial.state} after {trial.last.epoch} epochs: {trial.trial_config.method}, "
         f"{trial.split} {metric_text(trial.metric)} {trial.objective:.3f}, "
-        f"{trial.branch_epochs:g} branch epochs, "
+        f"{round(trial.branch_epochs, 1):g} branch epochs, "
         f"{trial.last.seconds:.0f} s{reason}"
     )

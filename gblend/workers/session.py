@@ -10,6 +10,7 @@ import os
 import site
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 
@@ -51,15 +52,15 @@ WORKER_SETUP = {"worker_process_setup_hook": "gblend.process.collector.collect_r
 SCRATCH_PREFIX = "gb-"
 """Prefix of the directories of private clusters."""
 
-ALLOCATION_SHARE = 0.95
+ALLOCATION_FRACTION = 0.95
 """With less than this fraction of the machine's free memory, a process counts as limited."""
 
-OBJECT_STORE_SHARE, OBJECT_STORE_BYTES = 0.3, (80 * 2**20, 8 * 2**30)
+OBJECT_STORE_FRACTION, OBJECT_STORE_BYTES = 0.3, (80 * 2**20, 8 * 2**30)
 """Ray's default fraction of the memory for its object store, and the range that it accepts with any ``/dev/shm``."""
 
 
 @contextmanager
-def connect(*, num_cpus: int | None = None) -> Iterator[None]:
+def connect(*, num_cpus: int | None = None, uses_ray_data: bool = False) -> Iterator[None]:
     """Connect to a cluster for the time of a ``with`` block, unless this process is connected already.
 
     A private cluster has the cores and the memory of this process's allocation, or ``num_cpus``. Every process of the
@@ -71,6 +72,8 @@ def connect(*, num_cpus: int | None = None) -> Iterator[None]:
     if ray.is_initialized():
         yield
         return
+    if uses_ray_data:
+        import_module("ray.data")  # A later import would reset the levels of its loggers.
     # Ray Data would warn that its progress bars are off.
     levels: dict[str, int] = dict.fromkeys(("ray.data", "ray.train", "ray.tune"), logging.WARNING)
     variables = {ACCELERATOR_OVERRIDE: os.environ.get(ACCELERATOR_OVERRIDE, "0")}
@@ -146,10 +149,10 @@ def private_head_environment(directory: str) -> dict[str, str]:
 def memory_of_allocation() -> dict[str, Any]:
     """Return the memory of a private cluster if a cgroup limits it. Ray reads only the root of the cgroups."""
     free = free_memory_bytes()
-    if free >= ALLOCATION_SHARE * machine_free_bytes():
+    if free >= ALLOCATION_FRACTION * machine_free_bytes():
         return {}
     least, most = OBJECT_STORE_BYTES
-    store = min(max(int(OBJECT_STORE_SHARE * free), least), most)
+    store = min(max(int(OBJECT_STORE_FRACTION * free), least), most)
     return {"object_store_memory": store, "_memory": max(free - store, least)}
 
 
@@ -182,9 +185,9 @@ def _added_runtime_env() -> dict[str, Any]:
 
 
 @contextmanager
-def _connection_errors(what: str) -> Iterator[None]:
+def _connection_errors(message: str) -> Iterator[None]:
     """Raise any error while connecting as a `ClusterError`, which a job shows as one line."""
     try:
         yield
     except Exception as error:  # Ray raises a plain ``Exception`` if a node does not start in time.
-        raise ClusterError(f"{what}: {error}") from error
+        raise ClusterError(f"{message}: {error}") from error

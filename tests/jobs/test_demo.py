@@ -90,7 +90,7 @@ def test_clips_of_another_seed_are_refused_on_ray_before_anything_is_recorded(tm
     clip.parent.mkdir(parents=True)
     clip.touch()
     assert main(["demo", "--ray", "--out", str(tmp_path), "--seed", "1"]) == 1
-    assert "is no clip of --seed 1" in capsys.readouterr().err
+    assert "is not a clip of --seed 1" in capsys.readouterr().err
     assert [*tmp_path.rglob("*.*")] == [clip]
 
 

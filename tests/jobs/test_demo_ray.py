@@ -131,6 +131,7 @@ def test_four_submitted_jobs_train_a_model_and_ctrl_c_leaves_no_process(tmp_path
         assert select.select([other_server], [], [], 0)[0] == []
     assert {*re.findall(r"engine of (\w+)", logged)} == {"predict"}  # The other jobs have nothing left to do.
     assert "constructor arguments" not in logged
+    assert "streaming_executor" not in logged
     result = json.loads(logged.splitlines()[-1])
     score, run = result["score"], read_run(result["run"])
     assert score["value"] >= 2 * score["guessing"]
