@@ -87,6 +87,16 @@ def test_threads_that_a_submitted_job_has_set_are_not_set_again(init, monkeypatc
         assert init["runtime_env"]["env_vars"] == sent
 
 
+@pytest.mark.parametrize(("of_job", "sent"), [({}, f"{ROOT}:${{PYTHONPATH}}"), ({"PYTHONPATH": "mine"}, None)])
+def test_beside_a_clone_workers_get_the_path_of_gblend_unless_they_have_one(init, monkeypatch, tmp_path, of_job, sent):
+    (tmp_path / "gblend").mkdir()
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("RAY_ADDRESS", "head:6379")
+    monkeypatch.setenv("RAY_JOB_CONFIG_JSON_ENV_VAR", json.dumps({"runtime_env": {"env_vars": of_job}}))
+    with connect():
+        assert init["runtime_env"]["env_vars"].get("PYTHONPATH") == sent
+
+
 @pytest.mark.parametrize("runtime_env", [{}, {"worker_process_setup_hook": "mine.set_up"}])
 def test_a_submitted_job_gets_a_setup_hook_unless_it_has_one(init, monkeypatch, runtime_env):
     monkeypatch.setenv("RAY_ADDRESS", "head:6379")

@@ -31,8 +31,9 @@ class WaitForFile:
     title: str = "wait"
 
     def work(self, process: WorkerProcess) -> int:
-        of_torchrun = [os.environ[name] for name in ("LOCAL_WORLD_SIZE", "NODE_RANK", "ACCELERATE_TORCH_DEVICE")]
-        assert of_torchrun == ["2", "0", "cpu"]
+        if distributed.world_size() > 1:
+            of_torchrun = [os.environ[name] for name in ("LOCAL_WORLD_SIZE", "NODE_RANK", "ACCELERATE_TORCH_DEVICE")]
+            assert of_torchrun == ["2", "0", "cpu"]
         process.report(0.5, self.file)
         while not Path(self.file).exists():
             time.sleep(0.01)
