@@ -11,6 +11,7 @@ import math
 import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from decimal import Decimal
 from typing import Any, Literal
 
 import numpy as np
@@ -142,7 +143,7 @@ def _classes_of(labels: Any, task: str) -> tuple[list[str], pa.Array, pa.Array]:
 
 def _sorted_classes(names: set[str]) -> list[str]:
     if all(name.removeprefix("-").isascii() and name.removeprefix("-").isdigit() for name in names):
-        return sorted(names, key=lambda name: (int(name), name))
+        return sorted(names, key=lambda name: (Decimal(name), name))  # `int` refuses over 4,300 digits.
     return sorted(names)
 
 

@@ -149,3 +149,9 @@ def test_json_with_half_a_character_is_read_and_endless_nesting_is_refused(save)
     assert spans_in(save("a.jsonl", json_lines([(0, 25, "dog \ud83d")]))) == [(0, 25, "dog \ufffd")]
     with pytest.raises(InputError, match="has no rows"):
         events_in(save("a.json", "[" * 100_000))
+
+
+def test_a_label_may_have_thousands_of_digits(save):
+    label = "9" * 5000
+    path = save("events.csv", f"path,start,end,label\n{VIDEO},0,1,{label}\n")
+    assert [event.label for event in events_in(path)] == [label]
