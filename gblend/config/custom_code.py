@@ -144,7 +144,10 @@ def parse_keywords(arguments: str) -> dict[str, Any]:
     dot = "\N{MIDDLE DOT}"  # Python allows it in names.
     text_or_name = r"""('(?:\\.|[^'\\])*'|"(?:\\.|[^"\\])*")|[\w.]+\s*="""
     arguments = re.sub(text_or_name, lambda match: match[1] or match[0].replace(".", dot), arguments)
-    call = ast.parse(f"create({arguments}", mode="eval").body
+    try:
+        call = ast.parse(f"create({arguments}", mode="eval").body
+    except (MemoryError, RecursionError):  # This is how Python's parser reports that its stack is full.
+        raise ValueError("its arguments are nested too deeply") from None
     if not isinstance(call, ast.Call) or not isinstance(call.func, ast.Name) or call.args:
         raise ValueError("its arguments need names")
     try:

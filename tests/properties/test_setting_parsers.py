@@ -2,10 +2,11 @@
 
 from contextlib import suppress
 
-from hypothesis import given, strategies as st
+from hypothesis import assume, example, given, strategies as st
 
 from gblend.config import TrainConfig
 from gblend.config.custom_code import format_call, parse_keywords
+from gblend.config.setting_types import THRESHOLDS
 from gblend.config.settings import CHANGEABLE, Change, check_later, parse_change, setting_names
 from gblend.errors import InputError
 from gblend.methods import method_name
@@ -28,6 +29,7 @@ def test_the_arguments_of_a_method_are_read_back(arguments):
 
 
 @given(edited("epochs=3,learning_rate=0.5,optim.name='sgd',visual_layers=[1,2])").map("naive({}".format))
+@example("naive(epochs=" + "-" * 10_000 + "3)")
 def test_any_arguments_give_a_stable_name_or_an_input_error(text):
     with suppress(InputError):
         name = method_name(text)
@@ -55,6 +57,7 @@ def test_any_text_gives_a_change_within_the_run_or_an_input_error(text):
 
 @given(SETTINGS, JSON_VALUES)
 def test_any_value_gives_settings_that_can_be_stored_or_an_input_error(name, value):
+    assume(not (name.endswith(THRESHOLDS) and isinstance(value, float)))  # Only the type checks of tests refuse these.
     try:
         config = CONFIG.with_settings({name: value})
     except InputError:
