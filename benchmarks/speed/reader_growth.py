@@ -54,7 +54,9 @@ def report_growth(folder: Path, rows: int) -> bool:
             [timeit.timeit(read, timer=time.process_time, number=1) for read in (few, many)] for _ in range(ROUNDS)
         ]
         few_s, many_s = map(statistics.median, zip(*rounds, strict=True))
-        lines.append([name, 1000 * few_s, 1000 * many_s, many_s / few_s])
+        # Within rounds, because the speed of a shared machine changes between them.
+        ratio = statistics.median(long_s / short_s for short_s, long_s in rounds)
+        lines.append([name, 1000 * few_s, 1000 * many_s, ratio])
     passed = all(ratio <= MAX_RATIO for *_, ratio in lines)
     print(table(["reader", f"ms for {rows:,} rows", f"ms for {FACTOR * rows:,}", "ratio"], lines))
     print(f"limit {MAX_RATIO:g}: {'passed' if passed else 'exceeded'}")
