@@ -35,7 +35,14 @@ from gblend.process.durations import Step, periodic_log
 from gblend.process.logs import PROGRESS, redirect_log
 from gblend.process.machine_limits import count_cores, is_on_cluster
 from gblend.process.system import require_unix
-from gblend.schemas.features import FORMAT_VERSION, STORED_MODALITIES, FeatureSpec, FlowSpec, StoredModality
+from gblend.schemas.features import (
+    FORMAT_VERSION,
+    KEPT_FORMAT,
+    STORED_MODALITIES,
+    FeatureSpec,
+    FlowSpec,
+    StoredModality,
+)
 from gblend.schemas.tables import pc
 from gblend.storage.files import Store, is_local
 from gblend.storage.outputs import claim_output
@@ -157,12 +164,12 @@ def _plan(config: PreprocessConfig) -> DatasetPlan:
         for line in find_changes(dataset_plan.store, dataset_plan.info, manifest):
             logger.info(f"preprocess: {line}")
     if files := dataset_plan.newer_media:
-        which = "all clips" if dataset_plan.features.format_version < FORMAT_VERSION else "these clips"
+        which = "all clips" if dataset_plan.features.format_version < KEPT_FORMAT else "these clips"
         then = f"if their contents have changed, make {which} again with --on-change redo"
         if config.on_change == "redo":
             then = "their shards are made again"
         logger.warning(f"preprocess: media files newer than their clips: {len(files)}, such as {files[0]}; {then}")
-    if dataset_plan.features.format_version < FORMAT_VERSION:
+    if dataset_plan.features.format_version < KEPT_FORMAT:
         logger.info(
             f"preprocess: {config.out} keeps the media format {dataset_plan.features.format_version}; for format "
             f"{FORMAT_VERSION}, write to another directory or make all clips again with --on-change redo"

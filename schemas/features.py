@@ -25,23 +25,27 @@ StoredModality = Literal["rgb", "flow", "logmel", "waveform"]
 STORED_MODALITIES: tuple[StoredModality, ...] = get_args(StoredModality)
 """All modalities that can be computed from a media file. The waveform is for pre-trained encoders of audio."""
 
-FORMAT_VERSION = 5
+FORMAT_VERSION = 8
 """Format of new datasets. Increase it when the code stores other values or another layout for the same spec.
 
     3    release 0.1.0
     4    other time stamps, tracks, orientation and colors for files that format 3 misread
     5    other time stamps for copied videos, and other shapes for television, where format 4 misread them
+    8    HDR video is converted to SDR; `RgbSpec.max_frames` and `WaveformSpec.max_duration_s`
 
 The format belongs to the dataset: whatever is added to a dataset is decoded in its format.
 """
 
-READABLE_FORMATS = (3, 4, 5)
+READABLE_FORMATS = (3, 4, 5, 8)
 """Formats that can be read and completed."""
+
+KEPT_FORMAT = 5
+"""From this format on, a dataset keeps its format even with ``--on-change redo``, which need not decode all of it."""
 
 COMPACT_FORMAT = 6
 """Format of a dataset directory with H.264 frames or downscaled flow, which earlier releases cannot read.
 
-It changes how images are stored, not how media files are decoded. So other datasets keep `FORMAT_VERSION`.
+It changes how images are stored, not how media files are decoded. So its features have format 5 or less.
 """
 
 PAIRS_FORMAT = 7
@@ -91,6 +95,9 @@ class RgbSpec:
     """1 to 100, for the codec ``jpeg``."""
     h264_crf: int = DEFAULT_H264_CRF
     """Constant rate factor of the codec ``h264``, from 1 (best) to 51. Six more give about half the size."""
+    max_frames: int | None = None
+    """Store only one frame for every 2 s, at least four and at most this number, and no more than ``fps`` allows. They
+    are spread over the clip, and move to key frames close by. ``flow.pairs`` then begin at the same times."""
 
     def __post_init__(self) -> None:
         require_number("rgb.fps", self.fps, maximum=240.0)
@@ -103,6 +110,8 @@ class RgbSpec:
         require_one_of("rgb.codec", self.codec, ("jpeg", "raw", "h264"))
         require_whole("rgb.jpeg_quality", self.jpeg_quality, minimum=1, maximum=100)
         require_whole("rgb.h264_crf", self.h264_crf, minimum=1, maximum=51)
+        if self.max_frames is not None:
+            require_whole("rgb.max_frames", self.max_frames, minimum=1, maximum=100_000)
         if self.codec != "h264" and self.h264_crf != DEFAULT_H264_CRF:
             raise InputError(
                 f"rgb.h264_crf is an option of the codec h264, got {self.h264_crf} with {self.codec}; leave it out or "
@@ -115,9 +124,9 @@ class RgbSpec:
             )
 
     def to_json(self) -> dict[str, Any]:
-        """Return the fields without the quality of the other codec, so that formats 3 to 5 keep their fingerprints."""
-        unused = "jpeg_quality" if self.codec == "h264" else "h264_crf"
-        return {name: value for name, value in asdict(self).items() if name != unused}
+        """Return the fields without those that are unused, so that earlier formats keep their fingerprints."""
+        unused = ["jpeg_quality" if self.codec == "h264" else "h264_crf", *([] if self.max_frames else ["max_frames"])]
+        return {name: value for name, value in asdict(self).items() if name not in unused}
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -126,9 +135,17 @@ class WaveformSpec:
 
     sample_rate_hz: int = 16_000
     """Samples per second. Encoders of speech want 16,000, others 32,000 or 48,000."""
+    max_duration_s: int | None = None
+    """Of a longer clip, store only so many seconds: excerpts of up to 30 s that are spread over it, and joined."""
 
     def __post_init__(self) -> None:
         require_whole("waveform.sample_rate_hz", self.sample_rate_hz, minimum=1000, maximum=192_000)
+        if self.max_duration_s is not None:
+            require_whole("waveform.max_duration_s", self.max_duration_s, minimum=1, maximum=86_400)
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the fields that are set, so that earlier formats keep their fingerprints."""
+        return {name: value for name, value in asdict(self).items() if value is not None}
 
     def require_rate(self, sample_rate_hz: int, *, encoder: str) -> None:
         """Raise `InputError` unless the stored audio has the rate that an encoder reads."""
@@ -173,6 +190,21 @@ class FeatureSpec:
                 f"flow.downscale must be at most {side_px // MIN_SIDE_PX} with flow.pairs and frames of {side_px} px, "
                 f"got {self.flow.downscale}; lower it, or store larger frames"
             )
+        if self.rgb.max_frames and "flow" in self.modalities and not self.flow.pairs:
+            raise InputError(
+                f"rgb.max_frames {self.rgb.max_frames} stores frames that are too far apart for flow; set flow.pairs, "
+                "or leave flow out of the modalities"
+            )
+
+    @property
+    def is_sparse(self) -> bool:
+        """Whether only parts of a clip are stored (`gblend.schemas.bursts`), so that positions do not tell times."""
+        return bool(self.rgb.max_frames or self.waveform.max_duration_s)
+
+    def as_dense(self) -> "FeatureSpec":
+        """Return the spec with all frames at ``rgb.fps``, and all audio."""
+        rgb, waveform = replace(self.rgb, max_frames=None), replace(self.waveform, max_duration_s=None)
+        return replace(self, rgb=rgb, waveform=waveform)
 
     @property
     def wants_gpu(self) -> bool:
@@ -183,9 +215,11 @@ class FeatureSpec:
     def directory_format(self) -> int:
         """The oldest format of a dataset directory that can hold these features.
 
-        >>> FeatureSpec().directory_format, FeatureSpec(flow=FlowSpec(downscale=4)).directory_format
-        (5, 6)
+        >>> FeatureSpec().directory_format, FeatureSpec(flow=FlowSpec(downscale=4), format_version=5).directory_format
+        (8, 6)
         """
+        if self.format_version == FORMAT_VERSION or self.is_sparse:
+            return FORMAT_VERSION
         if self.flow.pairs:
             return PAIRS_FORMAT
         return COMPACT_FORMAT if self.rgb.codec == "h264" or self.flow.downscale > 1 else self.format_version
@@ -232,7 +266,7 @@ class FeatureSpec:
             described["rgb"] = self.describe_clips()["rgb"]
             described["flow"] = self.flow.describe()
         elif modality == "waveform":
-            described["waveform"] = asdict(self.waveform)
+            described["waveform"] = self.waveform.to_json()
         else:
             described["logmel"] = self.logmel.describe()
         return json.loads(json.dumps(described))
@@ -240,6 +274,7 @@ class FeatureSpec:
     def describe_clips(self) -> dict[str, Any]:
         """Return the settings that decide the contents of ``clips.arrow``, as plain JSON values."""
         rgb = {"fps": self.rgb.fps, "short_side_px": self.rgb.short_side_px, "fixed_size_px": self.rgb.fixed_size_px}
+        rgb |= {"max_frames": self.rgb.max_frames} if self.rgb.max_frames else {}
         return json.loads(json.dumps({"format_version": self.format_version, "rgb": rgb}))
 
     def fingerprint(self, modality: StoredModality) -> str:
@@ -257,7 +292,7 @@ class FeatureSpec:
             "rgb": self.rgb.to_json(),
             "flow": self.flow.to_json(),
             "logmel": self.logmel.to_json(),
-            **({"waveform": asdict(self.waveform)} if "waveform" in self.modalities else {}),
+            **({"waveform": self.waveform.to_json()} if "waveform" in self.modalities or self.is_sparse else {}),
             **({} if self.format_version == 3 else {"format_version": self.format_version}),
         }
         return json.loads(json.dumps(values))

@@ -158,7 +158,7 @@ class DatasetInfo:
             raise InputError(f"{what} is not JSON ({error}); rerun `gblend preprocess`") from None
         if not isinstance(values, dict):
             raise InputError(f"{what} must hold a JSON object; rerun `gblend preprocess`")
-        readable = (*READABLE_FORMATS, COMPACT_FORMAT, PAIRS_FORMAT)
+        readable = sorted((*READABLE_FORMATS, COMPACT_FORMAT, PAIRS_FORMAT))
         if values.get("format_version") not in readable:
             raise InputError(
                 f"{what} has format_version {values.get('format_version')}, this version reads "

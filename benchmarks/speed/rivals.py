@@ -50,7 +50,7 @@ def _needs_ffmpeg() -> str | None:
     return None if ffmpeg() else "no ffmpeg on the PATH and no package imageio-ffmpeg"
 
 
-def _needs_torchcodec() -> str | None:
+def needs_torchcodec() -> str | None:
     if importlib.util.find_spec("torchcodec") is None:
         return "the package torchcodec is not installed"
     # The import succeeds without the FFmpeg libraries, and the first file fails.
@@ -212,7 +212,7 @@ OTHER_TOOLS = {
     ),
     "torchcodec": Tool(
         does="scaled JPEG frames at 15 frames/s; no flow, no audio",
-        missing=_needs_torchcodec,
+        missing=needs_torchcodec,
         run=_run_torchcodec,
     ),
     "video2dataset": Tool(

@@ -26,6 +26,7 @@ from gblend.api.auto_directory import (
     compared_seeds,
     copy_run,
     discard_outdated,
+    is_sparse_directory,
     started_encoders,
     update_settings,
 )
@@ -144,9 +145,16 @@ def auto(
         else:
             manifest = list_clips(source, videos, groups=groups, out=out, follow_links=follow_links)
             fork_server()
-            update_settings(out, encoders={name: by.to_json() for name, by in encoders.items()})
+            is_sparse = is_sparse_directory(absolute(out))
+            update_settings(out, encoders={name: by.to_json() for name, by in encoders.items()}, sparse=is_sparse)
             dataset = embedded_dataset(
-                manifest, encoders, out=out, device=device, max_error_rate=max_error_rate, follow_links=follow_links
+                manifest,
+                encoders,
+                out=out,
+                device=device,
+                max_error_rate=max_error_rate,
+                follow_links=follow_links,
+                is_sparse=is_sparse,
             )
             data = f"{out}/{DATA}"
         used = {name: by for name, by in encoders.items() if name in dataset.modalities and dataset is not source}

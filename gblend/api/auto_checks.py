@@ -9,7 +9,6 @@ import numpy as np
 import pyarrow as pa
 
 from gblend.data.clip_index import ClipIndex
-from gblend.data.embedding_options import FRAME_INTERVAL_S
 from gblend.data.embedding_source import EmbeddingSource, read_embedding_sources
 from gblend.data.folds import group_folds, strata_codes
 from gblend.data.run_data import RunData
@@ -19,6 +18,7 @@ from gblend.inspection.near_duplicates import find_near_duplicates
 from gblend.results.model_score import ScoreWarning
 from gblend.results.score_warnings import FileProperty, class_masks, shortcut_warnings
 from gblend.schemas import Task
+from gblend.schemas.bursts import FRAME_INTERVAL_S
 from gblend.schemas.heads import tasks_by_key
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.training.feature_pass import mean_features
@@ -62,7 +62,10 @@ def check_clips(run_data: RunData, *, data: str, videos: str) -> ClipChecks:
         index=clips.index,
         duplicates=duplicates,
         shortcuts=shortcuts.result(),
-        notes=tuple(_skipped_frames(contents, sources, flag="--max-frames" if videos else "embed --max-frames")),
+        notes=(
+            *_skipped_frames(contents, sources, flag="--max-frames" if videos else "embed --max-frames"),
+            *_skipped_audio(contents, info.features.waveform.max_duration_s),
+        ),
     )
 
 
@@ -111,3 +114,13 @@ def _skipped_frames(contents: pa.Table, sources: Mapping[str, EmbeddingSource], 
                 f"({count} of {len(lengths_s)}), so short events may be missed; {flag} "
                 f"{math.ceil(lengths_s.max() / FRAME_INTERVAL_S)} encodes one every {FRAME_INTERVAL_S:g} s."
             )
+
+
+def _skipped_audio(contents: pa.Table, limit_s: int | None) -> Iterator[str]:
+    lengths_s = contents["duration_s"].filter(contents["has_audio"]).to_numpy()
+    if limit_s and len(longer_s := lengths_s[lengths_s > limit_s + 1]):
+        yield (
+            f"Only {limit_s} s of audio are encoded of longer clips ({len(longer_s)} of {len(lengths_s)}), in evenly "
+            f"spread excerpts, which is {100 * limit_s / longer_s.mean():.0f} % of their audio; to read all, list "
+            "shorter segments in a table with the columns start and end."
+        )

@@ -20,11 +20,11 @@ from gblend.embedding.presets import FPS, Preset, PresetEncoder, stored_features
 from gblend.errors import InputError
 from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS, are_media
 from gblend.pipelines.annotations.table import BadRowsError
-from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS
+from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS, SPARSE_LIMITS, DecodeLimits
 from gblend.pipelines.manifest import DrawnSplits
 from gblend.pipelines.settings import TENSOR_EXTENSIONS, is_table
 from gblend.pipelines.shards.media_digests import digest_media, read_digests
-from gblend.schemas.features import FeatureSpec, FlowSpec, StoredModality
+from gblend.schemas.features import FeatureSpec, FlowSpec
 from gblend.storage.dataset_files import read_dataset_info, read_ledger
 from gblend.storage.files import Store, exists, is_directory, is_local
 from gblend.storage.paths import PathLike, absolute
@@ -107,7 +107,14 @@ def _require_same_collection(manifest: Manifest, data: str, *, follow_links: boo
 
 
 def embedded_dataset(
-    manifest: Manifest, preset: Preset, *, out: str, device: Device, max_error_rate: float, follow_links: bool
+    manifest: Manifest,
+    preset: Preset,
+    *,
+    out: str,
+    device: Device,
+    max_error_rate: float,
+    follow_links: bool,
+    is_sparse: bool,
 ) -> Dataset:
     """Return the dataset with the embeddings of what its clips have. Files that have changed are read again."""
     data = f"{out}/{DATA}"
@@ -121,7 +128,7 @@ def embedded_dataset(
     if is_table(manifest.videos) or are_media(manifest.table["uri"], TENSOR_EXTENSIONS).any():
         log_command("preprocess", *places)  # Features need no encoder.
         return write()
-    stored = _stored_features(manifest, preset)
+    stored = _stored_features(manifest, stored_features(preset) if is_sparse else stored_features(preset).as_dense())
     encoders = {name: by for name, by in preset.items() if by.reads in stored.modalities}
     for by in encoders.values():
         if by.encoder != MOTION:
@@ -135,11 +142,11 @@ def embedded_dataset(
             f"{data} is from an earlier release, which kept no digests of its files; if some were replaced since by "
             "older ones with the same names, delete that folder and repeat the command"
         )
-    size = ["--rgb.fps", f"{stored.rgb.fps:g}", "--rgb.short-side-px", str(stored.rgb.short_side_px)]
-    if (flow := stored.flow).pairs:
-        size += ["--flow.preset", flow.preset, "--flow.downscale", str(flow.downscale), "--flow.pairs", str(flow.pairs)]
-    log_command("preprocess", *places, "--modalities", *stored.modalities, *size)
-    dataset = write(modalities=stored.modalities, rgb=stored.rgb, flow=stored.flow)
+    log_command("preprocess", *places, *_feature_flags(stored))
+    limits = SPARSE_LIMITS if stored.is_sparse else DecodeLimits()
+    dataset = write(
+        modalities=stored.modalities, rgb=stored.rgb, flow=stored.flow, waveform=stored.waveform, limits=limits
+    )
     present, sources = dataset.counts["present"], read_embedding_sources(dataset.path, read_dataset_info(dataset.path))
     is_former_preset = "motion" not in preset  # A directory of an earlier release keeps its features.
     if present.get("waveform") and not is_former_preset and (loop_s := length_to_loop_s(dataset.path)):
@@ -163,14 +170,27 @@ def _is_outdated(stored: EmbeddingSource, by: PresetEncoder) -> bool:
     return stored.encoder == with_absolute_folder(by.encoder) and stored.options != updated == by.options
 
 
-def _stored_features(manifest: Manifest, preset: Preset) -> FeatureSpec:
+def _stored_features(manifest: Manifest, features: FeatureSpec) -> FeatureSpec:
     """Return what to decode for the encoders. Images have neither audio nor flow, and audio files no frames."""
-    features = stored_features(preset)
-    only: dict[StoredModality, Any] = {"rgb": IMAGE_EXTENSIONS, "waveform": AUDIO_EXTENSIONS}
-    for name, endings in only.items():
-        if are_media(manifest.table["uri"], endings).all():
-            return replace(features, modalities=(name,), flow=FlowSpec())
+    if are_media(manifest.table["uri"], IMAGE_EXTENSIONS).all():
+        return replace(features.as_dense(), modalities=("rgb",), flow=FlowSpec())
+    if are_media(manifest.table["uri"], AUDIO_EXTENSIONS).all():
+        return replace(features, modalities=("waveform",), rgb=features.as_dense().rgb, flow=FlowSpec())
     return features
+
+
+def _feature_flags(stored: FeatureSpec) -> list[str]:
+    rgb, flow = stored.rgb, stored.flow
+    flags = f"--modalities {' '.join(stored.modalities)} --rgb.fps {rgb.fps:g} --rgb.short-side-px {rgb.short_side_px}"
+    if rgb.max_frames:
+        flags += f" --rgb.max-frames {rgb.max_frames}"
+    if flow.pairs:
+        flags += f" --flow.preset {flow.preset} --flow.downscale {flow.downscale} --flow.pairs {flow.pairs}"
+    if stored.is_sparse:
+        flags += f" --waveform.max-duration-s {stored.waveform.max_duration_s}"
+        flags += f" --limits.max-duration-s {SPARSE_LIMITS.max_duration_s:g}"
+        flags += f" --limits.max-decode-s {SPARSE_LIMITS.max_decode_s:g}"
+    return flags.split()
 
 
 def _download(by: PresetEncoder, stored: FeatureSpec) -> None:

@@ -54,6 +54,11 @@ def started_encoders(out: str, chosen: Preset, *, is_chosen: bool) -> Preset:
     return started
 
 
+def is_sparse_directory(out: str) -> bool:
+    """Tell whether the directory stores bursts and excerpts. Those of releases up to 0.4.0 do not."""
+    return not exists(f"{out}/{AUTO_FILE}") or read_object(f"{out}/{AUTO_FILE}").get("sparse", False)
+
+
 def _models(preset: Preset) -> dict[str, tuple[str, tuple[int, ...]]]:
     return {name: (by.encoder, by.options.layers) for name, by in preset.items() if by.encoder != MOTION}
 

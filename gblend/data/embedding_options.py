@@ -5,12 +5,10 @@ from dataclasses import dataclass, fields
 from typing import Any, Literal, get_args
 
 from gblend.errors import InputError
+from gblend.schemas.bursts import FRAME_INTERVAL_S
 from gblend.schemas.checks import require, require_one_of, require_whole
 
 Precision = Literal["fp32", "auto"]
-
-FRAME_INTERVAL_S = 2.0
-"""Until ``max_frames`` is reached, a clip has one encoded frame for each whole interval of this length."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

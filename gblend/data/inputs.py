@@ -72,6 +72,12 @@ def require_size(spec: FeatureSpec, config: InputConfig, modalities: Sequence[st
             f"the dataset has only {spec.flow.pairs} flow fields of a clip, and windows need one for each frame; leave "
             "flow out of the modalities, or preprocess without --flow.pairs"
         )
+    has_both = "rgb" in modalities and not {"logmel", "waveform"}.isdisjoint(modalities)
+    if has_both and spec.is_sparse and config.mel_alignment != "clip":
+        raise InputError(
+            "the dataset has only parts of each clip, so a window would have frames and audio of different times; use "
+            "--input.mel-alignment clip, or preprocess without --rgb.max-frames and --waveform.max-duration-s"
+        )
     if "flow" in modalities and config.crop == "resized":
         raise InputError("input.crop resized would distort the displacements of flow; use --input.crop square")
     if "logmel" in modalities and config.band_masks[1] > spec.logmel.mels:

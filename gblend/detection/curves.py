@@ -88,7 +88,7 @@ def predict_curves(
     require(every_s > 0, "stride_s", "positive", every_s)
     trained = replace(trained, refitted=None)  # The main predictor never asks it, and it costs as much as the model.
     length_s, window = 0.0, SlidingWindow(every_s=every_s, length_s=window_s(trained))
-    if all(encoder.reads not in ("rgb", "flow") for encoder in encoders.values()):
+    if not job.features.is_sparse and all(encoder.reads not in ("rgb", "flow") for encoder in encoders.values()):
         reads = frames_read(window.length_s, trained.config.input, job.features.rgb.fps)
         window = replace(window, reads=reads)
     predictions: dict[int, StepPrediction] = {}

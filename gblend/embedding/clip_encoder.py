@@ -23,6 +23,7 @@ from gblend.embedding.text_encoder import load_text_encoder
 from gblend.errors import InputError
 from gblend.networks.backbones.from_transformers import reads_images
 from gblend.networks.backbones.identity import Identity
+from gblend.schemas.bursts import FRAME_INTERVAL_S, spread
 from gblend.schemas.features import STORED_MODALITIES, FeatureSpec, RgbSpec, StoredModality
 from gblend.schemas.flow import kept_pairs
 from gblend.storage.flac import from_flac
@@ -58,7 +59,7 @@ class ClipEncoder:
     """Of an encoder that crops frames: returns it with the crop at a position along the longer side, from 0 to 1."""
     extract: Callable[[Clip], np.ndarray | None] | None = None
     """Of a custom `Extractor`: returns the features of a decoded clip."""
-    encode_spans: Callable[[StoredClip, Sequence[range]], list[np.ndarray | None]] | None = None
+    encode_spans: Callable[[StoredClip, Sequence[Sequence[int]]], list[np.ndarray | None]] | None = None
     """Of an encoder of images: returns the features of some spans of a clip's frames, as if each were a clip."""
     of_no_speech: np.ndarray | None = None
     """Of an encoder of transcripts: the features of a clip in which nobody speaks."""
@@ -87,7 +88,9 @@ def load_clip_encoder(
         images = load_encoder(name, device=torch.device(device), options=options)
 
         def choose(stored: int) -> list[int]:
-            limit = options.frame_limit(stored / features.rgb.fps)
+            limit = options.frame_limit(
+                stored * FRAME_INTERVAL_S if features.rgb.max_frames else stored / features.rgb.fps
+            )
             return chosen_frames(stored, stored_fps=features.rgb.fps, fps=fps, at_most=limit)
 
         def at_crop(position: float) -> ClipEncoder:
@@ -178,7 +181,7 @@ def _embed_frames(
     def prepare(clip: StoredClip) -> Tensor | None:
         if clip.rgb is None:
             return None
-        frames = ImageReader(clip, "rgb", FeatureSpec(rgb=rgb))
+        frames = ImageReader(clip, "rgb", FeatureSpec(modalities=("rgb",), rgb=rgb))
         chosen = torch.from_numpy(np.stack([frames[at] for at in choose(len(frames))])).permute(0, 3, 1, 2)
         return chosen if scales_here else encoder.prepare(chosen)
 
@@ -196,7 +199,7 @@ def _encode_spans(
     embed: Callable[..., Iterator[np.ndarray | None]],
     choose: Callable[[int], Sequence[int]],
     clip: StoredClip,
-    spans: Sequence[range],
+    spans: Sequence[Sequence[int]],
 ) -> list[np.ndarray | None]:
     """Return the features of every span; None for an empty one. A frame of several spans is encoded once."""
     chosen = [[span[at] for at in choose(len(span))] for span in spans]
@@ -226,8 +229,7 @@ def chosen_frames(stored: int, *, stored_fps: float, fps: float, at_most: int | 
     step = max(1.0, stored_fps / fps)
     # The small number is more than the rounding of the product.
     chosen = [int(i * step + 1e-6) for i in range(stored) if i * step + 1e-6 < stored]
-    count = min(len(chosen), at_most or len(chosen))
-    return [chosen[(2 * i + 1) * len(chosen) // (2 * count)] for i in range(count)]
+    return [chosen[at] for at in spread(at_most or len(chosen), among=len(chosen))]
 
 
 def embed_clips(

@@ -7,7 +7,10 @@ from typing import Any
 from gblend.data.embedding_options import EmbeddingOptions
 from gblend.embedding.extractor import MOTION
 from gblend.embedding.motion import SIDE_PX, STEPS
-from gblend.schemas.features import STORED_MODALITIES, FeatureSpec, FlowSpec, RgbSpec, StoredModality
+from gblend.schemas.features import STORED_MODALITIES, FeatureSpec, FlowSpec, RgbSpec, StoredModality, WaveformSpec
+
+AUDIO_S = 600
+"""Audio that is read of a clip."""
 
 FPS = 2.0
 """Stored frames and feature vectors per second."""
@@ -104,10 +107,13 @@ def with_options(preset: Preset, reads: StoredModality, **options: Any) -> Prese
 def stored_features(preset: Preset) -> FeatureSpec:
     """Return what must be decoded for some encoders. Flow has about the size at which it is described."""
     reads = {by.reads for by in preset.values()}
-    side_px = max(by.options.size_px or STORED_SIDE_PX for by in preset.values() if by.reads == "rgb")
+    of_frames = [by.options for by in preset.values() if by.reads == "rgb"]
+    side_px = max(each.size_px or STORED_SIDE_PX for each in of_frames)
+    max_frames = max(each.max_frames or 0 for each in of_frames) or None
     pairs = FlowSpec(preset="ultrafast", downscale=max(1, side_px // SIDE_PX), pairs=STEPS)
     return FeatureSpec(
         modalities=tuple(name for name in STORED_MODALITIES if name in reads),
-        rgb=RgbSpec(fps=FPS, short_side_px=side_px),
+        rgb=RgbSpec(fps=FPS, short_side_px=side_px, max_frames=max_frames),
         flow=pairs if "flow" in reads else FlowSpec(),
+        waveform=WaveformSpec(max_duration_s=AUDIO_S),
     )

@@ -9,6 +9,7 @@ has read.
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
+from functools import partial
 
 import numpy as np
 
@@ -40,8 +41,57 @@ class ClipWindows:
     """Which part of the file they cover, if it was cut."""
 
 
+@dataclass(frozen=True, kw_only=True, slots=True)
+class FileCut:
+    """The windows of a long file."""
+
+    duration_s: float
+    starts_s: tuple[float, ...]
+    length_s: float
+    needed: int
+    """Number of windows that would cover the file."""
+
+    @property
+    def note(self) -> str:
+        """Which part of the file they cover."""
+        note = f"{LONG_CLIP}: mean of {len(self.starts_s)} windows of {_rounded(self.length_s)} s"
+        if len(self.starts_s) < self.needed:
+            note += f", spread over its {_rounded(self.duration_s)} s (--clips {self.needed} covers all)"
+        return note
+
+
+def _rounded(time_s: float) -> str:
+    return f"{time_s:.3g}" if time_s < 100 else f"{time_s:.0f}"
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class DecodedWindows:
+    """A long file whose windows were decoded as clips of their own, each with its bursts and excerpts."""
+
+    cut: FileCut
+    clips: tuple[EncodedClip, ...]
+
+    @property
+    def note(self) -> str:
+        """What is damaged or missing. The last window may end after the file."""
+        notes = (str(note) for clip in self.clips for note in clip.notes if note.kind != "cut-at-end")
+        return "; ".join(dict.fromkeys(notes))
+
+
+def cut_file(duration_s: float, trained: TrainedNetwork, views: Views) -> FileCut | None:
+    """Return the windows of a file; None if the model predicts it as one clip."""
+    inputs, fps = trained.inputs, trained.inputs.features.rgb.fps
+    if duration_s <= inputs.longest_uncut_s(trained.model.modalities):
+        return None
+    length_s = max(inputs.clip_lengths_s(trained.model.modalities)[0], 1 / fps)  # A window begins with a frame.
+    needed = math.ceil(duration_s / length_s - 1e-3)
+    starts_s = spread_starts_s(duration_s, length_s=length_s, count=min(needed, views.windows_in_time))
+    starts_s[-1] = math.ceil(starts_s[-1] * fps - 1e-3) / fps  # Rounded down to a frame, it would miss the end.
+    return FileCut(duration_s=duration_s, starts_s=tuple(starts_s), length_s=length_s, needed=needed)
+
+
 def embed_windows(
-    decoded: EncodedClip,
+    decoded: EncodedClip | DecodedWindows,
     trained: TrainedNetwork,
     encoders: Mapping[str, ClipEncoder],
     *,
@@ -49,38 +99,38 @@ def embed_windows(
     text: str | None,
 ) -> ClipWindows:
     """Return the windows of a decoded file, with the embeddings that the model reads."""
+    inputs = trained.inputs
+    if isinstance(decoded, DecodedWindows):
+        parts = [embed_windows(each, trained, encoders, views=views, text=text) for each in decoded.clips]
+        return _of_cut([clip for part in parts for clip in part.clips], decoded.cut, views, inputs.features)
     rows, duration_s = {str(name): row for name, row in decoded.batches.items()}, decoded.presence["duration_s"]
-    whole, inputs = decode_clip_rows(rows, {}), trained.inputs
+    whole = decode_clip_rows(rows, {})
     has_ends = views.crops == "three" and whole.height != whole.width
     at_ends = [{name: each.at_crop(end) for name, each in encoders.items() if each.at_crop} for end in ENDS]
     at_ends = [cropping for cropping in at_ends if cropping and has_ends]
-    usual_s, longest_s = inputs.clip_lengths_s(trained.model.modalities)
-    if duration_s <= inputs.longest_uncut_s(trained.model.modalities):
+    if inputs.features.is_sparse or (cut := cut_file(duration_s, trained, views)) is None:
         clip = clip_from_rows(rows, trained, frames=decoded.presence["frames"], encoders=encoders, text=text)
         sides = [_with_columns(clip, embed_clip(whole, None, cropping)) for cropping in at_ends]
         note = f"{LONG_CLIP}, and read in part; a run that is trained again cuts it into windows"
-        is_long = duration_s > MUCH_LONGER * longest_s
+        is_long = duration_s > MUCH_LONGER * inputs.clip_lengths_s(trained.model.modalities)[1]
         return ClipWindows(clips=[clip, *sides], views=views, spec=inputs.features, note=note if is_long else "")
 
-    length_s = max(usual_s, 1 / inputs.features.rgb.fps)  # A window begins with a frame.
-    needed = math.ceil(duration_s / length_s - 1e-3)
-    starts_s = spread_starts_s(duration_s, length_s=length_s, count=min(needed, views.windows_in_time))
-    fps = inputs.features.rgb.fps
-    starts_s[-1] = math.ceil(starts_s[-1] * fps - 1e-3) / fps  # Rounded down to a frame, it would miss the end.
     of_text = {name: each for name, each in encoders.items() if inputs.encoders[name].column}
     in_time = {name: each for name, each in encoders.items() if name not in of_text}
     texts = embed_clip(whole, text, of_text)  # A window would cut words and sentences.
-    central = [_with_columns(each, texts) for each in cut_windows(rows, starts_s, length_s, trained, in_time)]
+    windows_by = partial(cut_windows, rows, cut.starts_s, cut.length_s, trained)
+    central = [_with_columns(each, texts) for each in windows_by(in_time)]
     sides = [
         _with_columns(window, side.columns)
         for cropping in at_ends
-        for window, side in zip(central, cut_windows(rows, starts_s, length_s, trained, cropping), strict=True)
+        for window, side in zip(central, windows_by(cropping), strict=True)
     ]
-    note = f"{LONG_CLIP}: mean of {len(starts_s)} windows of {length_s:.3g} s"
-    if len(starts_s) < needed:
-        note += f", spread over its {duration_s:.3g} s (--clips {needed} covers all)"
-    inner = replace(views, windows_in_time=math.ceil(views.windows_in_time / len(starts_s)))
-    return ClipWindows(clips=[*central, *sides], views=inner, spec=inputs.features.as_raw(), note=note)
+    return _of_cut([*central, *sides], cut, views, inputs.features.as_raw())
+
+
+def _of_cut(clips: list[StoredClip], cut: FileCut, views: Views, spec: FeatureSpec) -> ClipWindows:
+    inner = replace(views, windows_in_time=math.ceil(views.windows_in_time / len(cut.starts_s)))
+    return ClipWindows(clips=clips, views=inner, spec=spec, note=cut.note)
 
 
 def spread_starts_s(duration_s: float, *, length_s: float, count: int) -> list[float]:

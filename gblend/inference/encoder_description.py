@@ -6,7 +6,6 @@ from collections.abc import Mapping
 from typing import Any
 
 from gblend.data.choose_window import Views
-from gblend.data.embedding_options import FRAME_INTERVAL_S
 from gblend.data.embedding_source import EmbeddingSource
 from gblend.embedding import motion
 from gblend.embedding.extractor import MOTION
@@ -15,7 +14,8 @@ from gblend.errors import InputError
 from gblend.inference.video_parts import count_frames
 from gblend.pipelines.decoding.pair_sampler import HELD_S, SAMPLE_RATE_HZ, SAMPLES
 from gblend.runs.trained_network import TrainedNetwork
-from gblend.schemas import FeatureSpec
+from gblend.schemas import FeatureSpec, bursts
+from gblend.schemas.bursts import FRAME_INTERVAL_S
 from gblend.schemas.flow import PAIR_RATE_HZ
 
 logger = logging.getLogger(__name__)
@@ -86,12 +86,38 @@ def _decoding_steps(features: FeatureSpec) -> list[str]:
         "jpeg": [f"Compress each as a JPEG of quality {rgb.jpeg_quality} with 4:2:0 chroma (libjpeg), and decode it."],
         "h264": [f"Compress them with x264 at CRF {rgb.h264_crf} in yuv420p, and decode them."],
     }
+    times = f"i / {rgb.fps:.10g} s, for i = 0, 1, ... before the end of the file"
+    if rgb.max_frames:
+        times = "1 ms after the start of the bursts floor((2 i + 1) b / 2 f), for i from 0 to f - 1"
+    hdr = (
+        "HLG and PQ are scaled to rgb48 instead. Convert those to display light (BT.2100; HLG at 1000 nits) in units "
+        "of 203 nits and to the primaries of BT.709, divide each pixel by max(1, R, G, B), and apply the power 1 / 2.4."
+    )
     return [
-        f"Take the upright frames that are on screen at i / {rgb.fps:.10g} s, for i = 0, 1, ... before the end of the "
-        "file; an image is one frame. HD video that names no color space is BT.709.",
+        *_burst_steps(features),
+        f"Take the upright frames that are on screen at {times}; an image is one frame. HD video that names no color "
+        "space is BT.709.",
         f"Scale them to {_stored_size(features)}. Use FFmpeg's scaler with area interpolation, from the decoded frame "
         "to bgr24 in one pass, and then order the channels as RGB.",
+        *[hdr] * (features.format_version >= 8),
         *compression[rgb.codec],
+    ]
+
+
+def _burst_steps(features: FeatureSpec) -> list[str]:
+    """Describe `gblend.schemas.bursts.plan_bursts`."""
+    if not (rgb := features.rgb).max_frames:
+        return []
+    return [
+        "Each window of a long file (below) has its own bursts. A file or window of d seconds has "
+        f"u = max(1, floor(10 d + 0.25)) tenths, and f = min({rgb.max_frames}, ceil({rgb.fps:.10g} u / 10), "
+        f"max({bursts.MIN_FRAMES}, floor(u / {10 * FRAME_INTERVAL_S:g}))) frames. It has b = max(f, "
+        f"min({bursts.SHORT_BURSTS}, f floor({10 * bursts.SHORT_S:g} / u + 0.5))) bursts. Limit f and b to "
+        "v = max(1, u - 1). Burst i starts at floor((2 i + 1) v / 2 b) / 10 s.",
+        f"If g = u / 10 b exceeds {bursts.REACH_S} s, the bursts of an MP4 or Matroska file may move by up to "
+        f"min(g / 2, max({bursts.REACH_S}, g / 4)), but stay {bursts.BURST_S} s after the previous one and before the "
+        "end. Within that range, take the last key frame up to the start, and the last one of all, and move to the "
+        f"nearer. Subtract 1 ms from each start, and round up to a multiple of 1 / {SAMPLE_RATE_HZ:g} s.",
     ]
 
 
@@ -106,15 +132,25 @@ def _pair_steps(features: FeatureSpec, clip_s: float) -> list[str]:
     """Describe the flow of `gblend.pipelines.decoding.pair_sampler`."""
     flow, rate = features.flow, f"{PAIR_RATE_HZ:g}"
     jpeg = f", compress it as a JPEG of quality {flow.jpeg_quality}, and decode it" if flow.codec == "jpeg" else ""
+    starts = f"Pair i = 0, 1, ... begins at i / {rate} s."
+    thinning = (
+        f" While more than {flow.pairs} pairs have all sampling times before {clip_s:.10g} s, keep every second pair "
+        f"of the file, from the first on. A window has the pairs that begin in it, more than {1 / PAIR_RATE_HZ:g} s "
+        "before its end."
+    )
+    if features.rgb.max_frames:
+        count = (
+            f"There are p = min(b, {flow.pairs}) pairs, but at most {bursts.LONG_PAIRS} beyond {bursts.SHORT_S:g} s."
+        )
+        starts, thinning = f"{count} Pair i begins with burst floor((2 i + 1) b / 2 p).", ""
     return [
-        f"An image, or a still video of up to {1 / features.rgb.fps:.10g} s, lacks this modality. Pair i = 0, 1, "
-        f"... begins at i / {rate} s. Its samples are the upright frames on screen at ({SAMPLES} i + j) / "
-        f"{SAMPLE_RATE_HZ:g} s + 1 ms, for j from 0 to {2 * SAMPLES - 1}. If these are fewer than three different "
+        *_burst_steps(features),
+        f"An image, or a still video of up to {1 / features.rgb.fps:.10g} s, lacks this modality. {starts} "
+        f"Its samples are the upright frames on screen j / {SAMPLE_RATE_HZ:g} s + 1 ms later, "
+        f"for j from 0 to {2 * SAMPLES - 1}. If these are fewer than three different "
         "frames, its samples are the first and the next other one, or twice the last frame of the video if that lasts "
         f"more than {HELD_S:g} s. Drop pairs for which the video ends too early; if none is left, pair the first "
-        "frame with the last. "
-        f"While more than {flow.pairs} pairs have all sampling times before {clip_s:.10g} s, keep every second pair "
-        "of the file, from the first on.",
+        f"frame with the last.{thinning}",
         f"A stored frame has {_stored_size(features)}. Divide both of its sides by {flow.downscale}, round up, and "
         "scale the samples to that, with FFmpeg's area interpolation to gray. The images of a pair are the means of "
         "both halves of its samples, rounded down; t is the difference of their mean presentation times.",
@@ -122,8 +158,7 @@ def _pair_steps(features: FeatureSpec, clip_s: float) -> list[str]:
         f"{flow.downscale} / ({rate} t).",
         f"Round {-flow.bound_px:g} to {flow.bound_px:g} px to the levels 0 to 255, in a gray image with the horizontal "
         f"component above the vertical one{jpeg}. Enlarge each component to the size of a stored frame (OpenCV's "
-        f"INTER_LINEAR, in uint8), and map it back to pixels. A window has the pairs that begin in it, more than "
-        f"{1 / PAIR_RATE_HZ:g} s before its end.",
+        "INTER_LINEAR, in uint8), and map it back to pixels.",
     ]
 
 
@@ -156,7 +191,7 @@ def _choosing_steps(source: EmbeddingSource, features: FeatureSpec) -> list[str]
             f"takes max(1, round({source.fps:.10g} w)) of the kept frames from number floor({source.fps:.10g} t) on."
         )
     if limit := source.options.max_frames:
-        by_length = f"floor(s / {FRAME_INTERVAL_S * features.rgb.fps:.10g})"
+        by_length = "s" if features.rgb.max_frames else f"floor(s / {FRAME_INTERVAL_S * features.rgb.fps:.10g})"
         return [
             *steps,
             f"With s as the number of frames of the file or window, "
@@ -225,7 +260,13 @@ def _audio_steps(source: EmbeddingSource, features: FeatureSpec, recipe: Mapping
     layers = f"the outputs of the blocks {[*options.layers]}, counted from 1" if options.layers else "the last block"
     loop = f"repeat it up to {options.loop_s} s if it is shorter, " if options.loop_s else ""
     statistics = "the mean and then the standard deviation (ddof 0)" if options.deviation else "the mean"
+    most_s = features.waveform.max_duration_s
+    excerpts = (
+        f"Of a file or window of more than {most_s} s, join the middles of ceil({most_s} / {bursts.EXCERPT_S:g}) equal "
+        f"parts, which last {most_s} s together."
+    )
     return [
+        *[excerpts] * bool(most_s),
         f"Decode mono audio from -1 to 1 at {features.waveform.sample_rate_hz} Hz, {loop}and cut it into {pieces}.",
         run,
         f"Take {layers}; the model's last block stands for its pooler_output, or else its last_hidden_state. Drop the "

@@ -17,22 +17,21 @@ from gblend.inference.clip_windows import embed_windows
 from gblend.inference.computing import computing, has_spare_core
 from gblend.inference.example_clip import example_source
 from gblend.inference.feature_prediction import FeatureClip, predict_features
+from gblend.inference.file_decoding import DecodedFile, FileDecoder
 from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.prediction import Prediction, prediction_of
-from gblend.inference.sources import EMPTY_FOLDER, Source
+from gblend.inference.sources import Source
 from gblend.pipelines.annotations.text_beside import read_text_beside
 from gblend.pipelines.decoding.clip_types import (
+    SPARSE_LIMITS,
     ClipFailure,
-    ClipRequest,
     DecodeJob,
     DecodeLimits,
     EncodedClip,
-    SourceRequest,
     one_line,
 )
 from gblend.pipelines.decoding.decoder_pool import DecoderPool
 from gblend.pipelines.decoding.errors import BadSpanError, DecodeError, TooLongError
-from gblend.pipelines.decoding.subprocess_client import DecoderClient, in_order
 from gblend.pipelines.features.flow import resolve_flow_spec
 from gblend.pipelines.read_ahead import read_ahead
 from gblend.pipelines.tensor_files import read_tensors_of_clip
@@ -46,7 +45,7 @@ LIMITS = DecodeLimits()
 NO_SPEECH = "nobody speaks, so the transcript that is classified is empty"
 TOO_LONG = "the clip lasts longer than {:g} s; add --stride-s 1, or raise --limits.max-duration-s"
 
-Decoded = EncodedClip | FeatureClip | ClipFailure
+Decoded = DecodedFile | FeatureClip
 
 
 def decode_job(trained: TrainedNetwork, *, limits: DecodeLimits, raft_weights: str | None = None) -> DecodeJob:
@@ -55,6 +54,8 @@ def decode_job(trained: TrainedNetwork, *, limits: DecodeLimits, raft_weights: s
     if "flow" in features.modalities:
         flow = replace(features.flow, raft_weights=raft_weights) if raft_weights else features.flow
         features = replace(features, flow=resolve_flow_spec(flow))
+    if features.is_sparse and limits.max_duration_s == LIMITS.max_duration_s:
+        limits = replace(limits, max_duration_s=SPARSE_LIMITS.max_duration_s)
     return DecodeJob(videos="", features=features, limits=limits, window_s=trained.inputs.clip_s or None)
 
 
@@ -77,7 +78,8 @@ def predict_files(
     # On a CPU, threads of the model that wait for a busy core take ten times as long.
     ahead = 0 if not looks_ahead else model.decoders.size if model.device == "cuda" else 1
     is_busy = model.device != "cuda" and not has_spare_core()
-    for source, decoded in _decode_ahead(sources, job, model.decoders, most=ahead, only_remote=is_busy):
+    reader = FileDecoder(trained=model.trained, job=job, views=views)
+    for source, decoded in _decode_ahead(sources, reader, model.decoders, most=ahead, only_remote=is_busy):
         try:
             prediction = _predict_source(source, decoded, model, views)
             if catches and prediction.error is None:
@@ -125,7 +127,8 @@ def require_working(model: LoadedModel, job: DecodeJob, *, on_features: bool = F
         else:  # The user's limits may not allow it, and the paused caller may hold the last decoder.
             example = example_source(trained.inputs.clip_s)
             with model.decoders.borrow(wait=False) as decoder:
-                (decoded,) = decode([example], replace(job, limits=LIMITS), decoder)
+                reader = FileDecoder(trained=trained, job=replace(job, limits=LIMITS), views=CENTRAL)
+                (decoded,) = reader.decode([example], decoder)
             prediction = _predict_source(example, decoded, model, CENTRAL)
     except Exception as error:  # Custom code and devices raise anything.
         raise _broken(model, "for an example clip", one_line(f"{type(error).__name__}: {error}")) from error
@@ -159,19 +162,8 @@ def with_progress(
         logger.warning(f"{count} of {good} files have no prediction by {lack}")
 
 
-def decode(sources: Sequence[Source], job: DecodeJob, decoder: DecoderClient) -> Iterator[EncodedClip | ClipFailure]:
-    """Decode the clips of one file in a separate process."""
-    if not sources[0].uri:
-        yield from [EMPTY_FOLDER] * len(sources)
-        return
-    clips = tuple(ClipRequest(clip_id="clip", start_s=each.start_s, end_s=each.end_s) for each in sources)
-    with sources[0].on_disk() as file:
-        request = SourceRequest(uri=file.uri, clips=clips, modalities=job.features.modalities, audio=file.audio)
-        yield from (result.outcome for result in in_order(decoder.clips(request, file.in_job(job))))
-
-
 def _decode_ahead(
-    sources: Iterable[Source], job: DecodeJob, decoders: DecoderPool, *, most: int, only_remote: bool
+    sources: Iterable[Source], reader: FileDecoder, decoders: DecoderPool, *, most: int, only_remote: bool
 ) -> Iterator[tuple[Source, Decoded]]:
     """Yield every source with its clip, or with the reason why there is none. At ``most`` so many files wait.
 
@@ -187,9 +179,9 @@ def _decode_ahead(
             source, decoded = waiting.popleft()
             yield source, decoded.result()
 
-    def read_segments(segments: Sequence[Source]) -> Iterator[EncodedClip | ClipFailure]:
+    def read_segments(segments: Sequence[Source]) -> Iterator[DecodedFile]:
         with decoders.borrow(wait=False) as decoder:
-            yield from decode(segments, job, decoder)
+            yield from reader.decode(segments, decoder)
 
     with ThreadPoolExecutor(max_workers=max(1, most)) as pool:
         for clips in files:
@@ -197,21 +189,21 @@ def _decode_ahead(
                 yield from finished(leaving=0)
                 yield from zip(clips, read_ahead(read_segments(clips)), strict=True)
             else:
-                waiting.append((clips[0], pool.submit(_read, clips[0], job, decoders)))
+                waiting.append((clips[0], pool.submit(_read, clips[0], reader, decoders)))
                 yield from finished(leaving=0 if only_remote and "://" not in clips[0].root else most)
         yield from finished(leaving=0)
 
 
-def _read(source: Source, job: DecodeJob, decoders: DecoderPool) -> Decoded:
+def _read(source: Source, reader: FileDecoder, decoders: DecoderPool) -> Decoded:
     if not source.is_tensors:
         with decoders.borrow() as decoder:
-            (decoded,) = decode([source], job, decoder)
+            (decoded,) = reader.decode([source], decoder)
         return decoded
     if source.start_s is not None or source.end_s is not None:
         return ClipFailure.from_error(BadSpanError("a file of tensors has no times; leave start and end empty"))
     try:
         with source.on_disk() as file:
-            tensors, _ = read_tensors_of_clip(file.root, file.uri, job.limits, follow_links=file.follow_links)
+            tensors, _ = read_tensors_of_clip(file.root, file.uri, reader.job.limits, follow_links=file.follow_links)
     except DecodeError as error:
         return ClipFailure.from_error(error)
     return FeatureClip(name=source.name, tensors=tensors)
@@ -240,5 +232,5 @@ def _predict_source(source: Source, decoded: Decoded, model: LoadedModel, views:
         file=source.name,
         note=note,
         note_kinds={"long-clip": bool(windows.note), "no-speech": is_speechless},
-        duration_s=decoded.presence["duration_s"],
+        duration_s=decoded.presence["duration_s"] if isinstance(decoded, EncodedClip) else decoded.cut.duration_s,
     )

@@ -26,9 +26,11 @@ from gblend.config import InputConfig
 from gblend.data.choose_window import CENTRAL
 from gblend.data.clip_memory import decode_once
 from gblend.data.decoded_clip import decode_clip
+from gblend.data.embedding_source import EmbeddingSource
+from gblend.data.image_reader import ImageReader
 from gblend.data.stored_clip import Encoded, StoredClip, decode_clip_rows
 from gblend.data.windows import start_count
-from gblend.embedding.clip_encoder import ClipEncoder
+from gblend.embedding.clip_encoder import ClipEncoder, chosen_frames
 from gblend.pipelines.decoding.clip_types import (
     AudioFile,
     ClipFailure,
@@ -45,7 +47,7 @@ from gblend.pipelines.decoding.subprocess_client import DecoderClient, shared_de
 from gblend.pipelines.read_ahead import read_ahead
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas import FeatureSpec
-from gblend.schemas.features import STORED_MODALITIES
+from gblend.schemas.bursts import plan_bursts, spread
 from gblend.schemas.flow import PAIR_RATE_HZ
 from gblend.storage.flac import to_flac, to_waveform
 
@@ -131,7 +133,8 @@ def decode_video(
         if audio is not None:
             audio_folder, audio_name = fetch(audio.root or job.videos, audio.uri)
             audio = replace(audio, root=audio_folder, uri=audio_name)
-        yield from read_ahead(_decode_local(shared_decoder(), name, replace(job, videos=folder), window, audio))
+        job = replace(job, videos=folder, features=job.features.as_dense())  # Windows begin anywhere.
+        yield from read_ahead(_decode_local(shared_decoder(), name, job, window, audio))
 
 
 def _decode_local(
@@ -204,7 +207,7 @@ def _is_whole(result: ClipResult[EncodedClip], clip: ClipRequest, *, fps: float)
 class Slice(Sequence[Encoded]):
     """Some of the images of a clip. Each is decoded once for all windows, when one needs it."""
 
-    def __init__(self, images: Sequence[Encoded], span: range) -> None:
+    def __init__(self, images: Sequence[Encoded], span: Sequence[int]) -> None:
         self._images, self._span = images, span
 
     def __len__(self) -> int:
@@ -250,30 +253,53 @@ def cut_windows(
         elif encoder.reads == "flow" and features.flow.pairs:
             times_s, fps = rows["flow"]["pts_s"][0].as_py() or [], features.rgb.fps
             pairs = [pairs_within(times_s, first_frame(start_s, fps) / fps, length_s) for start_s in starts_s]
-            fields = [Slice(clip.flow or (), span) or None for span in pairs]
-            vectors = list(encoder.encode(replace(clip, flow=each) for each in fields))
+            fields = [Slice(clip.flow or (), _as_in_bursts(span, "flow", length_s, features)) for span in pairs]
+            vectors = list(encoder.encode(replace(clip, flow=each or None) for each in fields))
         elif encoder.extract is not None:
-            others = dict.fromkeys(set(STORED_MODALITIES) - {encoder.reads})
-            part, fps = decode_clip(replace(clip, **others), features), features.rgb.fps
-            images: Any = getattr(part, encoder.reads)
-            stored = range(0 if getattr(part, encoder.reads) is None else len(images))
-            spans = [stored[first_frame(s, fps) :][: count_frames(length_s, fps)] for s in starts_s]
-            cuts: list[Any] = [{encoder.reads: images[span]} if span else None for span in spans]
-            vectors = [None if cut is None else encoder.extract(replace(part, **cut)) for cut in cuts]
-        elif encoder.encode_spans is not None and trained.inputs.encoders[name].options.frames:
-            stored, fps = range(len(clip.rgb or ())), features.rgb.fps
-            vectors = encoder.encode_spans(
-                clip, [stored[first_frame(s, fps) :][: count_frames(length_s, fps)] for s in starts_s]
-            )
+            modality = "rgb" if encoder.reads == "rgb" else "flow"
+            images, vectors = ImageReader(clip, modality, features), []
+            for span in (_frames_within(len(images), start_s, length_s, features) for start_s in starts_s):
+                raw: Any = {modality: [images[at].tobytes() for at in span]}
+                part = StoredClip(height=clip.height, width=clip.width, **raw)
+                vectors.append(encoder.extract(decode_clip(part, features.as_raw())) if span else None)
         else:
-            (whole,) = encoder.encode([clip])
-            fps = min(trained.inputs.encoders[name].fps, features.rgb.fps)
-            spans = [(first_frame(start_s, fps), count_frames(length_s, fps)) for start_s in starts_s]
-            vectors = [None if whole is None else whole[first : first + count] for first, count in spans]
+            vectors = _embed_frames(clip, starts_s, length_s, encoder, trained.inputs.encoders[name], features)
         for window, values in zip(windows, vectors, strict=True):
             if values is not None and len(values):
                 window.columns[name] = values
     return windows
+
+
+def _embed_frames(
+    clip: StoredClip,
+    starts_s: Sequence[float],
+    length_s: float,
+    encoder: ClipEncoder,
+    source: EmbeddingSource,
+    features: FeatureSpec,
+) -> list[np.ndarray | None]:
+    assert encoder.encode_spans is not None, "it reads frames"
+    stored, fps = len(clip.rgb or ()), min(source.fps, features.rgb.fps)
+    if source.options.frames or features.rgb.max_frames:
+        return encoder.encode_spans(clip, [_frames_within(stored, at_s, length_s, features) for at_s in starts_s])
+    encoded = chosen_frames(stored, stored_fps=features.rgb.fps, fps=fps)  # Counted from the start of the file.
+    windows = [encoded[first_frame(start_s, fps) :][: count_frames(length_s, fps)] for start_s in starts_s]
+    vectors: Any = iter(encoder.encode_spans(clip, [[at] for frames in windows for at in frames]))
+    return [np.concatenate([next(vectors) for _ in frames]) if frames else None for frames in windows]
+
+
+def _frames_within(stored: int, start_s: float, length_s: float, features: FeatureSpec) -> Sequence[int]:
+    fps = features.rgb.fps
+    span = range(stored)[first_frame(start_s, fps) :][: count_frames(length_s, fps)]
+    return _as_in_bursts(span, "rgb", length_s, features)
+
+
+def _as_in_bursts(span: range, modality: str, length_s: float, features: FeatureSpec) -> Sequence[int]:
+    """Keep as many frames or pairs of a window as the dataset has of a clip of that length."""
+    if features.rgb.max_frames is None:
+        return span
+    bursts = plan_bursts(length_s, fps=features.rgb.fps, max_frames=features.rgb.max_frames)
+    return [span[at] for at in spread(bursts.frames if modality == "rgb" else bursts.pairs, among=len(span))]
 
 
 def pairs_within(times_s: Sequence[float], start_s: float, length_s: float) -> range:
@@ -289,12 +315,11 @@ def pairs_within(times_s: Sequence[float], start_s: float, length_s: float) -> r
 def cut_window(clip: StoredClip, start_s: float, length_s: float, features: FeatureSpec) -> StoredClip:
     """Return a part of a clip that `decode_once` has decoded."""
     fps = features.rgb.fps
-    first, count = first_frame(start_s, fps), count_frames(length_s, fps)
-    start_s = first / fps  # Audio begins with the first frame.
+    start_s = first_frame(start_s, fps) / fps  # Audio begins with the first frame.
     parts: dict = {"columns": {}}
     for name in ("rgb", "flow"):
         images = None if name == "flow" and features.flow.pairs else getattr(clip, name)
-        span = range(len(images or ()))[first : first + count]
+        span = _frames_within(len(images or ()), start_s, length_s, features)
         parts[name] = Slice(images, span) if images is not None and span else None
     if parts["rgb"] is None and parts["flow"] is None:
         parts |= {"height": 0, "width": 0}

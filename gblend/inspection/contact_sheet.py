@@ -164,6 +164,8 @@ def _column_positions(spec: FeatureSpec) -> tuple[dict[str, int], int]:
 def _heading(modality: str, spec: FeatureSpec, logmel_range: tuple[float, float]) -> str:
     if modality == "logmel":
         return f"log-mel, {logmel_range[0]:.1f} to {logmel_range[1]:.1f}"
+    if modality == "rgb" and spec.rgb.max_frames:
+        return "rgb, spread over the clip"
     return f"rgb at {spec.rgb.fps:g} fps" if modality == "rgb" else "flow: the direction on the wheel"
 
 

@@ -1,7 +1,6 @@
 """Properties of the source files of clips, which a model could use in place of their content."""
 
 import math
-import os
 from collections.abc import Sequence
 from contextlib import closing
 
@@ -72,19 +71,20 @@ def file_properties(
     files = [stated[uri] for uri in uris]
     sizes = [*map(_resolution, files, is_portrait)]
     rates = np.array([each.frames_per_s for each in files], dtype=float).round()
+    are_hdr = np.array([each.is_hdr for each in files], dtype=float)
     sample_rates = np.array([stated[uri].sample_rate_hz for uri in audio_uris], dtype=float)
     return [
         *found,
         FileProperty(name="resolution", values=np.array(sizes, dtype=float), format=_resolution_text),
         FileProperty(name="frame rate", values=rates, format="{:g} fps".format),
+        FileProperty(name="dynamic range", values=are_hdr, format=lambda is_hdr: "HDR" if is_hdr else "SDR"),
         FileProperty(name="sample rate", values=sample_rates, format="{:g} Hz".format),
     ]
 
 
 def _measure(decoder: DecoderClient, videos: Store, uri: str) -> VideoLength:
     """Measure the file of a stored clip. If it lies behind a link, the user has allowed that."""
-    folder, name = os.path.split(os.path.realpath(os.path.join(videos.root, uri)))
-    return decoder.measure(name, folder)
+    return decoder.measure(uri, videos.root, follow_links=True)
 
 
 def _kind_text(is_image: float) -> str:

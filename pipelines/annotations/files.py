@@ -82,7 +82,7 @@ ARCHIVE_EXTENSIONS = (".zip", ".tar", ".gz", ".tgz", ".bz2", ".xz", ".zst", ".ra
 
 OTHER_FILES = {
     "images of other formats": (
-        ".heic .heif .jxl .svg .psd .dcm .dicom .dng .cr2 .nef .arw",
+        ".jxl .svg .psd .dcm .dicom .dng .cr2 .nef .arw",
         "save them as .jpg or .png",
     ),
     "archives": (" ".join(ARCHIVE_EXTENSIONS), "unpack them"),
@@ -178,8 +178,8 @@ def count_other_files(paths: Any) -> dict[str, int]:
 def explain_files(paths: Any) -> str:
     """Describe what the files are that people take for clips, and what to do with them; empty if there are none.
 
-    >>> explain_files(pa.array(["run/a.heic", "notes.txt"]))
-    'images of other formats (.heic: 1); save them as .jpg or .png'
+    >>> explain_files(pa.array(["run/a.jxl", "notes.txt"]))
+    'images of other formats (.jxl: 1); save them as .jpg or .png'
     """
     for kind, (extensions, hint) in OTHER_FILES.items():
         files = paths.filter(pa.array(are_media(paths, extensions.split())))

@@ -1,5 +1,6 @@
 """Collect the frames and the audio of one clip while its file is decoded."""
 
+import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
@@ -8,11 +9,14 @@ from av.error import FFmpegError
 
 from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest, ClipResult, DecodeLimits, Medium
 from gblend.pipelines.decoding.errors import BadSpanError, DecodeError, TooLongError, at_stage
-from gblend.pipelines.decoding.frame_sampler import MAX_STILL_S, DecodedVideo, FrameSampler, Scaler
+from gblend.pipelines.decoding.frame_sampler import MAX_STILL_S, DecodedVideo, FrameSampler, Selection
 from gblend.pipelines.decoding.media_file import MediaFile
 from gblend.pipelines.decoding.mono_audio import AudioJoiner, DecodedAudio
-from gblend.pipelines.decoding.pair_sampler import PairRequest
+from gblend.pipelines.decoding.pair_sampler import SAMPLE_RATE_HZ, PairRequest
+from gblend.pipelines.decoding.scaler import Scaler
+from gblend.pipelines.decoding.stored_shape import stored_before
 from gblend.pipelines.decoding.timestamps import OnScreen
+from gblend.schemas.bursts import plan_bursts, plan_excerpts_s
 from gblend.schemas.clip_notes import ClipNote, Notes
 from gblend.schemas.features import RgbSpec
 
@@ -40,6 +44,21 @@ class DecodedClip:
 MAX_LOST_AUDIO_S = 0.5
 """Longer audio after the last frame, or a longer gap in it, is noted. Encoders add up to 0.1 s."""
 
+MAX_SKIPPING_FPS = 5.0
+"""At higher stored rates, nearly every frame is needed to decode a stored one."""
+
+SEEK_MARGIN_S = 1.0
+"""How long before a clip decoding starts. In the file, audio may lie this far before its video."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class AudioRequest:
+    """One form in which the audio of a clip is wanted."""
+
+    rate_hz: int
+    max_duration_s: int | None = None
+    """As in `WaveformSpec`."""
+
 
 class ClipBuilder:
     """Collects the frames and the audio of one clip."""
@@ -50,7 +69,7 @@ class ClipBuilder:
         clip: ClipRequest,
         *,
         rgb: RgbSpec,
-        rates_hz: Sequence[int],
+        audio: Sequence[AudioRequest],
         limits: DecodeLimits,
         pairs: PairRequest | None = None,
     ) -> None:
@@ -61,8 +80,12 @@ class ClipBuilder:
         if np.isfinite(end_s) and end_s - start_s > limits.max_duration_s:
             raise TooLongError(f"the span lasts {end_s - start_s:.1f} s, the limit is {limits.max_duration_s:g} s")
         self.index, self.start_s, self.end_s = index, start_s, float(end_s)
-        self._stored_duration_s, self._rgb, self._rates_hz, self._limits = clip.duration_s, rgb, rates_hz, limits
+        self._stored_duration_s, self._rgb, self._audio, self._limits = clip.duration_s, rgb, audio, limits
         self._pairs = pairs
+        self._only_frames = None if rgb.codec == "h264" else clip.only_frames  # There, each depends on the others.
+        self.is_sparse = bool(rgb.max_frames or self._only_frames is not None or rgb.fps <= MAX_SKIPPING_FPS)
+        self._planned_s, self._is_measured = 0.0, False  # The length over which bursts and excerpts are spread.
+        self._found_s = 0.0  # The length after the last pass.
         self.video: FrameSampler | None = None
         self.audio: AudioJoiner | None = None
         self.damaged_packets: dict[Medium, int] = {"video": 0, "audio": 0}
@@ -90,6 +113,16 @@ class ClipBuilder:
         return self.needs("video") and self.video is not None and self.video.shows(on_screen)
 
     @property
+    def next_needed_s(self) -> float:
+        """The earliest time in the file of which the clip may still need packets. Its last ones tell its length."""
+        times_s = [self.start_s + self._planned_s - SEEK_MARGIN_S]
+        if self.video is not None and not self.video.done:
+            times_s.append(self.video.next_needed_s)
+        if self.audio is not None and not self.audio.done:
+            times_s.append(self.audio.next_needed_s - SEEK_MARGIN_S)
+        return min(times_s)
+
+    @property
     def complete(self) -> bool:
         """Whether the clip needs no more frames of any stream."""
         return not self.needs("video") and not self.needs("audio")
@@ -100,6 +133,10 @@ class ClipBuilder:
         self.late_frames, self.breaks_off, self._lost_media = 0, False, []
         self.video = self.audio = None
         self._file = file
+        if not self._is_measured:
+            stated_s = min(self.span_s, (file.length.length_s or np.inf) - self.start_s)
+            stated_s = stated_s if 0 < stated_s < np.inf else 0.0
+            self._planned_s = stated_s if file.video is not None else self._stored_duration_s or stated_s
         if file.video is not None and file.pixel_shape is not None:
             self.video = FrameSampler(
                 file.video,
@@ -110,12 +147,46 @@ class ClipBuilder:
                 limits=self._limits,
                 scaler=scaler,
                 pairs=self._pairs,
+                selection=self._selection(file),
             )
         if file.audio is not None:
             # A clip without an end still stops here: audio beyond the longest clip allowed is never used.
             span_s = min(self.span_s, self._limits.max_duration_s + 1.0)
-            for rate_hz in reversed(self._rates_hz):
-                self.audio = AudioJoiner(start_s=self.start_s, span_s=span_s, rate_hz=rate_hz, other=self.audio)
+            for wanted in reversed(self._audio):
+                excerpts_s = plan_excerpts_s(self._planned_s, total_s=float(wanted.max_duration_s or np.inf))
+                self.audio = AudioJoiner(
+                    start_s=self.start_s, span_s=span_s, rate_hz=wanted.rate_hz, other=self.audio, excerpts_s=excerpts_s
+                )
+
+    def _selection(self, file: MediaFile) -> Selection | None:
+        rgb, pairs = self._rgb, self._pairs
+        if rgb.max_frames:
+            bursts = plan_bursts(
+                self._planned_s,
+                fps=rgb.fps,
+                max_frames=rgb.max_frames,
+                key_before_s=lambda time_s: file.key_before_s(self.start_s + time_s) - self.start_s,
+            )
+            frames, starts = (
+                [stored_before(start_s, SAMPLE_RATE_HZ) for start_s in bursts.spread_s(count)]
+                for count in (bursts.frames, min(bursts.pairs, (pairs and pairs.flow.pairs) or 0))
+            )
+            return Selection(rate_hz=SAMPLE_RATE_HZ, frames=frames, pairs=starts)
+        if self._only_frames is None:
+            return None
+        starts = [] if pairs is None else pairs.starts_during(self._only_frames, fps=rgb.fps)
+        return Selection(rate_hz=rgb.fps, frames=self._only_frames, pairs=starts, keeps_numbers=True)
+
+    def replan(self, clip: DecodedClip | ClipFailure) -> bool:
+        """Take the true length if the file has stated another, and tell whether the clip must be decoded again."""
+        if isinstance(clip, ClipFailure) or self._is_measured:
+            return False
+        longer_s = max(self._found_s, self._planned_s)
+        has_excerpts = any(longer_s > (each.max_duration_s or np.inf) for each in self._audio)
+        has_bursts = clip.video is not None and self._rgb.max_frames is not None
+        if (has_bursts or has_excerpts) and not math.isclose(self._found_s, self._planned_s, rel_tol=0.02, abs_tol=0.1):
+            self._planned_s, self._is_measured = self._found_s, True
+        return self._is_measured
 
     def leave_out(self, medium: Medium, error: FFmpegError) -> None:
         """Go on without a stream whose frames FFmpeg decodes but cannot convert."""
@@ -157,6 +228,7 @@ class ClipBuilder:
             duration_s = self._stored_duration_s
         else:
             duration_s = min(self.span_s, max(self.audio.end_s, 0.0)) if self.audio is not None else 0.0
+        self._found_s = float(duration_s)
         if duration_s > self._limits.max_duration_s:
             raise TooLongError(
                 f"the clip lasts {duration_s:.1f} s, the limit is {self._limits.max_duration_s:g} s; give it spans"
@@ -200,7 +272,7 @@ class ClipBuilder:
             )
         if self.video is not None and self.video.is_reshaped:
             yield ClipNote(what="frames squeezed, because their shape changes within the clip")
-        if self.video is not None and self.video.is_hdr:
+        if self.video is not None and self.video.keeps_hdr:
             yield ClipNote(what="HDR colors stored without tone mapping")
         if MAX_LOST_AUDIO_S < (cut_s := self.span_s - duration_s) < np.inf and self._stored_duration_s is None:
             yield ClipNote(kind="cut-at-end", what="clip cut, because the file ends before it", amount=cut_s, unit="s")

@@ -57,12 +57,15 @@ class DecodeLimits:
         return int(self.max_file_gib * 2**30)
 
 
+SPARSE_LIMITS = DecodeLimits(max_duration_s=86_400.0, max_decode_s=3600.0)
+"""Limits for bursts and excerpts, whose memory does not grow with the length. Some files are still decoded in full."""
+
 Medium = Literal["video", "audio"]
 """A kind of stream in a media file."""
 
 IMAGE_EXTENSIONS = (
     *(".jpg", ".jpeg", ".jpe", ".jfif", ".png", ".apng", ".webp", ".bmp", ".tif", ".tiff"),
-    *(".avif", ".jp2", ".ppm", ".pgm"),
+    *(".avif", ".heic", ".heif", ".jp2", ".ppm", ".pgm"),
 )
 """Extensions of images, in lower case. An image is a video with one frame."""
 
@@ -88,6 +91,9 @@ class ClipRequest:
     """
     stills: Sequence[int] | None = None
     """Numbers of frames that are encoded too, without flow. None: no others."""
+    only_frames: Sequence[int] | None = None
+    """Ascending numbers of the only frames that are decoded, however long the clip is. Flow is computed between them,
+    and of `FlowSpec.pairs`, those that begin during them. None: all."""
 
     def wanted_frames(self, duration_s: float, *, stored: int, stills: bool) -> Sequence[int]:
         """Return the numbers of the frames to encode, for a clip that has this length and so many frames.
@@ -96,6 +102,8 @@ class ClipRequest:
         >>> clip.wanted_frames(2.0, stored=4, stills=True), clip.wanted_frames(1.5, stored=3, stills=False)
         ([0, 1, 3], range(0, 3))
         """
+        if self.only_frames is not None:
+            return [number for number in self.only_frames if number < stored]
         if self.frames is None or self.end_s is None or duration_s < self.end_s - (self.start_s or 0.0):
             return range(stored)
         numbers = {*self.frames, *((stills and self.stills) or ())}
@@ -213,6 +221,7 @@ class VideoLength:
     height_px: int | None = None
     width_px: int | None = None
     sample_rate_hz: int | None = None
+    is_hdr: bool | None = None
 
 
 Clip = TypeVar("Clip")

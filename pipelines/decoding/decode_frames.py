@@ -8,6 +8,8 @@ skipped by seeking to a keyframe.
     decoded     |===|=========|===|=======|                             |====|=======|
               seek (margin)                                           seek (margin)
 
+If few frames are stored, the others are skipped within clips, too (`gblend.pipelines.decoding.lazy_decoder`).
+
 The frames of a clip do not depend on the clips decoded with it, unless the video is damaged: decoders hide errors with
 frames that another clip may not need (`gblend.pipelines.decoding.timestamps`). Its audio depends on them by rounding,
 because AAC and AC-3 decoders add noise that depends on where they start.
@@ -28,12 +30,14 @@ import av
 import numpy as np
 from av.error import FFmpegError
 
-from gblend.pipelines.decoding.clip_builder import ClipBuilder, DecodedClip
+from gblend.pipelines.decoding.clip_builder import SEEK_MARGIN_S, AudioRequest, ClipBuilder, DecodedClip
 from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest, ClipResult, DecodeLimits, Medium
 from gblend.pipelines.decoding.errors import DecodeError, TooSlowError, note_stage
-from gblend.pipelines.decoding.frame_sampler import Scaler, check_size
+from gblend.pipelines.decoding.frame_sampler import check_size
+from gblend.pipelines.decoding.lazy_decoder import CannotSkipError, LazyDecoder
 from gblend.pipelines.decoding.media_file import MediaFile
 from gblend.pipelines.decoding.pair_sampler import PairRequest
+from gblend.pipelines.decoding.scaler import Scaler
 from gblend.pipelines.decoding.timestamps import SKIPPING_CODECS, OnScreen, StreamClock, look_ahead
 from gblend.schemas.features import FORMAT_VERSION, RgbSpec
 
@@ -53,18 +57,23 @@ def decode_clips(
     format_version: int = FORMAT_VERSION,
     threads: int = 1,
     pairs: PairRequest | None = None,
+    max_audio_s: int | None = None,
+    max_waveform_s: int | None = None,
 ) -> Iterator[ClipResult[DecodedClip]]:
     """Decode clips of one file, in any order, and yield each as soon as it is complete.
 
     The path has been checked by `gblend.pipelines.decoding.local_media.resolve`. With ``waveform_rate_hz`` the audio is
-    returned at that rate too. A `DecodeError` concerns all clips that have not been yielded yet.
+    returned at that rate too. Beyond ``max_audio_s`` and ``max_waveform_s``, these two consist of excerpts. A
+    `DecodeError` concerns all clips that have not been yielded yet.
     """
     limits = limits or DecodeLimits()
-    rates_hz = (sample_rate_hz,) if waveform_rate_hz is None else (sample_rate_hz, waveform_rate_hz)
+    audio = [AudioRequest(rate_hz=sample_rate_hz, max_duration_s=max_audio_s)]
+    if waveform_rate_hz is not None:
+        audio.append(AudioRequest(rate_hz=waveform_rate_hz, max_duration_s=max_waveform_s))
     builders: list[ClipBuilder] = []
     for index, clip in enumerate(clips):
         try:
-            builders.append(ClipBuilder(index, clip, rgb=rgb, rates_hz=rates_hz, limits=limits, pairs=pairs))
+            builders.append(ClipBuilder(index, clip, rgb=rgb, audio=audio, limits=limits, pairs=pairs))
         except DecodeError as error:
             yield ClipResult(index=index, outcome=ClipFailure.from_error(error))
     if not builders:
@@ -103,14 +112,19 @@ def _decode_group(file: MediaFile, group: list[ClipBuilder], limits: DecodeLimit
         for builder in group:
             builder.restart(file, scaler)
         decode_pass = DecodePass(file, group, limits=limits)
-        yield from decode_pass.run(after_seek=not from_start)
-        group, sought_too_far = decode_pass.remaining, decode_pass.sought_too_far
+        unfinished = {builder.index: builder for builder in group}
+        try:
+            for result in decode_pass.run(after_seek=not from_start):
+                if not unfinished[result.index].replan(result.outcome):
+                    del unfinished[result.index]
+                    yield result
+        except CannotSkipError:
+            file.may_skip = False
+            file.rewind()  # For a new decoder, which has seen nothing of the file.
+        group, sought_too_far = [*unfinished.values()], decode_pass.sought_too_far
         if decode_pass.is_out_of_order:
             file.find_wrong_times()
 
-
-SEEK_MARGIN_S = 1.0
-"""How long before a clip decoding starts. In the file, audio may lie this far before its video."""
 
 BY_TIME = attrgetter("start_s", "end_s")
 """Key by which clips are sorted."""
@@ -122,7 +136,7 @@ END_MARGIN_S = 10.0
 class DecodePass:
     """One pass over the packets of a file, from its current position. Every frame goes to all clips that need it.
 
-    ``remaining`` lists the clips that need another pass, for one of four reasons:
+    Clips without a result need another pass, for one of four reasons:
 
     - Seeking landed after the start of the first clip (``sought_too_far``).
     - A frame came too late, so the time stamps may be wrong (``is_out_of_order``).
@@ -131,7 +145,6 @@ class DecodePass:
     """
 
     def __init__(self, file: MediaFile, builders: list[ClipBuilder], *, limits: DecodeLimits) -> None:
-        self.remaining: list[ClipBuilder] = []
         self.sought_too_far = self.is_out_of_order = False
         self._file, self._limits = file, limits
         self._waiting, self._active = deque(builders), list[ClipBuilder]()
@@ -140,6 +153,7 @@ class DecodePass:
         self._last_frame: Any = None  # Of the video. A clip that starts now begins with it.
         self._last_frame_s = 0.0
         self._skips: bool | None = None  # Whether the decoder leaves out frames. An earlier pass may have set it.
+        self._lazy: LazyDecoder | None = None
         rate = (file.video.average_rate or file.video.guessed_rate or 25) if file.video is not None else 25
         self._clocks: dict[Medium, StreamClock] = {
             "video": StreamClock(
@@ -160,6 +174,16 @@ class DecodePass:
 
     def run(self, *, after_seek: bool) -> Iterator[ClipResult[DecodedClip]]:
         """Decode until no clip needs more frames. ``after_seek`` says whether the pass may begin too late."""
+        if self._file.may_skip and all(builder.is_sparse for builder in self._waiting):
+            self._lazy = LazyDecoder(self._file, may_need=self._may_need, next_needed_s=self._next_needed_s)
+        try:
+            yield from self._run(after_seek=after_seek)
+        finally:
+            if self._lazy is not None:
+                self._lazy.close()
+            self._lazy = self._last_frame = None
+
+    def _run(self, *, after_seek: bool) -> Iterator[ClipResult[DecodedClip]]:
         flushed: set[Medium] = set()
         deadline_s = time.monotonic() + self._limits.max_decode_s
         for packet, on_screen in self._packets():
@@ -174,13 +198,12 @@ class DecodePass:
             medium: Medium = packet.stream.type
             if medium in flushed:
                 continue
-            if medium == "video":
+            if medium == "video" and self._lazy is None:
                 self._skip(on_screen)
             self._decode(packet, medium)
             if after_seek and not self.is_out_of_order:
                 self.sought_too_far = any(b.video is not None and b.video.starts_late for b in self._active)
             if self.is_out_of_order or self.sought_too_far:
-                self.remaining = [*self._active, *self._waiting]
                 yield from self._results
                 return
             if self._first_end_s < np.inf:
@@ -203,14 +226,24 @@ class DecodePass:
     def _packets(self) -> Iterator[tuple[Any, OnScreen | None]]:
         """Yield the packets of the file, with the time on screen if the decoder can leave frames out."""
         video = self._file.video
+        if self._lazy is not None:
+            return ((packet, None) for packet in self._lazy.packets())
         if video is None or video.codec_context.name not in SKIPPING_CODECS:
             return ((packet, None) for packet in self._file.packets())
         return look_ahead(self._file.packets(), self._file.frame_times)
 
+    def _next_builders(self) -> Iterator[ClipBuilder]:
+        return itertools.chain(self._active, itertools.islice(self._waiting, 1))  # The others start later.
+
+    def _may_need(self, on_screen: OnScreen) -> bool:
+        return any(builder.shows(on_screen) for builder in self._next_builders())
+
+    def _next_needed_s(self) -> float:
+        return min((builder.next_needed_s for builder in self._next_builders()), default=np.inf)
+
     def _skip(self, on_screen: OnScreen | None) -> None:
         """Let the decoder leave out the next frame if no clip and no other frame needs it."""
-        builders = itertools.chain(self._active, itertools.islice(self._waiting, 1))  # The others start later.
-        skips = on_screen is not None and not any(builder.shows(on_screen) for builder in builders)
+        skips = on_screen is not None and not self._may_need(on_screen)
         if skips != self._skips:
             self._skips = skips
             assert self._file.video is not None
@@ -221,7 +254,7 @@ class DecodePass:
         if not self._waiting and not any(builder.needs(medium) for builder in self._active):
             return
         try:
-            frames = packet.decode()
+            frames = packet.decode() if medium == "audio" or self._lazy is None else self._lazy.frames(packet)
         except FFmpegError as error:
             _raise_if_out_of_memory(error)
             time_s = self._file.time_s(packet)
@@ -231,10 +264,11 @@ class DecodePass:
                 if builder.needs(medium) and near:
                     builder.damaged_packets[medium] += 1
             return
+        frame: Any
         for frame in frames:
             if medium == "audio" and self._file.mono_mixer is not None:
                 frame = self._file.mono_mixer.mix(frame)
-            if medium == "video" and self._file.pixel_shape is not None:
+            if medium == "video" and self._lazy is None and self._file.pixel_shape is not None:
                 self._file.pixel_shape.update(frame)  # Also if the frame is skipped.
             shown_s = self._clocks[medium].time_s(frame)
             if shown_s is None:
@@ -302,8 +336,6 @@ class DecodePass:
                     self._finish(builder)
             else:
                 self._deactivate(builder)
-                self.remaining.append(builder)
-        self.remaining = sorted([*self.remaining, *self._waiting], key=BY_TIME)
         self._waiting.clear()
 
     def _time_out(self) -> None:
@@ -313,7 +345,6 @@ class DecodePass:
         for builder in self._active:
             error = TooSlowError(f"decoding took more than {self._limits.max_decode_s:g} s")
             self._results.append(builder.failure(error))
-        self.remaining = [*self.remaining, *self._waiting]
 
 
 def _raise_if_out_of_memory(error: FFmpegError) -> None:

@@ -50,8 +50,7 @@ SIGNATURES = (
     (rb"\x28\xb5\x2f\xfd", "compressed by zstd; unpack it"),
     (rb".{257}ustar", "a tar archive; unpack it"),
     (rb"%PDF", "a PDF document, not a video"),
-    (rb"....ftyp(heic|heix|mif1)", "an image in the format HEIC; convert it to .jpg"),
-    (rb"\x89PNG|\xff\xd8\xff|RIFF....WEBP|....ftypavif", AN_IMAGE),
+    (rb"\x89PNG|\xff\xd8\xff|RIFF....WEBP|....ftyp(avif|heic|heix|mif1)", AN_IMAGE),
     (rb"....(ftyp|moov|mdat|wide|free|skip)", A_DAMAGED_VIDEO),
 )
 """Patterns for the start of binary files, and what such a file is."""

@@ -1,136 +1,28 @@
-"""Pick the frames of a clip that are stored, and scale them. They are upright, not mirrored and in the right colors.
+"""Pick the frames of a clip that are stored.
 
 Each stored frame shows what was on screen at its instant (`gblend.pipelines.decoding.stored_shape`). Scaling costs as
 much as decoding, so only stored frames are scaled. The first frame sets the size of all, even if the stream changes its
 size later.
 """
 
+import math
+from bisect import bisect_left
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
-from av.sidedata.sidedata import Type as SideDataType
-from av.video.reformatter import Colorspace, Interpolation, VideoReformatter
-from jaxtyping import Float64, UInt8
+from jaxtyping import Float64
 
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.pipelines.decoding.errors import TooLargeError, TooLongError
+from gblend.pipelines.decoding.hdr import HDR_TRANSFERS
+from gblend.pipelines.decoding.lazy_decoder import LazyFrame
 from gblend.pipelines.decoding.pair_sampler import FramePair, PairRequest, PairSampler
+from gblend.pipelines.decoding.scaler import Frame, PixelShape, Scaler, quarter_turns
 from gblend.pipelines.decoding.stored_shape import TOLERANCE_S, scaled_size, stored_before, stored_count
 from gblend.pipelines.decoding.timestamps import OnScreen
-from gblend.schemas.features import FORMAT_VERSION, RgbSpec
-
-Frame = UInt8[np.ndarray, "height width 3"]
-"""Channels are blue, green, red: OpenCV expects this order, and FFmpeg scales to it in half the time."""
-
-UNSPECIFIED = 2
-"""FFmpeg's value for a frame that does not say how its colors are coded."""
-
-HD_WIDTH_PX, SD_HEIGHT_PX = 1280, 576
-"""Frames at least this wide, or higher than this, are HD. Players then assume the colors of HD television (BT.709), as
-FFmpeg does not."""
-
-
-class Scaler:
-    """Scales and rotates frames. All clips of a file share one scaler, because a new reformatter is expensive."""
-
-    def __init__(self, *, format_version: int = FORMAT_VERSION) -> None:
-        """Create a scaler. In datasets of format 3, mirrored videos stay so, and HD has the colors of SD."""
-        self._format_version = format_version
-        self._reformatters = {"bgr24": VideoReformatter(), "gray": VideoReformatter()}
-        self._source: Any = None
-        self._size = (0, 0)
-        self._scaled = np.zeros((0, 0, 3), np.uint8)
-        self._rotation: int | None = None
-        self._mirrored = False
-
-    def scaled(self, frame: Any, size: tuple[int, int]) -> Frame:
-        """Return a frame upright at (height, width). Overlapping clips get the same array."""
-        if frame is not self._source or size != self._size:
-            self._source, self._size, self._scaled = frame, size, self._upright(frame, size, "bgr24")
-        return self._scaled
-
-    def gray(self, frame: Any, size: tuple[int, int]) -> UInt8[np.ndarray, "height width"]:
-        """Return only the luma, which is faster."""
-        return self._upright(frame, size, "gray")[..., 0]
-
-    def _upright(self, frame: Any, size: tuple[int, int], pixel_format: str) -> np.ndarray:
-        turns = quarter_turns(frame.rotation)
-        height, width = size if turns % 2 == 0 else size[::-1]
-        source_frame = self._reformatters[pixel_format].reformat(
-            frame,
-            width=width,
-            height=height,
-            format=pixel_format,
-            interpolation=Interpolation.AREA,
-            threads=1,
-            src_colorspace=Colorspace.ITU709 if self._format_version > 3 and _lacks_hd_flag(frame) else None,
-        )
-        assert source_frame is not None
-        upright = _to_array(source_frame.planes[0], channels=1 if pixel_format == "gray" else 3)
-        if self._format_version > 3 and self._is_mirrored(frame):
-            upright = upright[::-1]
-        if turns:
-            upright = np.rot90(upright, turns)
-        return np.ascontiguousarray(upright)
-
-    def _is_mirrored(self, frame: Any) -> bool:
-        """Tell whether a frame is stored mirrored. The matrix is read again only if the rotation has changed."""
-        if frame.rotation != self._rotation:
-            self._rotation = frame.rotation
-            data = frame.side_data.get(SideDataType.DISPLAYMATRIX)
-            self._mirrored = data is not None and is_mirrored(np.frombuffer(data, np.int32))
-        return self._mirrored
-
-
-class PixelShape:
-    """Follows the shape of the pixels of a video stream, which television changes in the middle of a recording."""
-
-    def __init__(self, stream: Any, *, format_version: int = FORMAT_VERSION) -> None:
-        """Start with what the file says. In datasets of formats 3 and 4, the shape stays so."""
-        self.aspect = float(stream.sample_aspect_ratio or 1) or 1.0  # Width by height.
-        self._codec, self._may_change = stream.codec_context, format_version > 4
-        self._coded = self._codec.sample_aspect_ratio
-
-    def update(self, frame: Any) -> None:
-        """Take the next frame into account. The decoder has read ahead of it, but only keyframes change the shape."""
-        if self._may_change and frame.key_frame and self._codec.sample_aspect_ratio != self._coded:
-            self._coded = self._codec.sample_aspect_ratio
-            self.aspect = float(self._coded or 1) or 1.0
-
-
-def _to_array(plane: Any, *, channels: int) -> np.ndarray:
-    """Return a view of the frame, in a seventh of the time of PyAV's ``to_ndarray``."""
-    lines = np.frombuffer(plane, np.uint8).reshape(plane.height, plane.line_size)
-    return lines[:, : channels * plane.width].reshape(plane.height, plane.width, channels)
-
-
-def quarter_turns(rotation_deg: int) -> int:
-    """Return how many quarter turns to the left make a frame upright.
-
-    >>> quarter_turns(90), quarter_turns(-90), quarter_turns(180)
-    (1, 3, 2)
-    """
-    return round(rotation_deg / 90) % 4
-
-
-def is_mirrored(matrix: np.ndarray) -> bool:
-    """Tell whether a display matrix flips the frame, besides rotating it.
-
-    The frame must then be flipped upside down before it is rotated. The matrix has 3 x 3 values in rows.
-
-    >>> is_mirrored(np.array([0, 1, 0, -1, 0, 0, 0, 0, 1])), is_mirrored(np.array([-1, 0, 0, 0, 1, 0, 0, 0, 1]))
-    (False, True)
-    """
-    a, b, _, c, d = (float(value) for value in matrix[:5])
-    return a * d < b * c
-
-
-def _lacks_hd_flag(frame: Any) -> bool:
-    """Tell whether a frame is HD and does not say how its colors are coded."""
-    is_hd = frame.width >= HD_WIDTH_PX or frame.height > SD_HEIGHT_PX
-    return is_hd and frame.colorspace == UNSPECIFIED and not frame.format.is_rgb
-
+from gblend.schemas.features import RgbSpec
 
 MAX_STILL_S = 1.0
 """If no new frame comes for longer than this, the frames that repeat the old one are counted."""
@@ -141,8 +33,18 @@ SAME_ASPECT = 0.02
 ROUNDING_S = 1e-6
 """More than the rounding of times."""
 
-HDR_TRANSFERS = frozenset({16, 18})
-"""FFmpeg's values for the brightness curves of HDR videos (PQ and HLG). Players map them to the range of the screen."""
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Selection:
+    """The only frames and pairs that are wanted of a clip, each in ascending order."""
+
+    rate_hz: float
+    frames: Sequence[int]
+    """Numbers i of the instants ``i / rate_hz``."""
+    pairs: Sequence[int]
+    """First samples, as `PairSampler` counts them."""
+    keeps_numbers: bool = False
+    """Whether the other instants get a placeholder."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -150,7 +52,8 @@ class DecodedVideo:
     """The frames of a clip at the stored rate and size."""
 
     frames: tuple[Frame, ...]
-    """Frame i shows what was on screen i / fps seconds after the start of the clip. Repeated frames share one array."""
+    """Frame i shows what was on screen i / fps seconds after the start of the clip. Repeated frames share one array.
+    A `Selection` may leave instants out."""
     pts_s: Float64[np.ndarray, " time"]
     """When the source frame of each stored frame appeared, from the start of the clip. The first can be negative."""
     pairs: tuple[FramePair, ...] = ()
@@ -193,6 +96,7 @@ class FrameSampler:
         limits: DecodeLimits,
         scaler: Scaler,
         pairs: PairRequest | None = None,
+        selection: Selection | None = None,
     ) -> None:
         self.done = False  # The clip needs no more frames.
         self.starts_late = False  # The first frame came after the start of the clip.
@@ -200,7 +104,7 @@ class FrameSampler:
         self.is_reshaped = False  # Whether frames have another aspect ratio than the first.
         self.no_video = "no-frames"  # The reason if `finish` returns None.
         self.duration_s = 0.0  # Known after `finish`.
-        self.is_hdr = False  # Whether the colors are too bright for a usual screen.
+        self.keeps_hdr = False  # Whether HDR frames are stored without conversion.
         self.frames = 0  # Source frames on screen during the clip.
         self.repeated = 0  # Frames that repeat a frame because no new one came for `MAX_STILL_S`.
         self._pixels = pixels
@@ -208,6 +112,7 @@ class FrameSampler:
         self._first_aspect = 0.0  # Width of the first stored frame by its height.
         self._start_s, self._span_s = start_s, span_s
         self._rgb, self._limits, self._scaler = rgb, limits, scaler
+        self._selection, self._rate_hz = selection, rgb.fps if selection is None else selection.rate_hz
         self._frames: list[Frame] = []
         self._pts_s: list[float] = []
         self._on_screen: Any = None
@@ -217,22 +122,40 @@ class FrameSampler:
         self._pairs = None
         if pairs is not None:
             left_s = float(stream.duration * stream.time_base) - start_s if stream.duration else 0.0
-            self._pairs = PairSampler(pairs, stated_s=min(left_s, span_s) - 2 * self._interval_s)
+            starts = None if selection is None else selection.pairs
+            self._pairs = PairSampler(pairs, stated_s=min(left_s, span_s) - 2 * self._interval_s, starts=starts)
+
+    @property
+    def next_needed_s(self) -> float:
+        """The earliest time in the file of which the clip may still need the frame; its end if there is none."""
+        if self.frames < 2:  # They tell a late start, and a video from a cover.
+            return self._start_s
+        stored = len(self._frames)
+        instant = min(self._selection.frames[stored : stored + 1], default=math.inf) if self._selection else stored
+        pair_s = math.inf if self._pairs is None else self._pairs.next_needed_s
+        return self._start_s + min(instant / self._rate_hz, pair_s, self._span_s)
+
+    def _wanted_before(self, time_s: float) -> int:
+        count = stored_before(time_s, self._rate_hz)
+        return count if self._selection is None else bisect_left(self._selection.frames, count)
 
     def shows(self, on_screen: OnScreen) -> bool:
         """Tell whether the clip may need the frame that is on screen at a time, before that frame is decoded."""
         start_s, end_s = on_screen.start_s - self._start_s - ROUNDING_S, on_screen.end_s - self._start_s + ROUNDING_S
         if self._on_screen is None:
             return end_s > 0
-        if end_s > self._span_s or end_s - self._on_screen_s > MAX_STILL_S:
+        hides_time = not isinstance(self._on_screen, LazyFrame)  # Otherwise, even a skipped frame is pushed.
+        if hides_time and (end_s > self._span_s or end_s - self._on_screen_s > MAX_STILL_S):
             return True  # It may end the clip, or a long gap.
-        if self._pairs is not None and self._pairs.may_need(start_s, end_s):
+        since_s = on_screen.since_s - self._start_s - ROUNDING_S
+        if self._pairs is not None and self._pairs.may_need(start_s, end_s, since_s=since_s):
             return True
-        return stored_before(end_s, self._rgb.fps) > stored_before(start_s, self._rgb.fps)
+        return self._wanted_before(end_s) > self._wanted_before(start_s)
 
     def push(self, frame: Any, time_s: float) -> None:
         """Add the next frame. ``time_s`` is its presentation time from the start of the file."""
-        check_size(frame.width, frame.height, self._limits)
+        if not isinstance(frame, LazyFrame):
+            check_size(frame.width, frame.height, self._limits)
         shown_s = time_s - self._start_s
         if self._on_screen is None:
             self.starts_late, self.late_s = shown_s > 0, max(0.0, shown_s)
@@ -242,7 +165,7 @@ class FrameSampler:
         else:
             self._interval_s = shown_s - self._on_screen_s
             stored = len(self._frames)
-            self._store_until(stored_before(min(shown_s, self._span_s), self._rgb.fps))
+            self._store_until(self._wanted_before(min(shown_s, self._span_s)))
             self._pair_until(min(shown_s, self._span_s, self._limits.max_duration_s))
             if self._interval_s > MAX_STILL_S + TOLERANCE_S:
                 self.repeated += max(0, len(self._frames) - stored - 1)
@@ -255,7 +178,6 @@ class FrameSampler:
         self._on_screen, self._on_screen_s = frame, shown_s
         self._pixel_aspect = self._pixels.aspect if 0.1 < self._pixels.aspect < 10 else 1.0
         self.frames += 1
-        self.is_hdr = frame.color_trc in HDR_TRANSFERS
 
     def finish(self) -> DecodedVideo | None:
         """Return the frames after the last `push`. None: there are none, and ``no_video`` says why."""
@@ -272,17 +194,30 @@ class FrameSampler:
             raise TooLongError(
                 f"the clip lasts {self.duration_s:.1f} s, the limit is {self._limits.max_duration_s:g} s"
             )
-        self._store_until(stored_count(self.duration_s, self._rgb.fps))
+        self._store_until(max(1, self._wanted_before(self.duration_s)))
         self._pair_until(self.duration_s)
         self._on_screen = None
         pairs = () if self._pairs is None else self._pairs.finish()
-        return DecodedVideo(frames=tuple(self._frames), pts_s=np.array(self._pts_s), pairs=pairs)
+        frames, pts_s = self._frames, self._pts_s
+        if self._selection is not None and self._selection.keeps_numbers:
+            instants = range(stored_count(self.duration_s, self._rate_hz))
+            nearest = np.searchsorted(self._selection.frames, instants).clip(max=len(frames) - 1).tolist()
+            frames, pts_s = [frames[at] for at in nearest], [pts_s[at] for at in nearest]
+        return DecodedVideo(frames=tuple(frames), pts_s=np.array(pts_s), pairs=pairs)
+
+    def _decoded(self) -> Any:
+        """Return the frame on screen with its pixels."""
+        if not isinstance(self._on_screen, LazyFrame):
+            return self._on_screen
+        frame = self._on_screen.decoded()
+        check_size(frame.width, frame.height, self._limits)
+        return frame
 
     def _pair_until(self, until_s: float) -> None:
         """Offer the frame on screen to the pairs."""
         if (pairs := self._pairs) is not None:
             pairs.add(
-                lambda: self._scaler.gray(self._on_screen, pairs.flow.stored_size(*self._stored_size())),
+                lambda: self._scaler.gray(self._decoded(), pairs.flow.stored_size(*self._stored_size())),
                 shown_s=self._on_screen_s,
                 until_s=until_s,
             )
@@ -292,21 +227,22 @@ class FrameSampler:
         missing = count - len(self._frames)
         if missing <= 0:
             return
-        size = self._stored_size()
+        source, size = self._decoded(), self._stored_size()
+        self.keeps_hdr = source.color_trc in HDR_TRANSFERS and not self._scaler.converts_hdr
         check_stored_size(count, *size, self._limits)
-        aspect = self._on_screen.width / self._on_screen.height * self._pixel_aspect
+        aspect = source.width / source.height * self._pixel_aspect
         self._first_aspect = self._first_aspect or aspect
         self.is_reshaped |= abs(aspect / self._first_aspect - 1) > SAME_ASPECT and self._rgb.fixed_size_px is None
-        frame = self._scaler.scaled(self._on_screen, size)
+        frame = self._scaler.scaled(source, size)
         self._frames.extend([frame] * missing)
         self._pts_s.extend([self._on_screen_s] * missing)
 
     def _stored_size(self) -> tuple[int, int]:
         """Return the (height, width) of all stored frames."""
         if self._size is None:
-            aspect = self._pixel_aspect
-            height, width = self._on_screen.height, self._on_screen.width
-            if quarter_turns(self._on_screen.rotation) % 2:
+            source, aspect = self._decoded(), self._pixel_aspect
+            height, width = source.height, source.width
+            if quarter_turns(source.rotation) % 2:
                 height, width, aspect = width, height, 1 / aspect
             self._size = scaled_size(
                 height=height,

@@ -15,6 +15,7 @@ import numpy as np
 from av import VideoFrame
 from jaxtyping import UInt8
 from PIL import Image, UnidentifiedImageError
+from pillow_heif import register_heif_opener
 
 from gblend.errors import InputError
 from gblend.pipelines.decoding.clip_builder import DecodedClip
@@ -28,12 +29,16 @@ from gblend.pipelines.decoding.clip_types import (
 )
 from gblend.pipelines.decoding.errors import BadSpanError, TooLargeError, UnreadableError
 from gblend.pipelines.decoding.file_contents import A_DAMAGED_VIDEO, AN_IMAGE, describe_file
-from gblend.pipelines.decoding.frame_sampler import DecodedVideo, Scaler, check_size, check_stored_size
+from gblend.pipelines.decoding.frame_sampler import DecodedVideo, check_size, check_stored_size
+from gblend.pipelines.decoding.scaler import Scaler
 from gblend.pipelines.decoding.stored_shape import scaled_size
 from gblend.schemas.clip_notes import ClipNote
 from gblend.schemas.features import FORMAT_VERSION, RgbSpec
 
-FORMATS = ("JPEG", "PNG", "WEBP", "GIF", "BMP", "TIFF", "AVIF", "JPEG2000", "PPM")
+# libheif turns an image upright, and removes the orientation from its Exif.
+register_heif_opener(thumbnails=False, depth_images=False, aux_images=False, decode_threads=1)
+
+FORMATS = ("JPEG", "PNG", "WEBP", "GIF", "BMP", "TIFF", "AVIF", "HEIF", "JPEG2000", "PPM")
 """Formats that are read, by Pillow's names. Others start programs, or are too rare to be worth the risk."""
 
 ORIENTATION = 0x0112
@@ -83,7 +88,7 @@ def is_image(path: str, uri: str, *, format_version: int = FORMAT_VERSION) -> bo
 
 def measure_image(path: str) -> VideoLength:
     """Return the size of an image from its header; nothing if that cannot be read."""
-    unreadable = (OSError, SyntaxError, ValueError, Image.DecompressionBombError)
+    unreadable = (OSError, SyntaxError, ValueError, EOFError, RuntimeError, Image.DecompressionBombError)
     with suppress(*unreadable), warnings.catch_warnings(action="ignore"), Image.open(path, formats=FORMATS) as image:
         return VideoLength(height_px=image.height, width_px=image.width)
     return VideoLength()
@@ -137,7 +142,7 @@ def read_image(path: str, limits: DecodeLimits, *, side_px: int) -> tuple[Pixels
     except UnidentifiedImageError as error:
         kind = describe_file(path)
         raise UnreadableError(f"this is {UNREADABLE.get(kind, kind)}") from error
-    except (OSError, SyntaxError, ValueError, EOFError) as error:
+    except (OSError, SyntaxError, ValueError, EOFError, RuntimeError) as error:
         raise UnreadableError(f"the image is damaged, or of a rare kind: {error}") from error
     if turn is not None:
         pixels = np.asarray(Image.fromarray(pixels).transpose(turn))

@@ -22,8 +22,9 @@ from av.error import FFmpegError
 
 from gblend.pipelines.decoding.clip_types import DecodeLimits, Medium, VideoLength
 from gblend.pipelines.decoding.file_contents import open_error
-from gblend.pipelines.decoding.frame_sampler import PixelShape
+from gblend.pipelines.decoding.hdr import HDR_TRANSFERS
 from gblend.pipelines.decoding.mono_audio import MonoMixer, unmixable_channels
+from gblend.pipelines.decoding.scaler import PixelShape
 from gblend.pipelines.decoding.timestamps import (
     GENERATED_PTS,
     FrameTimes,
@@ -61,6 +62,11 @@ CLOCK_MAY_JUMP = 0x200
 UNINDEXED_FORMATS = frozenset({"mpegts", "mpeg"})
 """Formats without an index. FFmpeg guesses where to seek and may land too late, so decoding begins at the start."""
 
+KEYED_FORMATS, KEYED_CODECS = ("mov", "matroska"), frozenset({"h264", "hevc", "vp9", "libdav1d", "prores", "mjpeg"})
+"""These formats mark key frames and store presentation times, and with these decoders every packet is one frame."""
+
+NO_DECODING = {"codec_whitelist": "none", "probesize": "32"}
+"""Options that keep FFmpeg from decoding the first frames when it opens a file."""
 
 WRONG_TIMES_PACKETS = 64
 """Number of packets that show whether frames have wrong time stamps."""
@@ -88,6 +94,7 @@ class MediaFile:
         self._tracks: dict[Medium, int | None] = {"video": None, "audio": None}
         self._first_dts_s = np.inf  # Known if the frames have wrong time stamps, and so perhaps a wrong start.
         self._is_joined = False  # An earlier pass has found a jump in the time stamps.
+        self._for_keys: Any = None  # A second container, which finds key frames while the first one is read.
         self._open()
         notes: list[ClipNote] = []
         for medium in self._tracks:
@@ -100,13 +107,21 @@ class MediaFile:
         self._take_streams()
         self.reorder_delay_s = self._measure_delay() if format_version > 3 else None
         self.order_is_known = format_version < 5 or self.reorder_delay_s is not None  # See `find_wrong_times`.
+        self._has_keys = (
+            self.video is not None
+            and self.video.codec_context.name in KEYED_CODECS
+            and self._container.format.name.startswith(KEYED_FORMATS)
+            and self.reorder_delay_s is None
+            and self.seekable
+        )
+        self.may_skip = self._has_keys and threads == 1  # Threads decode ahead, and so cannot stop after a frame.
 
     def _open(self) -> None:
         try:
             self._container = av.open("file:" + os.path.abspath(self._path), options=SAFE_OPTIONS)
         except FFmpegError as error:
             raise open_error(self._path, error) from error
-        self._at_start = True
+        self._at_start, self.has_sought = True, False
         container = self._container
         self.zero_s = min((container.start_time or 0) / av.time_base, self._first_dts_s)
         self.untimed = bool(container.format.flags & NO_TIMESTAMPS)
@@ -180,6 +195,8 @@ class MediaFile:
 
     def __exit__(self, *_: object) -> None:
         self._container.close()
+        if self._for_keys is not None:
+            self._for_keys.close()
 
     @property
     def seekable(self) -> bool:
@@ -205,6 +222,7 @@ class MediaFile:
             height_px=None if self.video is None else self.video.codec_context.height,
             width_px=None if self.video is None else self.video.codec_context.width,
             sample_rate_hz=None if self.audio is None else self.audio.codec_context.sample_rate,
+            is_hdr=None if self.video is None else self.video.codec_context.color_trc in HDR_TRANSFERS,
         )
 
     def jumps_before(self, time_s: float) -> int:
@@ -220,12 +238,33 @@ class MediaFile:
 
     def seek(self, time_s: float) -> None:
         """Go to the last keyframe before a time, or to the start of the file if seeking fails."""
-        self._at_start = False
+        if not self.try_seek(time_s):
+            self.rewind()
+
+    def try_seek(self, time_s: float) -> bool:
+        """Go to the last keyframe before a time, and return whether that was possible."""
+        self._at_start, self.has_sought = False, True
         self._clock = self._new_clock()
         try:
             self._container.seek(max(0, int((self.zero_s + time_s) * av.time_base)), backward=True)
         except FFmpegError:
-            self.rewind()
+            return False
+        return True
+
+    def key_before_s(self, time_s: float) -> float:
+        """Return when the key frame appears at which a seek lands; -inf if the file does not tell."""
+        if not self._has_keys:
+            return -np.inf
+        with suppress(FFmpegError, OverflowError):  # A damaged index only costs time.
+            if self._for_keys is None:
+                self._for_keys = av.open("file:" + os.path.abspath(self._path), options=SAFE_OPTIONS | NO_DECODING)
+                self._for_keys.flags &= ~GENERATED_PTS
+            stream = self._for_keys.streams[self._tracks["video"]]
+            self._for_keys.seek(round((self.zero_s + time_s) / stream.time_base), stream=stream, backward=True)
+            packet = next(self._for_keys.demux(stream))
+            if packet.is_keyframe and packet.pts is not None:
+                return round(float(packet.pts * stream.time_base) - self.zero_s, 5)
+        return -np.inf
 
     def packets(self) -> Iterator[Any]:
         """Yield the packets of the streams, with the time stamps of one clock.

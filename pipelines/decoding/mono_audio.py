@@ -12,6 +12,7 @@ first frame, and `MonoMixer` applies the weights of the resampler.
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import cache
+from itertools import accumulate, pairwise, product
 from typing import Any
 
 import av
@@ -52,8 +53,18 @@ class _Segment:
 class AudioJoiner:
     """Mixes the audio of one clip to mono, resamples it and joins the pieces."""
 
-    def __init__(self, *, start_s: float, span_s: float, rate_hz: int, other: "AudioJoiner | None" = None) -> None:
-        """Start a clip. ``other`` gets the same audio, to resample it to another rate."""
+    def __init__(
+        self,
+        *,
+        start_s: float,
+        span_s: float,
+        rate_hz: int,
+        other: "AudioJoiner | None" = None,
+        excerpts_s: Sequence[tuple[float, float]] = ((0.0, np.inf),),
+    ) -> None:
+        """Start a clip, of which only ``excerpts_s`` are kept. ``other`` gets the same audio, for another rate."""
+        self._excerpts_s, self._excerpt = excerpts_s, 0
+        self._dropped_until_s = 0.0
         self.done = False  # The clip needs no more audio.
         self._start_s, self._span_s, self._rate_hz = start_s, span_s, rate_hz
         self.other = other
@@ -66,14 +77,22 @@ class AudioJoiner:
     @property
     def end_s(self) -> float:
         """End of the audio so far, from the start of the clip."""
-        return max((s.start_s + s.samples / self._rate_hz for s in self._segments), default=0.0)
+        return max([self._dropped_until_s, *(s.start_s + s.samples / self._rate_hz for s in self._segments)])
+
+    @property
+    def next_needed_s(self) -> float:
+        """Start in the file of the excerpt that is not complete yet; the end of the clip if there is none."""
+        is_complete = self._excerpt == len(self._excerpts_s)
+        own_s = self._start_s + (self._span_s if is_complete else self._excerpts_s[self._excerpt][0])
+        return own_s if self.other is None else min(own_s, self.other.next_needed_s)
 
     @property
     def gaps_s(self) -> float:
-        """Total length of the gaps between the pieces."""
+        """Total length of the gaps between the pieces, within the excerpts."""
         ends_s = [segment.start_s + segment.samples / self._rate_hz for segment in self._segments]
         starts_s = [segment.start_s for segment in self._segments[1:]]
-        return sum((max(0.0, start_s - end_s) for end_s, start_s in zip(ends_s, starts_s, strict=False)), start=0.0)
+        gaps_s = product(zip(ends_s, starts_s, strict=False), self._excerpts_s)
+        return sum((max(0.0, min(gap[1], excerpt[1]) - max(gap[0], excerpt[0])) for gap, excerpt in gaps_s), start=0.0)
 
     def push(self, frame: Any, time_s: float) -> None:
         """Add the next piece of audio. ``time_s`` is its start, from the start of the file."""
@@ -85,6 +104,11 @@ class AudioJoiner:
             self.done = True
             return
         if time_s + lasts_s <= 0:
+            return
+        while self._excerpt < len(self._excerpts_s) and time_s >= self._excerpts_s[self._excerpt][1]:
+            self._excerpt += 1
+        if self._excerpt == len(self._excerpts_s) or time_s + lasts_s <= self._excerpts_s[self._excerpt][0]:
+            self._dropped_until_s, self._next_s = time_s + lasts_s, -np.inf
             return
         format = (frame.format.name, frame.layout.name, frame.sample_rate)
         if self._resampler is None or format != self._format or abs(time_s - self._next_s) > MAX_JITTER_S:
@@ -114,19 +138,20 @@ class AudioJoiner:
             self._resampler, self._queue = None, AudioFifo()
 
     def join(self, duration_s: float) -> DecodedAudio | None:
-        """Return the audio of [0, duration_s), or None if it has no sample."""
-        count = round(duration_s * self._rate_hz)
-        samples = np.zeros(count, np.float32)
-        first, last = count, 0
+        """Return the excerpts of [0, duration_s), one after the other, or None if they have no sample."""
+        counts = [max(0, round((min(end_s, duration_s) - at_s) * self._rate_hz)) for at_s, end_s in self._excerpts_s]
+        samples = np.zeros(sum(counts), np.float32)
+        first, last = len(samples), 0
         for segment in self._segments:
             if not segment.pieces:
                 continue
-            offset = round(segment.start_s * self._rate_hz)
             audio = np.concatenate(segment.pieces)
-            start, end = max(offset, 0), min(offset + len(audio), count)
-            if start < end:
-                samples[start:end] = audio[start - offset : end - offset]
-                first, last = min(first, start), max(last, end)
+            for (at_s, _), (low, high) in zip(self._excerpts_s, pairwise(accumulate(counts, initial=0)), strict=True):
+                offset = low + round((segment.start_s - at_s) * self._rate_hz)
+                start, end = max(offset, low), min(offset + len(audio), high)
+                if start < end:
+                    samples[start:end] = audio[start - offset : end - offset]
+                    first, last = min(first, start), max(last, end)
         if first >= last:
             return None
         # A damaged AAC packet can decode to NaN or to thousands; intact audio exceeds 1 by a little.

@@ -6,6 +6,7 @@ As in a single file, a clip ends with its last frame, and its audio is cut or pa
 from collections.abc import Iterator
 from contextlib import ExitStack
 from dataclasses import replace
+from typing import Any
 
 import numpy as np
 
@@ -22,6 +23,7 @@ from gblend.pipelines.decoding.errors import DecodeError
 from gblend.pipelines.decoding.local_media import local_media
 from gblend.pipelines.decoding.media_file import MediaFile
 from gblend.schemas.clip_notes import ClipNote, Notes
+from gblend.schemas.features import FeatureSpec
 
 SILENT_PEAK = 1e-4
 """Audio that never exceeds this value (-80 dB of full scale) counts as silent."""
@@ -33,6 +35,16 @@ MAX_DIFFERENCE_S = 1.0
 def is_silent(clip: DecodedClip) -> bool:
     """Whether a clip has audio, and all samples are nearly zero."""
     return clip.audio is not None and float(np.abs(clip.audio.samples).max()) <= SILENT_PEAK
+
+
+def audio_arguments(request: SourceRequest, features: FeatureSpec) -> dict[str, Any]:
+    """Return the arguments of `decode_clips` that concern audio. Log-mel needs all of it."""
+    return {
+        "sample_rate_hz": features.logmel.sample_rate_hz,
+        "waveform_rate_hz": features.waveform.sample_rate_hz if "waveform" in request.modalities else None,
+        "max_audio_s": None if "logmel" in request.modalities else features.waveform.max_duration_s,
+        "max_waveform_s": features.waveform.max_duration_s,
+    }
 
 
 def with_paired_audio(
@@ -69,8 +81,7 @@ def _add_audio(
         path,
         [wanted if clip.video is None else replace(wanted, duration_s=clip.duration_s)],
         rgb=features.rgb,
-        sample_rate_hz=features.logmel.sample_rate_hz,
-        waveform_rate_hz=features.waveform.sample_rate_hz if "waveform" in request.modalities else None,
+        **audio_arguments(request, features),
         limits=job.limits,
         media=("audio",),
         format_version=features.format_version,

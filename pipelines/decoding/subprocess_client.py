@@ -13,6 +13,7 @@ import os
 import threading
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import asdict, replace
 from functools import partial
 from typing import Any
@@ -87,11 +88,25 @@ class DecoderClient(ChildProcess):
             yield replace(result, index=index)
             hangs += isinstance(result.outcome, ClipFailure) and result.outcome.reason == TooSlowError.reason
 
-    def measure(self, uri: str, videos: str) -> VideoLength:
+    @contextmanager
+    def measured(self, uri: str, job: DecodeJob) -> Iterator[VideoLength | ClipFailure]:
+        """Yield what a file states, or why it cannot be fetched. Requests within the block share its download."""
+        if is_local(job.videos):
+            yield self.measure(uri, job.videos, follow_links=job.follow_links)
+            return
+        with hold_download(job.videos, uri) as download:
+            try:
+                folder, name = os.path.split(download.fetch(job.limits, on_chunk=self._require_not_stopped))
+            except DecodeError as error:
+                yield ClipFailure.from_error(error)
+            else:
+                yield self.measure(name, folder)
+
+    def measure(self, uri: str, videos: str, *, follow_links: bool = False) -> VideoLength:
         """Return how long a local file is, as it states. It may be damaged, so this needs the child process, too."""
         self.start()
         try:
-            self.write(pack_json({"measure": uri, "videos": videos}), GRACE_S)
+            self.write(pack_json({"measure": uri, "videos": videos, "follow_links": follow_links}), GRACE_S)
             return VideoLength(**self.read_json(GRACE_S))
         except (ChildDiedError, ChildHungError, TypeError):
             self.close()

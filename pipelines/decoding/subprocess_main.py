@@ -47,7 +47,7 @@ def main() -> None:
 def response(message: dict[str, Any], results: BinaryIO) -> None:
     """Write the results of one request."""
     if "measure" in message:
-        results.write(pack_json(_measure(message["videos"], message["measure"])))
+        results.write(pack_json(_measure(message["videos"], message["measure"], follow_links=message["follow_links"])))
         results.flush()
         return
     job = DecodeJob(
@@ -74,11 +74,11 @@ def response(message: dict[str, Any], results: BinaryIO) -> None:
     results.flush()
 
 
-def _measure(videos: str, uri: str) -> dict[str, Any]:
+def _measure(videos: str, uri: str, *, follow_links: bool) -> dict[str, Any]:
     """Return the length of a local file; nothing if it cannot be opened."""
     signal.alarm(math.ceil(2 * GRACE_S))
     try:
-        with local_media(videos, uri) as path:
+        with local_media(videos, uri, follow_links=follow_links) as path:
             if is_image(path, uri):
                 return asdict(measure_image(path))
             with MediaFile(path, media=("video", "audio")) as file:

@@ -6,7 +6,7 @@
     child, failed clip     {index, failure}
     child, end of request  {end: true}
 
-    worker, length         {measure, videos}
+    worker, length         {measure, videos, follow_links}
     child, length          {length_s, frames_per_s, ...}; {} if the file cannot be opened
 
 Every message is JSON text behind its length in 4 bytes; the batches are Arrow record batches. Neither side unpickles

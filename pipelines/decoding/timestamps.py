@@ -276,6 +276,8 @@ class OnScreen(NamedTuple):
 
     start_s: float
     end_s: float
+    since_s: float
+    """When the frame before it appeared, or earlier."""
 
 
 def look_ahead(
@@ -289,7 +291,7 @@ def look_ahead(
     >>> stamps = {"I0": (0, -1), "P3": (3, 0), "B1": (1, 1), "B2": (2, 2)}
     >>> for packet, on_screen in look_ahead(["I0", "P3", "audio", "B1", "B2"], lambda p: stamps.get(p) and
     ...                                     FrameTimes(*stamps[p])):
-    ...     print(packet, on_screen and tuple(on_screen))
+    ...     print(packet, on_screen and on_screen[:2])
     I0 (0, 1)
     P3 None
     audio None
@@ -325,7 +327,7 @@ def _release(held: deque[_Held], shown: list[float], decoded_s: float) -> Iterat
         if start_s is not None:
             following = bisect_right(shown, start_s)
             if following < len(shown) and shown[following] <= decoded_s:
-                on_screen = OnScreen(start_s, shown[following])
+                on_screen = OnScreen(start_s, shown[following], shown[max(0, following - 2)])
             elif decoded_s < math.inf and len(held) <= MAX_HELD:
                 return
         held.popleft()

@@ -170,6 +170,17 @@ _MARGIN_PX = 2
 _Gray = UInt8[np.ndarray, "height width"]
 
 
+def frames_for_field(field: int, spec: FlowSpec) -> range:
+    """Return the frames that give a flow field the values that it has among all fields of its clip.
+
+    >>> frames_for_field(0, FlowSpec()), frames_for_field(12, FlowSpec())
+    (range(0, 2), range(9, 18))
+    """
+    count = _PAIRS if field and spec.algorithm == "dis" else 1
+    first = field - (field - 1) % count
+    return range(first, first + count + spec.stride)
+
+
 def _dis_flow(gray: Mapping[int, _Gray], starts: Sequence[int], solver: Any, spec: FlowSpec) -> Iterator[FlowPx]:
     """Yield the flow between some gray frames and those ``spec.stride`` later, in pixels.
 

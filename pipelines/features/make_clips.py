@@ -31,7 +31,7 @@ from gblend.pipelines.decoding.image_file import decode_image, is_image
 from gblend.pipelines.decoding.local_media import local_media
 from gblend.pipelines.decoding.mono_audio import DecodedAudio
 from gblend.pipelines.decoding.pair_sampler import PairRequest
-from gblend.pipelines.decoding.paired_audio import is_silent, with_paired_audio
+from gblend.pipelines.decoding.paired_audio import audio_arguments, is_silent, with_paired_audio
 from gblend.pipelines.features.flow import flow_images, flow_of_pairs
 from gblend.pipelines.features.logmel import logmel
 from gblend.pipelines.read_ahead import read_ahead
@@ -62,8 +62,7 @@ def make_clips(request: SourceRequest, job: DecodeJob) -> Iterator[ClipResult[En
                     path,
                     request.clips,
                     rgb=features.rgb,
-                    sample_rate_hz=features.logmel.sample_rate_hz,
-                    waveform_rate_hz=features.waveform.sample_rate_hz if "waveform" in request.modalities else None,
+                    **audio_arguments(request, features),
                     limits=limits,
                     media=media,
                     format_version=features.format_version,
@@ -148,6 +147,8 @@ def encode_clip(
         return _empty_clip(decoded)
     stored = 0 if video is None else len(video.frames)
     frames, moving = (clip.wanted_frames(decoded.duration_s, stored=stored, stills=stills) for stills in (True, False))
+    if clip.only_frames is not None:
+        moving = sorted({*frames} & {at - features.flow.stride for at in frames})
     batches: dict[StoredModality, pa.RecordBatch] = {}
     for modality in modalities:
         with at_stage(STAGES[modality]):

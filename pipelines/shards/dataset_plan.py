@@ -39,7 +39,7 @@ from gblend.pipelines.shards.finished_shards import (
 from gblend.pipelines.shards.media_digests import digest_media, read_digests
 from gblend.pipelines.shards.plan import ShardPlan, is_shard_name, plan_shards, shard_index
 from gblend.pipelines.shards.tensors import find_changed_features
-from gblend.schemas.features import FeatureSpec
+from gblend.schemas.features import KEPT_FORMAT, FeatureSpec
 from gblend.schemas.layout import CLIPS_FILE, DATASET_FILE, DONE_FILE, DatasetInfo
 from gblend.schemas.tables import AUDIO_URI, SPLITS, manifest_schema, own_columns, pc
 from gblend.schemas.task import Task, class_names
@@ -104,9 +104,9 @@ def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig) -> Dataset
     with ThreadPoolExecutor(THREADS) as pool:
         found = dict(zip(present, pool.map(lambda name: find_done(store, name), present), strict=True))
     documents = {name: done for name, done in found.items() if done is not None}
-    features = config.features
-    if config.on_change == "refuse":
-        features = adopt_format(features, documents.values())
+    features = adopt_format(config.features, documents.values())
+    if config.on_change == "redo" and features.format_version < KEPT_FORMAT:
+        features = config.features
     for done in documents.values():
         features = add_stored_modalities(features, done)
     conflicts = {name: lines for name, done in documents.items() if (lines := find_differences(done, features))}

@@ -372,3 +372,16 @@ def test_the_advised_number_of_frames_replaces_the_embeddings_but_not_those_of_t
     gblend.Dataset("made/data").embed(tiny["visual"].encoder, name="visual", frames=1, on_change="redo")
     assert main(["auto", "media", "--out", "made"]) == 1
     assert "has a modality 'visual' that was made" in capsys.readouterr().err
+
+
+@pytest.mark.usefixtures("short_epochs")
+def test_a_video_of_hours_is_read_in_parts_and_predicted(caplog):
+    write_tree(".mkv")
+    long = Path("my clips/train/class1/long.mkv")
+    write_media(long, pts_s=steady(7200, fps=0.1), waveform=tone(400, seconds=7200, rate=1000), rate=1000)
+    made = gblend.auto("my clips", out="made")
+    assert len(made.dataset) == len(CLIPS) + 1
+    assert "Only 32 frames are encoded" in caplog.text
+    assert "Only 600 s of audio are encoded of longer clips (1 of 33)" in caplog.text
+    assert "8 % of their audio" in caplog.text
+    assert made.model.predict(long)[0].duration_s == pytest.approx(7190, abs=10)

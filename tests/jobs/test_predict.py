@@ -19,7 +19,8 @@ from gblend.inference.clip_prediction import (
     require_media_modalities,
     required_modalities,
 )
-from gblend.inference.file_prediction import decode, decode_job
+from gblend.inference.file_decoding import FileDecoder
+from gblend.inference.file_prediction import decode_job
 from gblend.inference.sources import Source
 from gblend.jobs.cli import main
 from gblend.pipelines.decoding.clip_types import DecodeLimits
@@ -92,7 +93,9 @@ def equal(made, tmp_path_factory) -> str:
 def predicted(run: str, file: Path, views: Views = VIEWS):
     trained = load_trained(run)
     job = decode_job(trained, limits=DecodeLimits())
-    (found,) = decode([Source(name="", root=str(file.parent), uri=file.name)], job, shared_decoder())
+    (found,) = FileDecoder(trained=trained, job=job, views=views).decode(
+        [Source(name="", root=str(file.parent), uri=file.name)], shared_decoder()
+    )
     return ask(trained, clip_from_rows(dict(found.batches), trained, frames=found.presence["frames"]), views)
 
 
@@ -139,7 +142,9 @@ def test_without_audio_heads_that_need_it_say_so_and_the_fused_one_follows_the_p
     trained = load_trained(equal)
     trained = replace(trained, config=replace(trained.config, missing=policy))
     job = decode_job(trained, limits=DecodeLimits())
-    (row,) = decode([Source(name="", root=str(made[1]), uri="test-2.mkv")], job, shared_decoder())
+    (row,) = FileDecoder(trained=trained, job=job, views=VIEWS).decode(
+        [Source(name="", root=str(made[1]), uri="test-2.mkv")], shared_decoder()
+    )
     found = ask(trained, clip_from_rows(dict(row.batches), trained, frames=row.presence["frames"]), VIEWS)
     needs_all = {f"{task}/{way}" for task in ("action", "event") for way in ("fused", "refit")}
     silent = {"action/logmel", "event/logmel"} | (needs_all if policy == "drop" else set())

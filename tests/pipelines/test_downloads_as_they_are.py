@@ -18,11 +18,10 @@ import pyarrow.parquet as pq
 import pytest
 
 import gblend
-from gblend.inference.file_prediction import decode
 from gblend.inference.sources import find_sources
 from gblend.inference.video_parts import SlidingWindow, decode_video
 from gblend.pipelines.annotations.files import list_files
-from gblend.pipelines.decoding.clip_types import DecodeJob
+from gblend.pipelines.decoding.clip_types import ClipRequest, DecodeJob, SourceRequest
 from gblend.pipelines.decoding.subprocess_client import shared_decoder
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.write_shard import write_shard
@@ -196,14 +195,21 @@ def test_files_to_predict_get_their_audio_and_follow_links(tmp_path):
     write_media(tmp_path / "v/a.wav", waveform=SPEECH)
     shutil.copytree(tmp_path / "v", tmp_path / "links", copy_function=os.symlink)
     job = DecodeJob(videos="", features=FeatureSpec(modalities=("rgb", "waveform"), rgb=RGB))
+
+    def decode(source):
+        whole = ClipRequest(clip_id="", start_s=None, end_s=None)
+        request = SourceRequest(uri=source.uri, clips=(whole,), modalities=("waveform",), audio=source.audio)
+        (result,) = shared_decoder().clips(request, source.in_job(job))
+        return result.outcome
+
     for name, follow_links in (("v", False), ("v/a.mkv", False), ("links", True)):
         (source,), _ = find_sources(tmp_path / name, follow_links=follow_links)
-        assert next(decode([source], job, shared_decoder())).presence["has_audio"]
+        assert decode(source).presence["has_audio"]
         window = SlidingWindow(every_s=1.0, length_s=0.8)
         first, *_ = decode_video(source.uri, source.in_job(job), window, audio=source.audio)
         assert first.outcome.presence["has_audio"]
     (source,), _ = find_sources(tmp_path / "links")
-    assert "--follow-links" in next(decode([source], job, shared_decoder())).message
+    assert "--follow-links" in decode(source).message
 
 
 def test_links_to_files_need_the_flag_which_every_job_names(tmp_path):

@@ -18,11 +18,16 @@ def classify_motion(session, metadata, video) -> np.ndarray:
 
     with av.open(str(video)) as file:
         frames = list(file.decode(video=0))
-    end_s, rate_hz = frames[-1].time + float(frames[-1].duration * frames[-1].time_base), number("j) / N s")
+    end_s, rate_hz = frames[-1].time + float(frames[-1].duration * frames[-1].time_base), number("screen j / N s")
     times_s = np.arange(0.001, end_s, 1 / rate_hz)
     shown = [[frame for frame in frames if frame.time <= time_s][-1] for time_s in times_s]
     pairs = [shown[at : at + 6] for at in range(0, len(shown) - 5, 3)]
-    while len(pairs) > number("more than N pairs"):
+    if "bursts" in text:  # Those of a short video do not move.
+        tenths = math.floor(10 * end_s + number("10 d + N"))
+        stored = min(math.ceil(number("ceil(N u") * tenths / 10), number("max(N, floor(u"))
+        bursts = int(min(number("max(f, min(N"), stored * math.floor(number("floor(N / u") / tenths + 0.5), tenths - 1))
+        pairs = [pairs[(2 * at + 1) * (tenths - 1) // (2 * bursts)] for at in range(bursts)]
+    while "bursts" not in text and len(pairs) > number("more than N pairs"):
         pairs = pairs[::2]
     side_px, factor, bound_px = int(number("has a short side of N")), number("sides by N"), number("to N px to the")
     small_px, scaled_px = math.ceil(side_px / factor), int(number("displacements to a short side of N"))

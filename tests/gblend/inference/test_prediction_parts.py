@@ -176,10 +176,10 @@ def test_arrays_and_bytes_replace_only_their_own_predictions(run, photos, tmp_pa
 
 def test_files_of_a_folder_without_a_row_are_counted(run, tmp_path, lines):
     write_media(tmp_path / "a.mkv", pts_s=steady(0.2), image=lambda _: image(RED))
-    for name in ("b.jpg", "c.jpg", "d.heic", "a.txt", ".hidden"):
+    for name in ("b.jpg", "c.jpg", "d.jxl", "a.txt", ".hidden"):
         (tmp_path / name).touch()
     assert len(run.predict(tmp_path)) == 1
-    assert any(f"3 files of {tmp_path} are left out (2 .jpg, 1 .heic), such as b.jpg" in line for line in lines)
+    assert any(f"3 files of {tmp_path} are left out (2 .jpg, 1 .jxl), such as b.jpg" in line for line in lines)
 
 
 def test_clips_that_exceeded_a_limit_are_predicted_with_a_higher_one(run, media, tmp_path):

@@ -80,13 +80,6 @@ def test_hd_without_a_flag_keeps_its_colours_in_a_dataset_of_format_3(tmp_path):
     assert frame[8, 8, 1] > GREEN[1] + 15
 
 
-def test_hdr_colours_are_noted(tmp_path):
-    path = write_coloured(tmp_path / "video.mkv", width=640, height=480, matrix="bt709", flag=True, transfer=18)
-    clip = ClipRequest(clip_id="clip", start_s=None, end_s=None)
-    (result,) = decode_clips(str(path), [clip], rgb=RgbSpec(), sample_rate_hz=16_000)
-    assert note_texts(result.outcome) == ("HDR colors stored without tone mapping",)
-
-
 def test_a_recording_that_changes_its_shape_is_stored_in_the_shape_of_each_clip(tmp_path):
     videos = [
         write_video(tmp_path / f"{at}.ts", range(25), codec="mpeg2video", start_s=at, pixel_aspect=aspect)

@@ -9,7 +9,9 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest, DecodeJob, SourceRequest
+from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest, DecodeJob, DecodeLimits, SourceRequest
+from gblend.pipelines.decoding.errors import TooLargeError
+from gblend.pipelines.decoding.image_file import read_image
 from gblend.pipelines.features.make_clips import make_clips
 from gblend.schemas.features import FeatureSpec, RgbSpec
 
@@ -46,6 +48,8 @@ def exif(orientation):
         ("palette.png", IMAGE.quantize(4), {}),
         ("print.jpg", IMAGE.convert("CMYK"), {"quality": 95}),
         ("a.webp", IMAGE, {"lossless": True}),
+        ("IMG_1.HEIC", IMAGE, {"quality": 95}),
+        ("turned.heic", IMAGE.transpose(Image.Transpose.ROTATE_90), {"exif": exif(6).tobytes(), "quality": 95}),
         ("a.tif", IMAGE, {}),
         ("still.gif", IMAGE.quantize(4), {}),
     ],
@@ -120,7 +124,7 @@ def jpeg():
         ("cut.jpg", jpeg()[:400], "unreadable", "damaged"),
         ("empty.jpg", b"", "unreadable", "empty"),
         ("page.jpg", b"<html>404</html>", "unreadable", "a web page"),
-        ("phone.jpg", b"\0\0\0\x18ftypheic" + bytes(99), "unreadable", "HEIC; convert it to .jpg"),
+        ("phone.jpg", b"\0\0\0\x18ftypheic" + bytes(99), "unreadable", "damaged"),
         ("video.jpg", b"\0\0\0\x18ftypisom" + bytes(99), "unreadable", "a video, not an image"),
         ("video.mp4", png(8, 8), "unreadable", "an image, not a video"),
     ],
@@ -136,3 +140,11 @@ def test_a_bad_image_is_a_failure_in_one_line(tmp_path, name, data, reason, mess
 def test_an_image_has_no_times(tmp_path):
     IMAGE.save(tmp_path / "a.png")
     assert "leave start and end empty" in decode(tmp_path, "a.png", start_s=3.0).message
+
+
+def test_heic_has_the_limits_of_other_images(tmp_path):
+    IMAGE.save(path := tmp_path / "a.heic")
+    with pytest.raises(TooLargeError, match="80 x 60"):
+        read_image(str(path), DecodeLimits(max_pixels=4000), side_px=16)
+    path.write_bytes(path.read_bytes()[:-30])
+    assert decode(tmp_path, path.name).reason == "unreadable"

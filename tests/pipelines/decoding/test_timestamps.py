@@ -223,7 +223,7 @@ def count_decoded(monkeypatch):
 def test_frames_without_use_are_not_decoded(codec, name, tmp_path, monkeypatch, count_decoded):
     path = write_video(tmp_path / name, [i % 32 for i in range(50)], codec=codec, b_frames=2)
     assert count_decoded(path, 25.0) == 50
-    assert count_decoded(path, 5.0) < (45 if codec == "libx265" else 40)
+    assert count_decoded(path, 6.25) < (45 if codec == "libx265" else 40)
     for fps in (1.0, 5.0, 12.5, 15.0):
         assert_nothing_changes(path, monkeypatch, fps=fps)
 

@@ -74,10 +74,15 @@ def test_redo_makes_a_dataset_again_in_the_present_format(manifest, tmp_path):
     assert [plan.work for plan in again.shards] == ["write", "write"]
 
 
+def test_redo_does_not_decode_a_dataset_of_format_5_again(manifest, tmp_path):
+    write(manifest, config(tmp_path, replace(NEW, format_version=5)))
+    assert [plan.work for plan in scan(manifest, config(tmp_path, NEW, on_change="redo")).shards] == ["keep", "keep"]
+
+
 def test_a_dataset_that_was_replaced_only_in_part_is_refused(manifest, tmp_path):
     write(manifest, config(tmp_path, OLD))
     write(manifest, config(tmp_path, NEW), shards=[0])
-    with pytest.raises(ChangedDatasetError, match=r"train/00001: format_version: 3 there, 5 now; .*--on-change redo"):
+    with pytest.raises(ChangedDatasetError, match=r"train/00001: format_version: 3 there, 8 now; .*--on-change redo"):
         scan(manifest, config(tmp_path, NEW))
 
 

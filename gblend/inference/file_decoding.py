@@ -1,0 +1,148 @@
+"""Decode as much of a file as a model reads.
+
+Where its windows lie follows from the length that the file states. If decoding finds another length, the file is
+decoded again, so a wrong header costs only time.
+"""
+
+import math
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+
+from gblend.data.choose_window import Views, choose_window, window_frames
+from gblend.data.stored_clip import StoredClip
+from gblend.inference.clip_windows import DecodedWindows, FileCut, cut_file
+from gblend.inference.sources import EMPTY_FOLDER, Source
+from gblend.inference.video_parts import count_frames, first_frame
+from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest, DecodeJob, EncodedClip, SourceRequest
+from gblend.pipelines.decoding.pair_sampler import HELD_S
+from gblend.pipelines.decoding.stored_shape import stored_count
+from gblend.pipelines.decoding.subprocess_client import DecoderClient, in_order
+from gblend.pipelines.features.flow import frames_for_field
+from gblend.runs.trained_network import TrainedNetwork
+
+SAME_LENGTH_S = 0.1
+"""The stated length of an intact file is wrong by less."""
+
+MAX_READ = 0.8
+"""If a larger fraction of the frames is read, all are decoded."""
+
+DecodedFile = EncodedClip | DecodedWindows | ClipFailure
+Decode = Callable[[Sequence[ClipRequest]], Iterator[EncodedClip | ClipFailure]]
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class FileDecoder:
+    """Decodes files for one model."""
+
+    trained: TrainedNetwork
+    job: DecodeJob
+    views: Views
+
+    def decode(self, sources: Sequence[Source], decoder: DecoderClient) -> Iterator[DecodedFile]:
+        """Decode the clips of one file in a separate process."""
+        if not sources[0].uri:
+            yield from [EMPTY_FOLDER] * len(sources)
+            return
+        clips = [ClipRequest(clip_id="clip", start_s=each.start_s, end_s=each.end_s) for each in sources]
+        with sources[0].on_disk() as file, decoder.measured(file.uri, job := file.in_job(self.job)) as stated:
+            if isinstance(stated, ClipFailure):
+                yield from [stated] * len(sources)
+                return
+            request = SourceRequest(uri=file.uri, clips=(), modalities=job.features.modalities, audio=file.audio)
+
+            def decode(some: Sequence[ClipRequest]) -> Iterator[EncodedClip | ClipFailure]:
+                return (each.outcome for each in in_order(decoder.clips(replace(request, clips=tuple(some)), job)))
+
+            if len(clips) > 1 and not any(map(self._may_have_own_windows, clips)):
+                yield from decode(clips)  # Segments share their pass.
+                return
+            for clip in clips:
+                stated_s = min(stated.length_s or 0.0, clip.end_s or math.inf) - (clip.start_s or 0.0)
+                stated_s = stated_s if 0 < stated_s <= job.limits.max_duration_s else 0.0
+                yield (self._in_windows if job.features.is_sparse else self._in_frames)(clip, stated_s, decode)
+
+    def _may_have_own_windows(self, clip: ClipRequest) -> bool:
+        longest_s = self.trained.inputs.longest_uncut_s(self.trained.model.modalities)
+        return self.job.features.is_sparse and (clip.end_s or math.inf) - (clip.start_s or 0.0) > longest_s
+
+    def _in_frames(self, clip: ClipRequest, stated_s: float, decode: Decode) -> DecodedFile:
+        """Decode the clip of a model whose frames lie at fixed times, without those that no window reads."""
+        frames = self._frames_read(stated_s)
+        (decoded,) = decode([replace(clip, only_frames=frames)])
+        if frames is not None and isinstance(decoded, EncodedClip) and decoded.presence["has_rgb"]:
+            needed = self._frames_read(decoded.presence["duration_s"])
+            if needed is None or not {*needed} <= {*frames}:
+                (decoded,) = decode([replace(clip, only_frames=needed)])
+        return decoded
+
+    def _frames_read(self, duration_s: float) -> list[int] | None:
+        """Return the frames that the prediction of a clip depends on; None for all."""
+        trained, features = self.trained, self.job.features
+        stored, fps = stored_count(duration_s, features.rgb.fps), features.rgb.fps
+        sources = [by for name, by in trained.inputs.encoders.items() if name in trained.model.modalities]
+        of_frames = [by for by in sources if by.reads in ("rgb", "flow")]
+        if {"rgb", "flow"}.isdisjoint(features.modalities):
+            return [0]
+        if (cut := cut_file(duration_s, trained, self.views)) is not None:
+            # A window may take the embedding before it, or at the end of a slow video, the pair before it.
+            lead_s = max((1 / by.fps for by in of_frames if by.fps and by.fps < fps), default=0.0)
+            leads_s = [lead_s] * (len(cut.starts_s) - 1) + [max(lead_s, 2 * HELD_S * bool(features.flow.pairs))]
+            read = {
+                first_frame(start_s, fps) + at
+                for start_s, each_s in zip(cut.starts_s, leads_s, strict=True)
+                for at in range(-math.ceil(each_s * fps), count_frames(cut.length_s, fps) + 1)
+            }
+        elif of_frames:
+            return None
+        else:
+            read = self._frames_of_views(stored)
+        if "flow" in features.modalities and not features.flow.pairs:
+            read = {frame for field in read if field >= 0 for frame in frames_for_field(field, features.flow)}
+        frames = sorted(at for at in read if 0 <= at < stored)
+        return frames if 0 < len(frames) < MAX_READ * stored else None
+
+    def _frames_of_views(self, stored: int) -> set[int]:
+        inputs, config = self.trained.inputs, self.trained.config.input
+        rgb, flow = (inputs.features.count_images(n, stored) * (n in inputs.modalities) for n in ("rgb", "flow"))
+        clip = StoredClip(rgb=[b""] * rgb or None, flow=[b""] * flow or None)
+        windows = [
+            choose_window(clip, config, None, spec=inputs.features, views=self.views, view=view)
+            for view in range(self.views.count)
+        ]
+        counts = [count for count in (rgb, flow) if count]
+        return {int(at) for each in windows for count in counts for at in window_frames(each, config, stored=count)}
+
+    def _in_windows(self, clip: ClipRequest, stated_s: float, decode: Decode) -> DecodedFile:
+        """Decode the clip of a model of bursts and excerpts, or else each of its windows."""
+        if (cut := cut_file(stated_s, self.trained, self.views)) is not None:
+            requests = self._window_requests(clip, cut)
+            after_end = replace(clip, start_s=(clip.start_s or 0.0) + stated_s + SAME_LENGTH_S)
+            *windows, rest = decode([*requests, after_end])
+            whole = [each for each in windows if isinstance(each, EncodedClip) and not _breaks_off(each)]
+            if len(whole) == len(windows) and not _goes_on(whole[-1], rest):
+                return DecodedWindows(cut=cut, clips=tuple(whole))
+        (decoded,) = decode([clip])
+        if isinstance(decoded, ClipFailure):
+            return decoded
+        if (cut := cut_file(decoded.presence["duration_s"], self.trained, self.views)) is None:
+            return decoded
+        windows = [*decode(self._window_requests(clip, cut))]
+        good = [replace(each, notes=decoded.notes) for each in windows if isinstance(each, EncodedClip)]
+        starts_s = [at_s for at_s, each in zip(cut.starts_s, windows, strict=True) if isinstance(each, EncodedClip)]
+        return DecodedWindows(cut=replace(cut, starts_s=tuple(starts_s)), clips=tuple(good)) if good else windows[0]
+
+    def _window_requests(self, clip: ClipRequest, cut: FileCut) -> list[ClipRequest]:
+        fps, zero_s = self.job.features.rgb.fps, clip.start_s or 0.0
+        starts_s = [zero_s + first_frame(start_s, fps) / fps for start_s in cut.starts_s]
+        return [
+            replace(clip, start_s=at_s, end_s=min(at_s + cut.length_s, zero_s + cut.duration_s)) for at_s in starts_s
+        ]
+
+
+def _breaks_off(window: EncodedClip) -> bool:
+    return any(note.kind in ("breaks-off", "cut-at-end") for note in window.notes)
+
+
+def _goes_on(last: EncodedClip, rest: EncodedClip | ClipFailure) -> bool:
+    """Tell whether a file has more than it states. Audio after the last frame does not count."""
+    return isinstance(rest, EncodedClip) and rest.presence["has_rgb"] == last.presence["has_rgb"]
