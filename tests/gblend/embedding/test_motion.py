@@ -28,9 +28,9 @@ def write_pan(path, *, seconds=1.0, fps=10, side_px=56, widths_per_s=0.2, seed=0
     return write_media(path, pts_s=pts_s or steady(seconds, fps), image=frame)
 
 
-def decoded(path, window_s=None, end_s=None):
+def decoded(path, window_s=None, end_s=None, features=STORED):
     clips = (ClipRequest(clip_id="a", start_s=None, end_s=end_s),)
-    job = DecodeJob(videos=str(path.parent), features=STORED, window_s=window_s)
+    job = DecodeJob(videos=str(path.parent), features=features, window_s=window_s)
     (result,) = make_clips(SourceRequest(uri=path.name, clips=clips, modalities=("flow",)), job)
     return decode_clip(decode_clip_rows(result.outcome.batches, {}), STORED)
 
@@ -44,7 +44,7 @@ def test_flow_is_the_displacement_in_a_tenth_of_a_second_at_any_rate_and_size(tm
 
 def test_a_long_video_has_few_pairs_and_the_same_motion_if_it_is_decoded_for_windows(tmp_path):
     video = write_pan(tmp_path / "a.mkv", seconds=12.0)
-    whole, for_windows = decoded(video), decoded(video, window_s=2.0)
+    whole, for_windows = (decoded(video, window_s, features=STORED.as_dense()) for window_s in (None, 2.0))
     assert len(whole.flow) == 15  # Every eighth of 119.
     assert len(for_windows.flow) > 110
     np.testing.assert_array_equal(Motion()(whole), Motion()(for_windows))
@@ -56,9 +56,10 @@ def test_a_stream_that_states_its_length_has_the_pairs_of_one_that_does_not(tmp_
     np.testing.assert_array_equal(stated.flow, unknown.flow)
 
 
-def test_nothing_moves_while_a_recording_holds_its_frame(tmp_path):
-    flow_px = decoded(write_pan(tmp_path / "a.mkv", pts_s=[*steady(1.0, 10), 9.0]), end_s=4.0).flow
-    assert (np.median(flow_px[:, 0], axis=(1, 2)) > 1).tolist() == [True] * 5 + [False] * 15
+@pytest.mark.parametrize(("features", "moving"), [(STORED.as_dense(), 5), (STORED, 6)])
+def test_nothing_moves_while_a_recording_holds_its_frame(tmp_path, features, moving):
+    flow_px = decoded(write_pan(tmp_path / "a.mkv", pts_s=[*steady(1.0, 10), 9.0]), end_s=4.0, features=features).flow
+    assert (np.median(flow_px[:, 0], axis=(1, 2)) > 1).tolist() == [True] * moving + [False] * 3 * moving
 
 
 def test_a_video_of_one_stored_frame_has_motion_and_an_image_has_none(tmp_path):

@@ -31,8 +31,8 @@ def root(tmp_path_factory):
 
 def make_dataset(root, out, **specs):
     rows = [
-        {"path": "long.mp4", "start": 3 * at, "end": 3 * at + 3, "label": at % 2, "group": at, "split": split}
-        for at, split in enumerate(["train"] * 8 + ["val"] * 2)
+        {"path": path, "start": 3 * at, "end": 3 * at + 3, "label": at % 2, "group": at, "split": split}
+        for at, (path, split) in enumerate([("long.mp4", "train")] * 8 + [("live.mkv", "val")] * 2)
     ]
     return gblend.preprocess(
         gblend.Manifest.from_table(rows, videos=root), out=out, modalities=["rgb", "flow"], **specs
@@ -76,7 +76,7 @@ def test_a_model_of_bursts_predicts_each_window_as_a_clip(root, tmp_path):
     windows = run.predict([{"path": "long.mp4", "start": at, "end": at + 3} for at in (8.5, 28.5, 48.5)], videos=root)
     long, live, cut = run.predict([root / name for name in ("long.mp4", "live.mkv", "cut.mp4")], views=3)
     assert long.outputs["fused"] == pytest.approx(np.mean([each.outputs["fused"] for each in windows], 0), abs=1e-6)
-    assert long.note.startswith("longer than the training clips: mean of 3 windows of 3 s, spread over its 60 s")
+    assert "longer than the training clips: mean of 3 windows of 3 s, spread over its 60 s" in long.note
     assert "3 windows" in live.note
     assert (live.duration_s, cut.duration_s) == (pytest.approx(60, abs=0.1), pytest.approx(25, abs=8))
     assert "cannot be read to its end" in cut.note
