@@ -1,4 +1,4 @@
-"""From a folder of labelled videos to a model: manifest, preprocess, embed, compare and train in one command.
+"""From a folder of labelled videos to a model: manifest, preprocess, embed, train and compare in one command.
 
 gblend auto videos --out my-model
 gblend auto clips.csv --videos videos --out my-model
@@ -31,6 +31,8 @@ def auto(
     device: Literal["auto", "cpu", "cuda"] = "auto",
     max_error_rate: float = 0.05,
     follow_links: bool = False,
+    compare: bool = True,
+    images: bool = True,
 ) -> Result:
     """Embed labelled clips with pre-trained encoders, train OUT/model, and measure what to expect of it.
 
@@ -39,7 +41,7 @@ def auto(
 
     Args:
         source: A folder with a folder of videos, audio files or images for each class, or a table with the columns
-            path and label, and optionally group and split.
+            path and label, and optionally group and split. OUT/held-out.csv is such a table.
         out: A new directory, for the model, report.html, the runs and the dataset.
         videos: Root directory of the files that a table names. Default: the folder of the table.
         groups: Which files of a folder have the same source, such as a speaker: those in one folder below the class
@@ -54,6 +56,8 @@ def auto(
         device: Device of the encoders.
         max_error_rate: The job stops if a larger fraction of the clips cannot be decoded.
         follow_links: Follow links that lead out of the folder, or of --videos.
+        compare: Also compare other methods, after the model and its score are there.
+        images: Show frames and spectrograms in the report. Leave them out to pass it on.
     """
     made = gblend.auto(
         source,
@@ -68,14 +72,22 @@ def auto(
         device=device,
         max_error_rate=max_error_rate,
         follow_links=follow_links,
+        compare=compare,
+        images=images,
     )
     for score in made.scores:
         echo("")
         for paragraph in str(score).splitlines():
             echo(textwrap.fill(paragraph, terminal_columns() or 120, break_on_hyphens=False, break_long_words=False))
-    echo(f"\nReport, with its mistakes and a comparison of methods: {made.report}")
+    echo(f"\nReport, with its mistakes: {made.report}")
+    echo(f"Predictions for every clip; correct labels there, and give it to `gblend auto`: {made.held_out}")
     echo(f"To use the model:\n  {as_typed_here(made.command)}")
-    summary = {"report": made.report, "command": made.command, "advice": made.comparison.advice}
+    summary = {
+        "report": made.report,
+        "command": made.command,
+        "held_out": made.held_out,
+        "advice": made.comparison and made.comparison.advice,
+    }
     return Result(
         path=made.model.path, data={**summary, **made.model.to_json(), "expected": [*map(asdict, made.scores)]}
     )

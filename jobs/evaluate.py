@@ -1,5 +1,6 @@
 r"""Score a finished run, or all runs of a comparison, on a split, with several windows per clip.
 
+gblend evaluate --run auto-out/model --data new-videos
 ray job submit --working-dir . -- \
     gblend evaluate --run s3://b/runs/online --data s3://b/data --split test --gpus 8
 """
@@ -34,6 +35,8 @@ def evaluate(
     over_time: EventsFlag = False,
     annotations: str = "",
     videos: str = "",
+    groups: str = "",
+    images: bool = True,
     follow_links: bool = False,
     bad_rows: Literal["refuse", "report"] = "refuse",
     every: StrideFlag[float] = 1.0,
@@ -57,9 +60,9 @@ def evaluate(
     Args:
         run: Run directory, written by `gblend train`. Or a comparison directory: then all its runs are scored, and its
             table and report compare the methods by these scores.
-        data: Dataset directory with the same features. Its classes are matched with those of the run by name. Default:
-            the one that the run was trained on.
-        split: The split to score.
+        data: Dataset directory with the same features. Or labelled files, as `gblend auto` takes them, which get a
+            score with its interval and a report. Classes are matched by name. Default: the dataset of the run.
+        split: The split to score. Files without a test split are all scored.
         clips: Windows per clip, spread evenly in time. With 1, the central window is used, as in training.
         crops: Crops per window: the centre, or three along the longer side of the frame.
         missing: Clips that lack a modality: drop leaves them out; with zero, each head is scored on those that it can
@@ -68,8 +71,10 @@ def evaluate(
         over_time: Score events in whole videos instead of clips: average precision, and the share of right seconds.
         annotations: For --events, the events: the table that `gblend manifest events` writes beside the manifest, or
             any other file that this job reads.
-        videos: For --events, the root directory of the videos.
-        follow_links: For --events, follow links that lead out of that directory.
+        videos: For --events, or for a table of files, the root directory of the videos.
+        groups: For a folder of files, which of them have the same source, as for `gblend auto`.
+        images: For files, whether the report has frames and spectrograms.
+        follow_links: For files and for --events, follow links that lead out of their directory.
         bad_rows: For --events, refuse annotations with unusable events, or leave these events, and their time, out.
         every: For --events, the step in seconds.
         threshold: For --events, the smallest probability of an event. Without this flag and the next two, all three
@@ -94,6 +99,8 @@ def evaluate(
             evaluate,
             "with --events",
             data=data,
+            groups=groups,
+            images=images,
             clips=clips,
             crops=crops,
             missing=missing,
@@ -120,12 +127,11 @@ def evaluate(
         )
         echo(str(events))
         return Result(path=events.path, data=events.scores)
-    if annotations or videos:
+    if annotations or (videos and not data):
         raise InputError("--annotations and --videos are for whole videos; add --events, or leave them out")
     refuse_unused(
         evaluate,
         "without --events",
-        follow_links=follow_links,
         bad_rows=bad_rows,
         every=every,
         threshold=threshold,
@@ -144,8 +150,9 @@ def evaluate(
     )
     if exists(f"{absolute(run)}/{AUTO_FILE}"):  # As a comparison, it would get a report without its model.
         raise InputError(f"{run} is a directory of `gblend auto`; its model is --run {run.rstrip('/')}/model")
+    of_files: dict[str, Any] = {"videos": videos, "groups": groups, "follow_links": follow_links, "images": images}
     if is_directory(f"{absolute(run)}/runs"):
-        refuse_unused(evaluate, "for a comparison", missing=missing, without=without, out=out)
+        refuse_unused(evaluate, "for a comparison", missing=missing, without=without, out=out, **of_files)
         if split == "train":
             raise InputError("--split train does not compare methods; use val or test, or name one run with --run")
         comparison = gblend.load_comparison(run).evaluate(data, split=split, views=clips, crops=crops, compute=compute)
@@ -153,7 +160,15 @@ def evaluate(
         echo(f"\n{comparison.to_text(columns=terminal_columns())}")
         return Result(path=f"{comparison.path}/report.html", data=comparison.to_json())
     evaluation = gblend.load_run(run).evaluate(
-        data, split=split, views=clips, crops=crops, missing=missing, without=without, out=out, compute=compute
+        data,
+        split=split,
+        views=clips,
+        crops=crops,
+        missing=missing,
+        without=without,
+        out=out,
+        compute=compute,
+        **of_files,
     )
     echo(str(evaluation))
     return Result(path=evaluation.path, data=evaluation.to_json())

@@ -56,7 +56,7 @@ COMMON_FLAGS = {
     },
     "evaluate": {
         "--run DIR": "run directory, or comparison directory",
-        "--data DIR": "dataset; default: the one that the run was trained on",
+        "--data DIR": "dataset, or labelled files; default: the run's dataset",
         "--split NAME": "train, val or test",
         "--gpus N": "number of GPUs",
         "--events": "score event detection; needs --annotations and --videos",

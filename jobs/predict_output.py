@@ -32,7 +32,7 @@ def print_predictions(predictions: Iterable[Prediction], *, top: int, out: str, 
         if prediction.error is not None and (document or out):
             print(line_text(line, heads=False), file=sys.stderr, flush=True)
         elif as_table and not document:
-            print(line_text(line, heads=is_single, with_note="long-clip" in prediction.note_kinds), flush=True)
+            print(line_text(line, heads=is_single, with_note=not {*prediction.note_kinds} <= {"no-speech"}), flush=True)
         elif not (document or out):
             print(json.dumps(line, allow_nan=False), flush=True)
     if as_csv:

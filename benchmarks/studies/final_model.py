@@ -21,6 +21,7 @@ from sklearn.preprocessing import StandardScaler
 import gblend as gb
 from benchmarks.shared.table import table
 from benchmarks.studies.baselines import MAX_FLAT_VALUES, STRENGTHS, TABLES, arrays
+from gblend.api.auto import MIN_EPOCH_STEPS
 from gblend.data.annotations import read_folds
 from gblend.storage.dataset_files import read_dataset_info
 
@@ -35,7 +36,7 @@ def refitted_regression(data: gb.RunData, *, flat: bool) -> float:
     return float(best.fit(*map(np.concatenate, zip(train, val, strict=True))).score(*test))
 
 
-def measure(data: gb.Dataset, column: str, out: Path) -> dict[str, str]:
+def measure(data: gb.Dataset, column: str, out: Path, *, min_epoch_steps: int) -> dict[str, str]:
     """Return the cells of a dataset's column by the titles of their rows."""
     scores: dict[str, list[tuple[float, float]]] = {"linear": [], "linear+equal": []}
     theirs: dict[bool, list[float]] = {}
@@ -43,6 +44,7 @@ def measure(data: gb.Dataset, column: str, out: Path) -> dict[str, str]:
         for method, values in scores.items():
             refit_on = "none" if method == "linear" else "val"
             config = gb.recipes.features().with_settings({"fold": f"{column}={fold}", "blend.refit_on": refit_on})
+            config = config.with_settings({"min_epoch_steps": min_epoch_steps} if method != "linear" else {})
             here = gb.ComputeConfig(in_process=True)
             run = gb.fit(data, config, method=method, seed=seed, out=out / f"{method}-{seed}", compute=here)
             values.append((run.scores["test"], run.to_json()["scores"]["test"]["loss_nats"]))
@@ -75,16 +77,19 @@ def main() -> int:
     parser.add_argument("--out", type=Path, required=True, help="directory that keeps datasets and runs")
     parser.add_argument("--sets", nargs="*", default=list(TABLES), choices=TABLES, help="those of the folder to use")
     parser.add_argument("--embedded", nargs="*", default=[], help="more datasets, each as NAME=DATASET:FOLDS")
+    parser.add_argument("--min-epoch-steps", type=int, default=MIN_EPOCH_STEPS, help="default: as in `auto`")
     args = parser.parse_args()
     warnings.simplefilter("ignore", ConvergenceWarning)
-    columns = {}
+    columns, steps = {}, {"min_epoch_steps": args.min_epoch_steps}
     for name in args.sets:
         annotations, features, folds = TABLES[name]
         clips = gb.Manifest.from_table(args.data / annotations, videos=args.data / features)
-        columns[name] = measure(gb.preprocess(clips, out=args.out / name / "data"), folds or "group", args.out / name)
+        columns[name] = measure(
+            gb.preprocess(clips, out=args.out / name / "data"), folds or "group", args.out / name, **steps
+        )
     for name, _, place in (each.partition("=") for each in args.embedded):
         path, _, folds = place.partition(":")
-        columns[name] = measure(gb.Dataset(path), folds, args.out / name)
+        columns[name] = measure(gb.Dataset(path), folds, args.out / name, **steps)
     titles = next(iter(columns.values()))
     print(table(["", *columns], [[row, *(by[row] for by in columns.values())] for row in titles]))
     return 0

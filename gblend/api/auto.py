@@ -9,7 +9,7 @@ from typing import Any, Literal, get_args
 
 import torch
 
-from gblend.api.auto_checks import check_clips
+from gblend.api.auto_checks import ClipChecks, check_clips
 from gblend.api.auto_dataset import (
     DATA,
     MAX_ERROR_RATE,
@@ -21,43 +21,47 @@ from gblend.api.auto_dataset import (
 from gblend.api.auto_directory import (
     FINAL,
     FOLDS,
+    HELD_OUT_FILE,
     MODEL,
+    RECIPE,
     again_if_changed,
     compared_seeds,
-    copy_run,
     discard_outdated,
     is_sparse_directory,
+    read_settings,
+    retire_model,
     started_encoders,
     update_settings,
+    with_former_scores,
+    write_model,
 )
-from gblend.api.auto_score import cross_validate, model_scores, of_test_split
+from gblend.api.auto_folds import UnseenClips, cross_validate, of_test_split, of_training_clips
+from gblend.api.auto_report import notes_on_files, write_review
+from gblend.api.auto_score import model_scores
 from gblend.api.comparison import Comparison
 from gblend.api.dataset import Dataset, Device
-from gblend.api.manifest import Manifest
 from gblend.api.run import Run
 from gblend.api.settings import resolve_config
 from gblend.api.training import fit, train_comparison
 from gblend.config import TrainConfig
 from gblend.data.run_data import RunData, load_run_data
-from gblend.embedding.extractor import MOTION
 from gblend.embedding.presets import PRESETS, Preset, choose_encoders, with_options
 from gblend.errors import InputError
-from gblend.inspection.ultrasound import ultrasound_note
 from gblend.methods.average import Average
-from gblend.pipelines.annotations.notes import LeftOutNote
 from gblend.process.fork_server import fork_server
-from gblend.process.logs import RESULT
+from gblend.process.logs import RESULT, RUN_NOTES, muted
 from gblend.process.machine_limits import is_on_cluster
 from gblend.recipes import features
 from gblend.report.commands import use_command
 from gblend.report.comparison_report import report_on
-from gblend.report.model_report import ModelReport, task_details
+from gblend.report.model_report import ModelReport
 from gblend.results.comparison import compare_runs
 from gblend.results.model_score import ModelScore
-from gblend.results.text_format import capitalize
 from gblend.runs.finished_runs import read_run
+from gblend.runs.training_files import files_of_splits
 from gblend.schemas.checks import require_one_of
 from gblend.schemas.run import REPORT_FILE
+from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.outputs import claim_output
 from gblend.storage.paths import PathLike, absolute
 from gblend.workers.cross_validation import all_clips
@@ -66,6 +70,9 @@ logger = logging.getLogger(__name__)
 
 MeasureBy = Literal["auto", "accuracy", "balanced-accuracy", "f1"]
 
+MIN_EPOCH_STEPS = 16
+"""A third of the recipe's. Beside the regression, longer training of the network gains nothing on few clips."""
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class AutoResult:
@@ -73,8 +80,8 @@ class AutoResult:
 
     model: Run
     """The run in ``model``. Its score ``test`` is that of `scores`."""
-    comparison: Comparison
-    """Other methods on one split, with their scores."""
+    comparison: Comparison | None
+    """Other methods on one split, with their scores. None with ``compare=False``."""
     dataset: Dataset
     """The clips with their embeddings."""
     report: str
@@ -83,6 +90,8 @@ class AutoResult:
     """The command that classifies a file with the model."""
     scores: tuple[ModelScore, ...] = ()
     """What to expect of the model on new data, for each task."""
+    held_out: str = ""
+    """Path of the CSV file with the held-out prediction of every clip. `auto` takes it back with corrected labels."""
 
 
 def auto(
@@ -99,6 +108,8 @@ def auto(
     device: Device = "auto",
     max_error_rate: float = MAX_ERROR_RATE,
     follow_links: bool = False,
+    compare: bool = True,
+    images: bool = True,
 ) -> AutoResult:
     """Embed labelled clips with pre-trained encoders, train a model on them, and measure what to expect of it.
 
@@ -120,6 +131,8 @@ def auto(
         device: Device of the encoders.
         max_error_rate: It is a `JobError` if a larger fraction of the clips cannot be decoded.
         follow_links: Follow links that lead out of the folder, or of ``videos``.
+        compare: Also compare other methods, after the model and its score are there.
+        images: Show frames and spectrograms in the report.
     """
     require_one_of("device", device, get_args(Device))
     require_one_of("preset", preset or "fast", tuple(PRESETS))
@@ -139,7 +152,11 @@ def auto(
         encoders = with_options(encoders, "rgb", max_frames=max_frames)
     if device == "cuda" and not (torch.cuda.is_available() or is_on_cluster()):
         raise InputError("device cuda: there is no such GPU here; leave --device out")
-    with claim_output(absolute(out)):
+    repeated = [] if measure_by == "auto" else ["--measure-by", measure_by]
+    repeated += [] if max_error_rate == MAX_ERROR_RATE else ["--max-error-rate", f"{max_error_rate:g}"]
+    repeated += [*["--follow-links"] * follow_links, *["--no-images"] * (not images), "--no-compare"]
+    # The notes of runs are about side runs and drawn splits. The score has its own warnings.
+    with claim_output(absolute(out)), muted(RUN_NOTES):
         if isinstance(source, Dataset):
             dataset, data, manifest = source, source.path, None
         else:
@@ -157,93 +174,106 @@ def auto(
                 is_sparse=is_sparse,
             )
             data = f"{out}/{DATA}"
+            update_settings(out, videos=manifest.videos)
         used = {name: by for name, by in encoders.items() if name in dataset.modalities and dataset is not source}
-        return _train(dataset, data=data, out=out, measure_by=measure_by, encoders=used, manifest=manifest)
+        training = _prepare(dataset, data=data, out=out, measure_by=measure_by, encoders=used)
+        root = "" if manifest is None else manifest.videos
+        checks = check_clips(training.clips, data=dataset.path, videos=root)
+        notes = [*([] if manifest is None else notes_on_files(manifest, dataset)), *checks.notes]
+        model, scores, parts = _train(dataset, training, checks, notes)
+        command = use_command(read_run(model.path), directory=f"{out}/{MODEL}", data=dataset.path)
+        shown: dict[str, Any] = {"encoders": used, "notes": notes, "command": command, "flags": repeated}
+        page = write_review(dataset, parts, scores, out=out, videos=root, images=images, **shown)
+        return AutoResult(
+            model=model,
+            comparison=_compare(training, page) if compare else None,
+            dataset=dataset,
+            report=f"{absolute(out)}/{REPORT_FILE}",
+            command=command,
+            scores=scores,
+            held_out=f"{absolute(out)}/{HELD_OUT_FILE}",
+        )
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class _Training:
+    """What the model and the comparison share. The paths are as the user wrote them."""
+
+    data: str
+    out: str
+    clips: RunData
+    config: TrainConfig
+    flags: list[str]
+    """They turn the recipe ``features`` into ``config``."""
+    may_lack_audio: bool
+    """Whether the model reads audio, and is to predict videos without it."""
+
+
+def _prepare(dataset: Dataset, *, data: str, out: str, measure_by: MeasureBy, encoders: Preset) -> _Training:
+    """Discard outdated runs, and choose the settings."""
+    config = replace(features(), measure_by=measure_by)
+    flags = [] if measure_by == "auto" else ["--measure-by", measure_by]
+    resolved = resolve_config(replace(config, missing="zero"), data=dataset.path, out=f"{absolute(out)}/{FINAL}")
+    clips, counts = load_run_data(dataset.path, resolved), dataset.counts
+    discard_outdated(out, clips, resolved, is_rewritten=counts.get("kept_shards") != counts.get("shards"))
+    is_new, reads = read_settings(out).get("recipe") == RECIPE, {by.reads for by in encoders.values()}
+    may_lack_audio = is_new and {"rgb", "waveform"} <= reads
+    # Otherwise, a clip that lacks audio would be left out, and a model of silent videos would predict no image.
+    if not _is_complete(clips) or reads == {"rgb", "flow"} or may_lack_audio:
+        config, flags = replace(config, missing="zero"), [*flags, "--missing", "zero"]
+    if is_new:
+        config = replace(config, min_epoch_steps=MIN_EPOCH_STEPS)
+        flags += ["--min-epoch-steps", str(MIN_EPOCH_STEPS)]
+    return _Training(data=data, out=out, clips=clips, config=config, flags=flags, may_lack_audio=may_lack_audio)
 
 
 def _train(
-    dataset: Dataset, *, data: str, out: str, measure_by: MeasureBy, encoders: Preset, manifest: Manifest | None
-) -> AutoResult:
-    """Compare the methods, train the model, score it, and write the report."""
-    root, config = absolute(out), replace(features(), measure_by=measure_by)
-    flags = [] if measure_by == "auto" else ["--measure-by", measure_by]
-    resolved = resolve_config(replace(config, missing="zero"), data=dataset.path, out=f"{root}/{FINAL}")
-    clips = load_run_data(dataset.path, resolved)
-    # Otherwise, a clip that lacks audio would be left out, and a model of silent videos would predict no image.
-    if not _is_complete(clips) or {by.reads for by in encoders.values()} == {"rgb", "flow"}:
-        config, flags = replace(config, missing="zero"), [*flags, "--missing", "zero"]
-    discard_outdated(
-        out, clips, resolved, is_rewritten=dataset.counts.get("kept_shards") != dataset.counts.get("shards")
-    )
-    comparison = _compare(data, config, flags, out=out)
-
-    given = given_split(dataset)
-    checks = check_clips(clips, data=dataset.path, videos="" if manifest is None else manifest.videos)
-    refit_on, method = "val" if given == "test" else "val+test", Average().name
-    final = config.with_settings({"blend.refit_on": refit_on})
-    final_flags = ["--method", method, "--blend.refit-on", refit_on, *flags]
-    log_command("train", "features", "--data", data, "--out", f"{out}/{FINAL}", *final_flags)
-    run = f"{root}/{FINAL}"
-    train_run = partial(again_if_changed, lambda: fit(data, final, out=run, method=method))
+    dataset: Dataset, training: _Training, checks: ClipChecks, notes: Sequence[str]
+) -> tuple[Run, tuple[ModelScore, ...], list[UnseenClips]]:
+    """Train the model, and log its score. Return both, and the held-out predictions with the scored ones first."""
+    root, clips, given = absolute(training.out), training.clips, given_split(dataset)
+    refit_on, method, run = "val" if given == "test" else "val+test", Average().name, f"{root}/{FINAL}"
+    final = training.config.with_settings({"blend.refit_on": refit_on})
+    flags = ["--method", method, "--blend.refit-on", refit_on, *training.flags]
+    log_command("train", "features", "--data", training.data, "--out", f"{training.out}/{FINAL}", *flags)
+    train_run = partial(again_if_changed, root, lambda: fit(training.data, final, out=run, method=method))
+    resolved = resolve_config(final, data=dataset.path, out=run)
+    of_folds: dict[str, Any] = {
+        "path": dataset.path,
+        "run": run,
+        "out": f"{root}/{FOLDS}",
+        "duplicates": checks.duplicates,
+    }
     if given == "test" and "test" in clips.splits:
         train_run()
         unseen = of_test_split(clips, run)
     else:
-        unseen = cross_validate(
-            clips,
-            resolve_config(final, data=dataset.path, out=run),
-            path=dataset.path,
-            run=run,
-            train_run=train_run,
-            out=f"{root}/{FOLDS}",
-            on_val=given == "val",
-            duplicates=checks.duplicates,
-        )
+        unseen = cross_validate(clips, resolved, train_run=train_run, on_val=given == "val", **of_folds)
     scores = model_scores(unseen, final, clips.tasks, checks)
-    notes = [*([] if manifest is None else _notes_on_files(manifest, dataset)), *checks.notes]
-    model = copy_run(run, f"{root}/{MODEL}", unseen, scores)
+    files = files_of_splits(dataset.path, read_dataset_info(dataset.path), final.blend.refit_splits)
+    retire_model(root)
+    scores, masks_silence = with_former_scores(root, scores), training.may_lack_audio and not checks.is_silence_a_class
+    model = write_model(root, unseen, scores, files=files, masks_silence=masks_silence)
+    logger.info("\n".join([f"The model is ready: {training.out}/{MODEL}", *(score.headline for score in scores)]))
     for warning in [*notes, *(score.caution for score in scores if score.is_unlike_worse)]:
         logger.warning(warning)
     for warning in dict.fromkeys(each.text for score in scores for each in score.warnings):
         logging.getLogger(RESULT).warning(warning)
-
-    command = use_command(read_run(model.path), directory=f"{out}/{MODEL}", data=dataset.path)
-    page = ModelReport(
-        scores=scores,
-        tasks=[
-            task_details(key, task, unseen.outputs[key], unseen.index, method=method)
-            for key, task in clips.tasks.items()
-            if unseen.outputs[key].counted.any()
-        ],
-        encoders={
-            name: "statistics of optical flow" if by.encoder == MOTION else by.encoder for name, by in encoders.items()
-        },
-        command=command,
-        notes=notes,
-        has_single_label=any(task.kind == "single" for task in clips.tasks.values()),
-    )
-    compared = compare_runs([read_run(each.path, None, measure_by) for each in comparison.runs])
-    report = report_on(compared, out=f"{root}/{REPORT_FILE}", data=dataset.path, next_steps=[], model=page)
-    return AutoResult(
-        model=model, comparison=comparison, dataset=dataset, report=report, command=command, scores=scores
-    )
-
-
-def _notes_on_files(manifest: Manifest, dataset: Dataset) -> list[str]:
-    """Return what the model does not learn from: folders that are left out, and audio above its sample rate."""
-    notes: list[str] = [
-        note for note in (manifest.report.notes if manifest.report else ()) if isinstance(note, LeftOutNote)
-    ]
-    if "waveform" in dataset.modalities:
-        notes.append(ultrasound_note(dataset.path, manifest.videos))
-    return [f"{capitalize(note)}." for note in notes if note]
+    return model, scores, [unseen, *of_training_clips(clips, resolved, unseen, **of_folds)]
 
 
 def _is_complete(clips: RunData) -> bool:
     return all(has.all() for has in all_clips(clips).index.present.values())
 
 
-def _compare(data: str, config: TrainConfig, flags: Sequence[str], *, out: str) -> Comparison:
-    seeds = compared_seeds(absolute(out))
-    log_command("compare", "features", "--data", data, "--out", out, "--seeds", *map(str, seeds), *flags)
-    return again_if_changed(lambda: train_comparison(data, config, out=out, seeds=seeds, save=Comparison.save_table))
+def _compare(training: _Training, page: ModelReport) -> Comparison:
+    """Compare the default methods, and add them to the report."""
+    data, out, config, root = training.data, training.out, training.config, absolute(training.out)
+    seeds = compared_seeds(root)
+    logger.info(f"{out}/{REPORT_FILE} has the mistakes. A comparison of methods follows, which --no-compare skips.")
+    log_command("compare", "features", "--data", data, "--out", out, "--seeds", *map(str, seeds), *training.flags)
+    train = partial(train_comparison, data, config, out=out, seeds=seeds, save=Comparison.save_table)
+    comparison = again_if_changed(root, train)
+    compared = compare_runs([read_run(each.path, None, config.measure_by) for each in comparison.runs])
+    report_on(compared, out=f"{root}/{REPORT_FILE}", data=absolute(data), clips_per_split=0, next_steps=[], model=page)
+    return comparison

@@ -29,6 +29,9 @@ MEASURED_CLIPS = 5000
 
 FOLDS = 5
 
+SILENT_FRACTION = 0.25
+"""Fewer silent clips of a class are taken as muted."""
+
 MAX_LOOP_S = 30
 """Encoders cut longer audio into pieces, whose positions begin anew."""
 
@@ -43,6 +46,8 @@ class ClipChecks:
     shortcuts: Mapping[str, list[ScoreWarning]] = field(default_factory=dict)
     """By task key."""
     notes: tuple[str, ...] = ()
+    is_silence_a_class: bool = False
+    """Whether silence is the true audio of some class."""
 
 
 def check_clips(run_data: RunData, *, data: str, videos: str) -> ClipChecks:
@@ -62,11 +67,22 @@ def check_clips(run_data: RunData, *, data: str, videos: str) -> ClipChecks:
         index=clips.index,
         duplicates=duplicates,
         shortcuts=shortcuts.result(),
+        is_silence_a_class=is_silence_a_class(contents["silent"].to_numpy(), strata_codes(strata(clips.index))),
         notes=(
             *_skipped_frames(contents, sources, flag="--max-frames" if videos else "embed --max-frames"),
             *_skipped_audio(contents, info.features.waveform.max_duration_s),
         ),
     )
+
+
+def is_silence_a_class(is_silent: np.ndarray, classes: np.ndarray) -> bool:
+    """Tell whether a class has so many silent clips that a model learns what silence means.
+
+    >>> classes = np.arange(40) // 20
+    >>> [is_silence_a_class(np.arange(40) < count, classes) for count in (0, 3, 15)]
+    [False, False, True]
+    """
+    return bool((np.bincount(classes, is_silent) >= np.maximum(2, SILENT_FRACTION * np.bincount(classes))).any())
 
 
 def length_to_loop_s(data: str) -> int | None:

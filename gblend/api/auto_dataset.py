@@ -19,13 +19,17 @@ from gblend.embedding.extractor import MOTION
 from gblend.embedding.presets import FPS, Preset, PresetEncoder, stored_features, with_options
 from gblend.errors import InputError
 from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS, are_media
+from gblend.pipelines.annotations.notes import SplitNote
 from gblend.pipelines.annotations.table import BadRowsError
 from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS, SPARSE_LIMITS, DecodeLimits
 from gblend.pipelines.manifest import DrawnSplits
 from gblend.pipelines.settings import TENSOR_EXTENSIONS, is_table
 from gblend.pipelines.shards.media_digests import digest_media, read_digests
+from gblend.process.logs import muted
 from gblend.schemas.features import FeatureSpec, FlowSpec
+from gblend.schemas.run import AUTO_FILE
 from gblend.storage.dataset_files import read_dataset_info, read_ledger
+from gblend.storage.documents import read_object
 from gblend.storage.files import Store, exists, is_directory, is_local
 from gblend.storage.paths import PathLike, absolute
 
@@ -49,39 +53,66 @@ def log_command(*words: str) -> None:
     logger.info(f"$ {shlex.join(['gblend', *words])}")
 
 
-def list_clips(source: Any, videos: PathLike | None, *, groups: str, out: str, follow_links: bool) -> Manifest:
-    """Write the manifest of a folder or a table."""
-    path, file = os.fspath(source) if isinstance(source, str | os.PathLike) else None, f"{out}/{MANIFEST_FILE}"
-    flags = ["--out", file, *(["--follow-links"] if follow_links else [])]
+def read_source(
+    source: Any, videos: PathLike | None, *, groups: str, follow_links: bool, val: float = FRACTION, file: str = ""
+) -> tuple[Manifest, list[str]]:
+    """Return the manifest of a folder or a table, and the command that writes it to ``file``. It logs nothing."""
+    path = os.fspath(source) if isinstance(source, str | os.PathLike) else None
+    flags = ["--out", file or MANIFEST_FILE, *(["--follow-links"] if follow_links else [])]
+    options: dict[str, Any] = {"out": file, "val": val, "test": FRACTION, "follow_links": follow_links}
     if path is not None and not exists(absolute(path)):
         raise InputError(f"{path} does not exist; give a folder with a folder for each class, or a table of clips")
     if path is not None and is_directory(absolute(path)):
         if videos:
             raise InputError(f"--videos is for a table, and {path} is a folder; leave it out")
-        log_command("manifest", "folder", "--videos", path, *flags, *(["--groups", groups] if groups else []))
-        manifest = Manifest.from_folder(path, out=file, groups=groups or "names", follow_links=follow_links)
-    else:
-        if groups:
-            raise InputError("--groups is for a folder; in a table, name the groups in a column 'group'")
-        if not videos and path is None:
-            raise InputError(
-                "videos= must name the root directory of the media files, because the table is no file; for features "
-                "in memory, pass gblend.Dataset.from_arrays(...)"
-            )
-        root = os.fspath(videos or os.path.dirname(path or "") or ".")
-        words = ["manifest", "csv", "--annotations", path or "TABLE", "--videos", root, *flags]
-        words += ["--val", f"{FRACTION}", "--test", f"{FRACTION}"]
-        log_command(*words)
-        try:
-            manifest = Manifest.from_table(
-                source, videos=root, out=file, val=FRACTION, test=FRACTION, follow_links=follow_links
-            )
-        except BadRowsError as error:
-            raise InputError(f"{error}; --bad-rows is a flag of `{shlex.join(['gblend', *words])}`") from error
-    splits = set(manifest.table["split"].unique().to_pylist())
-    if splits == {"train"}:
+        words = ["manifest", "folder", "--videos", path, *flags, *(["--groups", groups] if groups else [])]
+        with muted(Manifest.__module__):
+            return Manifest.from_folder(path, groups=groups or "names", **options), words
+    if groups:
+        raise InputError("--groups is for a folder; in a table, name the groups in a column 'group'")
+    if not videos and path is None:
         raise InputError(
-            f"{len(manifest)} clips are too few to hold some out for a score; a class needs three files or groups"
+            "videos= must name the root directory of the media files, because the table is no file; for features "
+            "in memory, pass gblend.Dataset.from_arrays(...)"
+        )
+    root = os.fspath(videos or _root_of_table(path or ""))
+    words = ["manifest", "csv", "--annotations", path or "TABLE", "--videos", root, *flags]
+    words += ["--val", f"{val}", "--test", f"{FRACTION}"]
+    try:
+        with muted(Manifest.__module__):
+            return Manifest.from_table(source, videos=root, **options), words
+    except BadRowsError as error:
+        raise InputError(f"{error}; --bad-rows is a flag of `{shlex.join(['gblend', *words])}`") from error
+
+
+def _root_of_table(path: str) -> str:
+    """Return the folder of a table, or for one in a directory of `auto`, the root of that directory's files."""
+    folder = os.path.dirname(path) or "."
+    settings = f"{absolute(folder)}/{AUTO_FILE}"
+    return read_object(settings).get("videos", folder) if exists(settings) else folder
+
+
+def list_clips(source: Any, videos: PathLike | None, *, groups: str, out: str, follow_links: bool) -> Manifest:
+    """Write the manifest of a folder or a table."""
+    file = f"{out}/{MANIFEST_FILE}"
+    manifest, command = read_source(source, videos, groups=groups, follow_links=follow_links, file=file)
+    log_command(*command)
+    table, report = manifest.table, manifest.report
+    assert report is not None, "it was not loaded"
+    if "test" in DrawnSplits.of(table.schema).splits:
+        report = replace(report, notes=tuple(note for note in report.notes if not isinstance(note, SplitNote)))
+    for line in report.lines():
+        logger.info(line)
+    if len(table) > 1 and len(table["uri"].unique()) == 1:
+        raise InputError(
+            f"all {len(table)} clips are of one file, {table['uri'][0]}, and so of one group, which leaves none to "
+            "hold out for a score; add other recordings, or cut this one into three or more files"
+        )
+    if set(table["split"].unique().to_pylist()) == {"train"}:
+        count = len(table["group"].unique())
+        raise InputError(
+            f"{len(table)} clips of {'one group' if count == 1 else f'{count} groups'} are too few to hold some out "
+            "for a score; a class needs three files or groups"
         )
     manifest.table = replace(DrawnSplits.of(manifest.table.schema), is_requested=False).attach(manifest.table)
     manifest.save(file)
@@ -131,7 +162,7 @@ def embedded_dataset(
     stored = _stored_features(manifest, stored_features(preset) if is_sparse else stored_features(preset).as_dense())
     encoders = {name: by for name, by in preset.items() if by.reads in stored.modalities}
     for by in encoders.values():
-        if by.encoder != MOTION:
+        if by.encoder != MOTION and read_ledger(absolute(data)) is None:
             _download(by, stored)
     if (
         read_ledger(absolute(data)) is not None
@@ -159,9 +190,15 @@ def embedded_dataset(
         flags = [*by.options.flags(), *([] if device == "auto" else ["--device", device])]
         is_changed = name in sources and _is_outdated(sources[name], by)
         log_command("embed", "--data", data, "--name", name, "--encoder", by.encoder, *flags, *REDO * is_changed)
+        if name in sources and _is_made_by(sources[name], by):
+            continue  # Loading the encoder would take longer than all else that a corrected label needs here.
         on_change = "redo" if is_changed else "refuse"
         dataset.embed(by.encoder, name=name, fps=FPS, device=device, on_change=on_change, **asdict(by.options))
     return dataset
+
+
+def _is_made_by(stored: EmbeddingSource, by: PresetEncoder) -> bool:
+    return (stored.encoder, stored.options) == (with_absolute_folder(by.encoder), by.options)
 
 
 def _is_outdated(stored: EmbeddingSource, by: PresetEncoder) -> bool:

@@ -2,12 +2,15 @@
 
 import json
 import logging
-from collections.abc import Callable, Sequence
+import re
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from hashlib import sha256
 from typing import Any, TypeVar
 
 from gblend.api.auto_dataset import DATA
-from gblend.api.auto_score import UnseenClips
+from gblend.api.auto_folds import UnseenClips, main_head
+from gblend.api.comparison import FIGURE_FILE, TABLE_FILE
 from gblend.api.run import Run, load_run
 from gblend.config import TrainConfig
 from gblend.data.run_data import RunData
@@ -16,19 +19,60 @@ from gblend.embedding.presets import Preset, PresetEncoder
 from gblend.errors import InputError
 from gblend.methods import RunSpec
 from gblend.methods.planning import default_methods
+from gblend.pipelines.annotations.text_files import shorten
 from gblend.results.model_score import ModelScore
-from gblend.runs.finished_runs import run_names
+from gblend.runs.finished_runs import read_run, run_names
 from gblend.runs.run_files import OtherRunsError
-from gblend.schemas.run import AUTO_FILE, CHECKPOINT_FILE, CONFIG_FILE, REPORT_FILE, RESULT_FILE
+from gblend.runs.training_files import TRAINING_FILES
+from gblend.schemas.run import (
+    AUTO_FILE,
+    CHECKPOINT_FILE,
+    CONFIG_FILE,
+    DATA_FILE,
+    HISTORY_FILE,
+    HOLDOUT_FILE,
+    INPUTS_FILE,
+    LAST_FINITE_FILE,
+    LOSSES_FILE,
+    OUTPUTS_FILE,
+    REFIT_FILE,
+    REPORT_FILE,
+    RESULT_FILE,
+    STATE_DIRECTORY,
+    WEIGHTS_FILE,
+)
+from gblend.schemas.steps import STEPS_FILE
 from gblend.scoring.predictors import score_heads
 from gblend.storage.documents import read_object, to_json, write_json
 from gblend.storage.files import Store, delete, exists, is_directory, list_directory
 from gblend.storage.paths import absolute
+from gblend.workers.cross_validation import FOLD_FILE
 
 logger = logging.getLogger(__name__)
 
 MODEL, FINAL, FOLDS, RUNS = "model", "final", "folds", "runs"
 """What `auto` has in its directory, besides the dataset. ``final`` is the run that ``model`` is a copy of."""
+
+HELD_OUT_FILE = "held-out.csv"
+
+RUN_FILES = frozenset(
+    {
+        CONFIG_FILE,
+        RESULT_FILE,
+        HOLDOUT_FILE,
+        INPUTS_FILE,
+        DATA_FILE,
+        HISTORY_FILE,
+        WEIGHTS_FILE,
+        STEPS_FILE,
+        REPORT_FILE,
+    }
+    | {CHECKPOINT_FILE, REFIT_FILE, OUTPUTS_FILE, LOSSES_FILE, LAST_FINITE_FILE, STATE_DIRECTORY, TRAINING_FILES}
+)
+"""What `auto` writes into the directory of a run. All else is the user's."""
+
+RECIPE = 2
+"""Version of the settings with which `auto` trains. Runs of releases up to 0.4.0 keep theirs until the clips change."""
 
 Trained = TypeVar("Trained")
 
@@ -63,11 +107,44 @@ def _models(preset: Preset) -> dict[str, tuple[str, tuple[int, ...]]]:
     return {name: (by.encoder, by.options.layers) for name, by in preset.items() if by.encoder != MOTION}
 
 
+def read_settings(out: str) -> dict[str, Any]:
+    """Return the values of ``auto.json``."""
+    path = f"{absolute(out)}/{AUTO_FILE}"
+    return read_object(path) if exists(path) else {}
+
+
 def update_settings(out: str, **values: Any) -> None:
     """Change values of ``auto.json``."""
-    path = f"{absolute(out)}/{AUTO_FILE}"
-    former = read_object(path) if exists(path) else {}
-    write_json(path, {**former, **values})
+    write_json(f"{absolute(out)}/{AUTO_FILE}", {**read_settings(out), **values})
+
+
+def former_versions(root: str, name: str) -> dict[int, str]:
+    """Return the paths at which `set_aside` has kept something, by their numbers."""
+    stem, dot, extension = name.rpartition("/")[2].partition(".")
+    pattern = rf"former-{re.escape(stem)}-(\d+){re.escape(dot + extension)}"
+    matches = (re.fullmatch(pattern, each) for each in list_directory(root))
+    return {int(match[1]): f"{root}/{match[0]}" for match in matches if match}
+
+
+def set_aside(root: str, name: str) -> str:
+    """Rename a file or a directory to ``former-NAME-N``, and return its new path."""
+    stem, dot, extension = name.rpartition("/")[2].partition(".")
+    target = f"former-{stem}-{max(former_versions(root, name), default=0) + 1}{dot}{extension}"
+    Store(root).move(name, target)
+    return f"{root}/{target}"
+
+
+def _own_files(directory: str) -> list[str]:
+    return [name for name in list_directory(directory) if name not in RUN_FILES]
+
+
+def _discard_run(root: str, name: str) -> None:
+    if own := _own_files(f"{root}/{name}"):
+        logger.warning(
+            f"{name} is outdated, and has files of yours ({shorten(own)}); it is now {set_aside(root, name)}"
+        )
+    else:
+        delete(f"{root}/{name}")
 
 
 def discard_outdated(out: str, clips: RunData, config: TrainConfig, *, is_rewritten: bool) -> None:
@@ -75,9 +152,9 @@ def discard_outdated(out: str, clips: RunData, config: TrainConfig, *, is_rewrit
 
     Runs do not notice other bytes under the same ids. Release 0.2.0 stored no checksum; ``is_rewritten`` tells then.
     """
-    path, root = f"{absolute(out)}/{AUTO_FILE}", absolute(out)
+    root = absolute(out)
     identity = json.dumps([clips.fingerprint, clips.annotations, clips.checksums], sort_keys=True)
-    now, former = sha256(identity.encode()).hexdigest(), read_object(path).get("clips") if exists(path) else None
+    now, former = sha256(identity.encode()).hexdigest(), read_settings(out).get("clips")
     is_outdated = former != now if former else is_rewritten and bool(run_names(root))
     if is_outdated:
         logger.info("the clips have changed, so the models are trained again")
@@ -86,9 +163,13 @@ def discard_outdated(out: str, clips: RunData, config: TrainConfig, *, is_rewrit
             for name in default_methods(clips.modalities, config)
             for seed in compared_seeds(root)
         ]
-        for name in (*(f"{RUNS}/{spec.name}" for spec in specs), FINAL, FOLDS):
+        for name in (*(f"{RUNS}/{spec.name}" for spec in specs), FINAL):
+            _discard_run(root, name)
+        folds = [f"{FOLDS}/{each}" for each in list_directory(f"{root}/{FOLDS}") if re.fullmatch(FOLD_FILE, each)]
+        for name in (*folds, TABLE_FILE, FIGURE_FILE):
             delete(f"{root}/{name}")
-    update_settings(out, clips=now)
+    is_new = is_outdated or not (former or run_names(root))
+    update_settings(out, clips=now, **({"recipe": RECIPE} if is_new else {}))
 
 
 def compared_seeds(root: str) -> list[int]:
@@ -96,29 +177,70 @@ def compared_seeds(root: str) -> list[int]:
     return [0, 1] if any(name.endswith("-s1") for name in run_names(root)) else [0]
 
 
-def again_if_changed(train: Callable[[], Trained]) -> Trained:
+def again_if_changed(root: str, train: Callable[[], Trained]) -> Trained:
     """Train, and first delete those of the needed runs that have other settings."""
     try:
         return train()
     except OtherRunsError as error:
         logger.info(f"runs are trained again: {'; '.join(error.runs[0].changes)}")
         for run in error.runs:
-            delete(run.directory)
+            _discard_run(root, run.directory.removeprefix(f"{root}/"))
         return train()
 
 
-def copy_run(run: str, directory: str, unseen: UnseenClips, scores: Sequence[ModelScore]) -> Run:
-    """Copy a run with its score, unless the directory has it. That may have more by now, such as chosen thresholds."""
-    source, target = Store(run), Store(directory)
-    result = read_object(f"{run}/{RESULT_FILE}")
-    result["scores"] = {"test": {head: to_json(score) for head, score in score_heads(unseen.outputs).items()}}
-    result["notes"] = [*result["notes"], *map(str, scores)]
-    is_same = all(target.read(name) == source.read(name) for name in (CHECKPOINT_FILE, CONFIG_FILE))
-    if not is_same or not exists(f"{directory}/{RESULT_FILE}"):
-        target.remove()
-        for name, kind in source.entries().items():
-            if kind == "file" and name not in (RESULT_FILE, REPORT_FILE):
-                target.write(name, source.read(name) or b"")
-    if not exists(f"{directory}/{RESULT_FILE}") or read_object(f"{directory}/{RESULT_FILE}") != result:
-        write_json(f"{directory}/{RESULT_FILE}", result)  # This file marks a finished run.
+def retire_model(root: str) -> None:
+    """Keep the model under another name if the final run is another one by now."""
+    final, model = Store(f"{root}/{FINAL}"), Store(f"{root}/{MODEL}")
+    if model.size(RESULT_FILE) is None and not _own_files(model.url):
+        return  # There is none, or its copying was stopped.
+    if any(model.read(name) != final.read(name) for name in (CHECKPOINT_FILE, CONFIG_FILE)):
+        own, path = _own_files(model.url), set_aside(root, MODEL)
+        with_own = f", with your files: {shorten(own)}" if own else ""
+        logger.log(
+            logging.WARNING if own else logging.INFO,
+            f"The former model is now {path}{with_own}. Its exports, predictions, evaluations and thresholds no longer "
+            "apply to the new model.",
+        )
+
+
+def with_former_scores(root: str, scores: Sequence[ModelScore]) -> tuple[ModelScore, ...]:
+    """Add the scores of the latest former model, where it has the same task and metric."""
+    versions = former_versions(root, MODEL)
+    if not versions or not exists(f"{versions[max(versions)]}/{RESULT_FILE}"):
+        return tuple(scores)
+    result = read_run(versions[max(versions)]).result
+    pairs = ((score, result.primary_score("test", score.task)) for score in scores)
+    return tuple(replace(score, former=former and former.metrics.get(score.metric)) for score, former in pairs)
+
+
+def write_model(
+    root: str, unseen: UnseenClips, scores: Sequence[ModelScore], *, files: Mapping[str, str], masks_silence: bool
+) -> Run:
+    """Copy the final run, with its score and its training ``files``. What is there already stays untouched."""
+    run, directory = f"{root}/{FINAL}", f"{root}/{MODEL}"
+    result, heads = read_object(f"{run}/{RESULT_FILE}"), {key: main_head(each) for key, each in unseen.outputs.items()}
+    result["scores"] = {"test": {head: to_json(score) for head, score in score_heads(heads).items()}}
+    result["notes"] = [*map(str, scores)]  # The run's own are about its first fit, on a drawn split.
+    inputs = read_object(f"{run}/{INPUTS_FILE}") | ({"masks_silence": True} if masks_silence else {})
+    documents = {
+        TRAINING_FILES: dict(files),
+        INPUTS_FILE: inputs,
+        RESULT_FILE: result,
+    }  # The last marks a finished run.
+    if not exists(f"{directory}/{RESULT_FILE}"):
+        for name, kind in list_directory(run).items():
+            if kind == "file" and name in RUN_FILES - {*documents, REPORT_FILE}:
+                Store(directory).write(name, Store(run).read(name) or b"")
+    for name, values in documents.items():
+        if not exists(f"{directory}/{name}") or read_object(f"{directory}/{name}") != values:
+            write_json(f"{directory}/{name}", values)
     return load_run(directory)
+
+
+def write_held_out(root: str, contents: bytes) -> None:
+    """Write the table of predictions. One that the user has edited is kept under another name."""
+    before = Store(root).read(HELD_OUT_FILE)
+    if before not in (None, contents) and sha256(before or b"").hexdigest() != read_settings(root).get("held_out"):
+        logger.info(f"your edited {HELD_OUT_FILE} is now {set_aside(root, HELD_OUT_FILE)}")
+    Store(root).write(HELD_OUT_FILE, contents)
+    update_settings(root, held_out=sha256(contents).hexdigest())

@@ -1,9 +1,10 @@
 """`Evaluation`: the scores of a finished run on a split, and how one run or all runs of a comparison get them."""
 
 import logging
+import os
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, Literal
 
 import pyarrow as pa
 
@@ -20,10 +21,15 @@ from gblend.runs.evaluation import evaluate_ensemble
 from gblend.runs.evaluation_files import SplitScores, clip_scores_path, evaluation_path
 from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.trained_network import stored_inputs
+from gblend.schemas import SPLITS
+from gblend.schemas.checks import require
+from gblend.schemas.layout import CLIPS_FILE, DATASET_FILE, LEDGER_FILE
 from gblend.schemas.run import HeadScore
 from gblend.scoring.head_metrics import metric_text
 from gblend.storage.documents import to_json, write_json
+from gblend.storage.files import Store
 from gblend.storage.outputs import require_writable_file
+from gblend.storage.paths import absolute
 from gblend.workers.evaluate_run import EvaluationTask, evaluate_split
 
 logger = logging.getLogger(__name__)
@@ -70,6 +76,31 @@ class Evaluation(Tabular):
             f"{score_table(self._by_name) if scores.clips else 'No clip has a label, so there are no scores.'}"
             f"{saved if self.clips_path else ''}"
         )
+
+
+def are_labelled_files(data: Any) -> bool:
+    """Tell a folder of media files or a table from a dataset directory, which may be unfinished or missing."""
+    if not isinstance(data, str | os.PathLike) or not os.fspath(data):
+        return data is not None and not isinstance(data, str)
+    store = Store(absolute(data))
+    if store.info(DATASET_FILE) is not None or (info := store.info()) is None:
+        return False
+    if info["type"] == "file":
+        return True
+    shards = [f"{split}/{name}" for split in SPLITS for name in store.directories(split)[:1]]
+    return store.info(LEDGER_FILE) is None and all(store.info(f"{shard}/{CLIPS_FILE}") is None for shard in shards)
+
+
+def device_for_files(compute: ComputeConfig | None, *, missing: str, without: Sequence[str]) -> Literal["cpu", "cuda"]:
+    """Return the device that predicts labelled files, and refuse the options that only datasets have."""
+    compute, usual = compute or ComputeConfig(), ComputeConfig()
+    names = ("cpus_per_worker", "loader_processes", "cache_dir", "cache_gib")
+    given = {name: getattr(compute, name) != getattr(usual, name) for name in names}
+    given |= {"missing": missing != "auto", "without": bool(without), "workers": (compute.workers or 1) > 1}
+    if name := next((name for name, is_given in given.items() if is_given), ""):
+        raise InputError(f"--{name.replace('_', '-')} is for a dataset, and --data names files; leave it out")
+    require(compute.gpus in (None, 1), "--gpus", "1 for files", compute.gpus)
+    return "cuda" if compute.gpus or compute.gpus_per_worker else "cpu"
 
 
 def evaluate_and_save(task: EvaluationTask, compute: ComputeConfig | None, *, out: str) -> Evaluation:

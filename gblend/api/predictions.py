@@ -7,9 +7,10 @@ import pyarrow as pa
 
 from gblend.aliases import old_names
 from gblend.api.tabular import Tabular, TabularList
-from gblend.inference.prediction import Prediction
+from gblend.inference.prediction import THRESHOLD, Prediction
 from gblend.inference.prediction_directory import read_parts
 from gblend.inference.prediction_files import NUMBER, TEXT, clip_columns
+from gblend.schemas.heads import head_name
 
 __getattr__ = old_names(__name__)
 
@@ -18,9 +19,20 @@ class Predictions(TabularList[Prediction]):
     """A `Prediction` for each file."""
 
     def to_arrow(self) -> pa.Table:
-        """Return a row for each file, with its label, the probability, and the error if there is one."""
+        """Return a row for each file, with its label, the probability, and the error if there is one.
+
+        A multi-label task adds ``labels``, with all predicted classes, and a column ``probability.CLASS`` for each.
+        """
         schema = pa.schema({"file": TEXT, **clip_columns(self), "label": TEXT, "probability": NUMBER, "error": TEXT})
-        return pa.Table.from_pylist([{name: getattr(each, name) for name in schema.names} for each in self], schema)
+        columns = {field.name: pa.array([getattr(each, field.name) for each in self], field.type) for field in schema}
+        for key, task in next((each.tasks for each in self if each.tasks), {}).items():
+            if task.kind == "multi":
+                rows = [dict(each.top(None, task=key)) for each in self]
+                labels = [[name for name in row if row[name] >= THRESHOLD] if row else None for row in rows]
+                columns[head_name(key, "labels")] = pa.array(labels, pa.list_(TEXT))
+                for name in task.classes:
+                    columns[head_name(key, f"probability.{name}")] = pa.array([row.get(name) for row in rows], NUMBER)
+        return pa.table(columns)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -3,13 +3,14 @@
 import logging
 import os
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import closing
 from dataclasses import fields, replace
 from typing import IO, TYPE_CHECKING, Any, Literal, Self
 
 import pyarrow as pa
 import torch
 
-from gblend.api.evaluation import Evaluation, evaluate_and_save
+from gblend.api.evaluation import Evaluation, are_labelled_files, device_for_files, evaluate_and_save
 from gblend.api.prediction_inputs import open_inputs
 from gblend.api.prediction_jobs import predict_inputs, write_predictions
 from gblend.api.predictions import PredictionFiles, Predictions
@@ -29,7 +30,7 @@ from gblend.report.commands import use_command
 from gblend.results.run_notes import require_useful
 from gblend.runs.dataset_location import find_dataset, is_dataset_of
 from gblend.runs.evaluation_files import evaluation_path
-from gblend.runs.finished_runs import FinishedRun, read_run
+from gblend.runs.finished_runs import FinishedRun, read_run, require_unchanged
 from gblend.runs.trained_network import TrainedNetwork, load_trained
 from gblend.schemas.checks import require, require_one_of
 from gblend.search.trial_config import is_search
@@ -43,6 +44,7 @@ from gblend.workers.train_runs import result_text
 
 if TYPE_CHECKING:  # Event detection and ONNX are imported where they are used, so that other jobs start sooner.
     import gblend.api.detections
+    import gblend.api.file_evaluation
     import gblend.detection.event_detection
     import gblend.detection.event_evaluation
 
@@ -117,7 +119,7 @@ class Run:
 
     def evaluate(
         self,
-        data: PathLike | None = None,
+        data: Any = None,
         *,
         split: Literal["train", "val", "test"] = "test",
         views: int = 10,
@@ -126,14 +128,20 @@ class Run:
         without: Sequence[str] = (),
         out: PathLike | None = None,
         compute: ComputeConfig | None = None,
-    ) -> Evaluation:
+        videos: PathLike | None = None,
+        groups: str = "",
+        follow_links: bool = False,
+        images: bool = True,
+    ) -> "Evaluation | gblend.api.file_evaluation.FileEvaluation":
         """Score every head and predictor on a split, averaged over several windows of each clip.
 
         The predictions for every clip are saved beside the scores (`Evaluation.clips_path`), also without labels.
+        Labelled files give a `FileEvaluation`: the score of `predict` with its interval, and the report of `auto`.
 
         Args:
-            data: A dataset with the same features; classes are matched by name. Default: the one it was trained on.
-            split: The split to score.
+            data: A dataset with the same features, or a folder or table of labelled files as for `gblend.auto`.
+                Classes are matched by name. Default: the dataset that the run was trained on.
+            split: The split to score. Files without a test split are all scored.
             views: Windows per clip, spread evenly in time. 1 is the central window, as in training.
             crops: Crops per window: ``centre``, or ``three`` along the longer side of the frame.
             missing: Clips that lack a modality: ``drop`` leaves them out, and ``zero`` scores each head on those that
@@ -141,11 +149,30 @@ class Run:
             without: Modalities to hide from the model.
             out: JSON file to write. Default: in ``evaluation/`` of the run directory, unless that is read-only.
             compute: Workers and their resources.
+            videos: For a table of files, their root. Default: the folder of the table.
+            groups: For a folder, which files have the same source, as for `gblend.auto`. The interval depends on it.
+            follow_links: For files, follow links that lead out of their root.
+            images: For files, whether the report has frames and spectrograms.
         """
         require_suffix(os.fspath(out or ""), ".json", holds="JSON")
         require_one_of("missing", missing, ("auto", "drop", "zero"))
-        require_useful(self._finished)
+        self._require_own_model()
         stored, windows = self._finished.config, Views(windows_in_time=views, crops=crops)
+        if are_labelled_files(data):
+            from gblend.api.file_evaluation import evaluate_files, list_files
+
+            _require_device(device := device_for_files(compute, missing=missing, without=without), may_be_remote=False)
+            files = list_files(data, videos=videos, groups=groups, split=split, follow_links=follow_links)
+            name = absolute(data).rpartition("/")[2] if isinstance(data, str | os.PathLike) else "table"
+            out = choose_output(absolute(out) if out else "", evaluation_path(self.path, split, windows, dataset=name))
+            model = LoadedModel(replace(self._read_model(""), predicts_alone=True), device=device)
+            job = replace(decode_job(model.trained, limits=LIMITS), follow_links=follow_links)
+            with closing(model.decoders):
+                return evaluate_files(files, model, job, self.config, views=windows, out=out, images=images)
+        if videos or groups or follow_links or not images:
+            raise InputError(
+                "--videos, --groups, --follow-links and --no-images need a --data that names labelled files"
+            )
         is_other = bool(data) and not is_dataset_of(self.path, stored, absolute(data or ""))
         data = absolute(data or find_dataset(self.path, stored))
         without = (without,) if isinstance(without, str) else tuple(without)
@@ -331,7 +358,7 @@ class Run:
         from gblend.detection.event_evaluation import evaluate_events
 
         require_suffix(os.fspath(out or ""), ".json", holds="JSON")
-        require_useful(self._finished)
+        self._require_own_model()
         return evaluate_events(
             run=self.path,
             annotations=os.fspath(annotations),
@@ -349,6 +376,7 @@ class Run:
 
     def load_model(self) -> ClipClassifier:
         """Return the model with its preprocessing as a ``torch.nn.Module`` in eval mode."""
+        require_unchanged(self._finished)
         return load_network(self.path)
 
     def export_onnx(self, out: PathLike) -> dict[str, Any]:
@@ -391,10 +419,14 @@ class Run:
 
     def _read_model(self, data: str) -> TrainedNetwork:
         trained = load_trained(self.path, info=read_dataset_info(data) if data else None)
-        require_useful(self._finished)
+        self._require_own_model()
         if data and not trained.inputs.encoders:
             return replace(trained, inputs=trained.inputs.with_encoders(data))
         return trained
+
+    def _require_own_model(self) -> None:
+        require_unchanged(self._finished)
+        require_useful(self._finished)
 
     def __enter__(self) -> Self:
         return self

@@ -35,6 +35,7 @@ from gblend.methods.planning import (
     repeated_methods,
     with_controls,
 )
+from gblend.process.logs import RUN_NOTES
 from gblend.recipes import RECIPES, Recipe, built_in_defaults, defaults_of, recipe_of
 from gblend.report.commands import next_commands
 from gblend.report.freshness import import_figures, update_report
@@ -115,7 +116,7 @@ def fit(
     require_useful(finished)
     for note in comparison.notes:
         if not plan.pending or note not in plan.notes:
-            logger.warning(note)
+            logging.getLogger(RUN_NOTES).warning(note)
     return Run(finished)
 
 

@@ -47,6 +47,8 @@ class RunDatasetInfo:
     """Usual length of a clip, for a run on embeddings. Earlier releases have it only where the steps do not tell it."""
     longest_clip_s: float = 0.0
     """Length of the longest clip in a sample of the shards, for such a run. Earlier releases lack it."""
+    masks_silence: bool = False
+    """Whether a video whose audio is silent counts as one without audio. `gblend.auto` decides that for its model."""
 
     @classmethod
     def of(cls, info: DatasetInfo, modalities: tuple[str, ...]) -> "RunDatasetInfo":
@@ -124,7 +126,11 @@ class RunDatasetInfo:
             "features": self.features.without_paths().to_json(),
             "columns": {name: spec.to_json() for name, spec in self.columns.items()},
             "encoders": {name: source.to_json() for name, source in self.encoders.items()},
-            **{name: getattr(self, name) for name in ("clip_s", "longest_clip_s") if getattr(self, name)},
+            **{
+                name: getattr(self, name)
+                for name in ("clip_s", "longest_clip_s", "masks_silence")
+                if getattr(self, name)
+            },
         }
 
     @classmethod
@@ -138,6 +144,7 @@ class RunDatasetInfo:
                 columns={name: TensorSpec.from_json(spec) for name, spec in values["columns"].items()},
                 clip_s=values.get("clip_s", 0.0),
                 longest_clip_s=values.get("longest_clip_s", 0.0),
+                masks_silence=values.get("masks_silence", False),
                 encoders={name: EmbeddingSource.from_json(each) for name, each in values.get("encoders", {}).items()},
             )
         except (KeyError, TypeError, AttributeError) as error:
@@ -151,7 +158,7 @@ def require_compatible(info: DatasetInfo, run: RunDatasetInfo, *, data: str) -> 
     column must have the same shape; its values are standardized with the run's mean and standard deviation. Embedded
     features must come from the same encoder.
     """
-    _require_tasks(info.tasks, run.tasks, data)
+    matching_tasks(info.tasks, run.tasks, data)
     resolve_modalities(info, run.modalities)
     _require_encoders(info, run, data)
     for name in run.modalities:
@@ -193,10 +200,13 @@ def _fits(stored: TensorSpec, expected: TensorSpec) -> bool:
     return len(stored.shape) == len(expected.shape) and stored.shape[1:] == expected.shape[1:]
 
 
-def _require_tasks(tasks: tuple[Task, ...], run_tasks: tuple[Task, ...], data: str) -> None:
+def matching_tasks(tasks: tuple[Task, ...], run_tasks: tuple[Task, ...], data: str) -> list[Task]:
+    """Return the task of some data for each task of a run, or raise `InputError`."""
+
     def names(tasks: tuple[Task, ...]) -> str:
         return ", ".join(f"{task.name} ({task.kind})" for task in tasks)
 
+    matched = []
     for run_task in run_tasks:
         # If both have one task, its name does not matter.
         task = next((each for each in tasks if each.name == run_task.name or len(tasks) == len(run_tasks) == 1), None)
@@ -210,3 +220,5 @@ def _require_tasks(tasks: tuple[Task, ...], run_tasks: tuple[Task, ...], data: s
                 f"{data}: no class of task {task.name!r} ({', '.join(task.classes[:5])}) is one that the run was "
                 f"trained on ({', '.join(run_task.classes[:5])}); classes are matched by name"
             )
+        matched.append(task)
+    return matched

@@ -22,6 +22,7 @@ from gblend.inference.clip_prediction import (
     why_missing,
 )
 from gblend.inference.computing import computing
+from gblend.inference.muted_audio import audio_notes, without_muted_audio
 from gblend.inference.video_parts import SlidingWindow, VideoPart, cut_windows, decode_video, frames_read
 from gblend.pipelines.decoding.clip_types import AudioFile, ClipFailure, DecodeJob, EncodedClip
 from gblend.pipelines.decoding.errors import DecodeError
@@ -100,10 +101,14 @@ def predict_curves(
                 continue
             length_s = max(length_s, part.start_s + part.outcome.presence["duration_s"])
             notes |= dict.fromkeys(str(note) for note in part.outcome.notes if note.kind != "cut-at-end")
+            if trained.inputs.masks_silence:
+                notes |= dict.fromkeys(audio_notes([part.outcome], trained).values())
             if watch is not None:
                 watch(part)
             with computing():
-                predictions |= _predict_part(part, part.outcome, trained, encoders, window)
+                predictions |= _predict_part(
+                    part, without_muted_audio(part.outcome, trained), trained, encoders, window
+                )
             report(min(length_s, part.steps.stop * every_s), part.video_s)
     except DecodeError as error:
         return ClipFailure.from_error(error)

@@ -5,11 +5,9 @@ there, if the browser can play such files.
 """
 
 import math
-import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
-from urllib.parse import quote
 
 import numpy as np
 from jaxtyping import Float, UInt8
@@ -25,7 +23,6 @@ from gblend.results.text_format import decimal
 from gblend.schemas import FeatureSpec
 from gblend.schemas.heads import head_name
 from gblend.schemas.task import Event
-from gblend.storage.files import is_local
 
 MAX_IMAGES = 24
 """Images of a video. While it is decoded, there are up to twice as many."""
@@ -134,19 +131,6 @@ def write_timeline_page(out: str, videos: Sequence[Mapping[str, Any]], *, run: s
 
     title = videos[0]["name"].rpartition("/")[2] if len(videos) == 1 else f"Events in {len(videos)} videos"
     return write_page(out, "videos.html.jinja", names=("rgb",), title=title, videos=videos, run=run, failed=failed)
-
-
-def link_to(video: str, page: str) -> str:
-    """Return a link from a page to a video; empty if there is none that a browser could open.
-
-    >>> link_to("/videos/a b#1.mp4", "/pages/x.html"), link_to("s3://bucket/a.mp4", "x.html")
-    ('../videos/a%20b%231.mp4', '')
-    """
-    if video.startswith(("http://", "https://")):
-        return video
-    if not (is_local(video) and is_local(page)):
-        return ""
-    return quote(os.path.relpath(os.path.abspath(video), os.path.dirname(os.path.abspath(page))))
 
 
 def _row(label: str, values: Float[np.ndarray, " step"], events: Sequence[Event], curves: Curves) -> dict[str, Any]:

@@ -3,6 +3,7 @@
 sources.py            the files that the user gives, also in folders; clip_tables.py those that a table lists
 loaded_model.py       the model, its encoders and its decoders, which threads share by computing.py
 file_prediction.py    one file: file_decoding.py decodes it, clip_windows.py embeds it, clip_prediction.py applies heads
+muted_audio.py        what becomes of a video whose audio is silent
 video_parts.py        decodes a long video part by part, in one pass, and cuts windows from it
 feature_prediction.py predictions for arrays and tables of features
 prediction.py         the result; prediction_files.py has it as Arrow, CSV and text

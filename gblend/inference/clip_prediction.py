@@ -188,6 +188,12 @@ def predict_clips(
         if key in trained.choices:
             combined = predictors(outputs, trained.choices[key], refitted.get(key))
             predictions |= {head_name(key, name): by for name, by in combined}
+    if trained.predicts_alone and not has_windows and trained.model.branches == (FUSED,):
+        masking = replace(trained, config=replace(trained.config, missing="zero"), refitted=None, predicts_alone=False)
+        for name in trained.model.modalities:
+            alone = [replace(clip, columns={name: clip.columns[name]} if clip.has(name) else {}) for clip in clips]
+            fused = predict_clips(masking, alone, views=views, spec=spec, sizes=sizes)
+            predictions |= {head_name(key, name): fused[head_name(key, FUSED)] for key in trained.inputs.by_key}
     return predictions
 
 

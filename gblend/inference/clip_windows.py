@@ -18,6 +18,7 @@ from gblend.data.run_dataset_info import MUCH_LONGER
 from gblend.data.stored_clip import StoredClip, decode_clip_rows
 from gblend.embedding.clip_encoder import ClipEncoder
 from gblend.inference.clip_prediction import clip_from_rows, embed_clip
+from gblend.inference.muted_audio import without_muted_audio
 from gblend.inference.prediction import LONG_CLIP
 from gblend.inference.video_parts import cut_windows
 from gblend.pipelines.decoding.clip_types import EncodedClip
@@ -103,6 +104,7 @@ def embed_windows(
     if isinstance(decoded, DecodedWindows):
         parts = [embed_windows(each, trained, encoders, views=views, text=text) for each in decoded.clips]
         return _of_cut([clip for part in parts for clip in part.clips], decoded.cut, views, inputs.features)
+    decoded = without_muted_audio(decoded, trained)
     rows, duration_s = {str(name): row for name, row in decoded.batches.items()}, decoded.presence["duration_s"]
     whole = decode_clip_rows(rows, {})
     has_ends = views.crops == "three" and whole.height != whole.width

@@ -19,6 +19,7 @@ from gblend.inference.example_clip import example_source
 from gblend.inference.feature_prediction import FeatureClip, predict_features
 from gblend.inference.file_decoding import DecodedFile, FileDecoder
 from gblend.inference.loaded_model import LoadedModel
+from gblend.inference.muted_audio import audio_notes
 from gblend.inference.prediction import Prediction, prediction_of
 from gblend.inference.sources import Source
 from gblend.pipelines.annotations.text_beside import read_text_beside
@@ -43,6 +44,11 @@ logger = logging.getLogger(__name__)
 LIMITS = DecodeLimits()
 
 NO_SPEECH = "nobody speaks, so the transcript that is classified is empty"
+COUNTED_NOTES = {
+    "no-speech": NO_SPEECH,
+    "silent-audio": "the audio is silent",
+    "without-audio": "there is no audio to read, so the other modalities predict",
+}
 TOO_LONG = "the clip lasts longer than {:g} s; add --stride-s 1, or raise --limits.max-duration-s"
 
 Decoded = DecodedFile | FeatureClip
@@ -147,17 +153,18 @@ def with_progress(
     predictions: Iterable[Prediction], modalities: Sequence[str], total: int | None
 ) -> Iterator[Prediction]:
     """Pass predictions on while showing the progress. At the end, log how many clips lack one of the modalities."""
-    good = bad = speechless = 0
-    lacking = Counter[str]()
+    good = bad = 0
+    lacking, noted = Counter[str](), Counter[str]()
     with progress("predict", "files", total=total, is_shown=total != 1) as bar:
         for prediction in predictions:
             good, bad = good + (prediction.error is None), bad + (prediction.error is not None)
             lacking.update(f"{name}: {why}" for name, why in prediction.missing.items() if name in modalities)
-            speechless += "no-speech" in prediction.note_kinds
+            noted.update(prediction.note_kinds)
             yield prediction
             bar.step(good + bad, total, f"{bad} failed" if bad else "")
-    if speechless:
-        logger.warning(f"in {speechless} of {good} files {NO_SPEECH}")
+    for kind, text in COUNTED_NOTES.items():
+        if noted[kind]:
+            logger.warning(f"in {noted[kind]} of {good} files {text}")
     for lack, count in lacking.items():
         logger.warning(f"{count} of {good} files have no prediction by {lack}")
 
@@ -224,13 +231,14 @@ def _predict_source(source: Source, decoded: Decoded, model: LoadedModel, views:
         windows = embed_windows(decoded, trained, encoders, views=views, text=text)
         (heads,) = predict_windows(trained, [windows.clips], views=windows.views, spec=windows.spec)
     is_speechless = without_speech(windows.clips[0], encoders)
-    notes += [windows.note, NO_SPEECH if is_speechless else ""]
+    of_audio = audio_notes([decoded] if isinstance(decoded, EncodedClip) else decoded.clips, trained)
+    notes += [*of_audio.values(), windows.note, NO_SPEECH if is_speechless else ""]
     note = "; ".join(filter(None, notes))
     return prediction_of(
         heads,
         trained,
         file=source.name,
         note=note,
-        note_kinds={"long-clip": bool(windows.note), "no-speech": is_speechless},
+        note_kinds={"long-clip": bool(windows.note), "no-speech": is_speechless, **dict.fromkeys(of_audio, True)},
         duration_s=decoded.presence["duration_s"] if isinstance(decoded, EncodedClip) else decoded.cut.duration_s,
     )

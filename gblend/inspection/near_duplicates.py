@@ -3,6 +3,7 @@
 Embeddings alone cannot tell them: a copy with a little noise is as far from its original as another take of the same
 scene. So they only name the neighbors of a clip, whose pixels and samples are then compared. A copy is much closer than
 the other neighbors. That leaves out classes whose clips are all alike, such as one tone under different noise.
+Photos of a fixed camera are all alike, too, so what differs from their shared background is compared.
 """
 
 from collections.abc import Callable
@@ -15,9 +16,9 @@ from gblend.data.clip_index import ClipIndex
 from gblend.data.folds import similar_blocks, squared_distances
 from gblend.data.image_reader import ImageReader
 from gblend.data.shard_reader import ClipReader
-from gblend.inspection.signatures import Signature
+from gblend.inspection.signatures import THUMBNAIL_PX, Signature
 from gblend.process.progress import progress
-from gblend.schemas import DatasetInfo, FeatureSpec
+from gblend.schemas import DatasetInfo, FeatureSpec, feature_file
 from gblend.storage.flac import from_flac
 
 NEIGHBORS, COMPARED = 16, 5
@@ -27,6 +28,8 @@ MAX_DIFFERENCE, MAX_RATIO = 0.08, 0.2
 """Limits on `Signature.difference` for a copy: by itself, and relative to those other clips."""
 
 PARTS, MAX_FRAMES = 4, 16
+
+NO_SCENE = np.zeros(3 * THUMBNAIL_PX**2, np.float32)
 
 
 def find_near_duplicates(
@@ -51,6 +54,7 @@ def duplicate_sets(
     sets = np.arange(len(features))
     for block in similar_blocks(features):
         signatures = [signature_of(int(at)) for at in block]
+        scenes = np.stack([NO_SCENE if each.scene is None else each.scene.ravel() for each in signatures])
         distances = squared_distances(features[block])
         np.fill_diagonal(distances, np.inf)
         for one, of_one in enumerate(distances):
@@ -59,7 +63,9 @@ def duplicate_sets(
             differences = np.array([signatures[one].difference(signatures[at], enough=MAX_DIFFERENCE) for at in near])
             if (differences < MAX_DIFFERENCE).any():
                 usual = max(signatures[one].difference(signatures[at]) for at in far)
-                copies = block[near[differences < min(MAX_DIFFERENCE, MAX_RATIO * usual)]]
+                alike = near[differences < min(MAX_DIFFERENCE, MAX_RATIO * usual)]
+                around = [signatures[at] for at in np.argsort(-(scenes @ scenes[one]))[:NEIGHBORS] if at != one]
+                copies = block[[at for at in alike if not signatures[one].has_other_foreground(signatures[at], around)]]
                 sets[block[np.isin(sets[block], sets[copies])]] = sets[block[one]]
     return sets
 
@@ -71,4 +77,8 @@ def _read_signature(reader: ClipReader, index: ClipIndex, features: FeatureSpec,
     read = np.linspace(0, len(images) - 1, min(max(len(images), PARTS), MAX_FRAMES)).astype(int)
     parts = np.array_split(read, PARTS) if len(images) else []
     frames = [np.asarray(np.mean([images[int(each)] for each in part], axis=0, dtype=np.float32)) for part in parts]
-    return Signature(frames, lambda: None if clip.waveform is None else from_flac(memoryview(clip.waveform)))
+    times_s = []
+    if frames and features.rgb.max_frames:
+        row = reader.files.open(index.shards[at], feature_file("rgb")).get_batch(int(index.rows[at]))
+        times_s = [*row["pts_s"][0].as_py(), clip.audio_end_s]
+    return Signature(frames, lambda: None if clip.waveform is None else from_flac(memoryview(clip.waveform)), times_s)

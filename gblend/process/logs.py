@@ -15,6 +15,23 @@ PROGRESS = "gblend.progress"
 RESULT = "gblend.result"
 """Name of the logger for warnings that the commands print as a part of their result, and so not from the log."""
 
+RUN_NOTES = "gblend.notes"
+"""Name of the logger for what limits the scores of a run. Its result and its report have the same notes."""
+
+
+@contextmanager
+def muted(name: str) -> Iterator[None]:
+    """Drop the records of one logger during a ``with`` block, also those that workers forward."""
+
+    def drop(_: logging.LogRecord) -> bool:
+        return False
+
+    logging.getLogger(name).addFilter(drop)
+    try:
+        yield
+    finally:
+        logging.getLogger(name).removeFilter(drop)
+
 
 def log_engine(job: str, engine: str) -> None:
     """Name what does the work of a job. The line counts as progress, because programs read the output of some jobs."""

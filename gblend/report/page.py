@@ -108,6 +108,7 @@ def panel(name: str, label: str, *, heads: tuple[str, ...], size_px: tuple[int, 
         "font.family": ["DejaVu Sans"],
         "font.size": _FONT_SIZE,
         "text.color": INK,
+        "text.parse_math": False,  # A class may have dollar signs in its name.
         "axes.titlesize": _FONT_SIZE + 1,
         "axes.titlelocation": "left",
         "axes.titleweight": "bold",

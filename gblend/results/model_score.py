@@ -18,7 +18,7 @@ RESAMPLES, RESAMPLED_CLIPS = 200, 5000
 CLEAR_DIFFERENCE = 0.02
 """Smallest loss of score on unlike clips that is worth a warning, if it is also more than chance."""
 
-Source = Literal["cross-validation", "one split", "val", "test"]
+Source = Literal["cross-validation", "one split", "val", "test", "files"]
 
 Metric = Callable[[Int[np.ndarray, " _rows"]], float]
 """The score of some clips, which may repeat."""
@@ -59,7 +59,16 @@ def interval(value: float, variance: float, *, clips: int, groups: int) -> tuple
 class ScoreWarning:
     """A reason why a score may mislead."""
 
-    kind: Literal["guessing", "classes-not-found", "shortcut", "near-duplicates"]
+    kind: Literal[
+        "guessing",
+        "classes-not-found",
+        "shortcut",
+        "near-duplicates",
+        "one-group",
+        "trained-on",
+        "unknown-classes",
+        "not-predicted",
+    ]
     text: str
 
 
@@ -80,7 +89,7 @@ class ModelScore:
     groups: int | None
     """Number of their groups. None if most clips have no group."""
     source: Source
-    """Where the clips come from: all folds, a fifth of a large dataset, or a split that the user has given."""
+    """Where the clips come from: all folds, a fifth of a large dataset, a given split, or new files."""
     unlike: float | None = None
     """The score if clusters of similar clips are held out together. Only without groups and without a given test."""
     is_unlike_worse: bool = False
@@ -89,13 +98,16 @@ class ModelScore:
     """The score of guessing on the same clips; for accuracy, of always predicting the most frequent class."""
     warnings: tuple[ScoreWarning, ...] = ()
     """Reasons why the score may mislead."""
+    former: float | None = None
+    """The score of the model that this one has replaced, on the clips and labels of that time."""
 
     @property
     def headline(self) -> str:
-        """The score and its interval, in a sentence."""
+        """The score with its interval, and the former score."""
         name = f"{metric_text(self.metric)}{f' of {self.task}' if self.task else ''}"
         name = name if name.startswith("mAP") else capitalize(name)
-        return f"{name} {decimal(self.value)} (95 % interval {decimal(self.low)} to {decimal(self.high)})."
+        former = "" if self.former is None else f" The former model had {decimal(self.former)}."
+        return f"{name} {decimal(self.value)} (95 % interval {decimal(self.low)} to {decimal(self.high)}).{former}"
 
     @property
     def baseline(self) -> str:
@@ -106,6 +118,8 @@ class ModelScore:
     def meaning(self) -> str:
         """What kind of new data the score stands for, and how it was measured."""
         clips = f"{self.clips} clips{f' of {self.groups} groups' if self.groups else ''}"
+        if self.source == "files":
+            return f"It stands for new data like these {clips}."
         if self.source == "test":
             return f"It stands for new data like your test split: {clips}, on which the model was not trained."
         kind = "clips of new groups" if self.groups else "new clips from the same sources, such as speakers or places"

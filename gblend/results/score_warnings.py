@@ -1,6 +1,6 @@
 """What makes the score of `gblend.auto` misleading, in sentences."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
 
 import numpy as np
@@ -21,7 +21,13 @@ def class_masks(labels: Labels, classes: int) -> Bool[np.ndarray, "clips classes
 
 
 def prediction_warnings(
-    log_probs: Float[np.ndarray, "clips classes"], labels: Labels, classes: Sequence[str], *, value: float, guess: Guess
+    log_probs: Float[np.ndarray, "clips classes"],
+    labels: Labels,
+    classes: Sequence[str],
+    *,
+    value: float,
+    guess: Guess,
+    unscored: Collection[int] = (),
 ) -> Iterator[ScoreWarning]:
     """Warn if a lucky guess reaches the score ``value``, and of classes of which no clip is predicted correctly."""
     truth = class_masks(labels, len(classes))
@@ -33,11 +39,26 @@ def prediction_warnings(
         is_shown = is_constant or guess.rules_out_lead(value, clips=len(labels))
         yield ScoreWarning(kind="guessing", text="The model is no better than guessing." if is_shown else few)
     missed = [at for at in np.argsort(-clips, kind="stable") if clips[at] >= MIN_CLASS_CLIPS and not found[at]]
-    if missed:
+    if missed := [at for at in missed if at not in unscored]:
         names = shorten([f"{classes[at]!r} (0 of {clips[at]} clips)" for at in missed])
         threshold = " at a probability of 0.5" if labels.ndim == 2 else ""
         text = f"The model does not find {names}{threshold}. Add more or clearer examples."
         yield ScoreWarning(kind="classes-not-found", text=text)
+
+
+def classes_of_one_group(truth: Bool[np.ndarray, "clips classes"], groups: Int[np.ndarray, " clips"]) -> list[int]:
+    """Return the classes that no fold can both learn and score."""
+    return [at for at, has in enumerate(truth.T) if len(np.unique(groups[has])) == 1]
+
+
+def one_group_warning(names: Sequence[str], *, are_left_out: bool) -> ScoreWarning:
+    """Name such classes."""
+    effect = "The score leaves these clips out" if are_left_out else "That lowers the score"
+    text = (
+        f"Cross-validation cannot score a class whose clips are all of one group: {shorten([*map(repr, names)])}. "
+        f"{effect}, but the model is trained on them. Add clips of another group."
+    )
+    return ScoreWarning(kind="one-group", text=text)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

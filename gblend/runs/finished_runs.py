@@ -198,3 +198,12 @@ def main_prediction(result: RunResult, outputs: HeadOutputs, *, task: str = "") 
         head = outputs.heads.index(predictor)
         return MaskedLogProbs(log_probs=outputs.log_probs[head], has_prediction=np.asarray(outputs.usable()[head]))
     return combine_outputs(predictor, outputs, choice_of(scores, outputs.heads, task))
+
+
+def require_unchanged(run: FinishedRun) -> None:
+    """Raise `InputError` if the directory of a run now holds another training, as its exact duration tells."""
+    if read_result(f"{run.directory}/{RESULT_FILE}").seconds != run.result.seconds:
+        raise InputError(
+            f"the model in {run.directory} was replaced after this run was opened; open the new one with "
+            "gblend.load_run, or the former one, which `auto` keeps as former-model-N beside it"
+        )

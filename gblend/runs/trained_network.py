@@ -60,6 +60,8 @@ class TrainedNetwork:
     """The model in eval mode, on the CPU until `to` moves it."""
     refitted: BlendModel | None
     """The branch with the refitted fused head; None if there is none."""
+    predicts_alone: bool = False
+    """Whether features without a head of their own also predict alone, through the fused head, for a report."""
 
     @property
     def choices(self) -> dict[str, Choice]:

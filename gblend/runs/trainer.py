@@ -27,6 +27,7 @@ from gblend.estimation.weight_estimator import WeightEstimator
 from gblend.methods import Method, RunSpec, SuperEpoch, find_method
 from gblend.networks import distributed
 from gblend.networks.model import BlendModel
+from gblend.process.logs import RUN_NOTES
 from gblend.process.termination import RunStoppedError, is_stop_requested
 from gblend.runs.checkpoints import CheckpointManager
 from gblend.runs.divergence import check_divergence, is_finite
@@ -429,7 +430,7 @@ class Trainer:
             self.after_record(record)
         is_judged = epoch == first_judged_epoch(self.config) and distributed.rank() == 0
         if is_judged and (warning := self.learning_warning(epoch)):
-            logger.warning(f"warning: {warning}")
+            logging.getLogger(RUN_NOTES).warning(f"warning: {warning}")
 
     def learning_warning(self, epoch: int) -> str:
         """Describe that the model was no better than guessing after an epoch; empty if it was."""

@@ -242,6 +242,16 @@ class Store:
             with suppress(FileNotFoundError):  # Another process, or an earlier attempt, has removed some of it.
                 self.request(name, _remove)
 
+    def move(self, name: str, target: str) -> None:
+        """Rename a file or a directory. In a remote store, all files are copied before any is removed."""
+        if self.is_local:
+            os.rename(self.path(name), self.path(target))
+            return
+        source = Store(f"{self.url}/{name}")
+        for suffix in [f"/{each}" for each in source.find_files()] if source.is_directory() else [""]:
+            self.write(target + suffix, self.read(name + suffix) or b"")
+        self.remove(name)
+
     def clear_unfinished(self, directory: str) -> None:
         """Remove unfinished files that a killed process has left. Only the process that writes there may call this."""
         if self.is_local:

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 from hashlib import sha256
 
 import numpy as np
+import torch
 from jaxtyping import Bool, Float
 
 from gblend.config import ComputeConfig, TrainConfig
@@ -19,13 +20,13 @@ from gblend.data.split import strata
 from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.errors import JobError
 from gblend.methods.average import Average, fit_average
-from gblend.networks.model import make_model
+from gblend.networks.model import BlendModel, make_model
 from gblend.process.machine_limits import count_cores
 from gblend.process.progress import progress
-from gblend.schemas.heads import FUSED, head_name
+from gblend.schemas.heads import FUSED
 from gblend.storage.documents import reading
 from gblend.storage.files import exists, read_bytes, write_bytes
-from gblend.training.measure import measure_features
+from gblend.training.feature_pass import read_features
 from gblend.workers.local_worker import LocalWorker
 from gblend.workers.run_queue import RunQueue, at_work
 from gblend.workers.train_runs import raise_failures
@@ -34,6 +35,9 @@ from gblend.workers.worker import WorkerProcess
 VAL_FOLDS = 5
 """One of this many parts of a fold's training clips chooses the regularization."""
 
+FOLD_FILE = r"[0-9a-f]{16}\.npy"
+"""Matches the names of the saved logits."""
+
 NICENESS = 3
 """A fold gets half the processor time of the final model, which trains twice as long, and would otherwise end alone."""
 
@@ -41,6 +45,16 @@ NICENESS = 3
 def all_clips(data: RunData) -> StoredClipDataset:
     """Return the labelled clips of all splits."""
     return join_clips([data.train, data.heldout, *data.splits.values()])
+
+
+@torch.no_grad()
+def logits_by_modality(model: BlendModel, clips: StoredClipDataset) -> Float[np.ndarray, "heads clips classes"]:
+    """Return the fused head's logits of all tasks side by side: with all features, then with each modality alone."""
+    parts, subsets = [], [model.modalities, *((name,) for name in model.modalities)]
+    for batch in read_features(clips, range(len(clips)), model.modalities):
+        masks = ({name: has & (name in kept) for name, has in batch.present.items()} for kept in subsets)
+        parts.append(np.stack([model.heads[FUSED](dict(model.read(batch.arrays, mask))[FUSED]) for mask in masks]))
+    return np.concatenate(parts, axis=1)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -54,6 +68,8 @@ class Fold:
     groups: np.ndarray
     """Number of every clip's group, which val must not divide either."""
     out: str
+    is_test: Bool[np.ndarray, " clips"] | None = None
+    """Further clips that it must not train on."""
     needed: dict[str, str] = field(default_factory=dict)
     epochs: float = 1.0
     title: str = "a fold"
@@ -64,26 +80,26 @@ class Fold:
         return f"{self.out}/{sha256(self.is_held_out.tobytes() + self.groups.tobytes()).hexdigest()[:16]}.npy"
 
     def work(self, process: WorkerProcess) -> None:
-        """Save the logits at temperature 1, with the classes of all tasks side by side."""
+        """Save `logits_by_modality` at temperature 1."""
         data = load_run_data(self.data, self.config, process.loader_settings)
         clips = all_clips(data)
-        known = clips.with_index(clips.index.take(~self.is_held_out))
-        is_val = group_folds(strata(known.index), self.groups[~self.is_held_out], VAL_FOLDS, seed=0) == 0
+        is_known = ~(self.is_held_out if self.is_test is None else self.is_held_out | self.is_test)
+        known = clips.with_index(clips.index.take(is_known))
+        is_val = group_folds(strata(known.index), self.groups[is_known], VAL_FOLDS, seed=0) == 0
         # A single group cannot be divided, and then the training clips make the choices.
         val, train = (known.with_index(known.index.take(mask)) for mask in (is_val, ~is_val | is_val.all()))
         data = replace(with_training_clips(data, train), heldout=val, splits={})
         joint = make_model(data.modalities, data.classes, self.config.model, seed=0, shapes=data.shapes)
         model = Average().build_model(joint)
         fit_average(model, data, self.config, val=val, final=known, seed=0, calibrates=False)
-        outputs = measure_features(model, clips.with_index(clips.index.take(self.is_held_out)), spec=data.spec)
         file = io.BytesIO()
-        np.save(file, np.hstack([outputs.logits[head_name(key, FUSED)].numpy() for key in data.tasks]))
+        np.save(file, logits_by_modality(model.eval(), clips.with_index(clips.index.take(self.is_held_out))))
         write_bytes(self.directory, file.getvalue())
 
 
 def predict_folds(
     folds: Sequence[Fold], *, meanwhile: Callable[[], object]
-) -> list[Float[np.ndarray, "_clips classes"]]:
+) -> list[Float[np.ndarray, "_heads _clips classes"]]:
     """Return the logits of the clips that each fold holds out. This thread calls ``meanwhile`` as they are trained."""
     queue = RunQueue(fold for fold in folds if not exists(fold.directory))
     if queue.tasks:
@@ -116,4 +132,4 @@ def _train_folds(queue: RunQueue, meanwhile: Callable[[], object]) -> None:
 
 def _read_logits(path: str) -> np.ndarray:
     with reading(path):
-        return np.load(io.BytesIO(read_bytes(path)))
+        return np.array(np.load(io.BytesIO(read_bytes(path))), ndmin=3)  # Release 0.4.0 saved no single modalities.

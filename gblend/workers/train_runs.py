@@ -19,7 +19,7 @@ from gblend.estimation.probes import SubmitProbes
 from gblend.methods import find_method
 from gblend.process.durations import Report
 from gblend.process.global_state import compute_threads
-from gblend.process.logs import log_engine
+from gblend.process.logs import RUN_NOTES, log_engine
 from gblend.process.machine_limits import is_on_cluster
 from gblend.process.progress import progress
 from gblend.process.system import require_unix
@@ -65,7 +65,7 @@ def train_plans(
         return
     require_unix("training with gblend's workers")
     for note in dict.fromkeys(note for plan in plans for note in plan.notes):
-        logger.warning(note)
+        logging.getLogger(RUN_NOTES).warning(note)
     pending = sum(each.pending for each in plans)
     runs = "1 run" if pending == 1 else f"{pending} runs"
     cost = sum(each.branch_epochs for each in plans)

@@ -15,6 +15,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 
 from gblend.errors import InputError
+from gblend.pipelines.annotations.notes import SplitNote
 from gblend.pipelines.annotations.text_files import (
     BadRow,
     Text,
@@ -116,8 +117,10 @@ def class_notes(task: Task, clips: Mapping[str, Mapping[str, int]]) -> list[str]
             notes.append(f"{name!r} is taken as a class of {task.name}; leave the cell empty if the label is missing")
     if unseen:
         notes.append(
-            f"no training clip has these classes of {task.name}: {shorten(unseen)}; if a name means that the label is "
-            "unknown, leave the cell empty"
+            SplitNote(
+                f"no training clip has these classes of {task.name}: {shorten(unseen)}; if a name means that the "
+                "label is unknown, leave the cell empty"
+            )
         )
     return notes
 

@@ -70,7 +70,10 @@ MISSING_COLUMN = {
 UNIT_NAMES = {1e-3: " in ms", 1e-6: " in µs", 1e-9: " in ns", 60.0: " in minutes", 3600.0: " in hours"}
 """Units of time that the report names."""
 
-GROUP_LIKE = r"(speaker|subject|actor|participant|person|source|patient|recording|dialogu?e|video|youtube)(id|name)?"
+GROUP_LIKE = (
+    r"(speaker|subject|actor|participant|person|source|patient|recording|dialogu?e|video|youtube|"
+    r"site|camera|location|station|deployment|recorder|device|session|individual)(id|name)?"
+)
 """Plain names of columns that often say which clips belong together."""
 
 ANSWERS = (
@@ -169,7 +172,7 @@ def find_columns(
         )
     has_path = "path" in names or (events and "start" in units_s)  # Events may be those of one video.
     lacks_split = ""
-    for column, needed in (("path", has_path), ("split", events or "split" in names), ("label", tasks)):
+    for column, needed in (("path", has_path), ("label", tasks), ("split", events or "split" in names)):
         if not needed and (labelled or column == "path"):
             or_task = " or 'label.TASK'" if column == "label" else ""
             hint = (
@@ -178,6 +181,8 @@ def find_columns(
                 else "the first line must name the columns, for example path, split and label"
             )
             others = [given for given, name in zip(header, names, strict=True) if given and not name]
+            if column == "label" and any(names) and others:
+                hint += f", or rename {repr(others[0]) if len(others) == 1 else 'the column that has them'} to 'label'"
             if column == "label" and any(names) and len(others) > 1:
                 hint += (
                     f"; if {shorten(others)} are classes, marked by 1 and 0, write the names of those with a 1 into "
@@ -187,7 +192,7 @@ def find_columns(
                 hint = f"if the clips are features ({shorten(lists)}), use --videos {what}; otherwise, {hint}"
             header_text = ", ".join(filter(None, header)) or "empty"
             problem = f"{what} has no column {column!r}{or_task}; its header is: {header_text}; {hint}"
-            if column != "split" or not tasks:
+            if column != "split":
                 raise InputError(problem)
             lacks_split = problem
     taken = {"", *(reserved_columns(()) if labelled else ())}

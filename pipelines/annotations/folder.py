@@ -26,7 +26,7 @@ from gblend.pipelines.annotations.files import (
     explain_left_out,
     to_paths,
 )
-from gblend.pipelines.annotations.notes import LeftOutNote
+from gblend.pipelines.annotations.notes import LeftOutNote, SplitNote
 from gblend.pipelines.annotations.source_names import are_frames, join_groups, source_names, unclear_name
 from gblend.pipelines.annotations.splits import check_shares, draw_splits, splits_of_folders
 from gblend.pipelines.annotations.table import Annotations, clip_table, draw_validation
@@ -122,8 +122,10 @@ def from_folder(
         notes += single or _group_notes(uris, group, groups)
         if 0 < (tested := drawn.count("test")) < FEW and shares[1] < MORE:
             notes.append(
-                f"the test split has {tested} clip{'s' if tested > 1 else ''}, on which scores say little; "
-                f"`gblend manifest folder --val 0.2 --test {MORE}` gives it more, and so do folders SPLIT/CLASS"
+                SplitNote(
+                    f"the test split has {tested} clip{'s' if tested > 1 else ''}, on which scores say little; "
+                    f"`gblend manifest folder --val 0.2 --test {MORE}` gives it more, and so do folders SPLIT/CLASS"
+                )
             )
         if known and (kept := sum(each in known for each in group)) and kept < len(group):
             notes.append(f"{kept} clips keep their split of the earlier manifest; to draw all again, delete it first")

@@ -11,3 +11,9 @@ class ColumnsNote(str):
     """A note about which columns of a table are read."""
 
     __slots__ = ()
+
+
+class SplitNote(str):
+    """A note about the splits, which does not matter where all clips are cross-validated."""
+
+    __slots__ = ()

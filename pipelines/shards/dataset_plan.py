@@ -249,7 +249,7 @@ def remove_outdated(dataset_plan: DatasetPlan) -> None:
 
 def find_changes(store: Store, info: DatasetInfo, manifest: CheckedManifest) -> list[str]:
     """Return a line for every column of the annotations that changes, and for clips that are added or left out."""
-    old, old_tasks = _stored_annotations(store, info), info.tasks
+    old, old_tasks = stored_annotations(store, info), info.tasks
     rows = pc.index_in(manifest.table["clip_id"].combine_chunks(), value_set=old["clip_id"].combine_chunks())
     before, now = old.take(rows.drop_null()), manifest.table.filter(rows.is_valid())
     own_before, own_now = own_columns(before, old_tasks), manifest.columns
@@ -274,7 +274,7 @@ def find_changes(store: Store, info: DatasetInfo, manifest: CheckedManifest) -> 
     return lines + ([f"clips left out: {left_out}"] if left_out else [])
 
 
-def _stored_annotations(store: Store, info: DatasetInfo) -> pa.Table:
+def stored_annotations(store: Store, info: DatasetInfo) -> pa.Table:
     """Return the annotations of a dataset. Without a table beside its shards, they are in the shards themselves.
 
     Such a dataset has no annotations of clips that could not be stored, except their split.

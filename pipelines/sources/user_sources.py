@@ -1,5 +1,6 @@
 """Manifests of the user's own data: a folder for each class, a table of clips, or annotated events."""
 
+from collections import Counter
 from dataclasses import replace
 
 from gblend.pipelines.annotations import (
@@ -12,7 +13,7 @@ from gblend.pipelines.annotations import (
     read_events,
 )
 from gblend.pipelines.annotations.csv_cells import format_csv
-from gblend.pipelines.annotations.table import draw_all_splits
+from gblend.pipelines.annotations.table import OWN_PREFIX, Annotations, draw_all_splits
 from gblend.pipelines.annotations.text_beside import add_texts_beside
 from gblend.pipelines.sources.build import (
     BuiltManifest,
@@ -27,6 +28,9 @@ from gblend.schemas.tables import SPLITS
 from gblend.schemas.task import UNCLEAR_EVENT
 
 CUT = CutConfig()
+
+DRAWN_SPLIT = "drawn_split"
+"""Column of a table with the result of an earlier draw, which a new draw repeats."""
 
 
 def _csv(
@@ -47,12 +51,22 @@ def _csv(
     clips = from_csv(annotations, default_task=task, bad_rows=flags.bad_rows, videos=flags.videos, needs_split=not test)
     drawn = {"val": val, "test": test} if clips.table["split"].null_count else None
     if drawn:
-        clips = draw_all_splits(clips, val=val, test=test, known=flags.earlier_splits(drawn))
+        clips = draw_all_splits(clips, val=val, test=test, known=flags.earlier_splits(drawn) | _drawn_before(clips))
     else:
-        clips = draw_validation(clips, val, seed=0)
+        clips = draw_validation(clips, val, seed=0, known=_drawn_before(clips))
     listing = flags.list_videos()
     files = listing.files
     return build(clips, flags, listing=listing, copies=look_for_copies(flags.videos, files), drawn=drawn)
+
+
+def _drawn_before(clips: Annotations) -> dict[str, str]:
+    """Return the split of each group in `DRAWN_SPLIT`. Groups that were joined since are drawn anew."""
+    if OWN_PREFIX + DRAWN_SPLIT not in clips.table.column_names:
+        return {}
+    columns = (clips.table[name].to_pylist() for name in ("group", "name", OWN_PREFIX + DRAWN_SPLIT))
+    pairs = {(group or name, split) for group, name, split in zip(*columns, strict=True) if split in SPLITS}
+    counts = Counter(group for group, _ in pairs)
+    return {group: split for group, split in pairs if counts[group] == 1}
 
 
 def _folder(

@@ -7,7 +7,6 @@ import shlex
 import shutil
 import sys
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -19,71 +18,19 @@ from scipy.io import wavfile
 
 import gblend
 from gblend.api.auto_dataset import given_split
-from gblend.api.training import train_comparison
-from gblend.embedding.presets import FAST, PRESETS
+from gblend.embedding.presets import PRESETS
 from gblend.jobs.cli import main
 from gblend.schemas.features import RgbSpec
 from gblend.storage.dataset_files import read_dataset_info
-from tests.support.audio_models import write_whisper
-from tests.support.image_models import write_dinov2
+from tests.support.auto_files import CLIPS, in_empty_folder, short_epochs, tiny, write_clip, write_tree
 from tests.support.media import gray_level, steady, tone, write_media
 from tests.support.paths import ROOT
 
 STORED = RgbSpec(fps=2.0, short_side_px=16)
 
+__all__ = ["in_empty_folder", "short_epochs", "tiny"]
+
 pytestmark = pytest.mark.slow
-
-CLIPS = [
-    (split, label, at)
-    for split, count in (("train", 8), ("val", 2), ("test", 6))
-    for label in (0, 1)
-    for at in range(count)
-]
-
-
-@pytest.fixture(scope="module")
-def tiny(tmp_path_factory):
-    folders = {
-        "visual": write_dinov2(tmp_path_factory.mktemp("dinov2")),
-        "acoustic": write_whisper(tmp_path_factory.mktemp("whisper"), seconds=30, depth=3),
-    }
-    smaller = {"visual": {"layers": (1, 3), "size_px": 16}, "acoustic": {}}
-    return {
-        name: replace(by, encoder=f"transformers:{folders[name]}", options=replace(by.options, **smaller[name]))
-        if name in folders
-        else by
-        for name, by in FAST.items()
-    }
-
-
-@pytest.fixture(autouse=True)
-def in_empty_folder(tiny, tmp_path, monkeypatch):
-    monkeypatch.setitem(PRESETS, "fast", tiny)
-    monkeypatch.setattr("gblend.api.auto.train_comparison", partial(train_comparison, methods=["linear"]))
-    monkeypatch.chdir(tmp_path)
-
-
-@pytest.fixture
-def short_epochs(monkeypatch):
-    """For tests of files, splits and messages. Tests of the model and its score train the whole recipe."""
-    monkeypatch.setattr("gblend.api.auto.features", lambda: replace(gblend.recipes.features(), min_epoch_steps=5))
-
-
-def write_clip(path: Path, label: int, at: int, *, is_silent: bool = False) -> Path:
-    image = gray_level(40 + 150 * label + at, height=16, width=24)
-    if path.suffix == ".png":
-        path.parent.mkdir(parents=True, exist_ok=True)
-        Image.fromarray(image).save(path)
-        return path
-    waveform = None if is_silent else tone(300 + 2000 * label + at, seconds=0.6)
-    return write_media(
-        path, pts_s=None if path.suffix == ".wav" else steady(0.6), image=lambda _: image, waveform=waveform
-    )
-
-
-def write_tree(suffix: str) -> None:
-    for number, (split, label, _) in enumerate(CLIPS):
-        write_clip(Path("my clips", split, f"class{label}", f"{number}{suffix}"), label, number)
 
 
 def times_of(folder: str, pattern: str) -> dict[Path, int]:
@@ -99,9 +46,9 @@ def test_videos_become_a_model_that_needs_nothing_else_and_the_logged_commands_d
     assert Path("made/report.html").exists()
 
     commands = [shlex.split(line)[2:] for line in lines if line.startswith("$ gblend")]
-    assert [words[0] for words in commands] == ["manifest", "preprocess", "embed", "embed", "embed", "compare", "train"]
+    assert [words[0] for words in commands] == ["manifest", "preprocess", "embed", "embed", "embed", "train", "compare"]
     written = times_of("made", "*.arrow") | times_of("made", "*.pt")
-    commands[-2] += ["--methods", "linear"]
+    commands[-1] += ["--methods", "linear"]
     assert [main(words) for words in commands] == [0] * 7
     assert times_of("made", "*.arrow") | times_of("made", "*.pt") == written
 

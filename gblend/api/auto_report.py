@@ -1,0 +1,94 @@
+"""The report of `auto`, and its table of held-out predictions."""
+
+import shlex
+from collections.abc import Sequence
+
+from gblend.api.auto_directory import HELD_OUT_FILE, write_held_out
+from gblend.api.auto_folds import UnseenClips
+from gblend.api.clip_review import clip_shower, judge, review_table, to_csv
+from gblend.api.dataset import Dataset
+from gblend.api.manifest import Manifest
+from gblend.data.annotations import drawn_splits
+from gblend.data.shard_reader import ClipReader
+from gblend.data.stored_clip import StoredClip
+from gblend.embedding.extractor import MOTION
+from gblend.embedding.presets import Preset
+from gblend.inspection.ultrasound import ultrasound_note
+from gblend.methods.average import Average
+from gblend.pipelines.annotations.notes import LeftOutNote
+from gblend.pipelines.shards.dataset_plan import stored_annotations
+from gblend.report.model_report import ModelReport, task_details
+from gblend.report.previews import Previews
+from gblend.results.model_score import ModelScore
+from gblend.results.text_format import capitalize
+from gblend.schemas.heads import tasks_by_key
+from gblend.schemas.run import REPORT_FILE
+from gblend.storage.dataset_files import read_dataset_info
+from gblend.storage.files import Store
+from gblend.storage.paths import absolute
+
+NO_KNOWN_CLASS = (
+    "A file of no known class still gets one of the classes, and its probability may be high. If such files occur, add "
+    'a class "other" with varied examples of them, and repeat the command.'
+)
+
+
+def notes_on_files(manifest: Manifest, dataset: Dataset) -> list[str]:
+    """Return what the model does not learn from: folders that are left out, and audio above its sample rate."""
+    notes: list[str] = [
+        note for note in (manifest.report.notes if manifest.report else ()) if isinstance(note, LeftOutNote)
+    ]
+    if "waveform" in dataset.modalities:
+        notes.append(ultrasound_note(dataset.path, manifest.videos))
+    return [f"{capitalize(note)}." for note in notes if note]
+
+
+def write_review(
+    dataset: Dataset,
+    parts: Sequence[UnseenClips],
+    scores: Sequence[ModelScore],
+    *,
+    out: str,
+    videos: str,
+    encoders: Preset,
+    notes: Sequence[str],
+    command: str,
+    flags: Sequence[str],
+    images: bool,
+) -> ModelReport:
+    """Write the table and the page, and return what the page shows. ``flags`` repeat the call with that table."""
+    info, root = read_dataset_info(dataset.path), absolute(out)
+    clips, judged = stored_annotations(Store(dataset.path), info), judge(tasks_by_key(info.tasks), parts)
+    write_held_out(root, to_csv(review_table(clips, info.tasks, judged, drawn=drawn_splits(dataset.path, info))))
+    previews = None
+    if images and (media := tuple(name for name in ("rgb", "waveform") if name in info.features.modalities)):
+        reader, indexes = ClipReader(dataset.path, info, media), [part.index for part in parts]
+        rows = {name: (index, at) for index in indexes for at, name in enumerate(index.clip_ids)}
+
+        def read(clip_id: str) -> StoredClip:
+            index, at = rows[clip_id]
+            return reader.read(index.shards[at], int(index.rows[at]))
+
+        previews = Previews(read, info.features)
+    show, table = clip_shower(clips, previews, videos=videos, page=f"{root}/{REPORT_FILE}"), f"{out}/{HELD_OUT_FILE}"
+    has_single_label = any(task.kind == "single" for task in info.tasks)
+    page = ModelReport(
+        title="Your model",
+        scores=scores,
+        tasks=task_details(judged, show, method=Average().name),
+        notes=[_model_text(encoders), *[NO_KNOWN_CLASS] * has_single_label, *notes],
+        table=table,
+        command=command,
+        repeat_command=shlex.join(["gblend", "auto", table, "--out", out, *flags]) if videos else "",
+    )
+    page.write(f"{root}/{REPORT_FILE}")
+    return page
+
+
+def _model_text(encoders: Preset) -> str:
+    names = {
+        name: "statistics of optical flow" if by.encoder == MOTION else by.encoder for name, by in encoders.items()
+    }
+    features = ", ".join(f"{encoder} ({name})" for name, encoder in names.items())
+    read = f"these features: {features}" if features else "your features"
+    return f"It averages a logistic regression and a small network, which read {read}."

@@ -1,0 +1,265 @@
+"""`FileEvaluation`: the score of a run on labelled files, which are predicted as `gblend predict` does it."""
+
+import logging
+import os
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import asdict, dataclass, replace
+from functools import partial
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+
+from gblend.api.auto_checks import ClipChecks
+from gblend.api.auto_dataset import read_source
+from gblend.api.auto_folds import UnseenClips, main_head
+from gblend.api.auto_score import model_scores
+from gblend.api.clip_review import clip_shower, judge, review_table, to_csv
+from gblend.api.manifest import Manifest
+from gblend.api.prediction_inputs import open_inputs
+from gblend.api.prediction_jobs import predict_inputs
+from gblend.api.tabular import Tabular
+from gblend.config import TrainConfig
+from gblend.data.choose_window import Views
+from gblend.data.clip_index import ClipIndex
+from gblend.data.run_dataset_info import matching_tasks
+from gblend.data.split import label_values
+from gblend.data.stored_clip import StoredClip, decode_clip_rows
+from gblend.data.text_column import TextColumn
+from gblend.errors import InputError, JobError
+from gblend.inference.loaded_model import LoadedModel
+from gblend.inference.prediction import Prediction
+from gblend.inference.sources import Source
+from gblend.pipelines.annotations.notes import LeftOutNote
+from gblend.pipelines.annotations.text_files import shorten
+from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest, DecodeJob, SourceRequest
+from gblend.pipelines.manifest import DrawnSplits
+from gblend.pipelines.shards.media_digests import digest_media
+from gblend.pipelines.sources.user_sources import DRAWN_SPLIT
+from gblend.process.logs import RESULT
+from gblend.report.model_report import ModelReport, task_details
+from gblend.report.previews import FRAME_PX, FRAMES, Previews
+from gblend.results.model_score import ModelScore, ScoreWarning
+from gblend.results.text_format import capitalize, decimal
+from gblend.runs.trained_network import TrainedNetwork
+from gblend.runs.training_files import known_files, training_files
+from gblend.schemas import SPLITS, Task
+from gblend.schemas.features import FeatureSpec, RgbSpec, WaveformSpec
+from gblend.schemas.heads import branch_of, head_name
+from gblend.schemas.tables import pc
+from gblend.schemas.task import class_names
+from gblend.scoring.head_outputs import HeadOutputs
+from gblend.scoring.predictors import score_heads
+from gblend.storage.documents import write_json
+from gblend.storage.files import write_bytes
+
+logger = logging.getLogger(__name__)
+
+PREVIEW = FeatureSpec(
+    modalities=("rgb", "waveform"),
+    rgb=RgbSpec(short_side_px=min(FRAME_PX), max_frames=FRAMES),
+    waveform=WaveformSpec(max_duration_s=120),
+)
+
+
+@dataclass(frozen=True, kw_only=True, slots=True, repr=False)
+class FileEvaluation(Tabular):
+    """The score of a run on labelled files. ``print`` shows it."""
+
+    scores: dict[str, float]
+    """All metrics of the run's main predictor by name, such as ``accuracy``."""
+    expected: tuple[ModelScore, ...]
+    """The score of each task, with its interval and warnings."""
+    clips: pa.Table
+    """A row for every clip, with its label, its prediction, and whether the run was trained on its file."""
+    path: str
+    """The JSON file; empty if the run directory is read-only and no other file was named."""
+
+    @property
+    def clips_path(self) -> str:
+        """The CSV file with `clips`; empty with `path`."""
+        return self.path and f"{os.path.splitext(self.path)[0]}.clips.csv"
+
+    @property
+    def report(self) -> str:
+        """The HTML report; empty with `path`."""
+        return self.path and f"{os.path.splitext(self.path)[0]}.report.html"
+
+    def to_arrow(self) -> pa.Table:
+        """Return `clips`."""
+        return self.clips
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the contents of the JSON file."""
+        files = {"report": self.report, "clips": self.clips_path}
+        return {"scores": self.scores, "expected": [*map(asdict, self.expected)], **files}
+
+    def __repr__(self) -> str:
+        files = f"\n\nReport, with the mistakes: {self.report}\nPredictions for every clip: {self.clips_path}"
+        return "\n\n".join(map(str, self.expected)) + (files if self.path else "")
+
+
+def list_files(source: Any, *, videos: Any, groups: str, split: str, follow_links: bool) -> Manifest:
+    """Return the clips of a split if the user has given it. Without any test split, all clips are that split."""
+    manifest, _ = read_source(source, videos, groups=groups, follow_links=follow_links, val=0.0)
+    table = manifest.table
+    given = {*table["split"].unique().to_pylist()} - {*DrawnSplits.of(table.schema).splits}
+    if split in given and len(given) > 1:
+        logger.info(f"the files have {' and '.join(sorted(given - {split}))}, too; --split chooses them")
+        manifest.table = table.filter(pc.equal(table["split"], split))
+    elif split not in given and split != "test":
+        raise InputError(f"--split {split}: the files have no such split; leave it out")
+    return manifest
+
+
+def evaluate_files(
+    manifest: Manifest,
+    model: LoadedModel,
+    job: DecodeJob,
+    config: TrainConfig,
+    *,
+    views: Views,
+    out: str,
+    images: bool,
+) -> FileEvaluation:
+    """Predict and score the clips of a manifest, and write the files of `FileEvaluation` unless ``out`` is empty."""
+    trained, table = model.trained, manifest.table
+    tasks, matched = trained.inputs.by_key, matching_tasks(manifest.tasks, trained.inputs.tasks, manifest.videos)
+    given = dict(zip(tasks, matched, strict=True))
+    inputs = open_inputs(manifest, trained, videos=None, limits=job.limits, follow_links=job.follow_links)
+    predictions = [*predict_inputs(inputs, model, job, views)]
+    unseen = _unseen_clips(table, given, predictions, trained)
+    errors = [_why_not_predicted(each) for each in predictions]
+    notes = [note for note in (manifest.report.notes if manifest.report else ()) if isinstance(note, LeftOutNote)]
+    is_known = _are_trained_on(manifest, trained.directory, notes, follow_links=job.follow_links)
+
+    checks = ClipChecks(index=unseen.index, duplicates=np.arange(len(table)))
+    score = partial(model_scores, config=config, tasks=tasks, checks=checks)
+    only_new = {key: replace(each, counted=each.counted & ~is_known) for key, each in unseen.outputs.items()}
+    of_new = {each.task: each for each in score(replace(unseen, outputs=only_new))} if is_known.any() else {}
+    expected = []
+    for each in score(unseen):
+        warnings = (
+            *_trained_on_warnings(table, is_known, of_new.get(each.task)),
+            *_class_warnings(table, given[each.task], tasks[each.task]),
+            *_failure_warnings(manifest, errors),
+        )
+        expected.append(replace(each, warnings=(*warnings, *each.warnings)))
+    if not expected:
+        raise JobError(f"none of the {len(table)} clips has a known label and a prediction; {max(errors)}".rstrip("; "))
+    notes = [f"{capitalize(note)}." for note in notes]
+    for note in notes:
+        logger.warning(note)
+    for text in dict.fromkeys(warning.text for each in expected for warning in each.warnings):
+        logging.getLogger(RESULT).warning(text)
+
+    judged = judge(tasks, [unseen])
+    clips = review_table(table, manifest.tasks, judged, drawn=SPLITS)
+    columns = {name: clips[name] for name in clips.column_names if name != DRAWN_SPLIT}
+    metrics = score_heads({key: main_head(each) for key, each in unseen.outputs.items()})[
+        trained.result.primary
+    ].metrics
+    evaluation = FileEvaluation(
+        scores=dict(metrics),
+        expected=tuple(expected),
+        clips=pa.table(columns | {"trained_on": is_known, "error": errors}),
+        path=out,
+    )
+    if out:
+        sources = {each.clip_id: each for each in inputs.sources or () if not each.is_tensors}
+        previews = Previews(lambda clip_id: _read_preview(sources.get(clip_id), model, job), PREVIEW)
+        show = clip_shower(table, previews if images else None, videos=manifest.videos, page=evaluation.report)
+        details = task_details(judged, show, method=trained.result.method)
+        title = f"{trained.directory} on {manifest.videos}"
+        page = ModelReport(title=title, scores=expected, tasks=details, notes=notes, table=evaluation.clips_path)
+        page.write(evaluation.report)
+        write_bytes(evaluation.clips_path, to_csv(evaluation.clips))
+        write_json(out, evaluation.to_json())
+    return evaluation
+
+
+def _unseen_clips(
+    table: pa.Table, given: dict[str, Task], predictions: Sequence[Prediction], trained: TrainedNetwork
+) -> UnseenClips:
+    tasks, outputs = trained.inputs.by_key, {}
+    ids, groups, uris = (TextColumn(table[name].to_pylist()) for name in ("clip_id", "group", "uri"))
+    labels = {key: _known_labels(table, given[key], task) for key, task in tasks.items()}
+    rows, found = np.arange(len(table)), {branch_of(name) for each in predictions for name in each.outputs}
+    modalities = [name for name in trained.model.modalities if name in found and len(trained.model.modalities) > 1]
+    heads = (trained.result.primary, *modalities)
+    for key, task in tasks.items():
+        absent, values = np.full(len(task.classes), np.nan), label_values(labels[key], task)
+        by_head = np.array([[each.outputs.get(head_name(key, head), absent) for each in predictions] for head in heads])
+        outputs[key] = HeadOutputs(
+            heads=heads,
+            log_probs=np.log(np.nan_to_num(by_head, nan=1.0).clip(min=1e-30)),
+            counted=~np.isnan(by_head[..., 0]) & labels[key].is_valid().to_numpy(zero_copy_only=False),
+            labels=values > 0 if task.kind == "multi" else values,
+            positions=rows,
+        )
+    index = ClipIndex(clip_ids=ids, groups=groups, labels=labels, present={}, shards=uris, rows=rows, uris=uris)
+    return UnseenClips(index=index, outputs=outputs, source="files")
+
+
+def _names(table: pa.Table, given: Task) -> list[list[str] | None]:
+    cells = class_names(table[given.column].combine_chunks(), given).to_pylist()
+    return [[cell] if isinstance(cell, str) else cell for cell in cells]
+
+
+def _known_labels(table: pa.Table, given: Task, task: Task) -> pa.Array:
+    """Return the labels as the run numbers them, without the classes that it lacks."""
+    numbers = {name: at for at, name in enumerate(task.classes)}
+    known = [names and [numbers[name] for name in names if name in numbers] for names in _names(table, given)]
+    return pa.array(known if task.kind == "multi" else [each[0] if each else None for each in known], task.arrow_type)
+
+
+def _why_not_predicted(prediction: Prediction) -> str:
+    reasons = (why for name, why in prediction.missing.items() if branch_of(name) == prediction.predict_by)
+    return prediction.error or next(reasons, "")
+
+
+def _are_trained_on(manifest: Manifest, run: str, notes: list[Any], *, follow_links: bool) -> np.ndarray:
+    uris = manifest.table["uri"].to_pylist()
+    try:
+        trained_on = training_files(run)
+    except InputError:
+        notes.append("whether the model was trained on some of these files is unknown, because its dataset is gone")
+        return np.zeros(len(uris), bool)
+    digests = digest_media(manifest.videos, uris, follow_links=follow_links)
+    known = known_files({uri: digests.get(uri, "") for uri in uris}, trained_on)
+    return np.array([uri in known for uri in uris])
+
+
+def _trained_on_warnings(table: pa.Table, is_known: np.ndarray, of_new: ModelScore | None) -> Iterator[ScoreWarning]:
+    if files := table["uri"].filter(pa.array(is_known)).unique().to_pylist():
+        rest = "" if of_new is None else f" On the other {of_new.clips} clips, it is {decimal(of_new.value)}."
+        text = f"The model was trained on {len(files)} of these files, which may raise the score: {shorten(files)}."
+        yield ScoreWarning(kind="trained-on", text=text + rest)
+
+
+def _class_warnings(table: pa.Table, given: Task, task: Task) -> Iterator[ScoreWarning]:
+    counts, known = Counter(name for names in _names(table, given) for name in names or ()), set(task.classes)
+    if unknown := [f"{name!r} ({count} of the clips)" for name, count in counts.most_common() if name not in known]:
+        text = f"The model does not know {shorten(unknown)}. The score leaves these labels out."
+        yield ScoreWarning(kind="unknown-classes", text=text)
+
+
+def _failure_warnings(manifest: Manifest, errors: Sequence[str]) -> Iterator[ScoreWarning]:
+    failed = [f"{uri} ({error})" for uri, error in zip(manifest.table["uri"].to_pylist(), errors, strict=True) if error]
+    failed += [f"{uri} (no such file)" for uri in (manifest.report.missing if manifest.report else ())]
+    if failed:
+        text = f"The score leaves out the clips without a prediction ({len(failed)}): {shorten(failed)}."
+        yield ScoreWarning(kind="not-predicted", text=text)
+
+
+def _read_preview(source: Source | None, model: LoadedModel, job: DecodeJob) -> StoredClip | None:
+    if source is None:
+        return None
+    clip = ClipRequest(clip_id="clip", start_s=source.start_s, end_s=source.end_s)
+    request = SourceRequest(uri=source.uri, clips=(clip,), modalities=PREVIEW.modalities, audio=source.audio)
+    with model.decoders.borrow() as decoder:
+        (result,) = decoder.clips(request, source.in_job(replace(job, features=PREVIEW)))
+    if isinstance(result.outcome, ClipFailure):
+        return None
+    return decode_clip_rows({str(name): row for name, row in result.outcome.batches.items()}, {})

@@ -1,0 +1,164 @@
+"""After the first model: its mistakes, corrected labels, and a score on new files."""
+
+import csv
+import json
+import logging
+import shutil
+from functools import partial
+from pathlib import Path
+
+import numpy as np
+import pyarrow.parquet as pq
+import pytest
+
+import gblend
+from gblend.api.training import train_comparison
+from gblend.jobs.cli import main
+from gblend.pipelines.annotations.csv_cells import format_csv, unescaped
+from tests.support.auto_files import in_empty_folder, short_epochs, tiny, write_clip, write_tree
+from tests.support.media import gray_level, steady, tone, write_media
+
+__all__ = ["in_empty_folder", "short_epochs", "tiny"]
+
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("short_epochs")]
+
+
+def read_rows(path):
+    with open(path, encoding="utf-8-sig", newline="") as file:
+        names, *rows = map(unescaped, csv.reader(file))
+    return [dict(zip(names, row, strict=True)) for row in rows]
+
+
+def write_rows(path, rows):
+    Path(path).write_text(format_csv([rows[0], *(row.values() for row in rows)]))
+
+
+def test_a_wrong_label_is_shown_corrected_and_nothing_is_lost(capsys):
+    classes, odd = ("=dark", "$light^$ é"), '<b>#1 "?%20.mkv'
+    for at in range(24):
+        write_clip(Path(f"media/{classes[at % 2]}/site{at % 6 // 2}{at // 12}/{at}.mkv"), at % 2, at)
+    write_clip(Path(f"media/=dark/site00/{odd}"), 1, 24)
+    before = gblend.auto("media", out="made", groups="folders", compare=False)
+    assert (before.comparison, before.scores[0].former, Path("made/runs").exists()) == (None, None, False)
+    first = Path(before.report).read_text().split('<div class="clip">')[1]
+    assert 'href="../media/%3Ddark/site00/%3Cb%3E%231%20%22%3F%2520.mkv">=dark/site00/&lt;b&gt;#1' in first
+    assert all(text in first for text in ("frames of the clip", "spectrogram of", "visual alone", "acoustic alone"))
+    assert "\n=" not in Path(before.held_out).read_text()
+
+    rows = read_rows(before.held_out)
+    (wrong,) = (row for row in rows if row["mistake"] == "1")
+    assert (wrong["path"], wrong["visual_alone"]) == (f"=dark/site00/{odd}", classes[1])
+    wrong["label"] = wrong["prediction"]
+    write_rows(before.held_out, rows)
+    for name in ("model/NOTES.md", "final/NOTES.md", "folds/NOTES.md"):
+        Path("made", name).write_text(name)
+    kept = pq.read_table("made/clips.parquet", columns=["clip_id", "group", "split"]).to_pylist()
+    weights = Path("made/model/checkpoint.pt").read_bytes()
+    assert main(["auto", before.held_out, "--out", "made", "--no-images"]) == 0
+    out, err = capsys.readouterr()
+    assert out.index("Accuracy 1.000") < out.index(f"had {before.scores[0].value:.3f}") < out.index("$ gblend compare")
+    assert "cross-validation over 25 clips of 6 groups" in " ".join(out.split())
+    assert "former-model-1, with your files: NOTES.md" in err
+    assert pq.read_table("made/clips.parquet", columns=[*kept[0]]).to_pylist() == kept
+    assert len([*Path("made").rglob("NOTES.md")]) == 3
+    assert Path("made/former-model-1/checkpoint.pt").read_bytes() == weights
+    assert read_rows("made/former-held-out-1.csv") == rows
+    assert "data:image" not in Path(before.report).read_text()
+    for use in (lambda: before.model.predict("media"), before.model.load_model, before.model.evaluate):
+        with pytest.raises(gblend.InputError, match="was replaced"):
+            use()
+
+    again = gblend.auto(before.held_out, out="made", compare=False)
+    assert again.scores[0].former == before.scores[0].value
+    assert not [*Path("made").glob("former-*-2*")]
+
+
+def write_muted(path, label, at=0):
+    image = gray_level(45 + 150 * label + at, height=16, width=24)
+    return write_media(Path(path), pts_s=steady(0.6), image=lambda _: image, waveform=np.zeros(9600))
+
+
+def test_new_files_are_scored_and_muted_ones_predicted_without_audio(capsys):
+    write_tree(".mkv")
+    made = gblend.auto("my clips", out="made", compare=False)
+    assert all(row["prediction"] == row["label"] for row in read_rows(made.held_out))
+    files = [write_muted("new/class1/muted.mkv", 1), write_clip(Path("new/class1/none.mkv"), 1, 5, is_silent=True)]
+    muted, trackless = made.model.predict(files)
+    assert (muted.label, muted.note_kinds) == ("class1", ("silent-audio", "without-audio"))
+    assert (trackless.top(), trackless.note_kinds) == (muted.top(), ("without-audio",))
+    assert made.model.evaluate("my clips").expected[0].clips == 12
+
+    shutil.copy("my clips/train/class1/8.mkv", "new/class1/renamed.mkv")
+    write_clip(Path("new/class1/wrong.mkv"), 0, 33)
+    write_clip(Path("new/bat/a.mkv"), 0, 34)
+    Path("new/class1/empty.mkv").touch()
+    shutil.rmtree("made/data")
+    capsys.readouterr()
+    assert main(["evaluate", "--run", "made/model", "--data", "new", "--json"]) == 0
+    result = json.loads(capsys.readouterr().out)
+    (score,) = result["expected"]
+    assert (score["value"], score["clips"], result["scores"]["accuracy"]) == (0.75, 4, 0.75)
+    warnings = {each["kind"]: each["text"] for each in score["warnings"]}
+    assert "class1/renamed.mkv. On the other 3 clips, it is 0.667" in warnings["trained-on"]
+    assert "'bat'" in warnings["unknown-classes"]
+    assert "class1/empty.mkv" in warnings["not-predicted"]
+    mistake = Path(result["report"]).read_text().split('<div class="clip">')[1]
+    assert all(text in mistake for text in ("new/class1/wrong.mkv", "frames of the clip", "acoustic alone"))
+    assert made.model.evaluate(result["clips"], videos="new").scores["accuracy"] == 0.75
+    for flags, text in ((["--without", "visual"], "is for a dataset"), (["--split", "val"], "no such split")):
+        assert main(["evaluate", "--run", "made/model", "--data", "new", *flags]) == 1
+        assert text in capsys.readouterr().err
+
+
+def test_silence_that_tells_a_class_stays_audio():
+    for at in range(10):
+        write_muted(f"media/off/{at}.mkv", 0, at)
+        write_clip(Path(f"media/on/{at}.mkv"), 0, 5 + at)
+    (prediction,) = gblend.auto("media", out="made", compare=False).model.predict(write_muted("new.mkv", 0, 4))
+    assert (prediction.label, prediction.note_kinds) == ("off", ("silent-audio",))
+
+
+def test_a_label_too_many_is_a_mistake_and_a_data_frame_has_all_classes():
+    calls, rows = {"frog": tone(300, seconds=0.6), "owl": tone(2500, seconds=0.6)}, []
+    for at, label in enumerate(["frog", "owl", "frog|owl"] * 10):
+        noise = np.random.default_rng(at).normal(0, 0.01, 9600)
+        write_media(Path(f"{at}.wav"), waveform=sum(calls[name] for name in label.split("|")) + noise)
+        rows.append({"path": f"{at}.wav", "start": 0.1, "end": 0.6, "label": "frog|owl" if at == 3 else label})
+    made = gblend.auto(rows, videos=".", out="made", compare=False)
+    assert 'href="../3.wav#t=0.100,0.600"' in "".join(Path(made.report).read_text().split('<div class="clip">')[1:4])
+    (row,) = made.model.predict(rows[2:3]).to_pandas().to_dict("records")
+    assert sorted(row["labels"]) == ["frog", "owl"]
+    assert min(row["probability.frog"], row["probability.owl"]) > 0.5
+    assert made.model.evaluate(rows[4:], videos=".").scores["mAP"] > 0.95
+
+
+def test_a_class_of_one_group_is_named_and_side_runs_do_not_warn(monkeypatch, caplog):
+    monkeypatch.setattr("gblend.api.auto.train_comparison", partial(train_comparison, methods=["uni:noise"]))
+    labels = np.r_[np.arange(600) % 2, [2] * 12]
+    features = {"x": np.eye(3)[labels] + np.random.default_rng(0).normal(0, 0.1, (612, 3)), "noise": np.ones((612, 2))}
+    data = gblend.Dataset.from_arrays(features, labels, groups=np.r_[np.arange(600) % 5, [0] * 12], out="data")
+    caplog.clear()
+    made = gblend.auto(data, out="made")
+    (score,) = made.scores
+    assert (score.clips, score.value, [each.kind for each in score.warnings]) == (600, 1.0, ["one-group"])
+    assert "no head beats guessing" in Path("made/runs/uni-noise-s0/result.json").read_text()
+    assert [each.message for each in caplog.records if each.levelno >= logging.WARNING] == [score.warnings[0].text]
+
+
+@pytest.mark.parametrize(
+    ("table", "message"),
+    [
+        ("path,species\na.wav,owl\n", "no column 'label'.* rename 'species' to 'label'"),
+        ("path,start,end,label\na.wav,0,0.2,x\na.wav,0.2,0.4,y\n", "all 2 clips are of one file, a.wav"),
+    ],
+)
+def test_an_error_names_what_a_table_lacks(table, message):
+    write_clip(Path("a.wav"), 0, 0)
+    Path("clips.csv").write_text(table)
+    with pytest.raises(gblend.InputError, match=message):
+        gblend.auto("clips.csv", out="made")
+
+
+def test_a_column_of_sites_is_proposed_as_the_groups():
+    rows = [{"path": write_clip(Path("a.wav"), 0, 0), "label": "owl", "split": "train", "site": "pond"}]
+    assert "call 'site' 'group'" in " ".join(gblend.Manifest.from_table(rows, videos=".").report.notes)
