@@ -26,6 +26,7 @@ extra:
 nav:
   - Start: index.md
   - Quickstart: quickstart.md
+  - Improving a model: improving.md
   - Tutorial on Ray: tutorial.md
   - Architecture: architecture.md
   - Guides:
