@@ -48,7 +48,7 @@ def auto(
             ("folders"), those in whose paths a regular expression finds the same text, or none ("files"). Default:
             parts of one video, as their names tell.
         preset: The encoders. Default: those that the directory began with, or fast.
-        visual_encoder: An encoder of frames in place of the preset's, as for `gblend embed`.
+        visual_encoder: An encoder of images or videos in place of the preset's, as for `gblend embed`.
         audio_encoders: Encoders of audio in place of the preset's.
         max_frames: Most frames that are encoded of a clip, which has one for every 2 s, and at least four. Default:
             that of the last command, or 32.

@@ -44,17 +44,18 @@ def embed(
     Args:
         data: Dataset directory, written by `gblend preprocess`.
         encoder: For images timm:NAME, timm:FOLDER, torchvision:NAME, transformers:NAME, such as
-            transformers:facebook/dinov2-small, or your own module:callable; for audio transformers:NAME, such as
+            transformers:facebook/dinov2-small, or your own module:callable; for videos torchvision:NAME or
+            transformers:NAME, such as transformers:microsoft/xclip-base-patch32; for audio transformers:NAME, such as
             transformers:facebook/wav2vec2-base-960h, or torchaudio:BUNDLE, such as torchaudio:WAVLM_BASE; for text
             transformers:NAME, such as transformers:sentence-transformers/all-MiniLM-L6-v2, or your own
             module:callable. Or your own gblend.Extractor as module:Class.
         name: Name of the modality, used in `--modalities` and `uni:NAME`: letters, digits and underscores.
         text: Column of text to encode, instead of frames or audio: one of your table, such as titles or utterances, or
             one that `gblend transcribe` has written.
-        fps: Feature vectors per second. Text has one vector per clip.
+        fps: Feature vectors per second. Encoders of text and of videos have one vector per clip.
         layers: Blocks of the encoder whose outputs are joined, counted from 1. Later blocks are not computed. Those
             in the middle suit data that differs from what the encoder was trained on. Default: the last.
-        frames: Most frames per clip, spread evenly over it. Default: no limit.
+        frames: Most frames per clip, spread evenly over it. Default: no limit, or what an encoder of videos reads.
         max_frames: Let longer clips have more than that: a frame for every 2 s, up to this number.
         size_px: Scale every frame to this height and width. Default: as the encoder was trained.
         crop: Read the center of a frame, as in the encoder's training. Without it, the whole frame is squeezed.

@@ -62,7 +62,12 @@ class Bursts:
 
 
 def plan_bursts(
-    duration_s: float, *, fps: float, max_frames: int, key_before_s: Callable[[float], float] = lambda _: -math.inf
+    duration_s: float,
+    *,
+    fps: float,
+    max_frames: int,
+    min_frames: int | None = None,
+    key_before_s: Callable[[float], float] = lambda _: -math.inf,
 ) -> Bursts:
     """Return the bursts of a clip. ``key_before_s`` gives the time of the last key frame at or before a time.
 
@@ -75,6 +80,7 @@ def plan_bursts(
     tenths = max(1, int(duration_s * PAIR_RATE_HZ + 0.25))  # Containers round lengths in different ways.
     length_s = tenths / PAIR_RATE_HZ
     frames = min(max(MIN_FRAMES, int(length_s / FRAME_INTERVAL_S)), max_frames, math.ceil(length_s * fps))
+    frames = max(frames, min_frames or 0)
     count = max(frames, min(SHORT_BURSTS, frames * int(SHORT_S / length_s + 0.5)))
     starts_s = [at / PAIR_RATE_HZ for at in spread(count, among=max(1, tenths - 1))]
     spacing_s = length_s / len(starts_s)

@@ -11,7 +11,7 @@ from dataclasses import asdict, dataclass, field, fields, replace
 from typing import Any, Literal, get_args
 
 from gblend.errors import InputError
-from gblend.schemas.checks import require_number, require_one_of, require_whole
+from gblend.schemas.checks import require, require_number, require_one_of, require_whole
 from gblend.schemas.flow import FlowSpec
 from gblend.schemas.logmel import LogmelSpec
 
@@ -98,6 +98,8 @@ class RgbSpec:
     max_frames: int | None = None
     """Store only one frame for every 2 s, at least four and at most this number, and no more than ``fps`` allows. They
     are spread over the clip, and move to key frames close by. ``flow.pairs`` then begin at the same times."""
+    min_frames: int | None = None
+    """With ``max_frames``: store at least this number, up to ten a second, as an encoder of videos needs."""
 
     def __post_init__(self) -> None:
         require_number("rgb.fps", self.fps, maximum=240.0)
@@ -112,6 +114,9 @@ class RgbSpec:
         require_whole("rgb.h264_crf", self.h264_crf, minimum=1, maximum=51)
         if self.max_frames is not None:
             require_whole("rgb.max_frames", self.max_frames, minimum=1, maximum=100_000)
+        if self.min_frames is not None:
+            require(self.max_frames is not None, "rgb.max_frames", "given with rgb.min_frames", self.max_frames)
+            require_whole("rgb.min_frames", self.min_frames, minimum=1, maximum=self.max_frames or 1)
         if self.codec != "h264" and self.h264_crf != DEFAULT_H264_CRF:
             raise InputError(
                 f"rgb.h264_crf is an option of the codec h264, got {self.h264_crf} with {self.codec}; leave it out or "
@@ -125,8 +130,13 @@ class RgbSpec:
 
     def to_json(self) -> dict[str, Any]:
         """Return the fields without those that are unused, so that earlier formats keep their fingerprints."""
-        unused = ["jpeg_quality" if self.codec == "h264" else "h264_crf", *([] if self.max_frames else ["max_frames"])]
-        return {name: value for name, value in asdict(self).items() if name not in unused}
+        unused = ["jpeg_quality" if self.codec == "h264" else "h264_crf", "max_frames", "min_frames"]
+        return {name: value for name, value in asdict(self).items() if name not in unused} | self.frame_limits
+
+    @property
+    def frame_limits(self) -> dict[str, int]:
+        """Those of ``max_frames`` and ``min_frames`` that are set."""
+        return {name: getattr(self, name) for name in ("max_frames", "min_frames") if getattr(self, name)}
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -203,7 +213,7 @@ class FeatureSpec:
 
     def as_dense(self) -> "FeatureSpec":
         """Return the spec with all frames at ``rgb.fps``, and all audio."""
-        rgb, waveform = replace(self.rgb, max_frames=None), replace(self.waveform, max_duration_s=None)
+        rgb, waveform = replace(self.rgb, max_frames=None, min_frames=None), replace(self.waveform, max_duration_s=None)
         return replace(self, rgb=rgb, waveform=waveform)
 
     @property
@@ -274,7 +284,7 @@ class FeatureSpec:
     def describe_clips(self) -> dict[str, Any]:
         """Return the settings that decide the contents of ``clips.arrow``, as plain JSON values."""
         rgb = {"fps": self.rgb.fps, "short_side_px": self.rgb.short_side_px, "fixed_size_px": self.rgb.fixed_size_px}
-        rgb |= {"max_frames": self.rgb.max_frames} if self.rgb.max_frames else {}
+        rgb |= self.rgb.frame_limits
         return json.loads(json.dumps({"format_version": self.format_version, "rgb": rgb}))
 
     def fingerprint(self, modality: StoredModality) -> str:

@@ -46,6 +46,7 @@ from gblend.api.training import fit, train_comparison
 from gblend.config import TrainConfig
 from gblend.data.run_data import RunData, load_run_data
 from gblend.embedding.presets import PRESETS, Preset, choose_encoders, with_options
+from gblend.embedding.video_models import usual_frames
 from gblend.errors import InputError
 from gblend.methods.average import Average
 from gblend.process.fork_server import fork_server
@@ -123,7 +124,7 @@ def auto(
         videos: Root directory of the files that a table names. Default: the folder of the table.
         groups: Which files of a folder have the same source, such as a speaker, as in `Manifest.from_folder`.
         preset: The encoders. Default: those that the directory began with, or ``fast``.
-        visual_encoder: An encoder of frames in place of the preset's, as for `Dataset.embed`.
+        visual_encoder: An encoder of images or videos in place of the preset's, as for `Dataset.embed`.
         audio_encoders: Encoders of audio in place of the preset's.
         max_frames: Most frames that are encoded of a clip, which has one for every 2 s, and at least four. Default:
             that of the last call, or 32.
@@ -149,6 +150,8 @@ def auto(
     chosen = choose_encoders(preset or "fast", visual=visual_encoder, audio=audio)
     encoders = started_encoders(absolute(out), chosen, is_chosen=is_chosen)
     if max_frames is not None:
+        if usual_frames(name := encoders["visual"].encoder):
+            raise InputError(f"{name} encodes videos, with a fixed number of frames; leave --max-frames out")
         encoders = with_options(encoders, "rgb", max_frames=max_frames)
     if device == "cuda" and not (torch.cuda.is_available() or is_on_cluster()):
         raise InputError("device cuda: there is no such GPU here; leave --device out")

@@ -63,13 +63,14 @@ def check_clips(run_data: RunData, *, data: str, videos: str) -> ClipChecks:
     with ThreadPoolExecutor(max_workers=1) as pool:  # It mostly waits for the process that opens the files.
         shortcuts = pool.submit(_shortcuts, clips.index, contents, run_data.tasks, measure)
         duplicates = find_near_duplicates(clips.index, mean_features(clips), data=data, info=info)
+    flag = "an encoder of images with " * bool(info.features.rgb.min_frames) + "embed " * (not videos) + "--max-frames"
     return ClipChecks(
         index=clips.index,
         duplicates=duplicates,
         shortcuts=shortcuts.result(),
         is_silence_a_class=is_silence_a_class(contents["silent"].to_numpy(), strata_codes(strata(clips.index))),
         notes=(
-            *_skipped_frames(contents, sources, flag="--max-frames" if videos else "embed --max-frames"),
+            *_skipped_frames(contents, sources, flag=flag),
             *_skipped_audio(contents, info.features.waveform.max_duration_s),
         ),
     )

@@ -219,8 +219,7 @@ def _stored_features(manifest: Manifest, features: FeatureSpec) -> FeatureSpec:
 def _feature_flags(stored: FeatureSpec) -> list[str]:
     rgb, flow = stored.rgb, stored.flow
     flags = f"--modalities {' '.join(stored.modalities)} --rgb.fps {rgb.fps:g} --rgb.short-side-px {rgb.short_side_px}"
-    if rgb.max_frames:
-        flags += f" --rgb.max-frames {rgb.max_frames}"
+    flags += "".join(f" --rgb.{name.replace('_', '-')} {count}" for name, count in rgb.frame_limits.items())
     if flow.pairs:
         flags += f" --flow.preset {flow.preset} --flow.downscale {flow.downscale} --flow.pairs {flow.pairs}"
     if stored.is_sparse:

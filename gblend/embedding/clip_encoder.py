@@ -20,6 +20,7 @@ from gblend.embedding.audio_encoder import AudioEncoder, load_audio_encoder
 from gblend.embedding.extractor import checksum_of_extractor, extract, import_extractor, is_extractor
 from gblend.embedding.image_encoder import ImageEncoder, load_encoder
 from gblend.embedding.text_encoder import load_text_encoder
+from gblend.embedding.video_models import video_frames
 from gblend.errors import InputError
 from gblend.networks.backbones.from_transformers import reads_images
 from gblend.networks.backbones.identity import Identity
@@ -63,6 +64,8 @@ class ClipEncoder:
     """Of an encoder of images: returns the features of some spans of a clip's frames, as if each were a clip."""
     of_no_speech: np.ndarray | None = None
     """Of an encoder of transcripts: the features of a clip in which nobody speaks."""
+    frames: int | None = None
+    """Of an encoder of videos: the number of frames that give the one vector of a clip."""
 
 
 def load_clip_encoder(
@@ -87,7 +90,12 @@ def load_clip_encoder(
         _require(features, "rgb", name, "")
         images = load_encoder(name, device=torch.device(device), options=options)
 
+        together = images.frames or 1
+        of_videos = {"frames": images.frames, "antialias": images.antialias} if images.frames else {}
+
         def choose(stored: int) -> list[int]:
+            if images.frames:
+                return video_frames(stored, images.frames)
             limit = options.frame_limit(
                 stored * FRAME_INTERVAL_S if features.rgb.max_frames else stored / features.rgb.fps
             )
@@ -96,16 +104,22 @@ def load_clip_encoder(
         def at_crop(position: float) -> ClipEncoder:
             cropping = replace(images, position=position)
             embed = partial(
-                _embed_frames, cropping, features.rgb, device=device, batch_size=batch_size, threads=threads
+                _embed_frames,
+                cropping,
+                features.rgb,
+                device=device,
+                batch_size=max(1, batch_size // together),
+                threads=threads,
             )
             return ClipEncoder(
                 reads="rgb",
                 encode=partial(embed, choose),
-                channels=lambda: images.encode(images.prepare(BLACK).to(device)).shape[1],
+                channels=lambda: images.encode(images.prepare(BLACK.repeat(together, 1, 1, 1)).to(device)).shape[1],
                 identity=images.identity,
-                recipe={} if images.format is None else asdict(images.format),
+                recipe={} if images.format is None else asdict(images.format) | of_videos,
                 at_crop=None if images.format is None or images.format.short_side_px is None else at_crop,
-                encode_spans=partial(_encode_spans, embed, choose),
+                encode_spans=partial(_encode_video_spans if images.frames else _encode_spans, embed, choose),
+                frames=images.frames,
             )
 
         return at_crop(0.5)
@@ -209,6 +223,22 @@ def _encode_spans(
     (features,) = embed(lambda _: needed, [clip])
     assert features is not None, "the clip has frames"
     return [features[np.searchsorted(needed, positions)] if positions else None for positions in chosen]
+
+
+def _encode_video_spans(
+    embed: Callable[..., Iterator[np.ndarray | None]],
+    choose: Callable[[int], Sequence[int]],
+    clip: StoredClip,
+    spans: Sequence[Sequence[int]],
+) -> list[np.ndarray | None]:
+    """Return the same for an encoder of videos, which has one vector for each span."""
+    frames = [span[at] for span in spans for at in choose(len(span))]
+    if not frames:
+        return [None] * len(spans)
+    (features,) = embed(lambda _: frames, [clip])
+    assert features is not None, "the clip has frames"
+    vectors = iter(features[:, None])
+    return [next(vectors) if span else None for span in spans]
 
 
 def _encode_audio(encoder: AudioEncoder, clips: Iterable[StoredClip], *, fps: float) -> Iterator[np.ndarray | None]:

@@ -94,6 +94,8 @@ class ShardEmbedder:
             raise InputError(
                 f"{config.encoder} is an extractor, which gets whole clips; leave --fps and --batch-size out"
             )
+        if self._encoder.frames and config.fps != defaults.fps:
+            raise InputError(f"{config.encoder} encodes videos, and has one vector for a clip; leave --fps out")
 
     @cached_property
     def source(self) -> EmbeddingSource:
@@ -114,7 +116,7 @@ class ShardEmbedder:
             fps=fps,
             column=config.text,
             modality=None if reads == "text" or reads == modality_read_by(config.encoder) else reads,
-            options=config.options,
+            options=replace(config.options, frames=self._encoder.frames or config.options.frames),
             **speech,
         )
 

@@ -7,6 +7,7 @@ from typing import Any
 from gblend.data.embedding_options import EmbeddingOptions
 from gblend.embedding.extractor import MOTION
 from gblend.embedding.motion import SIDE_PX, STEPS
+from gblend.embedding.video_models import usual_frames
 from gblend.schemas.features import STORED_MODALITIES, FeatureSpec, FlowSpec, RgbSpec, StoredModality, WaveformSpec
 
 AUDIO_S = 600
@@ -90,7 +91,8 @@ def choose_encoders(preset: str, *, visual: str, audio: Sequence[str]) -> Preset
     """
     chosen = {name: by for name, by in PRESETS[preset].items() if not (audio and by.reads == "waveform")}
     if visual:
-        chosen["visual"] = PresetEncoder(encoder=visual, reads="rgb", options=FRAMES)
+        options = replace(FRAMES, frames=count, max_frames=None) if (count := usual_frames(visual)) else FRAMES
+        chosen["visual"] = PresetEncoder(encoder=visual, reads="rgb", options=options)
     for number, encoder in enumerate(audio, 1):
         options = EmbeddingOptions(deviation=True, precision="auto")
         name = "acoustic" if number == 1 else f"acoustic{number}"
@@ -109,11 +111,12 @@ def stored_features(preset: Preset) -> FeatureSpec:
     reads = {by.reads for by in preset.values()}
     of_frames = [by.options for by in preset.values() if by.reads == "rgb"]
     side_px = max(each.size_px or STORED_SIDE_PX for each in of_frames)
-    max_frames = max(each.max_frames or 0 for each in of_frames) or None
+    max_frames = max(each.max_frames or each.frames or 0 for each in of_frames) or None
+    of_videos = max((each.frames for each in of_frames if each.frames and not each.max_frames), default=None)
     pairs = FlowSpec(preset="ultrafast", downscale=max(1, side_px // SIDE_PX), pairs=STEPS)
     return FeatureSpec(
         modalities=tuple(name for name in STORED_MODALITIES if name in reads),
-        rgb=RgbSpec(fps=FPS, short_side_px=side_px, max_frames=max_frames),
+        rgb=RgbSpec(fps=FPS, short_side_px=side_px, max_frames=max_frames, min_frames=of_videos),
         flow=pairs if "flow" in reads else FlowSpec(),
         waveform=WaveformSpec(max_duration_s=AUDIO_S),
     )

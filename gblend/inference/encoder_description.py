@@ -74,7 +74,10 @@ def _steps(
     if source.reads == "waveform":
         return [*windows, *_audio_steps(source, features, recipe)]
     custom = [f"Call the custom encoder {source.encoder} with uint8 images (n, 3, height, width)."]
-    frames = [*_decoding_steps(features), *windows, *_choosing_steps(source, features)]
+    choosing = _choosing_steps(source, features)
+    if count := recipe.get("frames"):
+        choosing = [f"Of the n frames, take those at floor((2 i + 1) n / {2 * count}), for i from 0 to {count - 1}."]
+    frames = [*_decoding_steps(features), *windows, *choosing]
     return [*frames, *(custom if is_custom else _image_steps(source, recipe))]
 
 
@@ -111,7 +114,8 @@ def _burst_steps(features: FeatureSpec) -> list[str]:
     return [
         "Each window of a long file (below) has its own bursts. A file or window of d seconds has "
         f"u = max(1, floor(10 d + 0.25)) tenths, and f = min({rgb.max_frames}, ceil({rgb.fps:.10g} u / 10), "
-        f"max({bursts.MIN_FRAMES}, floor(u / {10 * FRAME_INTERVAL_S:g}))) frames. It has b = max(f, "
+        f"max({bursts.MIN_FRAMES}, floor(u / {10 * FRAME_INTERVAL_S:g}))) frames"
+        f"{f', but at least {rgb.min_frames}' if rgb.min_frames else ''}. It has b = max(f, "
         f"min({bursts.SHORT_BURSTS}, f floor({10 * bursts.SHORT_S:g} / u + 0.5))) bursts. Limit f and b to "
         "v = max(1, u - 1). Burst i starts at floor((2 i + 1) v / 2 b) / 10 s.",
         f"If g = u / 10 b exceeds {bursts.REACH_S} s, the bursts of an MP4 or Matroska file may move by up to "
@@ -231,7 +235,8 @@ def _image_steps(source: EmbeddingSource, recipe: Mapping[str, Any]) -> list[str
         squeezed = " x ".join(map(str, recipe["squeezed_px"] or ())) or size
         scaled = f"a short side of {recipe['short_side_px']}" if recipe["short_side_px"] else squeezed
         prepare = (
-            f"Resize each frame to {scaled} px ({recipe['interpolation']}, with antialiasing, in uint8; a longer side "
+            f"Resize each frame to {scaled} px ({recipe['interpolation']}, "
+            f"{'with' if recipe.get('antialias', True) else 'without'} antialiasing, in uint8; a longer side "
             f"is rounded down), and crop the central {size} px, at a rounded offset. "
             f"Divide by 255, subtract {[*recipe['mean']]} and divide by {[*recipe['sd']]}."
         )
@@ -239,6 +244,9 @@ def _image_steps(source: EmbeddingSource, recipe: Mapping[str, Any]) -> list[str
         size = f", at {source.options.size_px} px" if source.options.size_px else ""
         prepare = f"Resize, crop and standardize each frame as the model's own preprocessing does{size}."
         prepare += "" if source.options.crop else " But squeeze the whole frame instead of cropping it."
+    if recipe.get("frames"):
+        own = "the input of its classifier, or for X-CLIP the result of get_video_features"
+        return [prepare, f"Run {source.encoder} on all these frames. The one vector of the clip is {own}."]
     own = "what the model's classifier reads, or its pooler_output if it has no classifier"
     if source.encoder.startswith("transformers:"):
         own = "the input of the classifier of AutoModelForImageClassification, or else the image tower's pooler_output"

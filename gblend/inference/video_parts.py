@@ -298,7 +298,9 @@ def _as_in_bursts(span: range, modality: str, length_s: float, features: Feature
     """Keep as many frames or pairs of a window as the dataset has of a clip of that length."""
     if features.rgb.max_frames is None:
         return span
-    bursts = plan_bursts(length_s, fps=features.rgb.fps, max_frames=features.rgb.max_frames)
+    bursts = plan_bursts(
+        length_s, fps=features.rgb.fps, max_frames=features.rgb.max_frames, min_frames=features.rgb.min_frames
+    )
     return [span[at] for at in spread(bursts.frames if modality == "rgb" else bursts.pairs, among=len(span))]
 
 

@@ -165,6 +165,7 @@ class ClipBuilder:
                 self._planned_s,
                 fps=rgb.fps,
                 max_frames=rgb.max_frames,
+                min_frames=rgb.min_frames,
                 key_before_s=lambda time_s: file.key_before_s(self.start_s + time_s) - self.start_s,
             )
             frames, starts = (

@@ -82,7 +82,7 @@ def add_stored_modalities(features: FeatureSpec, done: ShardDone) -> FeatureSpec
     extra = [name for name in stored if name not in features.modalities]
     if "rgb" in extra:
         rgb = RgbSpec(**{**stored["rgb"]["rgb"], "fixed_size_px": features.rgb.fixed_size_px})
-        sampling = {name: getattr(features.rgb, name) for name in ("fps", "short_side_px", "max_frames")}
+        sampling = {name: getattr(features.rgb, name) for name in ("fps", "short_side_px", "max_frames", "min_frames")}
         features = replace(features, rgb=replace(rgb, **sampling))
     if "flow" in extra:
         features = replace(features, flow=FlowSpec.from_description(stored["flow"]["flow"]))

@@ -31,7 +31,7 @@ class ImageFormat:
     """Of red, green and blue, in [0, 1]."""
     sd: tuple[float, float, float]
 
-    def apply(self, images: Images, *, position: float = 0.5) -> Float32[Tensor, "image 3 h w"]:
+    def apply(self, images: Images, *, position: float = 0.5, antialias: bool = True) -> Float32[Tensor, "image 3 h w"]:
         """Scale, crop and standardize images. The crop lies at a ``position`` along their longer side, from 0 to 1.
 
         >>> import torch
@@ -48,7 +48,7 @@ class ImageFormat:
             images,
             [*(self.squeezed_px or size)] if self.short_side_px is None else [self.short_side_px],
             interpolation=InterpolationMode(self.interpolation),
-            antialias=True,
+            antialias=antialias,
         )
         if position != 0.5:
             axis = 2 if scaled.shape[2] > scaled.shape[3] else 3

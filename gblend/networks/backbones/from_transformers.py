@@ -56,6 +56,19 @@ class Features(nn.Module):
         return getattr(outputs, self._output).flatten(1)
 
 
+class XClipFeatures(Features):
+    """The video tower of X-CLIP, which returns what ``get_video_features`` does."""
+
+    def __init__(self, xclip: Any, *, frames: int | None) -> None:
+        parts = {name: getattr(xclip, name) for name in ("vision_model", "visual_projection", "mit")}
+        super().__init__(nn.ModuleDict(parts), output="pooler_output", frames=frames)
+
+    def forward(self, x: Tensor) -> Tensor:
+        """Map videos (n, 3, time, height, width) to (n, channels)."""
+        of_frames = self.model.vision_model(pixel_values=x.transpose(1, 2).flatten(0, 1)).pooler_output
+        return self.model.mit(self.model.visual_projection(of_frames).unflatten(0, (len(x), -1))).pooler_output
+
+
 def import_transformers() -> Any:
     """Return the package transformers."""
     try:
@@ -83,14 +96,26 @@ def quiet_transformers() -> Iterator[None]:
 
 
 @quiet_transformers()
-def reads_images(model: str) -> bool:
-    """Whether a model, given by name or folder, reads images or videos, and no audio."""
+def read_config(model: str) -> Any:
+    """Return the configuration of a model that is given by name or folder."""
     transformers = import_transformers()
     try:
-        kind = type(from_pretrained(transformers.AutoConfig, model, CONFIG))
+        return from_pretrained(transformers.AutoConfig, model, CONFIG)
     except Exception as error:
         raise InputError(no_weights(f"transformers:{model}", error)) from error
-    return kind in transformers.IMAGE_PROCESSOR_MAPPING and kind not in transformers.FEATURE_EXTRACTOR_MAPPING
+
+
+def reads_images(model: str) -> bool:
+    """Whether a model reads images or videos, and no audio."""
+    transformers, config = import_transformers(), read_config(model)
+    is_visual = type(config) in transformers.IMAGE_PROCESSOR_MAPPING or frames_of(config) is not None
+    return is_visual and type(config) not in transformers.FEATURE_EXTRACTOR_MAPPING
+
+
+def frames_of(config: Any) -> int | None:
+    """Return the number of frames that a model of videos reads; None for other models."""
+    config = config.vision_config if config.model_type == "xclip" else config
+    return getattr(config, "num_frames", None) or getattr(config, "frames_per_clip", None)
 
 
 def load_model(
@@ -202,6 +227,8 @@ def _class_for(config: Any, model: str) -> Any:
 
 def _without_classifier(network: Any, config: Any) -> Features:
     """Return the part that computes the features."""
+    if config.model_type == "xclip":
+        return XClipFeatures(network, frames=frames_of(config))
     if hasattr(config, "vision_config"):
         tower = getattr(network, "vision_model", network)
         return Features(tower, output="pooler_output", frames=None)
@@ -212,8 +239,7 @@ def _without_classifier(network: Any, config: Any) -> Features:
     ]
     for name in classifiers:  # A distilled model has two.
         setattr(network, name, nn.Identity())
-    frames = getattr(config, "num_frames", None) or getattr(config, "frames_per_clip", None)
-    return Features(network, output="logits" if classifiers else "pooler_output", frames=frames)
+    return Features(network, output="logits" if classifiers else "pooler_output", frames=frames_of(config))
 
 
 def _output_dim(part: nn.Module) -> int | None:

@@ -141,7 +141,6 @@ def mean_colour(frames):
         ("resnet18", "must be timm:NAME, torchvision:NAME, transformers:NAME or"),
         ("timm:resnet_of_nobody", "timm has no model 'resnet_of_nobody'"),
         ("torchvision:resnet_of_nobody", "torchvision has no model"),
-        ("torchvision:r3d_18", "does not take single images"),
         ("no_such_module:encoder", "no_such_module cannot be imported"),
     ],
 )
