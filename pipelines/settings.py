@@ -6,7 +6,7 @@ from typing import Literal
 from gblend.errors import InputError
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.schemas.features import FeatureSpec
-from gblend.storage.store_errors import refuse_credentials
+from gblend.storage.urls import check_url, hide_signature
 
 TENSOR_EXTENSIONS = (".npz", ".npy")
 """Extensions of files with the features of a clip."""
@@ -16,7 +16,7 @@ TABLE_EXTENSIONS = (".parquet", ".feather", ".arrow", ".csv", ".tsv")
 
 def is_clip_table(path: str) -> bool:
     """Whether a file may list clips, by its name."""
-    return is_table(path) or path.lower().endswith((".json", ".jsonl", ".ndjson"))
+    return is_table(path) or hide_signature(path).lower().endswith((".json", ".jsonl", ".ndjson"))
 
 
 def is_table(root: str) -> bool:
@@ -25,7 +25,7 @@ def is_table(root: str) -> bool:
     >>> is_table("s3://b/features.parquet"), is_table("videos")
     (True, False)
     """
-    return root.lower().endswith(TABLE_EXTENSIONS)
+    return hide_signature(root).lower().endswith(TABLE_EXTENSIONS)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -54,8 +54,9 @@ class PreprocessConfig:
     """Whether links may lead out of the video root."""
 
     def __post_init__(self) -> None:
-        for url in (self.manifest, self.videos, self.out):
-            refuse_credentials(url)
+        for name in ("manifest", "videos", "out"):
+            check_url(getattr(self, name))
+            object.__setattr__(self, name, hide_signature(getattr(self, name)))
         if not 0 <= self.max_error_rate <= 1:
             raise InputError(f"max_error_rate must be in [0, 1], got {self.max_error_rate}")
         if self.clips_per_shard is not None and self.clips_per_shard < 1:

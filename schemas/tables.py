@@ -256,7 +256,7 @@ REASONS: dict[str, Reason] = {
     "missing-file": Reason(meaning="there is no such file below the root", tried_again="if changed"),
     "not-a-file": Reason(meaning="a directory, pipe, socket or device", tried_again="if changed"),
     "unavailable": Reason(
-        meaning="the file exists but cannot be read now: permission, network, open files", tried_again="always"
+        meaning="the file exists but cannot be read now: permission, cold storage, open files", tried_again="always"
     ),
     "unreadable": Reason(meaning="FFmpeg cannot open it as an allowed format", tried_again="if changed"),
     "no-streams": Reason(meaning="the file has neither video nor audio", tried_again="if changed"),

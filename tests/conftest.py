@@ -30,8 +30,8 @@ check_types()
 
 # Several test processes share the cores, and say so as users do. Ray gets no settings here, which could hide a fault.
 os.environ.setdefault("OMP_NUM_THREADS", "1")
-# Without credentials, the S3 client would ask the metadata address of EC2 for some.
-os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
+# Without credentials, the clients of S3 and Google Cloud would ask a metadata address for some.
+os.environ["AWS_EC2_METADATA_DISABLED"] = os.environ["NO_GCE_CHECK"] = "true"
 
 # Every run tries the same examples. `pytest tests/properties --hypothesis-profile long` tries many new ones.
 settings.register_profile(

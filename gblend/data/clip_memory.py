@@ -28,7 +28,7 @@ from gblend.data.stored_clip import Encoded, StoredClip
 from gblend.schemas import DatasetInfo, FeatureSpec, TensorSpec, feature_file
 from gblend.schemas.layout import DATASET_FILE
 from gblend.schemas.tables import pc
-from gblend.storage.files import is_local, open_fs, read_bytes
+from gblend.storage.files import Store, is_local, read_bytes
 from gblend.storage.flac import count_levels, read_levels
 from gblend.storage.shard_files import ShardFiles
 from gblend.storage.shared_memory import SharedMemory, SharedRow, SharedRows, make_row
@@ -123,7 +123,7 @@ class ClipMemory:
 
     def __init__(self, files: ShardFiles, info: DatasetInfo, limit_bytes: int | None) -> None:
         path = f"{files.data.rstrip('/')}/{DATASET_FILE}"
-        changed_ns = os.stat(open_fs(path)[1]).st_mtime_ns if is_local(path) else 0
+        changed_ns = os.stat(Store(path).root).st_mtime_ns if is_local(path) else 0
         key = f"{path} {changed_ns} {hashlib.sha256(read_bytes(path)).hexdigest()}"
         self._files, self._info, self._memory = files, info, SharedMemory(key, limit_bytes)
         self._shards = [shard for shard in info.shards if shard.clips]

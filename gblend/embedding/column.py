@@ -26,7 +26,7 @@ from gblend.schemas.tensor import TensorSpec, read_tensor_spec, require_custom_n
 from gblend.storage.dataset_files import read_ledger, read_shard_table
 from gblend.storage.files import Store
 from gblend.storage.scratch import process_scratch
-from gblend.storage.store_errors import refuse_credentials
+from gblend.storage.urls import check_url
 
 logger = logging.getLogger(PROGRESS)
 
@@ -49,7 +49,7 @@ class ColumnConfig:
 
     def __post_init__(self) -> None:
         for url in (self.data, self.values):
-            refuse_credentials(url)
+            check_url(url)
         require_custom_name(self.name, what="name")
 
 

@@ -28,7 +28,7 @@ from gblend.schemas.layout import ShardDone, feature_file
 from gblend.schemas.tensor import TensorForm, require_custom_name, tensor_schema
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.shard_files import ShardFiles
-from gblend.storage.store_errors import refuse_credentials
+from gblend.storage.urls import check_url
 
 logger = logging.getLogger(__name__)
 
@@ -59,7 +59,7 @@ class EmbedConfig:
     """Whether to refuse or replace a modality of this name that another encoder made."""
 
     def __post_init__(self) -> None:
-        refuse_credentials(self.data)
+        check_url(self.data)
         require_custom_name(self.name, what="name")
         require(self.fps > 0, "fps", "positive", self.fps)
         require(self.batch_size >= 1, "batch_size", "at least 1", self.batch_size)

@@ -23,7 +23,7 @@ from gblend.schemas.features import fingerprint_of
 from gblend.schemas.layout import ShardDone
 from gblend.schemas.tensor import require_custom_name
 from gblend.storage.dataset_files import read_dataset_info
-from gblend.storage.store_errors import refuse_credentials
+from gblend.storage.urls import check_url
 
 FORMAT = 1
 """Format of the files. It does not depend on the format of the dataset."""
@@ -49,7 +49,7 @@ class TranscribeConfig:
     """Whether to refuse or replace a column of this name that another model wrote."""
 
     def __post_init__(self) -> None:
-        refuse_credentials(self.data)
+        check_url(self.data)
         require_custom_name(self.name, what="name")
         require(self.batch_size >= 1, "batch_size", "at least 1", self.batch_size)
 

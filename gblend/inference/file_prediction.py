@@ -11,7 +11,7 @@ import numpy as np
 
 from gblend.data.choose_window import CENTRAL, Views
 from gblend.embedding.extractor import MOTION, is_extractor
-from gblend.errors import JobError
+from gblend.errors import JobError, StoreError
 from gblend.inference.clip_prediction import predict_windows, required_modalities, without_speech
 from gblend.inference.clip_windows import embed_windows
 from gblend.inference.computing import computing, has_spare_core
@@ -91,7 +91,7 @@ def predict_files(
             if catches and prediction.error is None:
                 model.last_good_clip = source, decoded
         except Exception as error:
-            if not catches:
+            if not catches or isinstance(error, StoreError):
                 raise
             _require_still_working(model, job, views, on_features=source.is_tensors)
             message = one_line(f"{type(error).__name__}: {error}")

@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import cache, lru_cache
 from typing import Any
+from urllib.parse import unquote
 
 import pyarrow as pa
 
@@ -35,10 +36,11 @@ from gblend.pipelines.annotations.text_beside import ENDINGS
 from gblend.pipelines.annotations.text_files import shorten
 from gblend.pipelines.decoding.clip_types import AudioFile, ClipFailure, DecodeJob
 from gblend.pipelines.settings import TENSOR_EXTENSIONS
-from gblend.storage.files import Store, is_directory, list_directory, one_line_no_space
+from gblend.storage.files import is_directory, list_directory, one_line_no_space
 from gblend.storage.paths import absolute
 from gblend.storage.scratch import process_scratch
-from gblend.storage.store_errors import is_refused, refuse_credentials
+from gblend.storage.store_errors import is_refused
+from gblend.storage.urls import WEB, check_url, hide_signature, whole_link
 
 logger = logging.getLogger(__name__)
 
@@ -163,11 +165,14 @@ def sources_of(files: Iterable[Any], *, follow_links: bool = False, tensors: boo
             continue
         if not isinstance(file, str | os.PathLike):
             raise InputError(f"a file must be a path, a URL, bytes or an open binary file, got {type(file).__name__}")
-        name = os.fsdecode(file)
-        refuse_credentials(name)
+        name = hide_signature(os.fsdecode(file))
+        check_url(name)
         remote = "://" in name
         if is_folder(name):
             yield from _sources_in(name, follow_links=follow_links, tensors=tensors)
+            continue
+        if name.startswith(WEB):
+            yield _source_on_web(name)
             continue
         # A link that the user names may lead anywhere. A link found in a folder must stay in it.
         root, _, uri = (name if remote else os.path.realpath(name)).rpartition("/")
@@ -179,11 +184,18 @@ def sources_of(files: Iterable[Any], *, follow_links: bool = False, tensors: boo
         yield Source(name=name, root=root or "/", uri=uri, audio=audio, follow_links=follow_links)
 
 
+def _source_on_web(url: str) -> Source:
+    """Return the source of a link. Its root has the whole query, because that may choose the file."""
+    address, mark, query = whole_link(url).partition("?")
+    folder, _, name = address.rpartition("/")
+    return Source(name=str(url), root=folder + mark + query, uri=unquote(name))
+
+
 def is_folder(name: str) -> bool:
     """Whether a path is a folder. A URL is one if it ends with a slash, or if its store has files below it."""
     if "://" not in name:
         return os.path.isdir(name)
-    if name.endswith("/") or name.startswith(("http://", "https://")) or os.path.splitext(name)[1]:
+    if name.endswith("/") or name.startswith(WEB) or os.path.splitext(name)[1]:
         return name.endswith("/")  # Asking for each of many files would take long.
     return is_directory(name)
 
@@ -246,9 +258,9 @@ def _left_out_notes(folder: str, files: Any, clips: Any) -> list[str]:
 
 
 def _audio_in_store(folder: str) -> dict[str, AudioFile]:
-    """Return the audio file of each video in a remote folder. Web servers list none."""
+    """Return the audio file of each video in a remote folder."""
     try:
-        names = pa.array([] if Store(folder).is_web else [*list_directory(folder)], pa.string())
+        names = pa.array([*list_directory(folder)], pa.string())
     except StoreError as error:
         if not is_refused(error):  # Otherwise, reading a file may be allowed all the same.
             raise

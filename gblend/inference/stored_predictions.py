@@ -17,11 +17,13 @@ import pyarrow as pa
 
 from gblend.inference.prediction_directory import PredictionDirectory, write_part
 from gblend.inference.sources import Source
+from gblend.pipelines.annotations.files import is_media
 from gblend.pipelines.shards.media_digests import media_versions
 from gblend.schemas.tables import REASONS
 from gblend.storage.documents import read_object, write_json
 from gblend.storage.files import REQUESTS_IN_FLIGHT, exists, is_local
 from gblend.storage.paths import absolute
+from gblend.storage.urls import whole_link
 
 INPUTS_KEY, LIMITS_KEY = b"gblend.inputs", b"gblend.limits"
 """Schema metadata: the keys of the rows, and the limits of decoding under which clips have failed."""
@@ -67,10 +69,15 @@ def identify_clips(sources: Sequence[Source], *, with_text: bool) -> list[Clip]:
     clips = []
     for source, of_source in zip(located, files, strict=True):
         versions = [by_file[root].get(uri) for root, uri in of_source]
-        paths, replaces = [f"{root}/{uri}" for root, uri in of_source], source.audio and source.audio.replaces_track
+        paths, replaces = [_identity(*file) for file in of_source], source.audio and source.audio.replaces_track
         decisive = json.dumps([paths, versions, replaces, source.start_s, source.end_s, source.text])
         clips.append(Clip(source=source, versions=versions, key=sha256(decisive.encode()).hexdigest()[:16]))
     return clips
+
+
+def _identity(root: str, uri: str) -> str:
+    """Name a file. A new signature leaves it the same, unless only a token tells which file a link means."""
+    return f"{root if is_media(uri) else whole_link(root)}/{uri}"
 
 
 def keys_metadata(keys: Iterable[str]) -> dict[bytes, bytes]:

@@ -29,7 +29,7 @@ from gblend.errors import InputError
 from gblend.networks import distributed
 from gblend.schemas.features import fingerprint_of
 from gblend.storage.documents import write_json
-from gblend.storage.files import delete, list_directory, make_parent, read_bytes, with_retries, write_bytes
+from gblend.storage.files import Store, delete, list_directory, make_parent, read_bytes, write_bytes
 from gblend.training.train_state import APPENDED, State, merge_per_worker, split_per_worker
 
 logger = logging.getLogger(__name__)
@@ -255,7 +255,7 @@ def save_state(state: State, path: str) -> tuple[int, str]:
                 torch.save(state, buffer)
         return hashing_file.size, hashing_file.digest.hexdigest()
 
-    return with_retries(path, save)
+    return Store(path).change("", save)
 
 
 def load_state(path: str, index: Mapping[str, Any], name: str) -> State:

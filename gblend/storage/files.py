@@ -4,7 +4,7 @@
   object store publishes an object only when all of it has arrived.
 - A request to a remote store that fails is repeated a few times (`gblend.storage.store_errors.retry`). When that does
   not help, the error is a `StoreError`: one line with the URL and a hint, whatever exception the client of the store
-  has raised. Credentials that a store refuses are read again. Errors of local files are raised as they are.
+  has raised. `gblend.storage.clients` chooses the credentials. Errors of local files are raised as they are.
 - Listings never come from a cache, because other processes write to the same directories.
 
 `Store` is for many files of one directory. It keeps its file system open, so that threads share the connections.
@@ -14,39 +14,25 @@ import errno
 import hashlib
 import os
 import posixpath
-import tarfile
 import tempfile
-import threading
 import uuid
-import zipfile
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from functools import cache
 from pathlib import Path
 from typing import Any, TypeVar
 from urllib.parse import quote, unquote
 
-import fsspec
-import fsspec.config
 from fsspec.implementations.local import LocalFileSystem
 
 from gblend.errors import InputError, StoreError
 from gblend.process.system import sync
+from gblend.storage.clients import REQUESTS_IN_FLIGHT as REQUESTS_IN_FLIGHT, Client, open_fs
 from gblend.storage.scratch import process_scratch
-from gblend.storage.store_errors import (
-    error_text,
-    is_about_credentials,
-    is_object_store,
-    missing_client_text,
-    refuse_credentials,
-    retry,
-)
+from gblend.storage.store_errors import DeniedError, error_text, is_object_store, retry
+from gblend.storage.urls import WEB, SignedUrl, hide_signature, whole_link
 
 Response = TypeVar("Response")
-
-REQUESTS_IN_FLIGHT = 32
-"""Requests of a process to a store at a time. With a latency of 50 ms, that allows 640 a second."""
 
 TEMPORARY = ".tmp-"
 """Start of the names of unfinished files."""
@@ -65,55 +51,31 @@ NO_SPACE = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 """Error numbers of a full disk, a used-up quota and a limit on file size."""
 
 
-def open_fs(url: str) -> tuple[Any, str]:
-    """Return the file system of a path or URL, and the path within that file system. Refuse a URL with credentials."""
-    refuse_credentials(url)
-    try:
-        return fsspec.core.url_to_fs(url, use_listings_cache=False, **_fs_options(url.partition("://")[0]))
-    except ImportError as error:
-        raise StoreError(missing_client_text(url, error)) from error
-    except ValueError as error:
-        raise InputError(f"{url} cannot be used ({error}); give a path, or a URL such as s3://bucket/folder") from error
-    except (tarfile.TarError, zipfile.BadZipFile) as error:
-        raise StoreError(f"{url} cannot be read as an archive ({error}); unpack it") from error
-
-
-def _fs_options(scheme: str) -> dict[str, Any]:
-    """Return the arguments for a file system.
-
-    By default, s3fs transfers ten parts of 50 MiB at once, and every worker of a node would need that memory. It would
-    also ask for the size of every object before reading it, and have only ten connections.
-    """
-    if scheme not in ("s3", "s3a"):
-        return {}
-    of_user = fsspec.config.conf.get("s3", {}).get("config_kwargs", {})
-    return {"max_concurrency": 1, "config_kwargs": {"max_pool_connections": REQUESTS_IN_FLIGHT, **of_user}}
-
-
-@cache
-def _replacing_client(process: int) -> AbstractContextManager[Any]:
-    """Return the lock of a process. A forked one must not inherit it, because another thread may hold it."""
-    return threading.Lock()
-
-
 @dataclass(slots=True)
 class Store:
     """A directory, addressed by path or URL. Names of files are relative to it; an empty name is the directory."""
 
     url: str
     """Local path or fsspec URL."""
-    fs: Any = field(init=False)
+    _client: Client = field(init=False, repr=False, compare=False)
     root: str = field(init=False)
     """The path of the directory in its file system."""
 
     def __post_init__(self) -> None:
-        self.fs, root = open_fs(self.url)
+        self.url = hide_signature(self.url)
+        self._client = Client(self.url)
+        root = self._client.path
         if is_object_store(self.fs) and not root.strip("/"):
             scheme = self.url.split("://")[0]
             raise InputError(f"{self.url} names no bucket; give {scheme}://BUCKET or {scheme}://BUCKET/DIRECTORY")
         self.root = root.rstrip("/") or "/"
         if self.fs.protocol == "tar" and not root and all(name.partition("/")[0] == "." for name in self.fs.index):
             self.root = "."  # As `tar -C FOLDER .` writes it.
+
+    @property
+    def fs(self) -> Any:
+        """The file system, to tell its kind. Requests go through `request` and `change`."""
+        return self._client.fs
 
     @property
     def is_local(self) -> bool:
@@ -123,7 +85,7 @@ class Store:
     @property
     def is_web(self) -> bool:
         """Whether the directory is on a web server, whose paths are URLs and whose directories look like files."""
-        return self.root.startswith(("http://", "https://"))
+        return self.root.startswith(WEB)
 
     def path(self, name: str) -> str:
         """Return the path of a file in the file system."""
@@ -133,26 +95,20 @@ class Store:
         return posixpath.join(self.root, name) if name else self.root
 
     def request(self, name: str, request: Callable[[Any, str], Response]) -> Response:
-        """Call ``request(file_system, path)`` for a file and return its result; repeat it if a remote store fails."""
+        """Call ``request(file_system, path)`` to read a file or list a directory; repeat it if a remote store fails."""
+        return self._repeat(self._client.read, name, request)
+
+    def change(self, name: str, request: Callable[[Any, str], Response]) -> Response:
+        """Like `request`, to write or delete. This is never tried without credentials."""
+        return self._repeat(self._client.authorized, name, request)
+
+    def _repeat(self, attempt: Callable[..., Any], name: str, request: Callable[[Any, str], Response]) -> Response:
         path = self.path(name)
-        return request(self.fs, path) if self.is_local else retry(lambda: self._authorized(request, path), url=self.url)
-
-    def _authorized(self, request: Callable[[Any, str], Response], path: str) -> Response:
-        """Make a request. If the credentials are refused, try once more with those that the user has now.
-
-        A client reads its keys once, and fsspec keeps the client for as long as the process lives.
-        """
-        fs = self.fs
-        try:
-            return request(fs, path)
-        except Exception as error:  # Clients raise errors of their own, which share no class.
-            if not (is_object_store(fs) and is_about_credentials(error)):
-                raise
-        with _replacing_client(os.getpid()):
-            if open_fs(self.url)[0] is fs:  # Otherwise, another thread or `Store` has made a new one.
-                fs.clear_instance_cache()
-            self.fs = open_fs(self.url)[0]
-        return request(self.fs, path)
+        if self.is_local:
+            return request(self.fs, path)
+        if self.is_web and (query := whole_link(self.url).partition("?")[2]):
+            path = f"{path}?{query}"
+        return retry(lambda: attempt(lambda fs: request(fs, path)), url=self.url)
 
     def read(self, name: str) -> bytes | None:
         """Return the contents of a file; None if it does not exist."""
@@ -166,6 +122,10 @@ class Store:
         try:
             # `fs.exists` would not do: for most file systems it is False after any error.
             return self.request(name, lambda fs, path: fs.info(path))
+        except DeniedError:
+            if not self.is_web or (isinstance(self.url, SignedUrl) and not name):
+                raise
+            return None  # A bucket on the web that may not be listed denies access to missing files.
         except (FileNotFoundError, NotADirectoryError):
             return None
 
@@ -240,7 +200,7 @@ class Store:
             if self.info(name) is None:
                 return
             with suppress(FileNotFoundError):  # Another process, or an earlier attempt, has removed some of it.
-                self.request(name, _remove)
+                self.change(name, _remove)
 
     def move(self, name: str, target: str) -> None:
         """Rename a file or a directory. In a remote store, all files are copied before any is removed."""
@@ -296,7 +256,7 @@ class Store:
             fs.mv(partial, path)
 
         try:
-            self.request(name, send)
+            self.change(name, send)
         except FileNotFoundError as error:  # An object needs no directory, so only the bucket can be missing.
             raise StoreError(f"{self.url} cannot be used: {error_text(error)}") from error
 
@@ -307,7 +267,7 @@ def is_local(url: str) -> bool:
 
 
 def with_retries(url: str, request: Callable[[Any, str], Response]) -> Response:
-    """Call ``request(file_system, path)`` and return its result; repeat it if a remote store fails."""
+    """Call ``request(file_system, path)`` to read, and return its result; repeat it if a remote store fails."""
     return Store(url).request("", request)
 
 

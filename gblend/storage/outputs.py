@@ -16,7 +16,6 @@ import os
 import random
 import re
 import socket
-import tempfile
 import threading
 import time
 import uuid
@@ -28,6 +27,7 @@ from gblend.errors import InputError, JobError, StoreError
 from gblend.process.system import is_running, process_start, process_table_id
 from gblend.process.termination import interrupt, stop_on_sigterm
 from gblend.storage.files import CLAIM, Store, make_parent
+from gblend.storage.store_errors import DISK_FAULTS, DeniedError, ObjectError
 
 logger = logging.getLogger(__name__)
 
@@ -62,11 +62,9 @@ def require_writable_file(path: str) -> None:
     with _explain_unwritable(path):
         if store.is_local:
             existing = next(folder for folder in Path(store.root).parents if os.path.lexists(folder))
-            tempfile.TemporaryFile(dir=existing).close()
+            _try_renaming(Store(str(existing)), output=path)
         else:
-            probe = Store(f"{path}.probe-{uuid.uuid4().hex[:8]}")
-            probe.put("", b"")
-            probe.request("", lambda fs, name: fs.rm_file(name))
+            _try_deleting(Store(f"{path}.probe-{uuid.uuid4().hex[:8]}"), "", output=path)
 
 
 def choose_output(named: str, default: str) -> str:
@@ -100,7 +98,13 @@ def claim_output(directory: str) -> Iterator[None]:
     made = [folder for folder in (path, *path.parents) if not os.path.lexists(folder)] if store.is_local else []
     with stop_on_sigterm():
         try:
+            with _explain_unwritable(store.url):
+                if not store.is_local:  # Before the claim, which could not be withdrawn.
+                    _try_deleting(store, _new_claim(), output=store.url)
             with _claimed(store):
+                with _explain_unwritable(store.url):
+                    if store.is_local:
+                        _try_renaming(store, output=store.url)
                 yield
         finally:
             for folder in made:
@@ -140,7 +144,47 @@ def find_unshared(claims: Sequence[str]) -> str | None:
     return None
 
 
+def _try_renaming(store: Store, *, output: str) -> None:
+    """Replace a local file by another and delete it, as jobs do. Named as claims, leftovers get removed."""
+    first, second = _new_claim(), _new_claim()
+    try:
+        for name in (first, second):
+            _write(store, name)
+        try:
+            with suppress(FileNotFoundError):  # Another thread has taken them for leftovers.
+                os.replace(store.path(first), store.path(second))
+                os.unlink(store.path(second))
+        except OSError as error:
+            if error.errno in DISK_FAULTS:
+                raise
+            raise InputError(
+                f"{output} cannot be written, because its file system cannot rename or delete files "
+                f"({error.strerror}); for a mounted bucket, give its URL instead, such as s3://bucket/directory"
+            ) from error
+    finally:
+        for name in (first, second):
+            with suppress(OSError):  # The error above says why.
+                os.unlink(store.path(name))
+
+
+def _try_deleting(store: Store, name: str, *, output: str) -> None:
+    """Write a remote file and delete it."""
+    _write(store, name)
+    try:
+        _remove(store, name)
+    except ObjectError as error:
+        raise DeniedError(
+            f"{output} cannot be used: files can be written there but not deleted, which jobs need; allow "
+            "s3:DeleteObject, storage.objects.delete or the deletion of blobs, in a bucket without a retention lock"
+        ) from error
+
+
 def _require_permanent(store: Store) -> None:
+    if store.is_web:
+        raise InputError(
+            f"{store.url} cannot be written (a web server is read-only, also with a signed link); use a path, or a URL "
+            "such as s3://bucket/directory"
+        )
     if store.is_local and RAY_WORKING_DIRECTORY in f"{os.path.realpath(store.root)}/":
         raise InputError(
             f"{store.url} is in Ray's temporary copy of the working directory, and would be deleted with it; give a "
@@ -207,10 +251,14 @@ def _lost_error(store: Store) -> JobError:
     )
 
 
+def _new_claim() -> str:
+    return f"{CLAIM}{process_table_id()}-{os.getpid()}-{process_start(os.getpid())}-{uuid.uuid4().hex[:8]}"
+
+
 def _acquire(store: Store) -> str:
     """Write a claim beside which there is no other live one, and return its name."""
     while True:
-        name = f"{CLAIM}{process_table_id()}-{os.getpid()}-{process_start(os.getpid())}-{uuid.uuid4().hex[:8]}"
+        name = _new_claim()
         with _explain_unwritable(store.url):
             if store.is_local:
                 os.makedirs(store.root, exist_ok=True)
@@ -310,7 +358,7 @@ def _write(store: Store, name: str, *, create: bool = True) -> None:
             file.write(text)
         return
     try:
-        store.request(name, lambda fs, path: (make_parent(fs, path), fs.pipe_file(path, text)))
+        store.change(name, lambda fs, path: (make_parent(fs, path), fs.pipe_file(path, text)))
     except FileNotFoundError:
         store.put(name, text)  # It explains that the bucket is missing.
 
@@ -326,4 +374,4 @@ def _withdraw(store: Store, name: str) -> None:
 
 def _remove(store: Store, name: str) -> None:
     with suppress(FileNotFoundError):
-        store.request(name, lambda fs, path: fs.rm_file(path))
+        store.change(name, lambda fs, path: fs.rm_file(path))

@@ -8,7 +8,7 @@ import os
 from typing import Any
 
 from gblend.errors import InputError
-from gblend.storage.store_errors import refuse_credentials
+from gblend.storage.urls import SignedUrl, check_url, hide_signature
 
 FORMATS = (
     *(".csv", ".tsv", ".json", ".jsonl", ".ndjson", ".parquet", ".feather", ".arrow", ".xls", ".xlsx", ".ods"),
@@ -29,7 +29,7 @@ def path_text(path: Any) -> str:
             f"a path or URL is needed, got a {type(path).__name__}; for features in memory, "
             'gblend.Dataset.from_arrays({"audio": X_audio, "video": X_video}, y, out="data") writes a dataset'
         )
-    return os.fspath(path)
+    return hide_signature(os.fspath(path))
 
 
 def absolute(path: Any) -> str:
@@ -39,13 +39,15 @@ def absolute(path: Any) -> str:
     Ray's temporary copy of the working directory.
 
     Raises:
-        InputError: It is no path, or a URL that contains credentials.
+        InputError: It is no path, or a URL that `check_url` refuses.
 
     >>> absolute("s3://bucket/data/"), absolute("file:///"), absolute("/data//runs/")
     ('s3://bucket/data', 'file:///', '/data/runs')
     """
     path = path_text(path)
-    refuse_credentials(path)
+    check_url(path)
+    if isinstance(path, SignedUrl):
+        return path
     scheme, separator, rest = path.partition("://")
     if not separator:
         return os.path.abspath(path)
@@ -62,7 +64,7 @@ def require_suffix(out: str, *allowed: str, holds: str) -> None:
         ...
     gblend.errors.InputError: scores.csv would hold JSON; let its name end with .json
     """
-    refuse_credentials(out)
+    check_url(out)
     if out.endswith("/") or os.path.isdir(out):
         raise InputError(f"{out} is a folder; name a file in it that ends with {' or '.join(allowed)}")
     suffix = os.path.splitext(out)[1].lower()

@@ -228,7 +228,7 @@ class ShardCache:
     def _download(self, file: StoredFile, descriptor: int) -> None:
         try:
             self._download_in_blocks(file, descriptor, block_bytes=CHUNK_BYTES)
-        except NoRangesError:  # As one stream, which cannot continue after an error.
+        except NoRangesError:  # As one stream, which starts again after an error.
             self._download_in_blocks(file, descriptor, block_bytes=0)
 
     def _download_in_blocks(self, file: StoredFile, descriptor: int, *, block_bytes: int) -> None:

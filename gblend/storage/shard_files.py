@@ -19,7 +19,7 @@ import pyarrow as pa
 from gblend.errors import InputError
 from gblend.schemas.layout import DONE_FILE, DatasetInfo, ShardDone, feature_file
 from gblend.storage.dataset_files import HINT, read_dataset_index, read_done, read_shard_table
-from gblend.storage.files import REQUESTS_IN_FLIGHT, Store, is_local, open_fs
+from gblend.storage.files import REQUESTS_IN_FLIGHT, Store, is_local
 from gblend.storage.open_file import open_file
 from gblend.storage.range_file import RangeFile, request_pool
 from gblend.storage.shard_cache import DOWNLOAD_ATTEMPTS, ShardCache, StoredFile
@@ -110,7 +110,7 @@ class ShardFiles:
                 return pa.ipc.open_file(pa.BufferReader(self.copies.open(self.stored(shard, file))), options=options)
             if self.is_local:
                 # The file is closed and stays mapped: a large dataset has more files than a process may have open.
-                with pa.memory_map(open_fs(path)[1]) as source:
+                with pa.memory_map(Store(path).root) as source:
                     return pa.ipc.open_file(pa.BufferReader(source.read_buffer()), options=options)
             return pa.ipc.open_file(pa.PythonFile(open_file(path), mode="r"), options=options)
         except FileNotFoundError:

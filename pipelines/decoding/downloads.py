@@ -10,9 +10,10 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 
+from gblend.errors import StoreError
 from gblend.pipelines.decoding.clip_types import DecodeLimits
-from gblend.pipelines.decoding.download_space import NoSpaceError
 from gblend.pipelines.decoding.local_media import local_media
+from gblend.storage.urls import whole_link
 
 
 class Download:
@@ -25,10 +26,10 @@ class Download:
         self._videos, self._uri = videos, uri
         self._paths: dict[str, str] = {}
         self._files, self._fetching = ExitStack(), threading.Lock()
-        self._no_space: NoSpaceError | None = None
+        self._fault: StoreError | None = None
 
     def fetch(self, limits: DecodeLimits, *, audio_uri: str = "", on_chunk: Callable[[], object] = lambda: None) -> str:
-        """Return the local path, or raise a `DecodeError`. Other threads wait, and try again unless the disk is full.
+        """Return the local path, or raise a `DecodeError`. Other threads wait, and share a fault of disk or store.
 
         With ``audio_uri``, it is that of the video's audio file, which is kept as long as the video.
         """
@@ -39,8 +40,8 @@ class Download:
 
         uri = audio_uri or self._uri
         with self._fetching:
-            if self._no_space is not None:
-                raise self._no_space
+            if self._fault is not None:
+                raise self._fault
             if uri not in self._paths:
                 # An audio file must not wait, because its video holds room that others may wait for.
                 waiting = None if audio_uri else on_wait
@@ -49,8 +50,8 @@ class Download:
                 )
                 try:
                     self._paths[uri] = self._files.enter_context(media)
-                except NoSpaceError as error:
-                    self._no_space = error
+                except StoreError as error:
+                    self._fault = error
                     raise
             return self._paths[uri]
 
@@ -68,7 +69,7 @@ _held_lock = threading.Lock()
 def keep_download(videos: str, uri: str) -> Iterator[Download]:
     """Keep the download of a file for later during a ``with`` block, unless the disk is needed. It fetches nothing."""
     with _held_lock:
-        download = _held.setdefault((videos, uri), Download(videos, uri))
+        download = _held.setdefault((whole_link(videos), uri), Download(videos, uri))
         download.holders += 1
     try:
         yield download
@@ -76,7 +77,7 @@ def keep_download(videos: str, uri: str) -> Iterator[Download]:
         with _held_lock:
             download.holders -= 1
             if not download.holders:
-                _held.pop((videos, uri)).delete()
+                _held.pop((whole_link(videos), uri)).delete()
 
 
 @contextmanager

@@ -39,7 +39,7 @@ class NotAFileError(DecodeError):
 
 
 class UnavailableError(DecodeError):
-    """The file exists but cannot be read now, for example because of permissions or the network."""
+    """The file exists but cannot be read now, for example because of permissions or cold storage."""
 
     reason = "unavailable"
 

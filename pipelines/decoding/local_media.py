@@ -10,13 +10,11 @@ import os
 import stat
 import tempfile
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
-from typing import Any
+from contextlib import contextmanager
 
 from gblend.errors import StoreError
 from gblend.pipelines.decoding.download_space import DOWNLOAD_PREFIX, HINT, NoSpaceError, reserve
 from gblend.pipelines.decoding.errors import (
-    DecoderStartError,
     MissingFileError,
     NotAFileError,
     OutsideRootError,
@@ -24,8 +22,9 @@ from gblend.pipelines.decoding.errors import (
     UnavailableError,
 )
 from gblend.storage.files import NO_SPACE, Store
+from gblend.storage.open_file import RemoteFile
 from gblend.storage.scratch import process_scratch
-from gblend.storage.store_errors import error_text, is_missing, is_object_store
+from gblend.storage.store_errors import ObjectError, is_missing, is_object_store, lacks_cause
 
 NO_SUCH_PATH = frozenset({errno.ENAMETOOLONG, errno.ENOTDIR, errno.ELOOP})
 """Errors of paths at which no file can exist, now or later."""
@@ -69,6 +68,9 @@ def _require_plain_path(uri: str) -> None:
         raise OutsideRootError(f"{uri!r} is not a plain path below the video root")
 
 
+MAX_KEY_BYTES = 1024
+"""Longest name of an object."""
+
 READ_BYTES = 16 << 20
 """Bytes of a download that are held in memory at a time."""
 
@@ -87,7 +89,8 @@ def local_media(
 
     The size of a download is checked against what the store states and again while downloading, because the stated size
     may be wrong. ``on_chunk`` can end a download by raising `DecoderStartError`. With ``on_wait``, a download waits for
-    room on the disk (`reserve`). One that finds none is a `NoSpaceError`.
+    room on the disk (`reserve`). One that finds none is a `NoSpaceError`. An outage that outlasts the retries, or
+    credentials that no longer count, are a `StoreError` too: they are not the fault of a clip, and stop the job.
     """
     root = Store(videos)
     if root.is_local:
@@ -98,25 +101,29 @@ def local_media(
         raise OutsideRootError(f"{uri!r} asks for a version of an object; give the path alone")
     if not uri or uri.endswith("/"):
         raise NotAFileError(f"{uri!r} is not a file")
+    if is_object_store(root.fs) and len(root.path(uri).partition("/")[2].encode(errors="replace")) > MAX_KEY_BYTES:
+        raise MissingFileError(f"{uri!r} cannot be the path of a file: it is too long")
     with tempfile.TemporaryDirectory(prefix=DOWNLOAD_PREFIX, dir=process_scratch()) as folder:
         # Only the file name extension is kept, because FFmpeg recognizes some containers by it.
         extension = os.path.splitext(uri)[1]
         path = os.path.join(folder, "media" + (extension if extension.isascii() and extension[1:].isalnum() else ""))
         try:
             _download(root, uri, path, max_bytes=max_bytes, on_chunk=on_chunk, on_wait=on_wait)
-        except (TooLargeError, NotAFileError, UnavailableError, DecoderStartError, NoSpaceError):
+        except ObjectError as error:
+            raise UnavailableError(f"{uri!r} cannot be fetched: {error}") from None
+        except NoSpaceError:
             raise
         except StoreError as error:
-            raise UnavailableError(f"{uri!r} cannot be fetched: {error}") from None
-        except Exception as error:  # Clients raise errors of their own, which share no class.
-            if isinstance(error, OSError) and error.errno in NO_SPACE:
+            raise type(error)(f"{uri!r} cannot be fetched: {error}") from error
+        except OSError as error:
+            if error.errno in NO_SPACE:
                 raise NoSpaceError(
                     f"there is no space left in TMPDIR ({tempfile.gettempdir()}) to download {uri!r}: "
                     f"{error.strerror}; {HINT}: what is finished is kept"
                 ) from error
-            if isinstance(error, FileNotFoundError) and is_missing(error):
+            if is_missing(error):
                 raise MissingFileError(f"{uri!r} does not exist below the video root") from None
-            raise UnavailableError(f"{uri!r} cannot be fetched: {error_text(error)}") from None
+            raise
         yield resolve(folder, os.path.basename(path))
 
 
@@ -130,22 +137,16 @@ def _download(
     on_wait: Callable[[], object] | None,
 ) -> None:
     """Copy a remote file to the local path ``target``; fail if it does not arrive whole."""
-    fs, path = root.fs, root.path(uri)
-    with ExitStack() as files:
-        # Without a cache, because fsspec would read up to 50 MB ahead. This transfers nothing yet.
-        source = None if root.is_web else files.enter_context(fs.open(path, "rb", cache_type="none"))
-        info: dict[str, Any] = getattr(source, "details", None) or fs.info(path)
+    with _open(root, uri) as source, open(target, "wb") as file:
+        info = source.info
         if info["type"] != "file":
             raise NotAFileError(f"{uri!r} is not a file")
         size: int | None = info.get("size")
         if max_bytes is not None and size is not None and size > max_bytes:
             raise TooLargeError(f"{uri!r} has {size:,} bytes, allowed are {max_bytes:,}")
-        file = files.enter_context(open(target, "wb"))
         reserve(file, size or 0, on_wait=on_wait if size else None)
-        if source is None:  # As one stream, because web servers may lack ranges. They would end it during a wait.
-            source = files.enter_context(fs.open(path, "rb", block_size=0))
         copied = 0
-        while chunk := source.read(READ_BYTES):
+        while chunk := source.read_chunk(READ_BYTES):
             on_chunk()
             copied += len(chunk)
             if max_bytes is not None and copied > max_bytes:
@@ -153,3 +154,15 @@ def _download(
             file.write(chunk)
     if size is not None and copied != size:
         raise UnavailableError(f"{uri!r} ended after {copied:,} of {size:,} bytes")
+
+
+def _open(root: Store, uri: str) -> RemoteFile:
+    """Open a remote file. This transfers nothing yet."""
+    # Web servers may lack byte ranges. Elsewhere, the cache of fsspec would read up to 50 MB ahead.
+    options = {"block_size": 0} if root.is_web else {"cache_type": "none"}
+    try:
+        return RemoteFile(root, uri, **options)
+    except StoreError as error:
+        if lacks_cause(error):  # The refusal of a read tells bad keys from a file that is denied.
+            root.request(uri, lambda fs, path: fs.cat_file(path, start=0, end=1))
+        raise

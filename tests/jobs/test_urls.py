@@ -24,8 +24,10 @@ def command(job: str, *, data: str, out: str) -> list[str]:
 
 
 def told(capsys: pytest.CaptureFixture[str]) -> str:
-    """The one line on stderr, after that of a job that starts slowly."""
-    (line,) = (line for line in capsys.readouterr().err.splitlines() if not line.endswith(": loading PyTorch"))
+    """The one line on stderr, after that of a job that starts slowly or waits."""
+    (line,) = (
+        line for line in capsys.readouterr().err.splitlines() if not line.endswith((": loading PyTorch", "two minutes"))
+    )
     return line
 
 
@@ -42,8 +44,9 @@ def test_credentials_in_a_url_are_refused_without_repeating_them(job, where, tmp
 @pytest.mark.parametrize("job", COMMANDS)
 def test_a_client_that_is_not_installed_is_one_line(job, tmp_path, capsys, monkeypatch):
     monkeypatch.setitem(sys.modules, "gcsfs", None)
+    monkeypatch.delitem(sys.modules["fsspec.registry"]._registry, "gs", raising=False)  # Another test has used it.
     assert main(command(job, data="gs://bucket/data", out=str(tmp_path / "out"))) == 1
-    assert "pip install 'gcsfs'" in told(capsys)
+    assert "pip install 'gblend[gcs]'" in told(capsys)
 
 
 @pytest.fixture
@@ -63,7 +66,7 @@ def test_a_store_that_does_not_respond_is_one_line(job, lost, tmp_path, capsys):
     assert main(command(job, data="s3://bucket/data", out=str(tmp_path / "out"))) == 1
     line = told(capsys)
     assert line.startswith("error: s3://bucket/data")
-    assert "cannot be used, 4 attempts failed: EndpointConnectionError; check the network" in line
+    assert "cannot be used, 7 attempts failed: EndpointConnectionError; check the network" in line
     assert "127.0.0.1" not in line
 
 

@@ -129,7 +129,7 @@ def test_a_shard_whose_files_stop_arriving_is_not_there_and_the_rerun_makes_it(
     with monkeypatch.context() as patch:
         patch.setattr(store.fs, "put_file", failing)
         patch.setattr("time.sleep", lambda seconds: None)
-        with pytest.raises(StoreError, match=r"s3://.*/data cannot be used, 4 attempts failed: ConnectionResetError; "):
+        with pytest.raises(StoreError, match=r"s3://.*/data cannot be used, 7 attempts failed: ConnectionResetError; "):
             write_shard(SHARD, rows, settings)
     assert len(sent) == lost
     assert find_done(store, SHARD) is None

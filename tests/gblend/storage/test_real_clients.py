@@ -41,7 +41,9 @@ class Handler(BaseHTTPRequestHandler):
         key = re.search(r"Credential=(\w+)", self.headers.get("Authorization", ""))
         span = re.fullmatch(r"bytes=(\d+)-(\d+)", self.headers.get("Range", ""))
         data = self.server.files[self.path.rpartition("/")[2]]
-        if key and key[1] != self.server.key:
+        if not key and self.path.startswith("/bucket/"):
+            self.reply(403, b"<Error><Code>AccessDenied</Code></Error>")
+        elif key and key[1] != self.server.key:
             self.reply(400, b"<Error><Code>ExpiredToken</Code></Error>")
         elif not (span and self.server.has_ranges):
             self.reply(200, data)

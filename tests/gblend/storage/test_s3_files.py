@@ -11,7 +11,6 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from gblend.errors import StoreError
-from gblend.pipelines.decoding.errors import UnavailableError
 from gblend.pipelines.decoding.local_media import local_media
 from gblend.storage.files import Store
 from tests.support.s3_objects import objects, put
@@ -105,6 +104,7 @@ def test_credentials_that_are_wrong_or_may_not_write_are_said_without_repeating_
         assert s3_server.endpoint not in str(caught.value)
         return str(caught.value)
 
+    monkeypatch.setenv("AWS_MAX_ATTEMPTS", "1")  # moto then fails at requests without credentials.
     enforce("0")
     try:
         assert "access key is not known" in problem("AKIAUNKNOWN", "some-secret")
@@ -128,13 +128,13 @@ def refusing_endpoint(monkeypatch):
         fs.clear_instance_cache()
 
 
-def test_a_network_that_fails_is_unavailable_for_input_and_an_error_for_output(refusing_endpoint, monkeypatch):
-    with pytest.raises(UnavailableError) as caught, local_media("s3://bucket/v", "a.mp4"):
+def test_a_network_that_fails_is_an_error_for_input_and_output(refusing_endpoint, monkeypatch):
+    monkeypatch.setattr("time.sleep", lambda seconds: None)
+    with pytest.raises(StoreError) as caught, local_media("s3://bucket/v", "a.mp4"):
         pass
     assert "EndpointConnectionError" in str(caught.value)
     assert "127.0.0.1" not in str(caught.value)
-    monkeypatch.setattr("time.sleep", lambda seconds: None)
-    with pytest.raises(StoreError, match=r"s3://bucket/data cannot be used, 4 attempts failed: EndpointConnectionErr"):
+    with pytest.raises(StoreError, match=r"s3://bucket/data cannot be used, 7 attempts failed: EndpointConnectionErr"):
         Store("s3://bucket/data").write("x", b"1")
 
 

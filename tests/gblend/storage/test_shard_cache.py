@@ -255,7 +255,7 @@ def test_a_source_that_breaks_off_is_asked_again(breaking, tmp_path):
 
 def test_a_source_that_breaks_off_again_and_again_is_one_line(breaking, tmp_path):
     Breaking.breaks = 100
-    with pytest.raises(StoreError, match=r"^memory://source/a cannot be used, 4 attempts failed: TimeoutError; check"):
+    with pytest.raises(StoreError, match=r"^memory://source/a cannot be used, 7 attempts failed: TimeoutError; check"):
         make_cache(tmp_path).fetch(breaking)
     assert Breaking.breaks == 96
 

@@ -75,13 +75,13 @@ def test_a_store_that_fails_now_and_then_gives_what_a_disk_gives(flaky, tmp_path
         lambda path: exists(f"{path}/a"),
     ],
 )
-def test_a_store_that_never_responses_is_one_line_after_four_attempts_and_says_no_more_than_it_must(flaky, use):
+def test_a_store_that_never_responses_is_one_line_after_seven_attempts_and_says_no_more_than_it_must(flaky, use):
     flaky.period = 1
     with pytest.raises(
-        StoreError, match=r"^memory://flaky\S* cannot be used, 4 attempts failed: ClientError; "
+        StoreError, match=r"^memory://flaky\S* cannot be used, 7 attempts failed: ClientError; "
     ) as caught:
         use("memory://flaky")
-    assert (flaky.requests, flaky.waits_s) == (4, [1.0, 4.0, 16.0])
+    assert (flaky.requests, flaky.waits_s) == (7, [1.0, 4.0, 16.0, 16.0, 30.0, 30.0])
     assert not any(part in str(caught.value) for part in (SECRET, "\n"))
 
 
@@ -133,7 +133,8 @@ def test_that_a_file_is_not_there_is_a_response(flaky):
 
 def test_a_url_whose_client_is_not_installed_names_the_package(monkeypatch):
     monkeypatch.setitem(sys.modules, "gcsfs", None)
-    with pytest.raises(StoreError, match=r"^gs://bucket cannot be used: .*: pip install 'gcsfs', on Ray"):
+    monkeypatch.delitem(sys.modules["fsspec.registry"]._registry, "gs", raising=False)  # Another test has used it.
+    with pytest.raises(StoreError, match=r"^gs://bucket cannot be used: .*: pip install 'gblend\[gcs\]', on Ray"):
         read_dataset_info("gs://bucket")
 
 

@@ -1,0 +1,100 @@
+"""Secrets in URLs, and URLs that have become paths.
+
+A password is refused. A signed link of the web is used, as a `SignedUrl`: its text lacks the signature, so whatever
+prints, stores or compares it is safe without knowing about signatures. Only a request sends the whole link.
+"""
+
+import os
+import re
+from typing import Any, Self
+
+from gblend.errors import InputError
+
+WEB = ("http://", "https://")
+
+CREDENTIALS = re.compile(r"://[^/@]*:[^/@]*@|\bs3a?://(?!arn:)[^/]*:")
+"""Finds a password in a URL. A secret key for S3 may contain slashes, but the name of a bucket contains no colon."""
+
+SECRET = re.compile(
+    r"(?i)[^=]*(signature|token|secret|credential|password|hmac|jwt)[^=]*="
+    r"|[^=]*(sig|key|auth|authorization)=|(sign|hdnts|hdnea|md5|verify)="
+)
+"""Matches the parameters of a query that grant access, in the clouds and in content delivery networks."""
+
+SIGNING = re.compile(
+    r"(?i)(x-(amz|goog|oss)-[^=]*|(aws|oss)accesskeyid|googleaccessid|expires|policy|key-pair-id|keyname"
+    r"|s[eiprstv]|s(pr|ip|rt|dd|es)|sk(oid|tid|[estv]))="
+)
+"""Matches those that come with a signature and do not choose the file. The short ones are Azure's."""
+
+QUERY = re.compile(r"(:/[^\s?]*)\?([^\s\"<>\\]*[^\s\"<>\\',.;:)\]])")
+"""Finds the query of a URL in a text."""
+
+COLLAPSED = re.compile(r"(^|/)(s3a?|gs|gcs|abfss?|az|adl|https?|hf|hdfs|s?ftp|oss|r2|memory):/(?!/)")
+"""Finds what ``pathlib`` and ``os.path`` leave of the start of a URL."""
+
+
+class SignedUrl(str):
+    """The text of a link without its signature. Copies and pickles, as for workers, keep the link; JSON does not."""
+
+    link: str
+
+    def __new__(cls, link: str) -> Self:
+        """Wrap a link with a signature."""
+        url = super().__new__(cls, _unsigned(link))
+        url.link = link
+        return url
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return SignedUrl, (self.link,)
+
+
+def hide_signature(url: str) -> str:
+    """Return a signed link of the web as a `SignedUrl`, and any other path or URL as it is.
+
+    >>> url = hide_signature("https://host/a.pt?versionId=7&Expires=9&Signature=abc")
+    >>> url, whole_link(url)
+    ('https://host/a.pt?versionId=7', 'https://host/a.pt?versionId=7&Expires=9&Signature=abc')
+    """
+    return SignedUrl(url) if url.startswith(WEB) and _unsigned(url) != url else url
+
+
+def whole_link(url: str) -> str:
+    """Return a URL with its signature, for a request."""
+    return url.link if isinstance(url, SignedUrl) else url
+
+
+def without_signatures(text: str) -> str:
+    """Remove the signatures of all URLs in a text.
+
+    >>> without_signatures("'https://host/a.mp4?sv=2&sig=abc%3D' is not below https://host/v?page=2.")
+    "'https://host/a.mp4' is not below https://host/v?page=2."
+    """
+    return QUERY.sub(lambda match: _unsigned(match[0]), text)
+
+
+def _unsigned(url: str) -> str:
+    address, _, query = url.partition("?")
+    parameters = query.split("&")
+    if not any(map(SECRET.match, parameters)):
+        return url
+    kept = "&".join(each for each in parameters if not (SECRET.match(each) or SIGNING.match(each)))
+    return f"{address}?{kept}" if kept else address
+
+
+def check_url(url: str) -> None:
+    """Raise `InputError` if a URL contains credentials, which the error omits, or if it has become a local path."""
+    scheme, is_url, _ = url.partition("://")
+    if CREDENTIALS.search(url) or (is_url and not url.startswith(WEB) and _unsigned(url) != url):
+        raise InputError(
+            f"a URL must not hold credentials ({scheme}://...); give them in the environment, such as "
+            "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY or AZURE_STORAGE_SAS_TOKEN, or use a role"
+        )
+    collapsed = None if is_url else COLLAPSED.search(url)
+    # A folder that does have such a name can be given as ./s3: or by its absolute path.
+    if collapsed and not (collapsed[1] and os.path.isdir(url[: collapsed.end()])):
+        meant = _unsigned(f"{collapsed[2]}://{url[collapsed.end() :]}")
+        check_url(meant)
+        raise InputError(
+            f"{_unsigned(url)} is a local path, as pathlib.Path makes of a URL; give the string {meant!r} instead"
+        )
