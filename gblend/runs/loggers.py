@@ -19,10 +19,11 @@ from typing import Any, Protocol, runtime_checkable
 
 from gblend.config.settings import flatten_settings
 from gblend.errors import InputError
+from gblend.runs.event_files import TensorBoard
 from gblend.schemas.run import EpochRecord, EstimateRecord
 from gblend.schemas.steps import StepRecord
 from gblend.storage.documents import read_json, write_json
-from gblend.storage.files import delete, exists
+from gblend.storage.files import exists
 
 logger = logging.getLogger(__name__)
 
@@ -52,31 +53,6 @@ class LogService(Protocol):
     def close(self) -> None:
         """Mark the run as finished."""
         ...
-
-
-class TensorBoard:
-    """Event files in the run directory. They are rewritten when a run resumes, because no other program writes them."""
-
-    def __init__(self, directory: str) -> None:
-        from torch.utils.tensorboard import SummaryWriter
-
-        delete(directory)
-        self.records = self.step = 0
-        self._writer = SummaryWriter(directory)
-
-    def write(self, number: int, epoch: int, values: Mapping[str, float]) -> None:
-        """Store the values of one record."""
-        self.write_step(epoch, values)
-
-    def write_step(self, step: int, values: Mapping[str, float]) -> None:
-        """Store values at a position of their curves."""
-        for name, value in values.items():
-            self._writer.add_scalar(name, value, step)
-        self._writer.flush()
-
-    def close(self) -> None:
-        """Close the files."""
-        self._writer.close()
 
 
 @dataclass(frozen=True)
@@ -276,13 +252,15 @@ class RunLog:
             for record in self.steps[bisect_right(self.steps, service.step, key=lambda each: each.step) :]:
                 service.write_step(record.step, curve_points(record))
                 service.step = record.step
+            if isinstance(service, TensorBoard):  # One upload for all records, of which a resumed run has many.
+                service.flush()
         except Exception as error:  # Whatever fails at a service, the training continues.
             ended_s = time.monotonic()
             self._paused_until_s[name] = ended_s + PAUSE_FACTOR * max(0.0, ended_s - started_s - QUICK_S)
             if name in self._services:
                 missing = len(self.records) - self._services[name].records
                 missing += sum(record.step > self._services[name].step for record in self.steps)
-                problem = f"lacks {missing} records, which are kept for later"
+                problem = f"lacks {missing or 'its last'} records, which are kept for later"
             else:
                 problem = "cannot be opened, which is tried again later"
             logger.info(f"log {name} {problem}: {_one_line(error)}")
