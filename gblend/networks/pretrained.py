@@ -17,7 +17,9 @@ from torch import Tensor
 
 from gblend.errors import InputError
 from gblend.networks.resnet import Trunk
-from gblend.storage.files import read_bytes
+from gblend.storage.files import delete, read_bytes
+from gblend.storage.urls import WEB, hide_signature
+from gblend.storage.web_cache import cached_download
 
 CLASSIFIER = "fc."
 """Prefix of the parameters that are ignored."""
@@ -43,6 +45,7 @@ def load_pretrained(trunk: Trunk, path: str, *, modality: str = "rgb") -> None:
     repeated, and scaled by old / new. So an input with equal channels gives the same output. ``path`` is a path, an
     fsspec URL, or an http(s) URL. Files from the web are downloaded once per machine, to torch.hub's cache.
     """
+    path = hide_signature(path)
     state = _read(path)
     weights = _encoder_of_run(modality, state, path) or {
         _trunk_name(name): value for name, value in state.items() if not name.startswith(CLASSIFIER)
@@ -108,14 +111,13 @@ def adapt_channels(weight: Tensor, channels: int) -> Tensor:
 
 
 def _read(path: str) -> Mapping[str, Tensor]:
+    copy = cached_download(path, f"{torch.hub.get_dir()}/checkpoints") if path.startswith(WEB) else None
+    data = read_bytes(copy or path)
     try:
-        if re.match(r"https?://", path):
-            state = torch.hub.load_state_dict_from_url(path, map_location="cpu", weights_only=True, progress=False)
-        else:
-            state = torch.load(io.BytesIO(read_bytes(path)), map_location="cpu", weights_only=True)
-    except OSError:
-        raise
+        state = torch.load(io.BytesIO(data), map_location="cpu", weights_only=True)
     except Exception as error:
+        if copy:  # It may be a login page, and the next download the right file.
+            delete(copy)
         reason = str(error).strip().partition("\n")[0]
         raise InputError(f"{path} cannot be read as weights ({type(error).__name__}: {reason})") from error
     if not isinstance(state, Mapping) or not all(isinstance(value, Tensor) for value in state.values()):

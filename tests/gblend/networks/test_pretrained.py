@@ -212,19 +212,3 @@ def test_code_in_a_file_is_not_run(tmp_path):
 def test_a_missing_file_says_which(tmp_path):
     with pytest.raises(FileNotFoundError, match=r"nowhere\.pt"):
         load_pretrained(image_trunk(3, 18), str(tmp_path / "nowhere.pt"))
-
-
-def test_a_url_is_downloaded_and_only_tensors_are_read(monkeypatch):
-    seen = {}
-    state = trained(resnet18).state_dict()
-
-    def download(url, **options):
-        seen.update(url=url, **options)
-        return state
-
-    monkeypatch.setattr(torch.hub, "load_state_dict_from_url", download)
-    trunk = image_trunk(3, 18)
-    load_pretrained(trunk, "https://example.org/resnet18.pth")
-    assert seen["url"] == "https://example.org/resnet18.pth"
-    assert seen["weights_only"] is True
-    assert torch.equal(trunk.stem[0].weight, state["conv1.weight"])
