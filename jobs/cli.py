@@ -47,6 +47,7 @@ from gblend.jobs.terminal import (
 from gblend.process.collector import collect_rarely
 from gblend.process.invocation import invoked_as
 from gblend.process.termination import STATUS, Terminated, stop_on_sigterm
+from gblend.storage.urls import without_signatures
 
 __getattr__ = old_names(__name__)
 
@@ -143,7 +144,7 @@ def run(job: Job, argv: Sequence[str] | None = None, *, prog: str | None = None,
             raise
         if output_options.debug:
             traceback.print_exception(error)
-        print(f"error: {_one_line(failure)}", file=sys.stderr, flush=True)
+        print(f"error: {without_signatures(_one_line(failure))}", file=sys.stderr, flush=True)
         return 1
     except KeyboardInterrupt as stop:
         if output_options.debug:
@@ -224,7 +225,8 @@ def split_output_flags(argv: Sequence[str]) -> tuple[OutputOptions, list[str]]:
 def command_line() -> str:
     """Return the running command without its output flags, as a user would type it."""
     script = Path(sys.argv[0]).stem  # Of `python -m jobs.train` it is the job's.
-    return shlex.join(["gblend", *([script] if script in JOBS else []), *split_output_flags(sys.argv[1:])[1]])
+    words = map(without_signatures, split_output_flags(sys.argv[1:])[1])
+    return shlex.join(["gblend", *([script] if script in JOBS else []), *words])
 
 
 def prints_log(job: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
@@ -284,7 +286,7 @@ def _call(job: Job, arguments: list[str], prog: str | None) -> object:
             }
             return tyro.extras.subcommand_cli_from_dict(subcommands, args=arguments, prog=prog)
     except SystemExit:
-        print(shorten_complaint(complaint.getvalue()), end="", file=stderr)
+        print(without_signatures(shorten_complaint(complaint.getvalue())), end="", file=stderr)
         raise
 
 

@@ -23,7 +23,7 @@ from gblend.schemas import SPLITS, Task, decode_tasks
 from gblend.schemas.checks import require, require_choices
 from gblend.storage.files import write_bytes
 from gblend.storage.outputs import require_writable_file
-from gblend.storage.paths import PathLike, absolute, require_suffix
+from gblend.storage.paths import PathLike, absolute, path_text, require_suffix
 
 logger = logging.getLogger(__name__)
 
@@ -211,7 +211,7 @@ def _as_column(cells: list[Any]) -> pa.Array:
 
 
 def _as_text(value: Any) -> Any:
-    return os.fspath(value) if isinstance(value, os.PathLike) else value
+    return path_text(value) if isinstance(value, str | os.PathLike) else value
 
 
 def _arguments(name: str, options: dict[str, Any]) -> dict[str, Any]:

@@ -38,7 +38,7 @@ from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import to_json
 from gblend.storage.files import write_bytes
 from gblend.storage.outputs import choose_output, require_writable_file
-from gblend.storage.paths import PathLike, absolute, require_suffix
+from gblend.storage.paths import PathLike, absolute, path_text, require_suffix
 from gblend.workers.evaluate_run import EvaluationTask
 from gblend.workers.train_runs import result_text
 
@@ -361,8 +361,8 @@ class Run:
         self._require_own_model()
         return evaluate_events(
             run=self.path,
-            annotations=os.fspath(annotations),
-            videos=os.fspath(videos),
+            annotations=path_text(annotations),
+            videos=path_text(videos),
             bad_rows=bad_rows,
             follow_links=follow_links,
             split=split,

@@ -4,7 +4,6 @@ Each of these replaces the ones before it. Work that has started keeps the setti
 """
 
 import logging
-import os
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
@@ -43,7 +42,7 @@ from gblend.search.trial_config import SEARCH_FILE, TrialConfig, read_schedule
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import read_object
 from gblend.storage.files import exists, is_local, list_directory
-from gblend.storage.paths import PathLike, absolute
+from gblend.storage.paths import PathLike, absolute, path_text
 
 logger = logging.getLogger(__name__)
 
@@ -55,7 +54,7 @@ def load_schedule(schedule: Schedule | None) -> TrialConfig | None:
     """Read a schedule, if it is a file."""
     if isinstance(schedule, TrialConfig):
         return schedule
-    return read_schedule(os.fspath(schedule)) if schedule else None
+    return read_schedule(path_text(schedule)) if schedule else None
 
 
 def load_tuned_recipe(recipe: Recipe, schedule: TrialConfig | None) -> TrainConfig:

@@ -15,6 +15,7 @@ from gblend.errors import InputError
 from gblend.schemas import MODALITIES
 from gblend.schemas.checks import require, require_choices
 from gblend.schemas.features import STORED_MODALITIES
+from gblend.storage.urls import check_url, hide_signature
 
 Residual = Literal["basic", "bottleneck"]
 """Type of a residual block: two spatial convolutions, or one spatial convolution between two pointwise ones."""
@@ -199,6 +200,10 @@ class ModelConfig:
             "token_heads",
         ):
             require(getattr(self, name) >= 1, f"model.{name}", "at least 1", getattr(self, name))
+        for name in ("visual_weights", "audio_weights"):
+            if isinstance(url := getattr(self, name), str):
+                check_url(url)
+                object.__setattr__(self, name, hide_signature(url))
         for name in ("visual_layers", "audio_layers"):
             layers = getattr(self, name)
             require(min(layers, default=1) >= 1, f"model.{name}", "at least one block in every stage", list(layers))

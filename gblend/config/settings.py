@@ -22,6 +22,7 @@ from typing import Any
 from gblend.config.dotted_names import Settings, checked_name, setting_names, with_settings
 from gblend.config.train_config import Auto, TrainConfig
 from gblend.errors import InputError
+from gblend.storage.urls import hide_signature
 
 
 def setting_of(config: TrainConfig, name: str) -> Any:
@@ -147,7 +148,10 @@ def setting_differences(before: Settings, now: Settings, *, places: tuple[str, s
     >>> setting_differences({"epochs": 3, "rgb": {"fps": 15.0}}, {"epochs": 4, "rgb": {"fps": 8.0}})
     ['epochs: 3 there, 4 now', 'rgb.fps: 15.0 there, 8.0 now']
     """
-    old, new = flatten_settings(before), flatten_settings(now)
+    old, new = (  # Earlier releases stored the signatures of links.
+        {name: hide_signature(v) if isinstance(v, str) else v for name, v in flatten_settings(each).items()}
+        for each in (before, now)
+    )
     differing = sorted(name for name in {*old, *new} if old.get(name) != new.get(name))
     return [f"{name}: {old.get(name)} {places[0]}, {new.get(name)} {places[1]}" for name in differing]
 

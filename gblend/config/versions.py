@@ -14,6 +14,7 @@ from typing import Any
 
 from gblend.config.settings import Settings, flatten_settings, nest_settings
 from gblend.errors import InputError
+from gblend.storage.urls import without_signatures
 
 VERSION = 4
 
@@ -82,4 +83,7 @@ def upgrade_settings(stored: Settings, *, has_multi_label: bool) -> dict[str, An
     former = former_defaults(version, recipe=recipe, has_multi_label=has_multi_label)
     implied = {name: list(v) if isinstance(v, tuple) else v for name, v in former.items() if name not in flat}
     upgraded.get("blend", {}).pop("probe_pass", None)  # It decided where probes train, which changes no result.
+    for name in ("model.visual_weights", "model.audio_weights"):  # Earlier releases stored the signatures of links.
+        if isinstance(flat.get(name), str):
+            implied[name] = without_signatures(flat[name])
     return nest_settings({**upgraded, **implied, VERSION_KEY: version})

@@ -19,6 +19,7 @@ from gblend.pipelines.annotations.splits import SPLIT_ALIASES, draw_splits, give
 from gblend.pipelines.annotations.text_files import BadRow, Text
 from gblend.schemas.tables import SPLITS
 from gblend.schemas.task import LABEL_PREFIX, Task
+from gblend.storage.urls import without_signatures
 
 BadRows = Literal["refuse", "report"]
 """Refuse annotations with bad rows, or leave these rows out and list them in the report."""
@@ -146,6 +147,15 @@ class Labels:
     """Class indices as int32 or list<int32>. Null means that the clip is not labelled."""
 
 
+def _without_signatures(cells: pa.Table) -> pa.Table:
+    """Remove the signatures of links, because cells get into manifests, reports and errors."""
+    for at, column in enumerate(cells.columns):
+        if pa.types.is_string(column.type) and pc.any(pc.match_substring(column, "?")).as_py():
+            chunks = [[cell and without_signatures(cell) for cell in chunk.to_pylist()] for chunk in column.chunks]
+            cells = cells.set_column(at, cells.field(at), pa.chunked_array(chunks, column.type))
+    return cells
+
+
 class AnnotationRows:
     """The rows of all annotation files as text cells, with a mask of the rows that passed all checks so far.
 
@@ -156,7 +166,7 @@ class AnnotationRows:
         self, tables: Sequence[pa.Table], *, sources: Sequence[str], bad: Sequence[BadRow], bad_rows: BadRows
     ) -> None:
         self.bad_rows: BadRows = bad_rows
-        self.cells = pa.concat_tables(tables, promote_options="default")
+        self.cells = _without_signatures(pa.concat_tables(tables, promote_options="default"))
         self.sources = tuple(sources)
         self.bad = list(bad)
         self.good = np.ones(self.cells.num_rows, bool)

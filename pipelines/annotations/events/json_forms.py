@@ -18,6 +18,7 @@ from gblend.pipelines.annotations.json_text import parse_json
 from gblend.pipelines.annotations.splits import canonical_split
 from gblend.pipelines.annotations.text_files import BadRow, counted, plain_name
 from gblend.pipelines.annotations.times import time_meaning, to_seconds
+from gblend.storage.urls import without_signatures
 
 Entry = Mapping[str, Any]
 
@@ -146,7 +147,11 @@ def read_short_form(rows: Sequence[Entry], *, what: str, videos: SourceVideos) -
 
 def _media_names(data: Entry) -> list[str]:
     """Return the media files of a task: videos first, and of these the one whose key says so."""
-    names = {key: value for key, value in data.items() if isinstance(value, str) and is_media(path_of(value))}
+    names = {
+        key: without_signatures(value)
+        for key, value in data.items()
+        if isinstance(value, str) and is_media(path_of(value))
+    }
 
     def rank(key: str) -> tuple[bool, bool]:
         return path_of(names[key]).lower().endswith(AUDIO_EXTENSIONS), plain_name(key) not in MEDIA_KEYS

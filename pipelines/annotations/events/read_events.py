@@ -31,6 +31,7 @@ from gblend.pipelines.annotations.table_files import is_typed_table
 from gblend.pipelines.annotations.text_files import counted, lines, open_texts, table_rows
 from gblend.schemas.task import UNCLEAR_EVENT
 from gblend.storage.files import Store, is_directory, read_bytes
+from gblend.storage.urls import without_signatures
 
 OF_ONE_VIDEO = (".txt", ".srt", ".vtt", ".textgrid", ".eaf")
 """Extensions of files that describe one video, which has the same name."""
@@ -66,6 +67,7 @@ def read_events(
             continue
         is_blank = len(files) > 1 and _is_blank(file)
         of_file = EventList() if is_blank else _read_file(file, video=video, videos=videos, tiers=tiers)
+        _remove_signatures(of_file)
         is_empty = not (of_file.videos or of_file.bad or of_file.unclear or _reasons(of_file))
         if is_empty and (name.lower().endswith(OF_ONE_VIDEO) or videos.find(video)):
             events.videos.setdefault(video, "")  # Somebody has looked through it, and nothing happens.
@@ -109,6 +111,16 @@ def read_events(
 def _reasons(events: EventList) -> list[str]:
     """Return the notes that may tell why there is no event."""
     return [note for note in events.notes if not isinstance(note, ColumnsNote)]
+
+
+def _remove_signatures(events: EventList) -> None:
+    """Name videos without the signatures of their links, which would get into the report."""
+    if any("?" in video for video in events.videos):
+        videos = {without_signatures(video): split for video, split in events.videos.items()}
+        events.videos.clear()
+        events.videos.update(videos)
+        for listed in (events.events, events.unclear):
+            listed[:] = [replace(event, file=without_signatures(event.file)) for event in listed]
 
 
 def _is_blank(path: str) -> bool:
