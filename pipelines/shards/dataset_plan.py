@@ -10,6 +10,7 @@ The driver looks at all shards before a job begins, and the task that writes a s
 of a stopped job may have finished it in the meantime.
 """
 
+import logging
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
@@ -22,6 +23,7 @@ from jaxtyping import Bool, Int
 from gblend.errors import InputError
 from gblend.pipelines.manifest import CheckedManifest
 from gblend.pipelines.settings import PreprocessConfig
+from gblend.pipelines.shards.cold_storage import require_restored
 from gblend.pipelines.shards.finished_shards import (
     THREADS,
     FinishedShard,
@@ -36,7 +38,7 @@ from gblend.pipelines.shards.finished_shards import (
     read_ledgers,
     stored_modalities,
 )
-from gblend.pipelines.shards.media_digests import digest_media, read_digests
+from gblend.pipelines.shards.media_digests import digest_media, is_replaced, list_remote_media, read_digests
 from gblend.pipelines.shards.plan import ShardPlan, is_shard_name, plan_shards, shard_index
 from gblend.pipelines.shards.tensors import find_changed_features
 from gblend.schemas.features import KEPT_FORMAT, FeatureSpec
@@ -51,6 +53,8 @@ from gblend.storage.dataset_files import (
     read_shard_table,
 )
 from gblend.storage.files import Store
+
+logger = logging.getLogger(__name__)
 
 
 class ChangedDatasetError(InputError):
@@ -84,7 +88,7 @@ class DatasetPlan:
     unused: list[str]
     """Shards that the dataset will not need. They are removed after the job."""
     digests: Mapping[str, str] = field(default_factory=dict)
-    """Of the local media files (`gblend.pipelines.shards.media_digests`)."""
+    """Of the media files (`gblend.pipelines.shards.media_digests`)."""
     newer_media: tuple[str, ...] = ()
     """Media files that have changed since their clips were made. The job makes these clips again if
     ``config.on_change`` is "redo"."""
@@ -125,7 +129,8 @@ def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig) -> Dataset
         raise ChangedDatasetError(f"{config.out} was made {how}: shard {name}{more}: {'; '.join(differences)}", hint)
     finished = read_ledgers(store, {name: done for name, done in documents.items() if name not in conflicts})
     paired = AUDIO_URI in manifest.table.column_names
-    digests, newer = _changed_media(store, manifest, config, finished) if config.features.modalities else ({}, {})
+    media = _changed_media(store, manifest, config, finished) if config.features.modalities else _Media()
+    newer = media.newer
     if config.on_change == "redo":
         changed |= newer
         finished = {name: shard for name, shard in finished.items() if name not in newer}
@@ -134,7 +139,7 @@ def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig) -> Dataset
 
     of_dataset = {name: shard for name, shard in finished.items() if name in named}
     with ThreadPoolExecutor(THREADS) as pool:  # Some of their files are read for that.
-        masks = pool.map(lambda shard: clips_to_retry(store, shard, config), finished.values())
+        masks = pool.map(lambda shard: clips_to_retry(store, shard, config, replaced=media.replaced), finished.values())
         retries = dict(zip(finished, masks, strict=True))
     held, plans = _plan_around(store, manifest, config, features, of_dataset, retries)
     resumed = {p.name for p in plans if p.name in finished and is_made_of(finished[p.name], manifest, p.positions)}
@@ -160,6 +165,10 @@ def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig) -> Dataset
             shards.append(replace(plan, work="repeat") if repeats else as_it_is)
         else:
             shards.append(plan)
+    if media.cold:
+        todo = (manifest.table["uri"].take(p.positions[p.positions >= 0]) for p in shards if p.work != "keep")
+        uris, allowed = [uri for each in todo for uri in each.to_pylist()], config.max_error_rate * len(manifest.table)
+        require_restored(config.videos, uris, cold=media.cold, allowed=allowed)
     planned = {plan.name for plan in shards}
     return DatasetPlan(
         config=config,
@@ -169,19 +178,39 @@ def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig) -> Dataset
         info=info,
         shards=sorted(shards, key=lambda plan: (SPLITS.index(plan.split), shard_index(plan.name))),
         unused=[name for name in present if name not in planned],
-        digests=digests,
+        digests=media.digests,
         newer_media=tuple(sorted({file for files in newer.values() for file in files})),
     )
 
 
+@dataclass(frozen=True, kw_only=True, slots=True)
+class _Media:
+    """The media files of a manifest, as they are now."""
+
+    digests: dict[str, str] = field(default_factory=dict)
+    newer: dict[str, list[str]] = field(default_factory=dict)
+    """By shard, the files that have changed or may have."""
+    replaced: set[str] = field(default_factory=set)
+    cold: set[str] = field(default_factory=set)
+    """Files in a storage class for archives."""
+
+
 def _changed_media(
     store: Store, manifest: CheckedManifest, config: PreprocessConfig, finished: dict[str, FinishedShard]
-) -> tuple[dict[str, str], dict[str, list[str]]]:
-    """Return the digests of the media files, and by shard the files that have changed or may have."""
+) -> _Media:
+    """Compare the media files with those that the finished shards were made from."""
     columns = [name for name in ("uri", AUDIO_URI) if name in manifest.table.column_names]
-    uris = (uri for name in columns for uri in manifest.table[name].drop_null().to_pylist())
-    digests, stored = digest_media(config.videos, uris, follow_links=config.follow_links), read_digests(store)
-    replaced = {uri for uri, digest in digests.items() if stored.get(uri, digest) != digest}
+    uris = [uri for name in columns for uri in pc.unique(manifest.table[name].drop_null()).to_pylist()]
+    listed, stored = list_remote_media(config.videos, uris), read_digests(store)
+    digests = digest_media(config.videos, uris, follow_links=config.follow_links)
+    digests |= {uri: file.digest for uri, file in listed.items()}
+    differs = {uri: is_replaced(stored[uri], now) for uri, now in digests.items() if stored.get(uri, now) != now}
+    replaced = {uri for uri, is_other in differs.items() if is_other}
+    if finished and (moved := len(differs) - len(replaced)):
+        logger.warning(
+            f"note: {moved} files were in another kind of store when {config.out} was made, so their contents are not "
+            "compared; if they are other files, write to another directory"
+        )
     newer = find_newer_media(store, finished, config.videos, with_audio_files=len(columns) > 1, replaced=replaced)
     stale = replaced & {file for files in newer.values() for file in files}
     for ledger in (finished[name].ledger for name in finished if stale):
@@ -192,7 +221,8 @@ def _changed_media(
             f"{config.out} was made from other files with the same names: {len(stale)}, such as {min(stale)}",
             "write to another directory, or make their shards again with --on-change redo",
         )
-    return digests, newer
+    cold = {uri for uri, file in listed.items() if file.is_cold}
+    return _Media(digests=digests, newer=newer, replaced=replaced, cold=cold)
 
 
 def _plan_around(

@@ -39,6 +39,7 @@ from gblend.schemas.task import decode_tasks
 from gblend.storage.dataset_files import read_shard_table
 from gblend.storage.files import Store
 from gblend.storage.shard_files import ShardFiles
+from gblend.storage.store_errors import ObjectError
 
 THREADS = 16
 """Number of shards that are read at a time."""
@@ -192,7 +193,9 @@ def _has_note(ledger: pa.Table, kind: ClipNoteKind) -> Bool[np.ndarray, " rows"]
     return mask
 
 
-def clips_to_retry(store: Store, shard: FinishedShard, config: PreprocessConfig) -> Bool[np.ndarray, " rows"]:
+def clips_to_retry(
+    store: Store, shard: FinishedShard, config: PreprocessConfig, *, replaced: Collection[str] = ()
+) -> Bool[np.ndarray, " rows"]:
     """Return the mask of the failed clips of a finished shard that may succeed now, and of those that lack a modality.
 
     That is so if the reason was temporary, if the clip exceeded a limit and the limits have changed, if its file was
@@ -223,10 +226,10 @@ def clips_to_retry(store: Store, shard: FinishedShard, config: PreprocessConfig)
         elif in_audio_file[index]:
             retry[index] = tried_again != "with other limits"  # The ledger does not tell whether that file has changed.
         elif row["reason"] == "missing-file" and not is_table(config.videos):
-            with suppress(OSError):
+            with suppress(OSError if media.is_local else ObjectError):  # An outage must not leave it missing.
                 retry[index] = media.size(row["uri"]) is not None
         else:
-            retry[index] = has_changed
+            retry[index] = has_changed or row["uri"] in replaced
     return retry | _lacks_modality(store, shard)
 
 

@@ -1,14 +1,17 @@
 """Notices media files that were replaced by others with the same name and an old time, as in another folder.
 
 ``media.parquet`` has a digest of every local file that the clips of a dataset come from: of its size, and of three
-samples of its bytes. Reading whole files would take as long as decoding them.
+samples of its bytes. Reading whole files would take as long as decoding them. For a remote file, it has the size and
+the ETag or checksum that the store lists.
 """
 
 import logging
 import os
 from collections.abc import Collection, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
 from hashlib import blake2b
+from typing import Any
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -16,16 +19,57 @@ import pyarrow.parquet as pq
 from gblend.errors import InputError, StoreError
 from gblend.pipelines.settings import is_table
 from gblend.storage.files import Store
-from gblend.storage.store_errors import is_refused
+from gblend.storage.store_errors import ObjectError, is_refused
 
 logger = logging.getLogger(__name__)
 
 MEDIA_FILE = "media.parquet"
 
-STAMPS = ("ETag", "etag", "CRC", "mtime", "created")
-"""What file systems of fsspec list of a file that tells its versions apart, the best first."""
+STAMPS = ("ETag", "crc32c", "etag", "CRC", "mtime", "created")
+"""What file systems of fsspec list of a file that tells its versions apart, the best first. The ETag of Google Cloud
+also changes with the metadata."""
+
+COLD_CLASSES = ("GLACIER", "DEEP_ARCHIVE")
+"""Storage classes of S3 whose objects must be restored before they are read."""
+
+MAX_LISTED_FOLDERS = 1000
+"""For more folders, the whole root is listed, which takes fewer requests."""
 
 SAMPLE_BYTES, THREADS, FILES_PER_TASK = 16 << 10, 16, 256
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class ListedFile:
+    """What a store lists of a file."""
+
+    size: int
+    stamp_name: str
+    """The first of `STAMPS` that the store has; empty if it has none."""
+    stamp: str
+    is_cold: bool
+
+    @classmethod
+    def of(cls, entry: Mapping[str, Any]) -> "ListedFile":
+        """Read an entry of a listing of fsspec."""
+        name, is_cold = next(filter(entry.get, STAMPS), ""), entry.get("StorageClass") in COLD_CLASSES
+        return cls(size=entry["size"], stamp_name=name, stamp=str(entry.get(name, "")), is_cold=is_cold)
+
+    @property
+    def digest(self) -> str:
+        """Its value in ``media.parquet``. Unlike that of a local file, it has spaces."""
+        return f"{self.size} {self.stamp_name} {self.stamp}"
+
+
+def is_replaced(before: str, now: str) -> bool | None:
+    """Whether two digests are of different files. None if that is unknown, because they are of different stores.
+
+    >>> [is_replaced("5 ETag a", now) for now in ("5 ETag a", "5 ETag b", "6 crc32c b", "5 crc32c b", "0f3a")]
+    [False, True, True, None, None]
+    """
+    old, new = before.split(" "), now.split(" ")
+    if old[1:2] == new[1:2]:
+        return before != now
+    return True if len(old) > 1 and len(new) > 1 and old[0] != new[0] else None
 
 
 def digest_media(videos: str, uris: Iterable[str], *, follow_links: bool) -> dict[str, str]:
@@ -65,31 +109,42 @@ def media_versions(videos: str, uris: Iterable[str], *, follow_links: bool) -> d
     if media.is_local:
         digests = digest_media(videos, uris, follow_links=follow_links)
         return {uri: f"{digest} {os.stat(media.path(uri)).st_mtime_ns}" for uri, digest in digests.items()}
-    by_folder: dict[str, list[str]] = {}
-    for uri in () if media.is_web else dict.fromkeys(uris):
-        if ".." not in uri.split("/") and not uri.startswith("/"):
-            by_folder.setdefault(uri.rpartition("/")[0], []).append(uri)
+    return {uri: f"{file.size} {file.stamp}" for uri, file in list_remote_media(videos, uris).items()}
 
-    def versions(folder: str) -> dict[str, str]:
+
+def list_remote_media(videos: str, uris: Iterable[str]) -> dict[str, ListedFile]:
+    """Return what a store lists of these files. Nothing is listed of a local root or a web server."""
+    media = Store(videos)
+    if media.is_local or media.is_web:
+        return {}
+    wanted = {media.path(uri).lstrip("/"): uri for uri in uris if ".." not in uri.split("/") and uri[:1] != "/"}
+    folders, refusals = {uri.rpartition("/")[0] for uri in wanted.values()}, list[StoreError]()
+    at_once = len(folders) > MAX_LISTED_FOLDERS
+
+    def entries(fs: Any, path: str) -> Iterable[dict[str, Any]]:
+        return fs.find(path, detail=True).values() if at_once else fs.ls(path, detail=True)
+
+    def files(folder: str) -> dict[str, ListedFile]:
         try:
-            listed = media.request(folder, lambda fs, path: fs.ls(path, detail=True))
+            listed = media.request(folder, entries)
         except (FileNotFoundError, NotADirectoryError):
             return {}
         except StoreError as error:
-            if not is_refused(error):
+            if not (is_refused(error) or isinstance(error, ObjectError)):
                 raise
-            logger.warning(f"note: replaced files are not noticed, because their folder cannot be listed: {error}")
+            refusals.append(error)
             return {}
-        by_name = {entry["name"].rpartition("/")[2]: entry for entry in listed}
-        entries = {uri: by_name[name] for uri in by_folder[folder] if (name := uri.rpartition("/")[2]) in by_name}
-        return {uri: f"{each['size']} {next(filter(None, map(each.get, STAMPS)), '')}" for uri, each in entries.items()}
+        return {uri: ListedFile.of(entry) for entry in listed if (uri := wanted.get(entry["name"].lstrip("/")))}
 
     with ThreadPoolExecutor(THREADS) as pool:
-        return {uri: version for of_folder in pool.map(versions, by_folder) for uri, version in of_folder.items()}
+        found = {uri: file for part in pool.map(files, [""] if at_once else folders) for uri, file in part.items()}
+    if refusals:
+        logger.warning(f"note: replaced files are not noticed, because their folder cannot be listed: {refusals[0]}")
+    return found
 
 
 def read_digests(store: Store) -> dict[str, str]:
-    """Return the stored digests by file. Datasets of earlier releases and of remote media have none."""
+    """Return the stored digests by file. Datasets of earlier releases may have none."""
     stored = store.read(MEDIA_FILE)
     if stored is None:
         return {}
