@@ -4,7 +4,7 @@ VENV := .venv
 STAMP := $(VENV)/.installed
 USER_STAMP := $(VENV)/.installed-user
 BOUNDS_VENV = .venv-$@
-USER_EXTRAS := backbones,demo,huggingface,lance,lightning,mlflow,onnx,s3,tensorboard,tune,wandb,webdataset
+USER_EXTRAS := azure,backbones,demo,gcs,huggingface,lance,lightning,mlflow,onnx,s3,tensorboard,tune,wandb,webdataset
 
 .PHONY: install venv demo demo-ray test test-slow compat previous-tests lower-bounds upper-bounds lint types docs clean
 
