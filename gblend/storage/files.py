@@ -151,10 +151,22 @@ class Store:
 
     def find_files(self) -> list[str]:
         """Return the names of all files below the directory."""
+        if self.is_web:
+            return self._find_on_web("")
         paths = self.request("", lambda fs, root: fs.find(root))
-        names = [path.lstrip("/").removeprefix(self.root.strip("/")).lstrip("/") for path in paths]
+        return [path.lstrip("/").removeprefix(self.root.strip("/")).lstrip("/") for path in paths]
+
+    def _find_on_web(self, folder: str) -> list[str]:
+        """List page by page, because fsspec leaves out a directory whose connection fails."""
+        try:
+            entries = self.request(folder, lambda fs, path: fs.ls(path, detail=True))
+        except FileNotFoundError:
+            return []
         # The pages of a web server also link to themselves in other orders.
-        return [unquote(name) for name in names if name and "?" not in name] if self.is_web else names
+        links = {entry["name"] for entry in entries if "?" not in entry["name"]}
+        names = {unquote(link.removeprefix(self.root)).lstrip("/") for link in links}
+        below = [name for name in names if name.startswith(folder) and name.strip("/") != folder.strip("/")]
+        return sorted({file for name in below for file in (self._find_on_web(name) if name.endswith("/") else [name])})
 
     def directories(self, name: str = "") -> list[str]:
         """Return the sorted names of the directories in a directory."""

@@ -229,7 +229,8 @@ def list_files(
         names = _clip_names(videos)
         return names.take(pc.sort_indices(names))
     store, passed = Store(videos), passed or PassedOver()
-    if not store.request("", lambda fs, root: fs.isdir(root)):
+    # The first request needs fewer rights, but gcsfs answers it with False after a fault. The second one tells why.
+    if not (store.request("", lambda fs, root: fs.isdir(root)) or store.is_directory()):
         raise FileNotFoundError(no_root_text(store))
     if store.is_local:
         directories = walk(store.root, passed, follow_links=follow_links, enters=enters)

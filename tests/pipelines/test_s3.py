@@ -72,7 +72,7 @@ def test_a_job_on_s3_gives_the_bytes_that_a_job_on_a_disk_gives(
     assert made.reasons == {"unreadable": 1, "missing-file": 1}
     quietly(config(videos, manifest, tmp_path / "data"))
     remote, local = objects(s3_client, s3_bucket, "data"), contents(tmp_path / "data")
-    assert remote == local
+    assert {name: data for name, data in remote.items() if name != "media.parquet"} == local
     for name, data in remote.items():
         for secret in (s3_server.endpoint, "127.0.0.1", "test-access-key", "test-secret-key"):
             assert secret.encode() not in data, name

@@ -42,5 +42,5 @@ def files_below(folder):
 
 
 def contents(folder):
-    """The bytes of a dataset, without the digests that only local media have."""
+    """The bytes of a dataset, without the digests, which depend on where the media are."""
     return {name: path.read_bytes() for name, path in files_below(folder).items() if name != "media.parquet"}

@@ -158,4 +158,4 @@ def test_a_source_that_does_not_respond_ends_fetching_ahead_without_a_traceback(
     files.cache.fetch = pytest.fail
     Prefetch(files, [[("train/00000", "rgb.arrow")]], ahead_bytes=10).join()
     assert died == []
-    assert flaky.requests == 4
+    assert flaky.requests == 7

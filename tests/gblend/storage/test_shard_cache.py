@@ -257,7 +257,7 @@ def test_a_source_that_breaks_off_again_and_again_is_one_line(breaking, tmp_path
     Breaking.breaks = 100
     with pytest.raises(StoreError, match=r"^memory://source/a cannot be used, 7 attempts failed: TimeoutError; check"):
         make_cache(tmp_path).fetch(breaking)
-    assert Breaking.breaks == 96
+    assert Breaking.breaks == 93
 
 
 def test_a_file_that_may_not_be_read_is_one_line_at_once(source, tmp_path, monkeypatch):

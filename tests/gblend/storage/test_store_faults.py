@@ -7,7 +7,10 @@ import os
 import shutil
 import subprocess
 import sys
+import threading
 import traceback
+from functools import partial
+from http.server import HTTPServer, SimpleHTTPRequestHandler
 from pathlib import Path
 
 import pyarrow.parquet as pq
@@ -120,6 +123,18 @@ def test_a_lasting_fault_stops_the_job_instead_of_failing_a_clip(work, proxy, tm
     with gblend.load_run(work / "run") as run, pytest.raises(gblend.GblendError, match=cause):
         run.write_predictions([f"{videos}/{VIDEO}"], out=tmp_path / "out.parquet", max_error_rate=1.0)
     assert not (tmp_path / "data/dataset.json").exists()
+
+
+def test_a_web_server_is_listed_whole_although_every_page_fails_once(work, monkeypatch):
+    monkeypatch.setattr("gblend.storage.store_errors.WAITS_S", (0.0, 0.0))
+    seen = set()
+    with HTTPServer(("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=work)) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        with fault_proxy(f"http://127.0.0.1:{server.server_port}") as proxy:
+            proxy.rule = lambda request: None if request.path in seen else seen.add(request.path) or (503, "Busy")
+            clips = gblend.Manifest.from_folder(f"{proxy.endpoint}/videos")
+        server.shutdown()
+    assert clips.table.num_rows == 20
 
 
 def test_downloads_take_renewed_keys(work, proxy, tmp_path):

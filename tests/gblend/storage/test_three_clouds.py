@@ -141,6 +141,12 @@ def test_an_output_in_which_nothing_can_be_deleted_is_refused(store, cloud):
         gblend.Manifest.from_folder("videos", out=f"{store.url}/clips.parquet")
 
 
+def test_a_folder_that_is_denied_is_not_called_missing(store, cloud):
+    cloud.rule = lambda _: (403, "AccessDenied")
+    with pytest.raises(StoreError, match="access is denied"):
+        gblend.Manifest.from_folder(store.url)
+
+
 def test_a_file_that_is_denied_or_archived_costs_only_its_clips(store, cloud):
     store.put("a.mp4", DATA)
     cloud.rule = lambda request: (403, "AccessDenied") if "a.mp4" in request.path else None
