@@ -1,7 +1,7 @@
 """Benchmarks. ``python -m benchmarks.NAME`` runs the script NAME from any of these folders.
 
 speed/      speed of gblend, compared with minimal programs for the same work
-faults/     tests that kill processes and nodes at random moments, or use damaged videos
+faults/     tests that kill processes and nodes at random moments, disturb a store, or use damaged videos
 studies/    accuracy of training methods and settings
 shared/     modules that several scripts use
 """
