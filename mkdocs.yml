@@ -48,6 +48,7 @@ nav:
       - Hyperparameter search: tuning.md
       - Reports: reports.md
       - Clusters: clusters.md
+      - Storage: storage.md
   - Use from Python:
       - Python API: python-api.md
       - Extending gblend: extending.md

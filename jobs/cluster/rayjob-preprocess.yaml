@@ -52,7 +52,7 @@ spec:
             containers:
               - name: ray-worker
                 image: REGISTRY/gblend:cpu
-                resources:  # Data in a bucket need a volume at /tmp (docs/clusters.md).
+                resources:  # Data in a bucket need a volume at /tmp, and fsGroup (docs/clusters.md).
                   requests: {cpu: "16", memory: 32Gi, ephemeral-storage: 4Gi}
                   limits: {cpu: "16", memory: 32Gi}
                 volumeMounts:

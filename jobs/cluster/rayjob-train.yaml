@@ -56,7 +56,7 @@ spec:
             containers:
               - name: ray-worker
                 image: REGISTRY/gblend:gpu
-                resources:  # Data in a bucket need a volume at /tmp (docs/clusters.md).
+                resources:  # Data in a bucket need a volume at /tmp, and fsGroup (docs/clusters.md).
                   requests: {cpu: "44", memory: 128Gi, ephemeral-storage: 4Gi, nvidia.com/gpu: 4}
                   limits: {cpu: "44", memory: 128Gi, nvidia.com/gpu: 4}
                 volumeMounts:
