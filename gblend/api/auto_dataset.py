@@ -31,7 +31,7 @@ from gblend.schemas.run import AUTO_FILE
 from gblend.storage.dataset_files import read_dataset_info, read_ledger
 from gblend.storage.documents import read_object
 from gblend.storage.files import Store, exists, is_directory, is_local
-from gblend.storage.paths import PathLike, absolute
+from gblend.storage.paths import PathLike, absolute, path_text
 
 logger = logging.getLogger(__name__)
 
@@ -57,7 +57,7 @@ def read_source(
     source: Any, videos: PathLike | None, *, groups: str, follow_links: bool, val: float = FRACTION, file: str = ""
 ) -> tuple[Manifest, list[str]]:
     """Return the manifest of a folder or a table, and the command that writes it to ``file``. It logs nothing."""
-    path = os.fspath(source) if isinstance(source, str | os.PathLike) else None
+    path = path_text(source) if isinstance(source, str | os.PathLike) else None
     flags = ["--out", file or MANIFEST_FILE, *(["--follow-links"] if follow_links else [])]
     options: dict[str, Any] = {"out": file, "val": val, "test": FRACTION, "follow_links": follow_links}
     if path is not None and not exists(absolute(path)):
@@ -75,7 +75,7 @@ def read_source(
             "videos= must name the root directory of the media files, because the table is no file; for features "
             "in memory, pass gblend.Dataset.from_arrays(...)"
         )
-    root = os.fspath(videos or _root_of_table(path or ""))
+    root = path_text(videos or _root_of_table(path or ""))
     words = ["manifest", "csv", "--annotations", path or "TABLE", "--videos", root, *flags]
     words += ["--val", f"{val}", "--test", f"{FRACTION}"]
     try:
@@ -89,7 +89,7 @@ def _root_of_table(path: str) -> str:
     """Return the folder of a table, or for one in a directory of `auto`, the root of that directory's files."""
     folder = os.path.dirname(path) or "."
     settings = f"{absolute(folder)}/{AUTO_FILE}"
-    return read_object(settings).get("videos", folder) if exists(settings) else folder
+    return read_object(settings).get("videos", folder) if not Store(settings).is_web and exists(settings) else folder
 
 
 def list_clips(source: Any, videos: PathLike | None, *, groups: str, out: str, follow_links: bool) -> Manifest:

@@ -15,6 +15,7 @@ from gblend.config import ComputeConfig, TrainConfig
 from gblend.data.choose_window import Views
 from gblend.errors import InputError
 from gblend.methods import RunSpec, find_method, needed_runs
+from gblend.pipelines.settings import is_clip_table
 from gblend.results.text_format import aligned, decimal
 from gblend.runs.dataset_location import find_dataset, is_dataset_of
 from gblend.runs.evaluation import evaluate_ensemble
@@ -83,6 +84,8 @@ def are_labelled_files(data: Any) -> bool:
     if not isinstance(data, str | os.PathLike) or not os.fspath(data):
         return data is not None and not isinstance(data, str)
     store = Store(absolute(data))
+    if store.is_web:  # Its directories look like files.
+        return is_clip_table(store.url.partition("?")[0])
     if store.info(DATASET_FILE) is not None or (info := store.info()) is None:
         return False
     if info["type"] == "file":

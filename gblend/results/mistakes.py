@@ -53,14 +53,12 @@ class JudgedClips:
         return np.maximum(values, 1 - values).min(axis=1) if self.task.kind == "multi" else values.max(axis=1)
 
     def mistakes(self) -> Int[np.ndarray, " mistakes"]:
-        """Return the wrong clips, by how much more probable the prediction is than the label.
+        """Return the wrong clips, from the least probable label on. Wrong labels are mostly among the first.
 
-        In a multi-label task, that is the largest error of a class, whether it is missed or added.
+        In a multi-label task, the class with the largest error counts, whether it is missed or added.
         """
-        values = self.probabilities[0]
-        is_multi_label = self.task.kind == "multi"
-        margins = np.abs(values - self.truth).max(axis=1) if is_multi_label else values.max(axis=1) - values[self.truth]
-        order = np.argsort(-margins, kind="stable")
+        values = self.probabilities[0].astype(np.float64)
+        order = np.argsort(np.where(self.truth, values, 1 - values).min(axis=1), kind="stable")
         return order[(self.predicted() != self.truth).any(axis=1)[order]]
 
 

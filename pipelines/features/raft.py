@@ -11,7 +11,6 @@ device and library give the same bytes. CPU and GPU differ by rounding.
 import dataclasses
 import hashlib
 import io
-import os
 import pickle
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
@@ -25,6 +24,9 @@ from torchvision.models import optical_flow
 from gblend.errors import InputError
 from gblend.schemas.flow import RAFT, FlowSpec
 from gblend.storage.files import read_bytes
+from gblend.storage.paths import absolute
+from gblend.storage.urls import hide_signature
+from gblend.storage.web_cache import cached_download
 
 PIXELS_PER_BATCH = 2**19
 """Pixels of the first frames of all pairs in a batch: 23 pairs of 128 x 170. The number is fixed, because the size of a
@@ -41,7 +43,7 @@ def pin_weights(spec: FlowSpec) -> FlowSpec:
     """Return the spec with the absolute path and the checksum of its weights. Unusable weights are an `InputError`."""
     path = spec.raft_weights
     if path is not None and "://" not in path:
-        path = os.path.abspath(path)
+        path = absolute(path)
     data = _read_weights(spec.raft_model, path)
     _load(data, model=spec.raft_model, path=path, sha256=spec.raft_weights_sha256)
     return dataclasses.replace(spec, raft_weights=path, raft_weights_sha256=hashlib.sha256(data).hexdigest())
@@ -116,6 +118,7 @@ def _network(model: str, path: str | None, sha256: str | None) -> Module:
 
 def _load(data: bytes, *, model: str, path: str | None, sha256: str | None) -> Module:
     """Return the network in eval mode, on the CPU."""
+    path = path and hide_signature(path)
     source = f"flow.raft_weights {path}" if path is not None else "the downloaded weights"
     checksum = hashlib.sha256(data).hexdigest()
     if sha256 not in (None, checksum):
@@ -141,7 +144,7 @@ def _read_weights(model: str, path: str | None) -> bytes:
         return read_bytes(path)
     except (OSError, ValueError, ImportError) as error:
         raise InputError(
-            f"flow.raft_weights {path} cannot be read ({type(error).__name__}: {_first_line(error)}); "
+            f"flow.raft_weights {hide_signature(path)} cannot be read ({type(error).__name__}: {_first_line(error)}); "
             "give a path or URL that every node can read"
         ) from None
 
@@ -149,15 +152,9 @@ def _read_weights(model: str, path: str | None) -> bytes:
 def _read_torchvision_weights(model: str) -> bytes:
     """Read torchvision's weights from its cache, and download them first if they are missing."""
     url = MODELS[model][1].url
-    cached = os.path.join(torch.hub.get_dir(), "checkpoints", url.rsplit("/", 1)[1])
     try:
-        if not os.path.exists(cached):
-            os.makedirs(os.path.dirname(cached), exist_ok=True)
-            prefix = url.rsplit("-", 1)[1].removesuffix(".pth")
-            torch.hub.download_url_to_file(url, cached, hash_prefix=prefix, progress=False)
-        with open(cached, "rb") as file:
-            return file.read()
-    except (OSError, RuntimeError) as error:
+        return read_bytes(cached_download(url, f"{torch.hub.get_dir()}/checkpoints", has_checksum=True))
+    except OSError as error:
         raise InputError(
             f"the weights of torchvision's raft_{model} cannot be downloaded from {url} ({_first_line(error)}); "
             "download them where there is a network and give their path as flow.raft_weights"

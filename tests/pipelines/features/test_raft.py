@@ -4,7 +4,7 @@ import hashlib
 import json
 import os
 import shutil
-from urllib.error import URLError
+from types import SimpleNamespace
 
 import cv2
 import numpy as np
@@ -15,7 +15,7 @@ from torchvision.models.optical_flow import raft_small
 import gblend.pipelines.features.flow
 import gblend.pipelines.features.raft
 from gblend.pipelines.features.flow import dequantise, flow_images, resolve_flow_spec, warm_up
-from gblend.pipelines.features.raft import pin_weights
+from gblend.pipelines.features.raft import MODELS, pin_weights
 from gblend.schemas.features import FeatureSpec
 from gblend.schemas.flow import FlowSpec
 
@@ -190,26 +190,25 @@ def test_code_in_a_weights_file_is_not_run(tmp_path, monkeypatch):
     assert not (tmp_path / "done").exists()
 
 
-def test_a_failed_download_names_the_hint(tmp_path, monkeypatch):
-    def no_network(*args, **kwargs):
-        raise URLError("Name or service not known")
+def publish(weights, checksum, tmp_path, monkeypatch):
+    """Let torchvision's weights have the URL of a local file."""
+    file = tmp_path / f"raft-{checksum[:8]}.pth"
+    shutil.copy(weights, file)
+    monkeypatch.setenv("TORCH_HOME", str(tmp_path))
+    monkeypatch.setitem(MODELS, "small", (MODELS["small"][0], SimpleNamespace(url=file.as_uri())))
+    return file
 
-    monkeypatch.setattr(torch.hub, "get_dir", lambda: str(tmp_path))
-    monkeypatch.setattr(torch.hub, "download_url_to_file", no_network)
-    message = r"raft_small cannot be downloaded from https://.* \(.*not known.*\); .* path as flow\.raft_weights$"
+
+def test_a_failed_download_names_the_hint(weights, tmp_path, monkeypatch):
+    publish(weights, "01234567", tmp_path, monkeypatch)
+    message = r"raft_small cannot be downloaded from .* \(.*checksum.*\); .* path as flow\.raft_weights$"
     with pytest.raises(ValueError, match=message):
         pin_weights(FlowSpec(algorithm="raft"))
 
 
 def test_weights_are_downloaded_once(weights, tmp_path, monkeypatch):
-    fetched = []
-
-    def download(url, path, *, hash_prefix, progress):
-        fetched.append((url.rsplit("/", 1)[1], hash_prefix))
-        shutil.copy(weights, path)
-
-    monkeypatch.setattr(torch.hub, "get_dir", lambda: str(tmp_path))
-    monkeypatch.setattr(torch.hub, "download_url_to_file", download)
-    checksums = {pin_weights(FlowSpec(algorithm="raft")).raft_weights_sha256 for _ in range(2)}
-    assert checksums == {hashlib.sha256(weights.read_bytes()).hexdigest()}
-    assert fetched == [("raft_small_C_T_V2-01064c6d.pth", "01064c6d")]
+    checksum = hashlib.sha256(weights.read_bytes()).hexdigest()
+    file = publish(weights, checksum, tmp_path, monkeypatch)
+    pin_weights(FlowSpec(algorithm="raft"))
+    file.unlink()
+    assert pin_weights(FlowSpec(algorithm="raft")).raft_weights_sha256 == checksum
