@@ -29,6 +29,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from gblend.schemas.heads import FUSED, branches_of, head_name
+from gblend.schemas.steps import STEPS_FILE
 
 AUTO_FILE = "auto.json"
 CONFIG_FILE, RESULT_FILE, HOLDOUT_FILE = "config.json", "result.json", "holdout.json"
@@ -37,6 +38,12 @@ HISTORY_FILE, WEIGHTS_FILE = "history.jsonl", "weights.jsonl"
 CHECKPOINT_FILE, REFIT_FILE, OUTPUTS_FILE = "checkpoint.pt", "refit.pt", "predictions.npz"
 STATE_DIRECTORY, LAST_FINITE_FILE = "state", "last_finite.pt"
 LOSSES_FILE, REPORT_FILE = "losses.npz", "report.html"
+
+RUN_FILES = frozenset(
+    {CONFIG_FILE, RESULT_FILE, HOLDOUT_FILE, INPUTS_FILE, DATA_FILE, HISTORY_FILE, WEIGHTS_FILE, STEPS_FILE}
+    | {CHECKPOINT_FILE, REFIT_FILE, OUTPUTS_FILE, LOSSES_FILE, LAST_FINITE_FILE, STATE_DIRECTORY, REPORT_FILE}
+)
+"""What training without a tracker writes into the directory of a run."""
 
 BEST_HEAD, MEAN, STACK, REFIT = "best-head", "mean", "stack", "refit"
 """Names of predictors (`gblend.scoring.predictors`). ``refit`` is a new fused head, trained on the run's frozen

@@ -28,23 +28,15 @@ from gblend.schemas.run import (
     AUTO_FILE,
     CHECKPOINT_FILE,
     CONFIG_FILE,
-    DATA_FILE,
-    HISTORY_FILE,
-    HOLDOUT_FILE,
     INPUTS_FILE,
-    LAST_FINITE_FILE,
-    LOSSES_FILE,
-    OUTPUTS_FILE,
-    REFIT_FILE,
     REPORT_FILE,
     RESULT_FILE,
-    STATE_DIRECTORY,
-    WEIGHTS_FILE,
+    RUN_FILES,
 )
-from gblend.schemas.steps import STEPS_FILE
 from gblend.scoring.predictors import score_heads
 from gblend.storage.documents import read_object, to_json, write_json
-from gblend.storage.files import Store, delete, exists, is_directory, list_directory
+from gblend.storage.files import CLAIM, TEMPORARY, Store, delete, exists, is_directory, list_directory
+from gblend.storage.own_files import delete_own
 from gblend.storage.paths import absolute
 from gblend.workers.cross_validation import FOLD_FILE
 
@@ -54,22 +46,6 @@ MODEL, FINAL, FOLDS, RUNS = "model", "final", "folds", "runs"
 """What `auto` has in its directory, besides the dataset. ``final`` is the run that ``model`` is a copy of."""
 
 HELD_OUT_FILE = "held-out.csv"
-
-RUN_FILES = frozenset(
-    {
-        CONFIG_FILE,
-        RESULT_FILE,
-        HOLDOUT_FILE,
-        INPUTS_FILE,
-        DATA_FILE,
-        HISTORY_FILE,
-        WEIGHTS_FILE,
-        STEPS_FILE,
-        REPORT_FILE,
-    }
-    | {CHECKPOINT_FILE, REFIT_FILE, OUTPUTS_FILE, LOSSES_FILE, LAST_FINITE_FILE, STATE_DIRECTORY, TRAINING_FILES}
-)
-"""What `auto` writes into the directory of a run. All else is the user's."""
 
 RECIPE = 2
 """Version of the settings with which `auto` trains. Runs of releases up to 0.4.0 keep theirs until the clips change."""
@@ -134,12 +110,16 @@ def set_aside(root: str, name: str) -> str:
     return f"{root}/{target}"
 
 
-def _own_files(directory: str) -> list[str]:
-    return [name for name in list_directory(directory) if name not in RUN_FILES]
+def _files_of_user(directory: str) -> list[str]:
+    return [
+        name
+        for name in list_directory(directory)
+        if name not in {*RUN_FILES, TRAINING_FILES} and not name.startswith((TEMPORARY, CLAIM))
+    ]
 
 
 def _discard_run(root: str, name: str) -> None:
-    if own := _own_files(f"{root}/{name}"):
+    if own := _files_of_user(f"{root}/{name}"):
         logger.warning(
             f"{name} is outdated, and has files of yours ({shorten(own)}); it is now {set_aside(root, name)}"
         )
@@ -165,8 +145,8 @@ def discard_outdated(out: str, clips: RunData, config: TrainConfig, *, is_rewrit
         ]
         for name in (*(f"{RUNS}/{spec.name}" for spec in specs), FINAL):
             _discard_run(root, name)
-        folds = [f"{FOLDS}/{each}" for each in list_directory(f"{root}/{FOLDS}") if re.fullmatch(FOLD_FILE, each)]
-        for name in (*folds, TABLE_FILE, FIGURE_FILE):
+        delete_own(f"{root}/{FOLDS}", FOLD_FILE)
+        for name in (TABLE_FILE, FIGURE_FILE):
             delete(f"{root}/{name}")
     is_new = is_outdated or not (former or run_names(root))
     update_settings(out, clips=now, **({"recipe": RECIPE} if is_new else {}))
@@ -191,10 +171,10 @@ def again_if_changed(root: str, train: Callable[[], Trained]) -> Trained:
 def retire_model(root: str) -> None:
     """Keep the model under another name if the final run is another one by now."""
     final, model = Store(f"{root}/{FINAL}"), Store(f"{root}/{MODEL}")
-    if model.size(RESULT_FILE) is None and not _own_files(model.url):
+    if model.size(RESULT_FILE) is None and not _files_of_user(model.url):
         return  # There is none, or its copying was stopped.
     if any(model.read(name) != final.read(name) for name in (CHECKPOINT_FILE, CONFIG_FILE)):
-        own, path = _own_files(model.url), set_aside(root, MODEL)
+        own, path = _files_of_user(model.url), set_aside(root, MODEL)
         with_own = f", with your files: {shorten(own)}" if own else ""
         logger.log(
             logging.WARNING if own else logging.INFO,

@@ -18,6 +18,7 @@ import hashlib
 import io
 import json
 import logging
+import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -30,6 +31,7 @@ from gblend.networks import distributed
 from gblend.schemas.features import fingerprint_of
 from gblend.storage.documents import write_json
 from gblend.storage.files import Store, delete, list_directory, make_parent, read_bytes, write_bytes
+from gblend.storage.own_files import delete_own
 from gblend.training.train_state import APPENDED, State, merge_per_worker, split_per_worker
 
 logger = logging.getLogger(__name__)
@@ -40,6 +42,8 @@ FORMAT = 3
 
 READABLE_FORMATS = (2, 3)
 """Format 2 has no `APPENDED`. Checkpoints of other formats are not used."""
+
+CHECKPOINT_NAME = r"\d{6,7}"
 
 INDEX_FILE, SHARED_FILE = "whole.json", "shared.pt"
 
@@ -141,7 +145,7 @@ class CheckpointManager:
     def delete(self) -> None:
         """Delete all checkpoints."""
         if distributed.rank() == 0:
-            delete(self.directory)
+            delete_checkpoints(self.directory)
 
     def _broadcast(self, number: int) -> int:
         return distributed.broadcast_int(number, device=self.device)
@@ -191,7 +195,7 @@ def copy_checkpoint(directory: str, settings: Mapping[str, Any], *, of: str, the
 
     The caller makes sure that both settings mean the same training up to that point.
     """
-    delete(directory)
+    delete_checkpoints(directory)
     for number in reversed(checkpoint_numbers(of)):
         source, target = checkpoint_path(of, number), checkpoint_path(directory, number)
         try:
@@ -231,7 +235,12 @@ def appended_file(number: int) -> str:
 
 def checkpoint_numbers(directory: str) -> list[int]:
     """Return the numbers of all checkpoints in a directory in ascending order, including incomplete ones."""
-    return sorted(int(name) for name in list_directory(directory) if name.isdecimal())
+    return sorted(int(name) for name in list_directory(directory) if re.fullmatch(CHECKPOINT_NAME, name))
+
+
+def delete_checkpoints(directory: str) -> None:
+    """Delete all checkpoints in a directory."""
+    delete_own(directory, CHECKPOINT_NAME)
 
 
 def checkpoint_path(directory: str, number: int) -> str:

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from gblend.storage.files import Store
+from gblend.storage.own_files import delete_own
 
 FILE_BYTES = 1 << 18
 """A file of this size is followed by a new one. Object stores cannot append, so each upload has a whole file."""
@@ -17,7 +18,7 @@ class TensorBoard:
 
     def __init__(self, directory: str) -> None:
         self._store = Store(directory)
-        self._store.remove()
+        delete_own(directory, r"events\.out\.tfevents\..*")
         self.records = self.step = self._files = 0
         self._started_s = int(time.time())
         self._start_file()

@@ -24,7 +24,7 @@ from gblend.methods.own_settings import with_own_settings
 from gblend.methods.planning import needing_holdout
 from gblend.networks.model import make_model
 from gblend.networks.prepare import prepare_for_training, require_audio_rate
-from gblend.runs.checkpoints import require_workers, saved_by
+from gblend.runs.checkpoints import delete_checkpoints, require_workers, saved_by
 from gblend.runs.dataset_location import DatasetLocation, read_location, write_location
 from gblend.runs.loggers import require_packages
 from gblend.runs.memory_count import MEASURED_CLIPS, empty_inputs
@@ -32,7 +32,6 @@ from gblend.runs.progress import branch_epochs, network_epochs
 from gblend.runs.run_files import finished_run, identifying_settings, join_refusals, run_settings, settings_to_keep
 from gblend.schemas.run import CONFIG_FILE, STATE_DIRECTORY
 from gblend.storage.documents import read_object
-from gblend.storage.files import delete
 from gblend.training.loss import class_weights_by_task
 
 logger = logging.getLogger(__name__)
@@ -182,7 +181,7 @@ def _plan_run(
         trained_by = saved_by(checkpoints, identifying_settings(settings_to_keep(directory, settings)))
     else:
         trained_by = None if find_method(spec.method).is_ensemble else result.workers
-        delete(checkpoints)  # A job that was killed after the result was written may have left them.
+        delete_checkpoints(checkpoints)  # A job that was killed after the result was written may have left them.
         stored = read_object(f"{directory}/{CONFIG_FILE}")
         if (first := stored.get("micro_batches", 1)) < config.micro_batches:
             logger.warning(f"note: the finished run {directory} is kept, although it began with micro_batches {first}")

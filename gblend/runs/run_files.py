@@ -1,5 +1,6 @@
 """The settings that tell one run from another, and whether a directory holds this run (`gblend.schemas.run`)."""
 
+import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeVar
@@ -224,14 +225,14 @@ def _describe_other_clips(stored: Mapping[str, Any], settings: Mapping[str, Any]
 
 
 RAY_PREFIX = "ray-"
-"""Start of the names of directories in which Ray Train and Ray Tune keep their own state while they run. A number
-follows."""
+"""Start of the names of directories in which Ray Train and Ray Tune keep their own state while they run. The time in
+nanoseconds follows."""
 
 
 def delete_ray_directories(storage: str) -> None:
     """Delete these directories below a path, including those that killed jobs left."""
     for name in list_directory(storage):
-        if name.startswith(RAY_PREFIX) and name.removeprefix(RAY_PREFIX).isdecimal():
+        if re.fullmatch(rf"{RAY_PREFIX}\d{{19}}", name):
             delete(f"{storage}/{name}")
 
 

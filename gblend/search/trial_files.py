@@ -14,6 +14,7 @@ A finished or stopped trial is not changed any more. Others continue from the la
 """
 
 import json
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Literal
@@ -26,6 +27,8 @@ from gblend.config.versions import BASE_RECIPE, VERSION, VERSION_KEY
 from gblend.errors import InputError
 from gblend.runs.checkpoints import copy_checkpoint
 from gblend.runs.dataset_location import DatasetLocation, write_location
+from gblend.runs.evaluation_files import DIRECTORY as EVALUATION_DIRECTORY
+from gblend.runs.loggers import LOGS_FILE, TENSORBOARD_DIRECTORY
 from gblend.runs.run_files import (
     ANNOTATIONS_FILE,
     HOLDOUT_LIMIT,
@@ -36,7 +39,7 @@ from gblend.runs.run_files import (
     identifying_settings,
     unchosen_settings,
 )
-from gblend.schemas.run import CHECKPOINT_FILE, CONFIG_FILE, STATE_DIRECTORY
+from gblend.schemas.run import CHECKPOINT_FILE, CONFIG_FILE, RUN_FILES, STATE_DIRECTORY
 from gblend.search.cuts import default_rung_fraction, former_first_cut
 from gblend.search.final_comparison import WINNER, former_final_runs
 from gblend.search.sampling import Point, plain_value
@@ -45,6 +48,7 @@ from gblend.search.trial_config import BEST_FILE, SEARCH_FILE, TrialConfig, sear
 from gblend.search.trial_results import Trial, TrialEpoch, best_trial, trial_epoch, write_trials
 from gblend.storage.documents import read_json, read_object, to_json, write_json
 from gblend.storage.files import delete, exists, list_directory
+from gblend.storage.own_files import delete_own
 
 TRIALS_DIRECTORY, TRIALS_FILE = "trials", "trials.parquet"
 
@@ -168,7 +172,7 @@ def take_over(directory: str, source: str, *, epoch: int, point: Point, trial_co
         return False
     run = f"{directory}/{RUN_DIRECTORY}"
     settings = {**their_settings, "later": list(trial_config.settings.get("later", ()))}
-    delete(run)
+    _delete_runs(run)
     write_json(f"{run}/{CONFIG_FILE}", settings)
     copy_checkpoint(
         f"{run}/{STATE_DIRECTORY}",
@@ -215,8 +219,13 @@ def retry_trial(directory: str) -> None:
 def discard_trial(trial: Trial, *, shared: str) -> None:
     """Delete a trial that starts anew. If it has custom code, the ``shared`` runs may have its former version."""
     if read_json(f"{trial.directory}/{TRIAL_FILE}").get("code"):
-        delete(shared)
-    delete(trial.directory)
+        _delete_runs(shared)
+    _delete_runs(trial.directory)
+
+
+def _delete_runs(directory: str) -> None:
+    names = (*RUN_FILES, LOGS_FILE, TENSORBOARD_DIRECTORY, EVALUATION_DIRECTORY, TRIAL_FILE, REACHED_FILE, END_FILE)
+    delete_own(directory, "|".join(map(re.escape, names)), at_any_depth=True)
 
 
 def delete_checkpoints(directory: str) -> None:

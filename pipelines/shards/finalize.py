@@ -3,6 +3,7 @@
 import hashlib
 import json
 import logging
+import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
@@ -55,6 +56,7 @@ from gblend.schemas.tables import (
 )
 from gblend.schemas.tensor import MOST_STEPS
 from gblend.storage.dataset_files import read_shard_table
+from gblend.storage.own_files import delete_own
 
 logger = logging.getLogger(__name__)
 
@@ -316,7 +318,7 @@ def _publish(dataset_plan: DatasetPlan, info: DatasetInfo, *, annotations: bytes
         store.write(name, data)
     for name in dataset_plan.unused:
         store.remove(f"{name}/{DONE_FILE}")  # First, so that a shard is never taken for whole while it is removed.
-        store.remove(name)
+        delete_own(f"{store.url}/{name}", r".+\.(arrow|index)")
 
 
 def _remove_former_annotations(dataset_plan: DatasetPlan, info: DatasetInfo) -> None:
@@ -326,7 +328,7 @@ def _remove_former_annotations(dataset_plan: DatasetPlan, info: DatasetInfo) -> 
     """
     needed = {info.annotations, dataset_plan.info.annotations if dataset_plan.info is not None else ""}
     for name in dataset_plan.store.entries():
-        if name.startswith(ANNOTATIONS) and name not in needed:
+        if re.fullmatch(rf"{ANNOTATIONS}[0-9a-f]{{16}}\.parquet", name) and name not in needed:
             dataset_plan.store.remove(name)
 
 
