@@ -55,6 +55,7 @@ nav:
       - Your own loop: library.md
       - Export to other tools: other-tools.md
   - Reference:
+      - Troubleshooting: troubleshooting.md
       - Command line: command-line.md
       - Benchmarks: benchmarks.md
       - Dataset format: dataset-format.md
