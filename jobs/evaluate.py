@@ -62,7 +62,7 @@ def evaluate(
             table and report compare the methods by these scores.
         data: Dataset directory with the same features. Or labelled files, as `gblend auto` takes them, which get a
             score with its interval and a report. Classes are matched by name. Default: the dataset of the run.
-        split: The split to score. Files without a test split are all scored.
+        split: The split to score. Of files without a test split, val is scored, or else all.
         clips: Windows per clip, spread evenly in time. With 1, the central window is used, as in training.
         crops: Crops per window: the centre, or three along the longer side of the frame.
         missing: Clips that lack a modality: drop leaves them out; with zero, each head is scored on those that it can

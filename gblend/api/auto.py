@@ -92,7 +92,7 @@ class AutoResult:
     scores: tuple[ModelScore, ...] = ()
     """What to expect of the model on new data, for each task."""
     held_out: str = ""
-    """Path of the CSV file with the held-out prediction of every clip. `auto` takes it back with corrected labels."""
+    """Path of the CSV file with the held-out prediction of every clip. Of files, it is a table for `auto`."""
 
 
 def auto(

@@ -18,8 +18,9 @@ from gblend.embedding.clip_encoder import load_clip_encoder
 from gblend.embedding.extractor import MOTION
 from gblend.embedding.presets import FPS, Preset, PresetEncoder, stored_features, with_options
 from gblend.errors import InputError
+from gblend.networks.backbones.hub import cached_revision
 from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS, are_media
-from gblend.pipelines.annotations.notes import SplitNote
+from gblend.pipelines.annotations.notes import LeftOutNote, SplitNote
 from gblend.pipelines.annotations.table import BadRowsError
 from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS, SPARSE_LIMITS, DecodeLimits
 from gblend.pipelines.manifest import DrawnSplits
@@ -89,7 +90,14 @@ def _root_of_table(path: str) -> str:
     """Return the folder of a table, or for one in a directory of `auto`, the root of that directory's files."""
     folder = os.path.dirname(path) or "."
     settings = f"{absolute(folder)}/{AUTO_FILE}"
-    return read_object(settings).get("videos", folder) if not Store(settings).is_web and exists(settings) else folder
+    if Store(settings).is_web or not exists(settings):
+        return folder
+    if not (videos := read_object(settings).get("videos")):
+        raise InputError(
+            f"{folder} does not know the files of {path}; name their root with --videos, or for features from arrays, "
+            "make the Dataset again with the corrected labels"
+        )
+    return videos
 
 
 def list_clips(source: Any, videos: PathLike | None, *, groups: str, out: str, follow_links: bool) -> Manifest:
@@ -110,9 +118,10 @@ def list_clips(source: Any, videos: PathLike | None, *, groups: str, out: str, f
         )
     if set(table["split"].unique().to_pylist()) == {"train"}:
         count = len(table["group"].unique())
+        left_out = "".join(f"; {note}" for note in report.notes if isinstance(note, LeftOutNote))
         raise InputError(
             f"{len(table)} clips of {'one group' if count == 1 else f'{count} groups'} are too few to hold some out "
-            "for a score; a class needs three files or groups"
+            f"for a score; a class needs three files or groups{left_out}"
         )
     manifest.table = replace(DrawnSplits.of(manifest.table.schema), is_requested=False).attach(manifest.table)
     manifest.save(file)
@@ -198,7 +207,9 @@ def embedded_dataset(
 
 
 def _is_made_by(stored: EmbeddingSource, by: PresetEncoder) -> bool:
-    return (stored.encoder, stored.options) == (with_absolute_folder(by.encoder), by.options)
+    """Tell that without loading the encoder. Weights in a folder and custom code may have changed."""
+    is_fixed = by.encoder == MOTION or (bool(stored.revision) and stored.revision == cached_revision(by.encoder))
+    return is_fixed and (stored.encoder, stored.options) == (by.encoder, by.options)
 
 
 def _is_outdated(stored: EmbeddingSource, by: PresetEncoder) -> bool:

@@ -15,6 +15,7 @@ from gblend.embedding.extractor import MOTION
 from gblend.embedding.presets import Preset
 from gblend.inspection.ultrasound import ultrasound_note
 from gblend.methods.average import Average
+from gblend.pipelines.annotations.labels import LABEL_SEPARATOR
 from gblend.pipelines.annotations.notes import LeftOutNote
 from gblend.pipelines.shards.dataset_plan import stored_annotations
 from gblend.report.model_report import ModelReport, task_details
@@ -40,6 +41,8 @@ def notes_on_files(manifest: Manifest, dataset: Dataset) -> list[str]:
     ]
     if "waveform" in dataset.modalities:
         notes.append(ultrasound_note(dataset.path, manifest.videos))
+    if joined := [name for task in manifest.tasks for name in task.classes if LABEL_SEPARATOR in name]:
+        notes.append(f"a table reads {joined[0]!r} as several classes; rename it before you correct {HELD_OUT_FILE}")
     return [f"{capitalize(note)}." for note in notes if note]
 
 

@@ -17,7 +17,7 @@ from gblend.report.previews import Preview, Previews
 from gblend.results.mistakes import JudgedClips
 from gblend.schemas import Task
 from gblend.schemas.heads import head_name
-from gblend.schemas.tables import own_columns
+from gblend.schemas.tables import AUDIO_REPLACES, AUDIO_URI, own_columns
 from gblend.schemas.task import class_names
 
 
@@ -70,7 +70,8 @@ def review_table(
     if ids != clips["uri"].to_pylist():
         columns["id"] = ids
     own = own_columns(clips, tasks)
-    return pa.table(columns | {name: own[name] for name in own.column_names if name not in columns})
+    paired = (AUDIO_URI, AUDIO_REPLACES)  # They are found again. As a column, they would replace the tracks.
+    return pa.table(columns | {name: own[name] for name in own.column_names if name not in (*columns, *paired)})
 
 
 def _predictions(judged: JudgedClips) -> dict[str, list[Any]]:

@@ -35,17 +35,18 @@ from gblend.pipelines.annotations.notes import LeftOutNote
 from gblend.pipelines.annotations.text_files import shorten
 from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest, DecodeJob, SourceRequest
 from gblend.pipelines.manifest import DrawnSplits
-from gblend.pipelines.shards.media_digests import digest_media
+from gblend.pipelines.shards.media_digests import digest_media, list_remote_media
 from gblend.pipelines.sources.user_sources import DRAWN_SPLIT
 from gblend.process.logs import RESULT
 from gblend.report.model_report import ModelReport, task_details
 from gblend.report.previews import FRAME_PX, FRAMES, Previews
 from gblend.results.model_score import ModelScore, ScoreWarning
 from gblend.results.text_format import capitalize, decimal
+from gblend.runs.evaluation_files import evaluation_path
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.runs.training_files import known_files, training_files
 from gblend.schemas import SPLITS, Task
-from gblend.schemas.features import FeatureSpec, RgbSpec, WaveformSpec
+from gblend.schemas.features import FeatureSpec, RgbSpec, WaveformSpec, fingerprint_of
 from gblend.schemas.heads import branch_of, head_name
 from gblend.schemas.tables import pc
 from gblend.schemas.task import class_names
@@ -53,6 +54,7 @@ from gblend.scoring.head_outputs import HeadOutputs
 from gblend.scoring.predictors import score_heads
 from gblend.storage.documents import write_json
 from gblend.storage.files import write_bytes
+from gblend.storage.paths import absolute
 
 logger = logging.getLogger(__name__)
 
@@ -101,16 +103,27 @@ class FileEvaluation(Tabular):
 
 
 def list_files(source: Any, *, videos: Any, groups: str, split: str, follow_links: bool) -> Manifest:
-    """Return the clips of a split if the user has given it. Without any test split, all clips are that split."""
+    """Return the clips of a split if the user has given it. Without a test split, that is val, or else all clips."""
     manifest, _ = read_source(source, videos, groups=groups, follow_links=follow_links, val=0.0)
     table = manifest.table
     given = {*table["split"].unique().to_pylist()} - {*DrawnSplits.of(table.schema).splits}
+    split = "val" if split == "test" and given == {"train", "val"} else split
     if split in given and len(given) > 1:
-        logger.info(f"the files have {' and '.join(sorted(given - {split}))}, too; --split chooses them")
+        logger.info(
+            f"{split} is scored; the files have {' and '.join(sorted(given - {split}))}, too; --split chooses them"
+        )
         manifest.table = table.filter(pc.equal(table["split"], split))
     elif split not in given and split != "test":
         raise InputError(f"--split {split}: the files have no such split; leave it out")
     return manifest
+
+
+def default_path(run: str, source: Any, manifest: Manifest, *, split: str, views: Views) -> str:
+    """Return a JSON file in the run's directory. Other files or labels get another one."""
+    name = absolute(source).rpartition("/")[2] if isinstance(source, str | os.PathLike) else "table"
+    labels = [_names(manifest.table, task) for task in manifest.tasks]
+    digest = fingerprint_of([manifest.videos, manifest.table["clip_id"].to_pylist(), labels])
+    return evaluation_path(run, split, views, dataset=f"{name}-{digest[:6]}")
 
 
 def evaluate_files(
@@ -131,8 +144,7 @@ def evaluate_files(
     predictions = [*predict_inputs(inputs, model, job, views)]
     unseen = _unseen_clips(table, given, predictions, trained)
     errors = [_why_not_predicted(each) for each in predictions]
-    notes = [note for note in (manifest.report.notes if manifest.report else ()) if isinstance(note, LeftOutNote)]
-    is_known = _are_trained_on(manifest, trained.directory, notes, follow_links=job.follow_links)
+    is_known, notes = _are_trained_on(manifest, trained.directory, follow_links=job.follow_links)
 
     checks = ClipChecks(index=unseen.index, duplicates=np.arange(len(table)))
     score = partial(model_scores, config=config, tasks=tasks, checks=checks)
@@ -148,7 +160,6 @@ def evaluate_files(
         expected.append(replace(each, warnings=(*warnings, *each.warnings)))
     if not expected:
         raise JobError(f"none of the {len(table)} clips has a known label and a prediction; {max(errors)}".rstrip("; "))
-    notes = [f"{capitalize(note)}." for note in notes]
     for note in notes:
         logger.warning(note)
     for text in dict.fromkeys(warning.text for each in expected for warning in each.warnings):
@@ -219,16 +230,23 @@ def _why_not_predicted(prediction: Prediction) -> str:
     return prediction.error or next(reasons, "")
 
 
-def _are_trained_on(manifest: Manifest, run: str, notes: list[Any], *, follow_links: bool) -> np.ndarray:
+def _are_trained_on(manifest: Manifest, run: str, *, follow_links: bool) -> tuple[np.ndarray, list[str]]:
+    """Return which clips have the contents of a training file, and notes on those for which that is unknown."""
     uris = manifest.table["uri"].to_pylist()
     try:
         trained_on = training_files(run)
     except InputError:
-        notes.append("whether the model was trained on some of these files is unknown, because its dataset is gone")
-        return np.zeros(len(uris), bool)
+        return np.zeros(len(uris), bool), [
+            "Whether the model was trained on some of these files is unknown: its dataset is gone."
+        ]
     digests = digest_media(manifest.videos, uris, follow_links=follow_links)
-    known = known_files({uri: digests.get(uri, "") for uri in uris}, trained_on)
-    return np.array([uri in known for uri in uris])
+    digests |= {uri: file.digest for uri, file in list_remote_media(manifest.videos, uris).items()}
+    same, unsure = known_files({uri: digests.get(uri, "") for uri in uris}, trained_on)
+    note = (
+        f"{len(unsure)} of these files have the names of training files, and their contents cannot be compared: "
+        f"{shorten(sorted(unsure))}. If they are the same, the score is too high."
+    )
+    return np.array([uri in same for uri in uris]), [note] if unsure else []
 
 
 def _trained_on_warnings(table: pa.Table, is_known: np.ndarray, of_new: ModelScore | None) -> Iterator[ScoreWarning]:
@@ -251,6 +269,9 @@ def _failure_warnings(manifest: Manifest, errors: Sequence[str]) -> Iterator[Sco
     if failed:
         text = f"The score leaves out the clips without a prediction ({len(failed)}): {shorten(failed)}."
         yield ScoreWarning(kind="not-predicted", text=text)
+    for note in manifest.report.notes if manifest.report else ():
+        if isinstance(note, LeftOutNote):
+            yield ScoreWarning(kind="not-predicted", text=f"{capitalize(note)}.")
 
 
 def _read_preview(source: Source | None, model: LoadedModel, job: DecodeJob) -> StoredClip | None:

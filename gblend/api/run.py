@@ -141,7 +141,7 @@ class Run:
         Args:
             data: A dataset with the same features, or a folder or table of labelled files as for `gblend.auto`.
                 Classes are matched by name. Default: the dataset that the run was trained on.
-            split: The split to score. Files without a test split are all scored.
+            split: The split to score. Of files without a test split, val is scored, or else all.
             views: Windows per clip, spread evenly in time. 1 is the central window, as in training.
             crops: Crops per window: ``centre``, or ``three`` along the longer side of the frame.
             missing: Clips that lack a modality: ``drop`` leaves them out, and ``zero`` scores each head on those that
@@ -159,12 +159,12 @@ class Run:
         self._require_own_model()
         stored, windows = self._finished.config, Views(windows_in_time=views, crops=crops)
         if are_labelled_files(data):
-            from gblend.api.file_evaluation import evaluate_files, list_files
+            from gblend.api.file_evaluation import default_path, evaluate_files, list_files
 
             _require_device(device := device_for_files(compute, missing=missing, without=without), may_be_remote=False)
             files = list_files(data, videos=videos, groups=groups, split=split, follow_links=follow_links)
-            name = absolute(data).rpartition("/")[2] if isinstance(data, str | os.PathLike) else "table"
-            out = choose_output(absolute(out) if out else "", evaluation_path(self.path, split, windows, dataset=name))
+            default = default_path(self.path, data, files, split=split, views=windows)
+            out = choose_output(absolute(out) if out else "", default)
             model = LoadedModel(replace(self._read_model(""), predicts_alone=True), device=device)
             job = replace(decode_job(model.trained, limits=LIMITS), follow_links=follow_links)
             with closing(model.decoders):

@@ -7,6 +7,7 @@ has read.
 """
 
 import math
+from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from functools import partial
@@ -75,8 +76,10 @@ class DecodedWindows:
     @property
     def note(self) -> str:
         """What is damaged or missing. The last window may end after the file."""
-        notes = (str(note) for clip in self.clips for note in clip.notes if note.kind != "cut-at-end")
-        return "; ".join(dict.fromkeys(notes))
+        counts = Counter(str(note) for clip in self.clips for note in clip.notes if note.kind != "cut-at-end")
+        return "; ".join(
+            note + f" in {count} of the windows" * (count < len(self.clips)) for note, count in counts.items()
+        )
 
 
 def cut_file(duration_s: float, trained: TrainedNetwork, views: Views) -> FileCut | None:

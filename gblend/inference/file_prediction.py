@@ -60,8 +60,8 @@ def decode_job(trained: TrainedNetwork, *, limits: DecodeLimits, raft_weights: s
     if "flow" in features.modalities:
         flow = replace(features.flow, raft_weights=raft_weights) if raft_weights else features.flow
         features = replace(features, flow=resolve_flow_spec(flow))
-    if features.is_sparse and limits.max_duration_s == LIMITS.max_duration_s:
-        limits = replace(limits, max_duration_s=SPARSE_LIMITS.max_duration_s)
+    if features.is_sparse and limits == LIMITS:
+        limits = SPARSE_LIMITS
     return DecodeJob(videos="", features=features, limits=limits, window_s=trained.inputs.clip_s or None)
 
 

@@ -32,7 +32,7 @@ def audio_notes(windows: Sequence[EncodedClip], trained: TrainedNetwork) -> dict
     if windows[0].batches.keys().isdisjoint(AUDIO):
         return notes
     if muted := sum(map(is_muted, windows)):
-        notes["silent-audio"] = "the audio is silent" + (f" in {muted} windows" if muted < len(windows) else "")
+        notes["silent-audio"] = "the audio is silent" + (f" in {muted} of the windows" if muted < len(windows) else "")
     lacks_track = not any(each.presence["has_audio"] for each in windows)
     if (muted and trained.inputs.masks_silence) or (lacks_track and trained.config.missing_in_training == "zero"):
         notes["without-audio"] = "predicted from the other modalities"

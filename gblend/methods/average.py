@@ -13,7 +13,7 @@ from gblend.errors import InputError
 from gblend.methods.base import Method
 from gblend.methods.linear import Linear, choose_fits, fit_again, reads_features, regression_layer
 from gblend.networks import distributed
-from gblend.networks.average import MeanProbability, average_model, load_members
+from gblend.networks.average import BothLogits, MeanProbability, average_model, load_members
 from gblend.networks.model import BlendModel, make_model
 from gblend.schemas import Task
 from gblend.schemas.heads import FUSED, head_name
@@ -128,6 +128,17 @@ def join_members(
         more, network = second
         fit_again(linear, more, linear_config, fits)
         load_members(model, regression=regression_layer(linear), network=network)
+    if config.missing == "zero" and 0 < len(audio := _embeddings_of_audio(data)) < len(data.modalities):
+        fits = choose_fits(linear, data, linear_config, val=val, by_loss=True, without=audio)
+        if second is not None:
+            fit_again(linear, second[0], linear_config, fits)
+        parts = [torch.full([cast(int, each.output_dim)], name in audio) for name, each in linear.encoders.items()]
+        cast(BothLogits, model.fusion).add_fallback(regression_layer(linear), torch.cat(parts))
+
+
+def _embeddings_of_audio(data: RunData) -> list[str]:
+    encoders = {} if data.inputs is None else data.inputs.encoders
+    return [name for name, source in encoders.items() if source.reads in ("waveform", "logmel")]
 
 
 def _new_member(data: RunData, config: TrainConfig, *, seed: int) -> BlendModel:

@@ -1,7 +1,7 @@
 """Logistic regression on frozen features: the control that every model on embeddings has to beat."""
 
 import math
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import accumulate
@@ -122,17 +122,24 @@ def regression_layer(model: BlendModel) -> nn.Linear:
 
 @torch.no_grad()
 def choose_fits(
-    model: BlendModel, data: RunData, config: TrainConfig, *, val: WindowDataset, by_loss: bool = False
+    model: BlendModel,
+    data: RunData,
+    config: TrainConfig,
+    *,
+    val: WindowDataset,
+    by_loss: bool = False,
+    without: Collection[str] = (),
 ) -> dict[str, Fit]:
     """Write the fit of every task that is best on ``val`` into the model, and return these by task key.
 
     Fits are compared by the run's metric, or ``by_loss``, which is less noisy and also rates the probabilities.
+    The modalities in ``without`` get no weight.
     """
     layer = regression_layer(model)
     train, held_out = (_examples(model, clips, layer) for clips in (data.train, val))
     metric, sample, chosen = chosen_metric(config.to_json()), train.sample(CHOICE_CLIPS), {}
     for key, fit_task in _fitters(model, data, config).items():
-        fits = (fit for columns in _pooling_levels(model) for fit in fit_task(sample, columns, STRENGTHS))
+        fits = (fit for columns in _pooling_levels(model, without) for fit in fit_task(sample, columns, STRENGTHS))
         best = max(fits, key=lambda fit, key=key: _score(fit, val=held_out, key=key, metric=metric)[by_loss:])
         chosen[key] = best if sample is train else next(fit_task(train, best.columns, [best.strength]))
     _write_fits(model, chosen.values())
@@ -175,11 +182,14 @@ def _examples(model: BlendModel, clips: WindowDataset, layer: nn.Linear) -> Exam
     return Examples(features=features, labels={key: torch.cat(parts) for key, parts in labels.items()})
 
 
-def _pooling_levels(model: BlendModel) -> Iterator[Tensor]:
+def _pooling_levels(model: BlendModel, without: Collection[str]) -> Iterator[Tensor]:
     """Yield the columns of the features that each level of pooling uses."""
     poolings = [encoder for encoder in model.encoders.values() if isinstance(encoder, TemporalPooling)]
     starts = [0, *accumulate(pooling.output_dim for pooling in poolings)]
-    for widths in dict.fromkeys(zip(*(pooling.levels for pooling in poolings), strict=True)):
+    levels = [
+        (0, 0, 0) if name in without else each.levels for name, each in zip(model.encoders, poolings, strict=True)
+    ]
+    for widths in dict.fromkeys(zip(*levels, strict=True)):
         yield torch.cat([torch.arange(start, start + width) for start, width in zip(starts, widths, strict=False)])
 
 

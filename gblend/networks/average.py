@@ -30,6 +30,8 @@ class PooledAndHidden(PooledMlp):
 class BothLogits(nn.Module):
     """A fusion that returns the logits of the regression, followed by those of the network."""
 
+    is_audio: Tensor
+
     def __init__(self, network: BlendModel) -> None:
         super().__init__()
         classes = sum(network.classes.values())
@@ -37,12 +39,31 @@ class BothLogits(nn.Module):
         self.regression = nn.Linear(sum(self._widths), classes)
         self.fusion, self.head = copy.deepcopy(cast(nn.Module, network.fusion)), copy.deepcopy(network.heads[FUSED])
         self.output_dim = 2 * classes
+        self.without_audio: nn.Linear | None = None
+        self.register_load_state_dict_pre_hook(_expect_stored_parts)
+
+    def add_fallback(self, regression: nn.Linear, is_audio: Tensor) -> None:
+        """Let a copy of another regression predict the clips that lack these pooled features.
+
+        With zeros in their place, the main one is poor: its other weights only correct what the audio gets wrong.
+        """
+        self.without_audio = copy.deepcopy(regression)
+        self.register_buffer("is_audio", is_audio.to(regression.weight, copy=True))
 
     def forward(self, features: Sequence[Tensor]) -> Tensor:
         """Map the outputs of `PooledAndHidden` to (batch, 2 * classes)."""
         pooled = torch.cat([x[:, :width] for x, width in zip(features, self._widths, strict=True)], dim=1)
         hidden = [x[:, width:] for x, width in zip(features, self._widths, strict=True)]
-        return torch.cat([self.regression(pooled), self.head(self.fusion(hidden))], dim=1)
+        logits = self.regression(pooled)
+        if self.without_audio is not None:
+            has_audio = (pooled * self.is_audio).abs().sum(dim=1, keepdim=True) > 0
+            logits = torch.where(has_audio, logits, self.without_audio(pooled))
+        return torch.cat([logits, self.head(self.fusion(hidden))], dim=1)
+
+
+def _expect_stored_parts(both: BothLogits, state: Mapping[str, Tensor], prefix: str, *_: object) -> None:
+    if both.without_audio is None and f"{prefix}is_audio" in state:
+        both.add_fallback(both.regression, state[f"{prefix}is_audio"])
 
 
 class MeanProbability(nn.Module):

@@ -33,7 +33,10 @@ def prediction_warnings(
     truth = class_masks(labels, len(classes))
     predicted = log_probs > np.log(0.5) if labels.ndim == 2 else class_masks(log_probs.argmax(axis=1), len(classes))
     clips, found = truth.sum(axis=0), (truth & predicted).sum(axis=0)
-    if value <= guess.limit and (found[clips > 0] / clips[clips > 0]).mean() <= guess.balanced_limit:
+    if labels.ndim == 1 and np.count_nonzero(clips) == 1 < len(classes):
+        text = f"All scored clips have the class {classes[clips.argmax()]!r}, so the score tells nothing of the others."
+        yield ScoreWarning(kind="guessing", text=text)
+    elif value <= guess.limit and (found[clips > 0] / clips[clips > 0]).mean() <= guess.balanced_limit:
         few = f"These {len(labels)} clips are too few to show that the model is better than guessing."
         is_constant = labels.ndim == 1 and (predicted == predicted[0]).all() and np.count_nonzero(clips) > 1
         is_shown = is_constant or guess.rules_out_lead(value, clips=len(labels))

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 
 from gblend.data.annotations import read_annotations, with_annotations
 from gblend.data.split import open_split
-from gblend.pipelines.shards.media_digests import read_digests
+from gblend.pipelines.shards.media_digests import is_replaced, read_digests
 from gblend.runs.dataset_location import find_dataset
 from gblend.runs.finished_runs import read_run
 from gblend.runs.run_files import ANNOTATIONS_FILE
@@ -45,13 +45,15 @@ def files_of_splits(data: str, info: DatasetInfo, refit_splits: Sequence[str], *
     }
 
 
-def known_files(files: Mapping[str, str], trained_on: Mapping[str, str]) -> set[str]:
-    """Return the files with the contents of a training file, or with its path where contents cannot be compared.
+def known_files(files: Mapping[str, str], trained_on: Mapping[str, str]) -> tuple[set[str], set[str]]:
+    """Return the files with the contents of a training file, and those with its path whose contents are unknown.
 
-    >>> sorted(known_files({"copy": "1", "other": "2", "old": "3"}, {"a": "1", "other": "4", "old": ""}))
-    ['copy', 'old']
+    >>> known_files({"copy": "1", "other": "2", "old": "3"}, {"a": "1", "other": "4", "old": ""})
+    ({'copy'}, {'old'})
     """
     digests = {*trained_on.values()} - {""}
-    return {
-        uri for uri, now in files.items() if now in digests or (uri in trained_on and not (now and trained_on[uri]))
+    same = {uri for uri, now in files.items() if now in digests}
+    named = (files.keys() & trained_on.keys()) - same
+    return same, {
+        uri for uri in named if not (files[uri] and trained_on[uri] and is_replaced(trained_on[uri], files[uri]))
     }

@@ -83,6 +83,8 @@ class Fold:
         """Save `logits_by_modality` at temperature 1."""
         data = load_run_data(self.data, self.config, process.loader_settings)
         clips = all_clips(data)
+        if data.inputs is not None and not all(has.all() for has in clips.index.present.values()):
+            data = replace(data, inputs=data.inputs.with_encoders(self.data))  # For the regression without audio.
         is_known = ~(self.is_held_out if self.is_test is None else self.is_held_out | self.is_test)
         known = clips.with_index(clips.index.take(is_known))
         is_val = group_folds(strata(known.index), self.groups[is_known], VAL_FOLDS, seed=0) == 0

@@ -4,19 +4,21 @@ import csv
 import json
 import logging
 import shutil
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
 import numpy as np
 import pyarrow.parquet as pq
 import pytest
+import torch
 
 import gblend
 from gblend.api.training import train_comparison
 from gblend.jobs.cli import main
 from gblend.pipelines.annotations.csv_cells import format_csv, unescaped
 from tests.support.auto_files import in_empty_folder, short_epochs, tiny, write_clip, write_tree
-from tests.support.media import gray_level, steady, tone, write_media
+from tests.support.media import gray_level, steady, write_media
 
 __all__ = ["in_empty_folder", "short_epochs", "tiny"]
 
@@ -38,6 +40,7 @@ def test_a_wrong_label_is_shown_corrected_and_nothing_is_lost(capsys):
     for at in range(24):
         write_clip(Path(f"media/{classes[at % 2]}/site{at % 6 // 2}{at // 12}/{at}.mkv"), at % 2, at)
     write_clip(Path(f"media/=dark/site00/{odd}"), 1, 24)
+    write_clip(Path("media/=dark/site00/0.wav"), 0, 30)
     before = gblend.auto("media", out="made", groups="folders", compare=False)
     assert (before.comparison, before.scores[0].former, Path("made/runs").exists()) == (None, None, False)
     first = Path(before.report).read_text().split('<div class="clip">')[1]
@@ -52,7 +55,9 @@ def test_a_wrong_label_is_shown_corrected_and_nothing_is_lost(capsys):
     write_rows(before.held_out, rows)
     for name in ("model/NOTES.md", "final/NOTES.md", "folds/NOTES.md"):
         Path("made", name).write_text(name)
-    kept = pq.read_table("made/clips.parquet", columns=["clip_id", "group", "split"]).to_pylist()
+    kept = pq.read_table(
+        "made/clips.parquet", columns=["clip_id", "group", "split", "audio.replaces_track"]
+    ).to_pylist()
     weights = Path("made/model/checkpoint.pt").read_bytes()
     assert main(["auto", before.held_out, "--out", "made", "--no-images"]) == 0
     out, err = capsys.readouterr()
@@ -87,6 +92,19 @@ def test_new_files_are_scored_and_muted_ones_predicted_without_audio(capsys):
     assert (muted.label, muted.note_kinds) == ("class1", ("silent-audio", "without-audio"))
     assert (trackless.top(), trackless.note_kinds) == (muted.top(), ("without-audio",))
     assert made.model.evaluate("my clips").expected[0].clips == 12
+    (warning,) = (of_one_class := made.model.evaluate("new")).expected[0].warnings
+    assert "All scored clips have the class 'class1'" in warning.text
+    config = replace(made.model.config, modalities=("motion", "visual"))
+    compute = gblend.ComputeConfig(in_process=True)
+    without = gblend.fit(made.dataset, config, method="linear+equal", out="without", compute=compute).load_model()
+    fusion = made.model.load_model().network.fusion
+    torch.testing.assert_close(
+        fusion.without_audio.weight[:, fusion.is_audio == 0],
+        without.network.fusion.regression.weight,
+        atol=1e-3,
+        rtol=0,
+    )
+    made.model.export_onnx("model.onnx")
 
     shutil.copy("my clips/train/class1/8.mkv", "new/class1/renamed.mkv")
     write_clip(Path("new/class1/wrong.mkv"), 0, 33)
@@ -96,6 +114,7 @@ def test_new_files_are_scored_and_muted_ones_predicted_without_audio(capsys):
     capsys.readouterr()
     assert main(["evaluate", "--run", "made/model", "--data", "new", "--json"]) == 0
     result = json.loads(capsys.readouterr().out)
+    assert result["report"] != of_one_class.report
     (score,) = result["expected"]
     assert (score["value"], score["clips"], result["scores"]["accuracy"]) == (0.75, 4, 0.75)
     warnings = {each["kind"]: each["text"] for each in score["warnings"]}
@@ -119,13 +138,14 @@ def test_silence_that_tells_a_class_stays_audio():
 
 
 def test_a_label_too_many_is_a_mistake_and_a_data_frame_has_all_classes():
-    calls, rows = {"frog": tone(300, seconds=0.6), "owl": tone(2500, seconds=0.6)}, []
+    rows = []
     for at, label in enumerate(["frog", "owl", "frog|owl"] * 10):
-        noise = np.random.default_rng(at).normal(0, 0.01, 9600)
-        write_media(Path(f"{at}.wav"), waveform=sum(calls[name] for name in label.split("|")) + noise)
-        rows.append({"path": f"{at}.wav", "start": 0.1, "end": 0.6, "label": "frog|owl" if at == 3 else label})
+        color = 30 + 190 * np.array(["frog" in label, "owl" in label, False])
+        image = np.random.default_rng(at).normal(color, 3, (16, 24, 3)).astype(np.uint8)
+        write_media(Path(f"{at}.mkv"), pts_s=steady(0.6), image=lambda _, of=image: of)
+        rows.append({"path": f"{at}.mkv", "start": 0.1, "end": 0.6, "label": "frog|owl" if at == 3 else label})
     made = gblend.auto(rows, videos=".", out="made", compare=False)
-    assert 'href="../3.wav#t=0.100,0.600"' in "".join(Path(made.report).read_text().split('<div class="clip">')[1:4])
+    assert 'href="../3.mkv#t=0.100,0.600"' in Path(made.report).read_text().split('<div class="clip">')[1]
     (row,) = made.model.predict(rows[2:3]).to_pandas().to_dict("records")
     assert sorted(row["labels"]) == ["frog", "owl"]
     assert min(row["probability.frog"], row["probability.owl"]) > 0.5
