@@ -77,7 +77,7 @@ def file_properties(
         *found,
         FileProperty(name="resolution", values=np.array(sizes, dtype=float), format=_resolution_text),
         FileProperty(name="frame rate", values=rates, format="{:g} fps".format),
-        FileProperty(name="dynamic range", values=are_hdr, format=lambda is_hdr: "HDR" if is_hdr else "SDR"),
+        FileProperty(name="dynamic range", values=are_hdr, format=lambda is_hdr: "HDR" if is_hdr == 1 else "SDR"),
         FileProperty(name="sample rate", values=sample_rates, format="{:g} Hz".format),
     ]
 

@@ -240,6 +240,7 @@ def checkpoint_numbers(directory: str) -> list[int]:
 
 def delete_checkpoints(directory: str) -> None:
     """Delete all checkpoints in a directory."""
+    delete_own(f"{directory}/{APPENDED}", rf"{CHECKPOINT_NAME}\.pt")
     delete_own(directory, CHECKPOINT_NAME)
 
 

@@ -8,6 +8,7 @@ import pytest
 import gblend
 from gblend.embedding.extractor import MOTION
 from gblend.inference import file_decoding
+from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.pipelines.decoding.subprocess_client import DecoderClient
 from gblend.schemas.features import FlowSpec, RgbSpec, WaveformSpec
 from tests.support.camera_videos import write_camera_video
@@ -81,5 +82,5 @@ def test_a_model_of_bursts_predicts_each_window_as_a_clip(root, tmp_path):
     assert (live.duration_s, cut.duration_s) == (pytest.approx(60, abs=0.1), pytest.approx(25, abs=8))
     assert "cannot be read to its end" in cut.note
     assert run.detect_events(root / "cut.mp4", stride_s=5.0)[0].error is None
-    (limited,) = run.iter_predictions(root / "long.mp4", limits=gblend.DecodeLimits(max_duration_s=50))
+    (limited,) = run.iter_predictions(root / "long.mp4", limits=DecodeLimits(max_duration_s=50))
     assert limited.reason == "too-long"

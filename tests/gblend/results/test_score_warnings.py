@@ -61,8 +61,8 @@ def test_the_properties_are_those_of_the_upright_source_file_and_an_image_has_no
     contents, is_portrait = read_contents(data, index), are_portrait(data, info, index)
     found = file_properties(contents, index.uris, videos=str(tmp_path), is_portrait=is_portrait)
     assert {uri: [each.format(each.values[at]) for each in found] for at, uri in enumerate(index.uris)} == {
-        "a.mkv": ["1 s", "video or audio", "audio", "64 x 48 px", "25 fps", "8000 Hz"],
-        "b.jpg": ["nan s", "only an image", "none", "48 x 64 px", "nan fps", "nan Hz"],
+        "a.mkv": ["1 s", "video or audio", "audio", "64 x 48 px", "25 fps", "SDR", "8000 Hz"],
+        "b.jpg": ["nan s", "only an image", "none", "48 x 64 px", "nan fps", "SDR", "nan Hz"],
     }
 
 
