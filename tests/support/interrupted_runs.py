@@ -33,6 +33,7 @@ WATCHED = {
     "gblend.runs.checkpoints.save_state": "save a file of a checkpoint",
     "gblend.runs.checkpoints.write_index": "complete a checkpoint",
     "gblend.runs.checkpoints.delete": "delete checkpoints",
+    "gblend.runs.checkpoints.delete_checkpoints": "delete checkpoints",
     "gblend.runs.runner.save_outputs": "write predictions",
     "gblend.runs.runner.write_lines": "write records",
     "gblend.runs.runner.save_snapshots": "write losses",
