@@ -4,7 +4,7 @@ import logging
 import os
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
@@ -52,7 +52,7 @@ from gblend.schemas.tables import pc
 from gblend.schemas.task import class_names
 from gblend.scoring.head_outputs import HeadOutputs
 from gblend.scoring.predictors import score_heads
-from gblend.storage.documents import write_json
+from gblend.storage.documents import finite_or_null, to_json, write_json
 from gblend.storage.files import write_bytes
 from gblend.storage.paths import absolute
 
@@ -95,7 +95,7 @@ class FileEvaluation(Tabular):
     def to_json(self) -> dict[str, Any]:
         """Return the contents of the JSON file."""
         files = {"report": self.report, "clips": self.clips_path}
-        return {"scores": self.scores, "expected": [*map(asdict, self.expected)], **files}
+        return {"scores": finite_or_null(self.scores), "expected": [*map(to_json, self.expected)], **files}
 
     def __repr__(self) -> str:
         files = f"\n\nReport, with the mistakes: {self.report}\nPredictions for every clip: {self.clips_path}"

@@ -26,7 +26,7 @@ def to_json(record: Any) -> Any:
     >>> to_json(HeadScore(loss_nats=float("nan"), metrics={"accuracy": 0.5}, count=2))
     {'loss_nats': None, 'metrics': {'accuracy': 0.5}, 'count': 2}
     """
-    return _finite(dataclasses.asdict(record))
+    return finite_or_null(dataclasses.asdict(record))
 
 
 def field_values(record: Any) -> dict[str, Any]:
@@ -94,11 +94,12 @@ def read_lines(path: str) -> list[dict[str, Any]]:
         return []
 
 
-def _finite(value: Any) -> Any:
+def finite_or_null(value: Any) -> Any:
+    """Return JSON values with None for the numbers that are not finite."""
     if isinstance(value, dict):
-        return {key: _finite(item) for key, item in value.items()}
+        return {key: finite_or_null(item) for key, item in value.items()}
     if isinstance(value, list | tuple):
-        return [_finite(item) for item in value]
+        return [finite_or_null(item) for item in value]
     if isinstance(value, float) and not math.isfinite(value):
         return None
     return value
