@@ -18,6 +18,7 @@ import pyarrow.parquet as pq
 from gblend.errors import InputError, JobError
 from gblend.search.sampling import Point
 from gblend.search.trial_config import TrialConfig
+from gblend.storage.documents import finite_or_null
 from gblend.storage.files import write_bytes
 
 TrialState = Literal["running", "finished", "stopped", "failed"]
@@ -209,14 +210,14 @@ def _to_row(trial: Trial) -> dict[str, Any]:
         "method": config["method"],
         "seed": trial.seed,
         "metric": trial.metric,
-        "objective": _finite(trial.objective),
+        "objective": finite_or_null(trial.objective),
         "epochs": 0 if last is None else last.epoch,
         "branch_epochs": trial.branch_epochs,
         "estimation_epochs": 0.0 if last is None else last.estimation_epochs,
         "seconds": 0.0 if last is None else last.seconds,
         "settings": json.dumps(config["settings"]),
         "point": json.dumps(trial.point),
-        "reached": [{**asdict(epoch), "value": _finite(epoch.value)} for epoch in trial.reached],
+        "reached": [{**asdict(epoch), "value": finite_or_null(epoch.value)} for epoch in trial.reached],
         "directory": trial.directory,
         "checkpoint": trial.checkpoint,
         "split": trial.split,
@@ -227,10 +228,6 @@ def _to_row(trial: Trial) -> dict[str, Any]:
 def trial_epoch(values: dict[str, Any]) -> TrialEpoch:
     """Make a `TrialEpoch` from JSON values. An objective of null becomes NaN."""
     return TrialEpoch(**{**values, "value": math.nan if values["value"] is None else values["value"]})
-
-
-def _finite(value: float) -> float | None:
-    return value if math.isfinite(value) else None
 
 
 def pareto_front(values: Sequence[float], costs: Sequence[float]) -> list[int]:
