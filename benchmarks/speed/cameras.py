@@ -1,5 +1,7 @@
 """CPU time of decoding for `auto` and `predict`, on videos as cameras write them. The files take 2 GB.
 
+    python -m benchmarks.cameras [--files DIRECTORY] [--runs MODEL ...] [--check]
+
 "in full" is the sampling of release 0.4.0, without skipping. "skipping" gives the same frames, for directories and
 models of that release. TorchCodec, if it is installed, reads the frames of the bursts. Audio is left out of all.
 """
