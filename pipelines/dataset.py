@@ -92,6 +92,7 @@ def _preprocess(
 ) -> PreprocessSummary:
     began_s = time.monotonic()
     dataset_plan = _plan(config)
+    dataset_plan.store.clear_unfinished("")
     tally = Tally.of_kept(dataset_plan)
     if dataset_plan.todo and not tally.has_too_many_failures(dataset_plan):
         if dataset_plan.config.features.modalities:

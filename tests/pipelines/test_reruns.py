@@ -39,6 +39,7 @@ def test_after_a_kill_the_rest_is_made_to_the_same_bytes(ray_session, videos, tm
     (data / "train/00001/done.json").unlink()
     (data / "train/00001/rgb.arrow").write_bytes(b"torn")
     (data / "train/00001/.tmp-1-flow.arrow").write_bytes(b"half")
+    (data / ".tmp-1-media.parquet").write_bytes(b"half")
     shutil.rmtree(data / "val")
     kept = (data / "train/00000/rgb.arrow").stat().st_mtime_ns
     summary, _ = run(settings)
