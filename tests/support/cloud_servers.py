@@ -21,7 +21,7 @@ AZURE_KEY = base64.b64encode(b"test").decode()
 
 @contextmanager
 def serve(scheme: str, folder: Path) -> Iterator[str]:
-    """Yield the endpoint of a new server for ``gs`` or ``abfs``, or skip the test."""
+    """Yield the endpoint of a new server for ``gs`` or ``abfs``. Skip the test if the server is not installed."""
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
     if scheme == "gs":
@@ -39,7 +39,7 @@ def serve(scheme: str, folder: Path) -> Iterator[str]:
             deadline_s = time.monotonic() + 120
             while not _listens(port):
                 if server.poll() is not None or time.monotonic() > deadline_s:
-                    pytest.skip(f"the server for {scheme}:// does not start: {log.read_text()[-300:]}")
+                    pytest.fail(f"the server for {scheme}:// does not start: {log.read_text()[-300:]}")
                 time.sleep(0.1)
             yield f"http://127.0.0.1:{port}"
         finally:
