@@ -199,7 +199,8 @@ def embedded_dataset(
         flags = [*by.options.flags(), *([] if device == "auto" else ["--device", device])]
         is_changed = name in sources and _is_outdated(sources[name], by)
         log_command("embed", "--data", data, "--name", name, "--encoder", by.encoder, *flags, *REDO * is_changed)
-        if name in sources and _is_made_by(sources[name], by):
+        is_complete = present.get(name) == present[by.reads]  # Added and replaced files have no embeddings yet.
+        if is_complete and name in sources and _is_made_by(sources[name], by):
             continue  # Loading the encoder would take longer than all else that a corrected label needs here.
         on_change = "redo" if is_changed else "refuse"
         dataset.embed(by.encoder, name=name, fps=FPS, device=device, on_change=on_change, **asdict(by.options))
