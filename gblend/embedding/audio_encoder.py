@@ -26,6 +26,7 @@ from gblend.embedding.precision import in_precision
 from gblend.errors import InputError
 from gblend.networks.backbones.audio_from_transformers import encode_audio, encode_unpadded, load_audio_model
 from gblend.networks.backbones.backbone import no_weights
+from gblend.networks.backbones.from_transformers import read_config
 from gblend.networks.backbones.identity import Identity, identify
 
 CHUNK_S = {"WhisperFeatureExtractor": 30.0, "ASTFeatureExtractor": 10.24, "ClapFeatureExtractor": 10.0}
@@ -100,6 +101,12 @@ class _AudioModel:
     """It fills the audio with silence up to a multiple of this length, and has steps for that silence."""
 
 
+def has_time_steps(name: str) -> bool:
+    """Tell from its configuration whether an encoder has states over time. AST and CLAP give one vector for a piece."""
+    library, _, model = name.partition(":")
+    return library != "transformers" or not read_config(model).model_type.startswith(("audio-spectrogram", "clap"))
+
+
 def load_audio_encoder(name: str, *, device: torch.device, options: EmbeddingOptions = DEFAULT_OPTIONS) -> AudioEncoder:
     """Load an encoder by its name."""
     options.require_only(
@@ -139,7 +146,7 @@ def _load_transformers(name: str, options: EmbeddingOptions) -> _AudioModel:
         forward=partial(encode_audio, network, extractor),
         sample_rate_hz=rate_hz,
         chunk_s=CHUNK_S.get(kind, LONGEST_CHUNK_S),
-        sums_up=kind in ("ASTFeatureExtractor", "ClapFeatureExtractor"),
+        sums_up=not has_time_steps(name),
     )
     if kind != "WhisperFeatureExtractor":
         return model

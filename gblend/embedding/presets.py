@@ -5,9 +5,12 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from gblend.data.embedding_options import EmbeddingOptions
+from gblend.embedding.audio_encoder import has_time_steps
 from gblend.embedding.extractor import MOTION
 from gblend.embedding.motion import SIDE_PX, STEPS
 from gblend.embedding.video_models import usual_frames
+from gblend.errors import InputError
+from gblend.networks.backbones.from_transformers import reads_images
 from gblend.schemas.features import STORED_MODALITIES, FeatureSpec, FlowSpec, RgbSpec, StoredModality, WaveformSpec
 
 AUDIO_S = 600
@@ -86,15 +89,18 @@ STORED_SIDE_PX = 224
 def choose_encoders(preset: str, *, visual: str, audio: Sequence[str]) -> Preset:
     """Return the encoders of a preset, with those that the user has named in place of the ones for the same input.
 
-    >>> list(choose_encoders("accurate", visual="", audio=["transformers:openai/whisper-base"]))
+    >>> list(choose_encoders("accurate", visual="", audio=["torchaudio:WAV2VEC2_BASE"]))
     ['visual', 'motion', 'acoustic']
     """
     chosen = {name: by for name, by in PRESETS[preset].items() if not (audio and by.reads == "waveform")}
     if visual:
+        library, _, model = visual.partition(":")
+        if library == "torchaudio" or (library == "transformers" and not reads_images(model)):
+            raise InputError(f"--visual-encoder {visual} reads no images; name encoders of audio with --audio-encoders")
         options = replace(FRAMES, frames=count, max_frames=None) if (count := usual_frames(visual)) else FRAMES
         chosen["visual"] = PresetEncoder(encoder=visual, reads="rgb", options=options)
     for number, encoder in enumerate(audio, 1):
-        options = EmbeddingOptions(deviation=True, precision="auto")
+        options = EmbeddingOptions(deviation=has_time_steps(encoder), precision="auto")
         name = "acoustic" if number == 1 else f"acoustic{number}"
         chosen[name] = PresetEncoder(encoder=encoder, reads="waveform", options=options)
     return chosen
