@@ -65,7 +65,7 @@ from gblend.schemas.run import REPORT_FILE
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.outputs import claim_output
 from gblend.storage.paths import PathLike, absolute
-from gblend.workers.cross_validation import all_clips
+from gblend.workers.cross_validation import MutedClips, all_clips
 
 logger = logging.getLogger(__name__)
 
@@ -208,8 +208,8 @@ class _Training:
     config: TrainConfig
     flags: list[str]
     """They turn the recipe ``features`` into ``config``."""
-    may_lack_audio: bool
-    """Whether the model reads audio, and is to predict videos without it."""
+    optional_audio: tuple[str, ...]
+    """The modalities of audio, if the model is to predict videos without them."""
 
 
 def _prepare(dataset: Dataset, *, data: str, out: str, measure_by: MeasureBy, encoders: Preset) -> _Training:
@@ -227,7 +227,8 @@ def _prepare(dataset: Dataset, *, data: str, out: str, measure_by: MeasureBy, en
     if is_new:
         config = replace(config, min_epoch_steps=MIN_EPOCH_STEPS)
         flags += ["--min-epoch-steps", str(MIN_EPOCH_STEPS)]
-    return _Training(data=data, out=out, clips=clips, config=config, flags=flags, may_lack_audio=may_lack_audio)
+    audio = tuple(name for name, by in encoders.items() if may_lack_audio and by.reads == "waveform")
+    return _Training(data=data, out=out, clips=clips, config=config, flags=flags, optional_audio=audio)
 
 
 def _train(
@@ -241,21 +242,24 @@ def _train(
     log_command("train", "features", "--data", training.data, "--out", f"{training.out}/{FINAL}", *flags)
     train_run = partial(again_if_changed, root, lambda: fit(training.data, final, out=run, method=method))
     resolved = resolve_config(final, data=dataset.path, out=run)
+    masks_silence = bool(training.optional_audio) and not checks.is_silence_a_class
+    silent = MutedClips(clip_ids=checks.muted, modalities=training.optional_audio) if masks_silence else MutedClips()
     of_folds: dict[str, Any] = {
         "path": dataset.path,
         "run": run,
         "out": f"{root}/{FOLDS}",
         "duplicates": checks.duplicates,
+        "muted": silent,
     }
     if given == "test" and "test" in clips.splits:
         train_run()
-        unseen = of_test_split(clips, run)
+        unseen = of_test_split(clips, run, silent)
     else:
         unseen = cross_validate(clips, resolved, train_run=train_run, on_val=given == "val", **of_folds)
     scores = model_scores(unseen, final, clips.tasks, checks)
     files = files_of_splits(dataset.path, read_dataset_info(dataset.path), final.blend.refit_splits)
     retire_model(root)
-    scores, masks_silence = with_former_scores(root, scores), training.may_lack_audio and not checks.is_silence_a_class
+    scores = with_former_scores(root, scores)
     model = write_model(root, unseen, scores, files=files, masks_silence=masks_silence)
     logger.info("\n".join([f"The model is ready: {training.out}/{MODEL}", *(score.headline for score in scores)]))
     for warning in [*notes, *(score.caution for score in scores if score.is_unlike_worse)]:

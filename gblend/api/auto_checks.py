@@ -4,6 +4,7 @@ import math
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
+from itertools import compress
 
 import numpy as np
 import pyarrow as pa
@@ -48,6 +49,8 @@ class ClipChecks:
     notes: tuple[str, ...] = ()
     is_silence_a_class: bool = False
     """Whether silence is the true audio of some class."""
+    muted: frozenset[str] = frozenset()
+    """Ids of the videos with silent audio."""
 
 
 def check_clips(run_data: RunData, *, data: str, videos: str) -> ClipChecks:
@@ -69,6 +72,7 @@ def check_clips(run_data: RunData, *, data: str, videos: str) -> ClipChecks:
         duplicates=duplicates,
         shortcuts=shortcuts.result(),
         is_silence_a_class=is_silence_a_class(contents["silent"].to_numpy(), strata_codes(strata(clips.index))),
+        muted=frozenset(compress(clips.index.clip_ids, contents["silent"].to_numpy() & contents["has_rgb"].to_numpy())),
         notes=(
             *_skipped_frames(contents, sources, flag=flag),
             *_skipped_audio(contents, info.features.waveform.max_duration_s),

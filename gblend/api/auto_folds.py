@@ -27,7 +27,7 @@ from gblend.schemas.run import CHECKPOINT_FILE
 from gblend.scoring.combine_heads import log_probs_of
 from gblend.scoring.head_outputs import HeadOutputs
 from gblend.training.feature_pass import mean_features
-from gblend.workers.cross_validation import Fold, all_clips, logits_by_modality, predict_folds
+from gblend.workers.cross_validation import Fold, MutedClips, all_clips, logits_by_modality, predict_folds
 
 ONE_SPLIT_CLIPS = 20_000
 """From this size on, only one fold is predicted. Its interval is then about as narrow as 0.01."""
@@ -56,15 +56,24 @@ class UnseenClips:
     """By task key, the classes that the fold of their clips could not learn."""
 
 
-def of_test_split(data: RunData, run: str) -> UnseenClips:
+def of_test_split(data: RunData, run: str, muted: MutedClips) -> UnseenClips:
     """Return what a finished run predicts for the test split."""
     clips = cast(StoredClipDataset, data.splits["test"])
-    outputs = _outputs(logits_by_modality(load_trained(run).model, clips), clips.index, data, [1.0] * len(data.tasks))
+    logits = logits_by_modality(load_trained(run).model, clips, muted)
+    outputs = _outputs(logits, muted.masked(clips.index), data, [1.0] * len(data.tasks))
     return UnseenClips(index=clips.index, outputs=outputs, source="test")
 
 
 def of_training_clips(
-    data: RunData, config: TrainConfig, scored: UnseenClips, *, path: str, run: str, out: str, duplicates: np.ndarray
+    data: RunData,
+    config: TrainConfig,
+    scored: UnseenClips,
+    *,
+    path: str,
+    run: str,
+    out: str,
+    duplicates: np.ndarray,
+    muted: MutedClips,
 ) -> list[UnseenClips]:
     """Cross-validate the clips outside the user's split, for their wrong labels. Empty if there are none to predict."""
     index = all_clips(data).index
@@ -77,7 +86,10 @@ def of_training_clips(
     masks = [fold_of == fold for fold in np.unique(fold_of[~is_scored])]
     if any((~is_scored & ~mask).sum() < MIN_CLIPS for mask in masks):
         return []
-    folds = [Fold(data=path, config=config, is_held_out=m, is_test=is_scored, groups=groups, out=out) for m in masks]
+    folds = [
+        Fold(data=path, config=config, is_held_out=m, is_test=is_scored, groups=groups, out=out, muted=muted)
+        for m in masks
+    ]
     return [_join_folds(folds, predict_folds(folds, meanwhile=lambda: None), data, groups, run, "cross-validation")]
 
 
@@ -91,6 +103,7 @@ def cross_validate(
     out: str,
     on_val: bool,
     duplicates: np.ndarray,
+    muted: MutedClips,
 ) -> UnseenClips:
     """Predict every clip by a model of the other folds, with the temperature of ``run``.
 
@@ -109,7 +122,9 @@ def cross_validate(
         masks = [fold_of == fold for fold in np.unique(fold_of)[: 1 if is_large else None]]
         if on_val:
             masks = [clips.index.clip_ids.is_in(cast(StoredClipDataset, data.splits["val"]).index.clip_ids)]
-        tasks.append([Fold(data=path, config=config, is_held_out=mask, groups=groups, out=out) for mask in masks])
+        tasks.append(
+            [Fold(data=path, config=config, is_held_out=mask, groups=groups, out=out, muted=muted) for mask in masks]
+        )
     predicted = iter(predict_folds([fold for folds in tasks for fold in folds], meanwhile=train_run))
     source = "val" if on_val else "one split" if is_large else "cross-validation"
     first, *unlike = (
@@ -137,7 +152,7 @@ def _join_folds(
     joined = np.concatenate([each[:heads] for each in logits], axis=1)[:, np.argsort(rows)]
     index, clusters = all_clips(data).index.take(np.sort(rows)), groups[np.sort(rows)]
     temperatures = read_checkpoint(f"{run}/{CHECKPOINT_FILE}")[f"heads.{FUSED}.temperature"]
-    outputs, one_group = _outputs(joined, index, data, temperatures.tolist()), {}
+    outputs, one_group = _outputs(joined, folds[0].muted.masked(index), data, temperatures.tolist()), {}
     for key, each in outputs.items() if source == "cross-validation" else ():
         truth = class_masks(each.labels, data.classes[key])
         one_group[key] = classes_of_one_group(truth, clusters)

@@ -1,15 +1,18 @@
 """Videos that an editor has muted. An encoder takes their zeros for audio, and one that no training clip has."""
 
+import math
 from collections.abc import Sequence
 from dataclasses import replace
 
 import pyarrow as pa
 
 from gblend.inference.prediction import NoteKind
-from gblend.pipelines.decoding.clip_types import EncodedClip
+from gblend.pipelines.decoding.clip_types import SILENT_PEAK, EncodedClip
 from gblend.runs.trained_network import TrainedNetwork
 
 AUDIO = ("waveform", "logmel")
+
+SILENT_DBFS = 20 * math.log10(SILENT_PEAK)
 
 
 def is_muted(clip: EncodedClip) -> bool:

@@ -21,6 +21,7 @@ from gblend.data.torch_dataset import single_or_dict
 from gblend.errors import InputError
 from gblend.inference.clip_classifier import ClipClassifier
 from gblend.inference.encoder_description import describe_encoders, describe_frames
+from gblend.inference.muted_audio import AUDIO, SILENT_DBFS
 
 logger = logging.getLogger(__name__)
 
@@ -101,6 +102,9 @@ def describe(network: ClipClassifier) -> dict[str, Any]:
         texts[name] = f"(batch, {axes}), float32, embeddings by {encoder['encoder']}, as 'encoders' describes them"
         logger.warning(f"the ONNX file lacks {encoder['encoder']}; its metadata 'encoders' has how to compute {name}")
     masks = {f"{MASK_PREFIX}{name}": f"(batch), bool, whether the clip has {name}" for name in texts}
+    for name, encoder in encoders.items():
+        if network.trained.inputs.masks_silence and encoder["reads"] in AUDIO:
+            masks[f"{MASK_PREFIX}{name}"] += f"; false for a video whose audio peaks at {SILENT_DBFS:g} dBFS or less"
     read = {*texts, *(encoder["reads"] for encoder in encoders.values())}
     main = network.predict_by
     by_task = {"": main} if isinstance(main, str) else main

@@ -14,6 +14,7 @@ import torch
 from jaxtyping import Bool, Float
 
 from gblend.config import ComputeConfig, TrainConfig
+from gblend.data.clip_index import ClipIndex
 from gblend.data.folds import group_folds
 from gblend.data.run_data import RunData, join_clips, load_run_data, with_training_clips
 from gblend.data.split import strata
@@ -26,7 +27,7 @@ from gblend.process.progress import progress
 from gblend.schemas.heads import FUSED
 from gblend.storage.documents import reading
 from gblend.storage.files import exists, read_bytes, write_bytes
-from gblend.training.feature_pass import read_features
+from gblend.training.feature_pass import CLIPS_AT_ONCE, read_features
 from gblend.workers.local_worker import LocalWorker
 from gblend.workers.run_queue import RunQueue, at_work
 from gblend.workers.train_runs import raise_failures
@@ -47,12 +48,29 @@ def all_clips(data: RunData) -> StoredClipDataset:
     return join_clips([data.train, data.heldout, *data.splits.values()])
 
 
+@dataclass(frozen=True, kw_only=True, slots=True)
+class MutedClips:
+    """Muted videos, which the model predicts without their stored embeddings of audio."""
+
+    clip_ids: frozenset[str] = frozenset()
+    modalities: tuple[str, ...] = ()
+
+    def masked(self, index: ClipIndex) -> ClipIndex:
+        """Return the index in which they lack these modalities."""
+        is_muted = np.array([clip_id in self.clip_ids for clip_id in index.clip_ids], bool)
+        present = {name: has & ~is_muted if name in self.modalities else has for name, has in index.present.items()}
+        return replace(index, present=present)
+
+
 @torch.no_grad()
-def logits_by_modality(model: BlendModel, clips: StoredClipDataset) -> Float[np.ndarray, "heads clips classes"]:
+def logits_by_modality(
+    model: BlendModel, clips: StoredClipDataset, muted: MutedClips
+) -> Float[np.ndarray, "heads clips classes"]:
     """Return the fused head's logits of all tasks side by side: with all features, then with each modality alone."""
     parts, subsets = [], [model.modalities, *((name,) for name in model.modalities)]
-    for batch in read_features(clips, range(len(clips)), model.modalities):
-        masks = ({name: has & (name in kept) for name, has in batch.present.items()} for kept in subsets)
+    present = {name: torch.tensor(has).split(CLIPS_AT_ONCE) for name, has in muted.masked(clips.index).present.items()}
+    for at, batch in enumerate(read_features(clips, range(len(clips)), model.modalities)):
+        masks = ({name: present[name][at] & (name in kept) for name in batch.present} for kept in subsets)
         parts.append(np.stack([model.heads[FUSED](dict(model.read(batch.arrays, mask))[FUSED]) for mask in masks]))
     return np.concatenate(parts, axis=1)
 
@@ -70,6 +88,7 @@ class Fold:
     out: str
     is_test: Bool[np.ndarray, " clips"] | None = None
     """Further clips that it must not train on."""
+    muted: MutedClips = field(default_factory=MutedClips)
     needed: dict[str, str] = field(default_factory=dict)
     epochs: float = 1.0
     title: str = "a fold"
@@ -83,7 +102,7 @@ class Fold:
         """Save `logits_by_modality` at temperature 1."""
         data = load_run_data(self.data, self.config, process.loader_settings)
         clips = all_clips(data)
-        if data.inputs is not None and not all(has.all() for has in clips.index.present.values()):
+        if data.inputs is not None and not all(has.all() for has in self.muted.masked(clips.index).present.values()):
             data = replace(data, inputs=data.inputs.with_encoders(self.data))  # For the regression without audio.
         is_known = ~(self.is_held_out if self.is_test is None else self.is_held_out | self.is_test)
         known = clips.with_index(clips.index.take(is_known))
@@ -95,7 +114,9 @@ class Fold:
         model = Average().build_model(joint)
         fit_average(model, data, self.config, val=val, final=known, seed=0, calibrates=False)
         file = io.BytesIO()
-        np.save(file, logits_by_modality(model.eval(), clips.with_index(clips.index.take(self.is_held_out))))
+        np.save(
+            file, logits_by_modality(model.eval(), clips.with_index(clips.index.take(self.is_held_out)), self.muted)
+        )
         write_bytes(self.directory, file.getvalue())
 
 

@@ -63,6 +63,9 @@ SPARSE_LIMITS = DecodeLimits(max_duration_s=86_400.0, max_decode_s=3600.0)
 Medium = Literal["video", "audio"]
 """A kind of stream in a media file."""
 
+SILENT_PEAK = 1e-4
+"""Audio that never exceeds this value (-80 dB of full scale) counts as silent."""
+
 IMAGE_EXTENSIONS = (
     *(".jpg", ".jpeg", ".jpe", ".jfif", ".png", ".apng", ".webp", ".bmp", ".tif", ".tiff"),
     *(".avif", ".heic", ".heif", ".jp2", ".ppm", ".pgm"),

@@ -12,6 +12,7 @@ import numpy as np
 
 from gblend.pipelines.decoding.clip_builder import DecodedClip
 from gblend.pipelines.decoding.clip_types import (
+    SILENT_PEAK,
     ClipFailure,
     ClipRequest,
     ClipResult,
@@ -24,9 +25,6 @@ from gblend.pipelines.decoding.local_media import local_media
 from gblend.pipelines.decoding.media_file import MediaFile
 from gblend.schemas.clip_notes import ClipNote, Notes
 from gblend.schemas.features import FeatureSpec
-
-SILENT_PEAK = 1e-4
-"""Audio that never exceeds this value (-80 dB of full scale) counts as silent."""
 
 MAX_DIFFERENCE_S = 1.0
 """If the lengths of the two files differ by more, one may be a part of the other, and the ledger says so."""

@@ -15,9 +15,14 @@ import torch
 
 import gblend
 from gblend.api.training import train_comparison
+from gblend.embedding.clip_encoder import load_clip_encoder
+from gblend.embedding.presets import ACCURATE, choose_encoders, stored_features
+from gblend.inference.onnx_export import describe
 from gblend.jobs.cli import main
 from gblend.pipelines.annotations.csv_cells import format_csv, unescaped
+from tests.support.audio_models import write_ast, write_whisper
 from tests.support.auto_files import in_empty_folder, short_epochs, tiny, write_clip, write_tree
+from tests.support.image_models import write_siglip
 from tests.support.media import gray_level, steady, write_media
 
 __all__ = ["in_empty_folder", "short_epochs", "tiny"]
@@ -182,3 +187,50 @@ def test_an_error_names_what_a_table_lacks(table, message):
 def test_a_column_of_sites_is_proposed_as_the_groups():
     rows = [{"path": write_clip(Path("a.wav"), 0, 0), "label": "owl", "split": "train", "site": "pond"}]
     assert "call 'site' 'group'" in " ".join(gblend.Manifest.from_table(rows, videos=".").report.notes)
+
+
+def test_added_and_replaced_videos_are_embedded():
+    write_tree(".mkv")
+    gblend.auto("my clips", out="made", compare=False)
+    write_clip(Path("my clips/train/class1/new.mkv"), 1, 40)
+    write_clip(Path("my clips/train/class0/0.mkv"), 0, 41)
+    dataset = gblend.auto("my clips", out="made", compare=False).dataset
+    clips = [clip for split in dataset.splits for clip in gblend.ClipDataset(dataset, split=split, missing="drop")]
+    assert (len(clips), "motion" in clips[0]["inputs"]) == (33, True)
+
+
+def test_the_preset_accurate_scores_muted_videos_as_it_predicts_them(tmp_path, monkeypatch):
+    folders = {
+        "visual": write_siglip(tmp_path / "siglip"),
+        "acoustic": write_whisper(tmp_path / "whisper", seconds=30, depth=6),
+        "sounds": write_ast(tmp_path / "ast"),
+    }
+    for name, folder in folders.items():
+        monkeypatch.setitem(ACCURATE, name, replace(ACCURATE[name], encoder=f"transformers:{folder}"))
+    write_tree(".mkv")
+    muted = [f"{split}/class{label}/muted-{split}{label}.mkv" for split in ("train", "test") for label in (0, 1)]
+    for at, name in enumerate(muted):
+        write_muted(f"my clips/{name}", at % 2, at)
+    made = gblend.auto("my clips", out="made", preset="accurate", compare=False)
+    assert made.scores[0].value == 1.0
+    rows = {row["path"]: row for row in read_rows(made.held_out)}
+    for name in muted:
+        assert (rows[name]["prediction"], rows[name]["sounds_alone"]) == (rows[name]["label"], "")
+    for name in (*muted[2:], "test/class0/20.mkv"):
+        (prediction,) = made.model.predict(f"my clips/{name}")
+        # The encoders may compute in bfloat16, which has 8 bits, and `predict` has other batches.
+        assert prediction.probability == pytest.approx(float(rows[name]["probability"]), abs=8 * 2**-8)
+    masks = describe(made.model.load_model())["inputs"]
+    assert [name for name, text in masks.items() if "-80 dBFS" in text] == ["has_acoustic", "has_sounds"]
+
+
+def test_named_encoders_of_audio_get_only_the_options_that_they_take(tiny, tmp_path):
+    ast, whisper = f"transformers:{write_ast(tmp_path / 'ast')}", tiny["acoustic"].encoder
+    chosen = choose_encoders("fast", visual="", audio=[ast, whisper])
+    channels = [
+        load_clip_encoder(by.encoder, stored_features(chosen), device="cpu", fps=2.0, options=by.options).channels()
+        for by in (chosen["acoustic"], chosen["acoustic2"])
+    ]
+    assert channels == [16, 2 * 16]
+    with pytest.raises(gblend.InputError, match="--audio-encoders"):
+        gblend.auto("my clips", out="made", visual_encoder=whisper)

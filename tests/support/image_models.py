@@ -106,3 +106,13 @@ def images(*shape: int) -> torch.Tensor:
 def rgb_input(levels: torch.Tensor) -> torch.Tensor:
     """Return (batch, time, height, width, 3) as models see it in a run."""
     return to_inputs({"rgb": levels}, FeatureSpec())["rgb"]
+
+
+def write_siglip(folder: Path) -> Path:
+    """Write a SigLIP for images of 224 px."""
+    torch.manual_seed(0)
+    vision = {**SMALL, "image_size": 224, "patch_size": 56}
+    config = transformers.SiglipConfig(vision_config=vision, text_config={**SMALL, "vocab_size": 9})
+    transformers.SiglipModel(config).save_pretrained(folder)
+    transformers.SiglipImageProcessor().save_pretrained(folder)
+    return folder
