@@ -3,6 +3,7 @@
 The window has the length that the model was trained on. At both ends of the video it stays within the video.
 """
 
+import math
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
@@ -27,8 +28,9 @@ from gblend.inference.video_parts import SlidingWindow, VideoPart, cut_windows, 
 from gblend.pipelines.decoding.clip_types import AudioFile, ClipFailure, DecodeJob, EncodedClip
 from gblend.pipelines.decoding.errors import DecodeError
 from gblend.runs.trained_network import TrainedNetwork
-from gblend.schemas import Task
+from gblend.schemas import FeatureSpec, Task
 from gblend.schemas.checks import require
+from gblend.schemas.flow import PAIR_RATE_HZ
 from gblend.schemas.heads import head_name
 
 AFTER_END = frozenset({"bad-span", "no-frames", "no-samples"})
@@ -89,6 +91,9 @@ def predict_curves(
     require(every_s > 0, "stride_s", "positive", every_s)
     trained = replace(trained, refitted=None)  # The main predictor never asks it, and it costs as much as the model.
     length_s, window = 0.0, SlidingWindow(every_s=every_s, length_s=window_s(trained))
+    job = replace(job, features=with_window_rate(job.features, trained))
+    features = with_window_rate(trained.inputs.features, trained)
+    trained = replace(trained, inputs=replace(trained.inputs, features=features))
     if not job.features.is_sparse and all(encoder.reads not in ("rgb", "flow") for encoder in encoders.values()):
         reads = frames_read(window.length_s, trained.config.input, job.features.rgb.fps)
         window = replace(window, reads=reads)
@@ -137,6 +142,14 @@ def predict_curves(
         probabilities=probabilities,
         notes=tuple(notes),
     )
+
+
+def with_window_rate(features: FeatureSpec, trained: TrainedNetwork) -> FeatureSpec:
+    """Raise the frame rate until a window has ``rgb.min_frames``, as the stored clips of an encoder of videos have."""
+    if not (count := features.rgb.min_frames):
+        return features
+    fps = max(features.rgb.fps, float(min(PAIR_RATE_HZ, math.ceil(count / window_s(trained)))))
+    return replace(features, rgb=replace(features.rgb, fps=fps))
 
 
 def window_s(trained: TrainedNetwork) -> float:

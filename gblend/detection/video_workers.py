@@ -16,7 +16,7 @@ from typing import Any
 
 import cv2
 
-from gblend.detection.curves import Curves, predict_curves
+from gblend.detection.curves import Curves, predict_curves, with_window_rate
 from gblend.detection.event_files import clock
 from gblend.detection.timeline_page import Timeline
 from gblend.errors import GblendError, JobError
@@ -64,7 +64,7 @@ class VideoPredictor:
         self, source: Source, report: Callable[[float, float | None], object] = lambda *_: None
     ) -> VideoPrediction:
         """Predict one video. ``report`` is that of `predict_curves`."""
-        timeline = Timeline(features=self.job.features) if self.for_page else None
+        timeline = Timeline(features=with_window_rate(self.job.features, self.model.trained)) if self.for_page else None
         if not source.uri:
             return VideoPrediction(curves=EMPTY_FOLDER, timeline=timeline)
         with source.on_disk() as file:

@@ -232,13 +232,12 @@ def _encode_video_spans(
     spans: Sequence[Sequence[int]],
 ) -> list[np.ndarray | None]:
     """Return the same for an encoder of videos, which has one vector for each span."""
-    frames = [span[at] for span in spans for at in choose(len(span))]
-    if not frames:
-        return [None] * len(spans)
-    (features,) = embed(lambda _: frames, [clip])
-    assert features is not None, "the clip has frames"
-    vectors = iter(features[:, None])
-    return [next(vectors) if span else None for span in spans]
+
+    def encode(span: Sequence[int]) -> np.ndarray | None:
+        (vector,) = embed(lambda _: [span[at] for at in choose(len(span))], [clip])
+        return vector
+
+    return [encode(span) if span else None for span in spans]  # The frames of all spans together take gigabytes.
 
 
 def _encode_audio(encoder: AudioEncoder, clips: Iterable[StoredClip], *, fps: float) -> Iterator[np.ndarray | None]:

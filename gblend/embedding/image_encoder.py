@@ -26,6 +26,7 @@ from gblend.errors import InputError
 from gblend.networks.backbones.backbone import ImageFormat, Images
 from gblend.networks.backbones.encoder import LOADERS, load_backbone
 from gblend.networks.backbones.identity import Identity, identify
+from gblend.networks.prepare import require_working_cudnn
 from gblend.schemas.checks import require
 
 Features = Float32[Tensor, "image channel"]
@@ -89,6 +90,8 @@ def load_encoder(
         network, image_format = _own(name), None
     if isinstance(network, nn.Module):
         network = network.eval().requires_grad_(False).to(device or torch.device("cpu"))
+        if frames and device is not None and device.type == "cuda":
+            require_working_cudnn(network)
     identity = identify(network, name)
     if options.layers:
         layers = LayerOutputs(network, options.layers, pool=mean_over_positions, name=name)

@@ -5,8 +5,8 @@ from dataclasses import replace
 from gblend.networks.backbones.backbone import ImageFormat
 from gblend.networks.backbones.from_transformers import frames_of, read_config
 
-TORCHVISION_FRAMES = 16
-"""Frames with which torchvision has evaluated its ResNets and MViTs. All its models of videos take so many."""
+TORCHVISION_FRAMES = {"swin3d": 32, "s3d": 128}
+"""Frames with which torchvision has evaluated these families of models. Its ResNets and MViTs have 16."""
 
 
 def usual_frames(encoder: str) -> int | None:
@@ -15,7 +15,7 @@ def usual_frames(encoder: str) -> int | None:
     if library == "torchvision":
         from torchvision.models import list_models, video  # It takes as long to load as PyTorch itself.
 
-        return TORCHVISION_FRAMES if model in list_models(module=video) else None
+        return TORCHVISION_FRAMES.get(model.partition("_")[0], 16) if model in list_models(module=video) else None
     return frames_of(read_config(model)) if library == "transformers" else None
 
 

@@ -46,7 +46,8 @@ def _recipe(source: EmbeddingSource, features: FeatureSpec, modality: str) -> di
     try:
         return dict(load_stored_encoder(source, features, modality=modality, device="cpu").recipe)
     except InputError as error:
-        logger.warning(f"the metadata lack the numbers for the preprocessing of {modality}: {error}")
+        assumed = ", and assume an encoder of images, not of videos" if source.reads == "rgb" else ""
+        logger.warning(f"the metadata lack the numbers for the preprocessing of {modality}{assumed}: {error}")
         return {}
 
 

@@ -47,11 +47,16 @@ def prepare_cudnn(network: nn.Module, compute: ComputeConfig) -> None:
     The driver may call it with a model on the CPU, so that a faulty version is found before workers start.
     """
     on_gpu = any(parameter.is_cuda for parameter in network.parameters())
-    has_conv3d = any(isinstance(part, nn.Conv3d) and not isinstance(part, PatchLayer) for part in network.modules())
-    if (on_gpu or compute.gpus_per_worker > 0.0) and has_conv3d:
-        require_conv3d(torch.backends.cudnn.version(), torch_version=torch.__version__)
+    if on_gpu or compute.gpus_per_worker > 0.0:
+        require_working_cudnn(network)
     if on_gpu:
         torch.backends.cudnn.benchmark = compute.cudnn == "benchmark"
+
+
+def require_working_cudnn(network: nn.Module) -> None:
+    """Raise `InputError` if a network has convolutions that the installed cuDNN gets wrong."""
+    if any(isinstance(part, nn.Conv3d) and not isinstance(part, PatchLayer) for part in network.modules()):
+        require_conv3d(torch.backends.cudnn.version(), torch_version=torch.__version__)
 
 
 def require_conv3d(version: int | None, *, torch_version: str) -> None:
