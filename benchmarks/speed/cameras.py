@@ -37,8 +37,8 @@ HLG = Camera(name="HEVC 1080p HLG", mbit_per_s=9, b_frames=3, is_hlg=True)
 SITE = Camera(name="H.264 720p, key frames 5 s apart", height_px=720, mbit_per_s=2, key_interval_s=5, b_frames=3)
 STREAM = Camera(name="H.264 720p, MPEG-TS", height_px=720, mbit_per_s=4, b_frames=2, extension="ts")
 
-ROWS = ((PHONE, 10, 2), (PHONE, 60, 5), (HLG, 10, 2), (HLG, 60, 5), (SITE, 10, 1), (SITE, 60, 1), (STREAM, 10, 1))
-"""Camera, seconds, and the least speed-up of bursts."""
+ROWS = ((PHONE, 10, 2), (PHONE, 60, 5), (HLG, 10, 2), (HLG, 60, 5), (SITE, 10, 1), (SITE, 60, 1), (STREAM, 10, 0.9))
+"""Camera, seconds, and the least speed-up of bursts. MPEG-TS is decoded in full either way, so it has 1 with noise."""
 
 MAX_GROWTH = 2.0
 """Limit for ten minutes over one minute."""
