@@ -14,10 +14,11 @@ install: $(USER_STAMP)
 # For contributors: all extras, and the development tools.
 venv: $(STAMP)
 
+# An environment keeps its Python: `venv` of another one would mix the two. `make clean` removes it.
 define install_extras
 @$(PYTHON) -c 'import sys; sys.exit(0 if (3, 11) <= sys.version_info < (3, 14) else "the pinned packages exist for Python 3.11 to 3.13, this is " + sys.version.split()[0] + "; run make PYTHON=/path/to/python3.11")'
 @echo 'installing the pinned packages into $(VENV): 7 to 8 GB'
-$(PYTHON) -m venv $(VENV)
+test -x $(VENV)/bin/python -a -x $(VENV)/bin/pip || $(PYTHON) -m venv $(VENV)
 $(VENV)/bin/python scripts/install.py $(1)
 endef
 
