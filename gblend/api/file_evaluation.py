@@ -243,7 +243,7 @@ def _are_trained_on(manifest: Manifest, run: str, *, follow_links: bool) -> tupl
     digests |= {uri: file.digest for uri, file in list_remote_media(manifest.videos, uris).items()}
     same, unsure = known_files({uri: digests.get(uri, "") for uri in uris}, trained_on)
     note = (
-        f"{len(unsure)} of these files have the names of training files, and their contents cannot be compared: "
+        f"{len(unsure)} of these files may be training files, but their contents cannot be compared in full: "
         f"{shorten(sorted(unsure))}. If they are the same, the score is too high."
     )
     return np.array([uri in same for uri in uris]), [note] if unsure else []

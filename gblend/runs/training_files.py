@@ -1,5 +1,6 @@
 """Which media files a run was trained on, so that a score on other files can name those that are not new."""
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
 
 from gblend.data.annotations import read_annotations, with_annotations
@@ -46,14 +47,20 @@ def files_of_splits(data: str, info: DatasetInfo, refit_splits: Sequence[str], *
 
 
 def known_files(files: Mapping[str, str], trained_on: Mapping[str, str]) -> tuple[set[str], set[str]]:
-    """Return the files with the contents of a training file, and those with its path whose contents are unknown.
+    """Return the files with the contents of a training file, and those for which that cannot be decided.
+
+    These have the path of a training file whose contents are unknown, or a digest that several training files share.
+    A digest covers only samples of a file, which are all equal in WAV files that are padded with silence.
 
     >>> known_files({"copy": "1", "other": "2", "old": "3"}, {"a": "1", "other": "4", "old": ""})
     ({'copy'}, {'old'})
+    >>> known_files({"new.wav": "1"}, {"a.wav": "1", "b.wav": "1"})
+    (set(), {'new.wav'})
     """
-    digests = {*trained_on.values()} - {""}
-    same = {uri for uri, now in files.items() if now in digests}
+    digests = Counter(filter(None, trained_on.values()))
+    same = {uri for uri, now in files.items() if digests[now] == 1}
+    ambiguous = {uri for uri, now in files.items() if digests[now] > 1}
     named = (files.keys() & trained_on.keys()) - same
-    return same, {
+    return same, ambiguous | {
         uri for uri in named if not (files[uri] and trained_on[uri] and is_replaced(trained_on[uri], files[uri]))
     }
