@@ -11,7 +11,6 @@ import torch
 
 from gblend.api.auto_checks import ClipChecks, check_clips
 from gblend.api.auto_dataset import (
-    DATA,
     MAX_ERROR_RATE,
     embedded_dataset,
     given_split,
@@ -19,6 +18,7 @@ from gblend.api.auto_dataset import (
     log_command,
 )
 from gblend.api.auto_directory import (
+    DATA,
     FINAL,
     FOLDS,
     HELD_OUT_FILE,

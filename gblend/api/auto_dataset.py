@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any, Literal
 
 from gblend.api.auto_checks import length_to_loop_s
+from gblend.api.auto_directory import DATA, HELD_OUT_FILE, MANIFEST_FILE, former_versions
 from gblend.api.dataset import Dataset, Device
 from gblend.api.embedding import with_absolute_folder
 from gblend.api.manifest import Manifest
@@ -28,6 +29,7 @@ from gblend.pipelines.settings import TENSOR_EXTENSIONS, is_table
 from gblend.pipelines.shards.media_digests import digest_media, read_digests
 from gblend.process.logs import muted
 from gblend.schemas.features import FeatureSpec, FlowSpec
+from gblend.schemas.layout import DATASET_FILE
 from gblend.schemas.run import AUTO_FILE
 from gblend.storage.dataset_files import read_dataset_info, read_ledger
 from gblend.storage.documents import read_object
@@ -36,7 +38,6 @@ from gblend.storage.paths import PathLike, absolute, path_text
 
 logger = logging.getLogger(__name__)
 
-MANIFEST_FILE, DATA = "clips.parquet", "data"
 
 MAX_ERROR_RATE = 0.05
 """As in `preprocess`."""
@@ -105,6 +106,11 @@ def list_clips(source: Any, videos: PathLike | None, *, groups: str, out: str, f
     file = f"{out}/{MANIFEST_FILE}"
     manifest, command = read_source(source, videos, groups=groups, follow_links=follow_links, file=file)
     log_command(*command)
+    if command[1] == "folder" and (edited := former_versions(absolute(out), HELD_OUT_FILE)):
+        logger.warning(
+            f"the labels now come from the folders, without your corrections in {edited[max(edited)]}; move the "
+            "corrected files into the folders of their classes, or give that table to `auto`"
+        )
     table, report = manifest.table, manifest.report
     assert report is not None, "it was not loaded"
     if "test" in DrawnSplits.of(table.schema).splits:
@@ -184,10 +190,16 @@ def embedded_dataset(
         )
     log_command("preprocess", *places, *_feature_flags(stored))
     limits = SPARSE_LIMITS if stored.is_sparse else DecodeLimits()
+    had = set(read_dataset_info(absolute(data)).columns) if exists(f"{absolute(data)}/{DATASET_FILE}") else set[str]()
     dataset = write(
         modalities=stored.modalities, rgb=stored.rgb, flow=stored.flow, waveform=stored.waveform, limits=limits
     )
     present, sources = dataset.counts["present"], read_embedding_sources(dataset.path, read_dataset_info(dataset.path))
+    if lost := sorted(had - preset.keys() - set(dataset.modalities)):
+        logger.warning(
+            f"all clips were decoded again, so the dataset has lost the modalities that you added ({', '.join(lost)}); "
+            "add them again, and repeat this command"
+        )
     is_former_preset = "motion" not in preset  # A directory of an earlier release keeps its features.
     if present.get("waveform") and not is_former_preset and (loop_s := length_to_loop_s(dataset.path)):
         logger.info(f"the length of a clip predicts its class, so shorter audio is repeated up to {loop_s} s")

@@ -8,7 +8,6 @@ from dataclasses import replace
 from hashlib import sha256
 from typing import Any, TypeVar
 
-from gblend.api.auto_dataset import DATA
 from gblend.api.auto_folds import UnseenClips, main_head
 from gblend.api.comparison import FIGURE_FILE, TABLE_FILE
 from gblend.api.run import Run, load_run
@@ -42,6 +41,7 @@ from gblend.workers.cross_validation import FOLD_FILE
 
 logger = logging.getLogger(__name__)
 
+MANIFEST_FILE, DATA = "clips.parquet", "data"
 MODEL, FINAL, FOLDS, RUNS = "model", "final", "folds", "runs"
 """What `auto` has in its directory, besides the dataset. ``final`` is the run that ``model`` is a copy of."""
 

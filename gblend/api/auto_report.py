@@ -1,5 +1,6 @@
 """The report of `auto`, and its table of held-out predictions."""
 
+import re
 import shlex
 from collections.abc import Sequence
 
@@ -17,6 +18,7 @@ from gblend.inspection.ultrasound import ultrasound_note
 from gblend.methods.average import Average
 from gblend.pipelines.annotations.labels import LABEL_SEPARATOR
 from gblend.pipelines.annotations.notes import LeftOutNote
+from gblend.pipelines.annotations.user_table import LIST_AS_TEXT
 from gblend.pipelines.shards.dataset_plan import stored_annotations
 from gblend.report.model_report import ModelReport, task_details
 from gblend.report.previews import Previews
@@ -41,9 +43,18 @@ def notes_on_files(manifest: Manifest, dataset: Dataset) -> list[str]:
     ]
     if "waveform" in dataset.modalities:
         notes.append(ultrasound_note(dataset.path, manifest.videos))
-    if joined := [name for task in manifest.tasks for name in task.classes if LABEL_SEPARATOR in name]:
-        notes.append(f"a table reads {joined[0]!r} as several classes; rename it before you correct {HELD_OUT_FILE}")
+    if odd := [name for task in manifest.tasks for name in task.classes if not _fits_a_cell(name)]:
+        notes.append(f"a table cannot hold the class {odd[0]!r}; rename it before you correct {HELD_OUT_FILE}")
     return [f"{capitalize(note)}." for note in notes if note]
+
+
+def _fits_a_cell(name: str) -> bool:
+    """Tell whether a table gives the name of a class back unchanged.
+
+    >>> [_fits_a_cell(name) for name in ("a|b", "[a]", "a ", "a [b]")]
+    [False, False, False, True]
+    """
+    return LABEL_SEPARATOR not in name and name == name.strip() and not re.match(LIST_AS_TEXT, name)
 
 
 def write_review(

@@ -14,6 +14,7 @@ import pytest
 import torch
 
 import gblend
+from gblend.api.auto_dataset import list_clips
 from gblend.api.training import train_comparison
 from gblend.embedding.clip_encoder import load_clip_encoder
 from gblend.embedding.presets import ACCURATE, choose_encoders, stored_features
@@ -40,7 +41,7 @@ def write_rows(path, rows):
     Path(path).write_text(format_csv([rows[0], *(row.values() for row in rows)]))
 
 
-def test_a_wrong_label_is_shown_corrected_and_nothing_is_lost(capsys):
+def test_a_wrong_label_is_shown_corrected_and_nothing_is_lost(capsys, caplog):
     classes, odd = ("=dark", "$light^$ é"), '<b>#1 "?%20.mkv'
     for at in range(24):
         write_clip(Path(f"media/{classes[at % 2]}/site{at % 6 // 2}{at // 12}/{at}.mkv"), at % 2, at)
@@ -81,6 +82,9 @@ def test_a_wrong_label_is_shown_corrected_and_nothing_is_lost(capsys):
     again = gblend.auto(before.held_out, out="made", compare=False)
     assert again.scores[0].former == before.scores[0].value
     assert not [*Path("made").glob("former-*-2*")]
+    assert "without your corrections" not in caplog.text
+    list_clips("media", None, groups="folders", out="made", follow_links=False)
+    assert "without your corrections" in caplog.text
 
 
 def write_muted(path, label, at=0):
@@ -189,7 +193,7 @@ def test_a_column_of_sites_is_proposed_as_the_groups():
     assert "call 'site' 'group'" in " ".join(gblend.Manifest.from_table(rows, videos=".").report.notes)
 
 
-def test_added_and_replaced_videos_are_embedded():
+def test_added_and_replaced_videos_are_embedded(caplog):
     write_tree(".mkv")
     gblend.auto("my clips", out="made", compare=False)
     write_clip(Path("my clips/train/class1/new.mkv"), 1, 40)
@@ -197,6 +201,10 @@ def test_added_and_replaced_videos_are_embedded():
     dataset = gblend.auto("my clips", out="made", compare=False).dataset
     clips = [clip for split in dataset.splits for clip in gblend.ClipDataset(dataset, split=split, missing="drop")]
     assert (len(clips), "motion" in clips[0]["inputs"]) == (33, True)
+
+    dataset.embed("gblend.embedding.motion:Motion", name="mine")
+    gblend.auto("my clips", out="made", max_frames=16, compare=False)
+    assert "has lost the modalities that you added (mine)" in caplog.text
 
 
 def test_the_preset_accurate_scores_muted_videos_as_it_predicts_them(tmp_path, monkeypatch):
