@@ -2,7 +2,9 @@
 
 import os
 import re
+import shutil
 import subprocess
+import sys
 
 import pytest
 
@@ -40,3 +42,11 @@ def test_the_check_of_the_python_version_is_not_shown(tmp_path):
     ended = make("venv", f"VENV={tmp_path}/venv", "PYTHON=false")
     assert ended.returncode != 0
     assert "sys.exit" not in ended.stdout
+
+
+def test_an_existing_environment_keeps_its_python(tmp_path):
+    (tmp_path / "bin").mkdir()
+    for program in ("python", "pip"):
+        (tmp_path / "bin" / program).symlink_to(shutil.which("true"))
+    assert make("install", f"VENV={tmp_path}", f"PYTHON={sys.executable}").returncode == 0
+    assert not (tmp_path / "pyvenv.cfg").exists()
