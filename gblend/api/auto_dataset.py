@@ -29,15 +29,13 @@ from gblend.pipelines.settings import TENSOR_EXTENSIONS, is_table
 from gblend.pipelines.shards.media_digests import digest_media, read_digests
 from gblend.process.logs import muted
 from gblend.schemas.features import FeatureSpec, FlowSpec
-from gblend.schemas.layout import DATASET_FILE
 from gblend.schemas.run import AUTO_FILE
-from gblend.storage.dataset_files import read_dataset_info, read_ledger
+from gblend.storage.dataset_files import find_dataset_info, read_dataset_info, read_ledger
 from gblend.storage.documents import read_object
 from gblend.storage.files import Store, exists, is_directory, is_local
 from gblend.storage.paths import PathLike, absolute, path_text
 
 logger = logging.getLogger(__name__)
-
 
 MAX_ERROR_RATE = 0.05
 """As in `preprocess`."""
@@ -190,12 +188,12 @@ def embedded_dataset(
         )
     log_command("preprocess", *places, *_feature_flags(stored))
     limits = SPARSE_LIMITS if stored.is_sparse else DecodeLimits()
-    had = set(read_dataset_info(absolute(data)).columns) if exists(f"{absolute(data)}/{DATASET_FILE}") else set[str]()
+    before = find_dataset_info(absolute(data))
     dataset = write(
         modalities=stored.modalities, rgb=stored.rgb, flow=stored.flow, waveform=stored.waveform, limits=limits
     )
     present, sources = dataset.counts["present"], read_embedding_sources(dataset.path, read_dataset_info(dataset.path))
-    if lost := sorted(had - preset.keys() - set(dataset.modalities)):
+    if before is not None and (lost := sorted(set(before.columns) - {*preset, *dataset.modalities})):
         logger.warning(
             f"all clips were decoded again, so the dataset has lost the modalities that you added ({', '.join(lost)}); "
             "add them again, and repeat this command"
