@@ -11,6 +11,7 @@ import torch
 
 from gblend.api.auto_checks import ClipChecks, check_clips
 from gblend.api.auto_dataset import (
+    DATA,
     MAX_ERROR_RATE,
     embedded_dataset,
     given_split,
@@ -18,7 +19,6 @@ from gblend.api.auto_dataset import (
     log_command,
 )
 from gblend.api.auto_directory import (
-    DATA,
     FINAL,
     FOLDS,
     HELD_OUT_FILE,
@@ -32,6 +32,7 @@ from gblend.api.auto_directory import (
     retire_model,
     started_encoders,
     update_settings,
+    warn_of_unused_corrections,
     with_former_scores,
     write_model,
 )
@@ -164,6 +165,7 @@ def auto(
             dataset, data, manifest = source, source.path, None
         else:
             manifest = list_clips(source, videos, groups=groups, out=out, follow_links=follow_links)
+            warn_of_unused_corrections(absolute(out), source)
             fork_server()
             is_sparse = is_sparse_directory(absolute(out))
             update_settings(out, encoders={name: by.to_json() for name, by in encoders.items()}, sparse=is_sparse)

@@ -8,7 +8,6 @@ from functools import partial
 from typing import Any, Literal
 
 from gblend.api.auto_checks import length_to_loop_s
-from gblend.api.auto_directory import DATA, HELD_OUT_FILE, MANIFEST_FILE, former_versions
 from gblend.api.dataset import Dataset, Device
 from gblend.api.embedding import with_absolute_folder
 from gblend.api.manifest import Manifest
@@ -36,6 +35,8 @@ from gblend.storage.files import Store, exists, is_directory, is_local
 from gblend.storage.paths import PathLike, absolute, path_text
 
 logger = logging.getLogger(__name__)
+
+MANIFEST_FILE, DATA = "clips.parquet", "data"
 
 MAX_ERROR_RATE = 0.05
 """As in `preprocess`."""
@@ -104,11 +105,6 @@ def list_clips(source: Any, videos: PathLike | None, *, groups: str, out: str, f
     file = f"{out}/{MANIFEST_FILE}"
     manifest, command = read_source(source, videos, groups=groups, follow_links=follow_links, file=file)
     log_command(*command)
-    if command[1] == "folder" and (edited := former_versions(absolute(out), HELD_OUT_FILE)):
-        logger.warning(
-            f"the labels now come from the folders, without your corrections in {edited[max(edited)]}; move the "
-            "corrected files into the folders of their classes, or give that table to `auto`"
-        )
     table, report = manifest.table, manifest.report
     assert report is not None, "it was not loaded"
     if "test" in DrawnSplits.of(table.schema).splits:

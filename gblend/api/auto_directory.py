@@ -2,12 +2,14 @@
 
 import json
 import logging
+import os
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from hashlib import sha256
 from typing import Any, TypeVar
 
+from gblend.api.auto_dataset import DATA
 from gblend.api.auto_folds import UnseenClips, main_head
 from gblend.api.comparison import FIGURE_FILE, TABLE_FILE
 from gblend.api.run import Run, load_run
@@ -41,7 +43,6 @@ from gblend.workers.cross_validation import FOLD_FILE
 
 logger = logging.getLogger(__name__)
 
-MANIFEST_FILE, DATA = "clips.parquet", "data"
 MODEL, FINAL, FOLDS, RUNS = "model", "final", "folds", "runs"
 """What `auto` has in its directory, besides the dataset. ``final`` is the run that ``model`` is a copy of."""
 
@@ -108,6 +109,16 @@ def set_aside(root: str, name: str) -> str:
     target = f"former-{stem}-{max(former_versions(root, name), default=0) + 1}{dot}{extension}"
     Store(root).move(name, target)
     return f"{root}/{target}"
+
+
+def warn_of_unused_corrections(root: str, source: object) -> None:
+    """Warn if the labels come from a folder, after the user has corrected them in a table."""
+    edited = former_versions(root, HELD_OUT_FILE)
+    if edited and isinstance(source, str | os.PathLike) and is_directory(absolute(source)):
+        logger.warning(
+            f"the labels now come from the folders, without your corrections in {edited[max(edited)]}; move the "
+            "corrected files into the folders of their classes, or give that table to `auto`"
+        )
 
 
 def _files_of_user(directory: str) -> list[str]:

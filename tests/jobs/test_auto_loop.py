@@ -14,7 +14,6 @@ import pytest
 import torch
 
 import gblend
-from gblend.api.auto_dataset import list_clips
 from gblend.api.training import train_comparison
 from gblend.embedding.clip_encoder import load_clip_encoder
 from gblend.embedding.presets import ACCURATE, choose_encoders, stored_features
@@ -83,7 +82,7 @@ def test_a_wrong_label_is_shown_corrected_and_nothing_is_lost(capsys, caplog):
     assert again.scores[0].former == before.scores[0].value
     assert not [*Path("made").glob("former-*-2*")]
     assert "without your corrections" not in caplog.text
-    list_clips("media", None, groups="folders", out="made", follow_links=False)
+    gblend.auto("media", out="made", groups="folders", compare=False)
     assert "without your corrections" in caplog.text
 
 
