@@ -18,7 +18,7 @@ from pathlib import Path
 
 from tests.support.paths import ROOT
 
-PREVIOUS_RELEASE = "a904245"
+PREVIOUS_RELEASE = "9f80c55"
 
 PACKAGES = ("gblend", "jobs", "pipelines", "schemas")
 

@@ -16,7 +16,16 @@ from tests.releases.previous_tests import only_documented
 from tests.support.paths import ROOT
 
 ARCHIVES = sorted(Path(__file__).parent.glob("*.tar.xz"))
-FORMATS = {"dbc30e1": 3, "e8f47f1": 4, "dc86350": 5, "4c9789b": 6, "867e47f": 5, "e15f595": 7, "a904245": 5}
+FORMATS = {
+    "dbc30e1": 3,
+    "e8f47f1": 4,
+    "dc86350": 5,
+    "4c9789b": 6,
+    "867e47f": 5,
+    "e15f595": 7,
+    "a904245": 5,
+    "9f80c55": 8,
+}
 CHANGED_DEFAULTS = json.loads((ROOT / "tests/changed_defaults.json").read_text())
 
 flags_today = functools.cache(interface.flags)
