@@ -3,10 +3,14 @@
 import bisect
 import itertools
 import math
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from gblend.config import OptimConfig, TrainConfig
 from gblend.config.settings import Change, changes_of
+from gblend.schemas.heads import branch_of
+
+MIN_ENCODER_RATE = 0.02
+"""Smallest factor of `encoder_rate_factors`. An encoder that stands still could never earn its weight back."""
 
 
 def super_epochs(total: int, first: int, length: int) -> list[int]:
@@ -86,3 +90,19 @@ def learning_rate_at(config: OptimConfig, epoch: float, epochs: int) -> float:
         progress = (epoch - config.warmup_epochs) / max(epochs - config.warmup_epochs, 1e-9)
         return peak * 0.5 * (1.0 + math.cos(math.pi * min(progress, 1.0)))
     return peak
+
+
+def encoder_rate_factors(weights: Mapping[str, float], modalities: Sequence[str]) -> dict[str, float]:
+    """Return the factor of each encoder's learning rate for ``blend.encoder_rates weighted``, given the loss weights.
+
+    A low loss weight alone hardly slows an encoder: the fused head still trains it, and Adam cancels the scale of its
+    gradient. No factor exceeds 1, so a learning rate that was stable stays so. Weights are summed over the tasks.
+
+    >>> encoder_rate_factors({"rgb": 0.4, "logmel": 0.1, "fused": 0.5}, ["rgb", "logmel"])
+    {'rgb': 1.0, 'logmel': 0.25}
+    >>> encoder_rate_factors({"rgb": 0.0, "logmel": 0.0, "fused": 1.0}, ["rgb", "logmel"])
+    {'rgb': 1.0, 'logmel': 1.0}
+    """
+    sums = {name: sum(weight for head, weight in weights.items() if branch_of(head) == name) for name in modalities}
+    largest = max(sums.values())
+    return {name: max(weight / largest, MIN_ENCODER_RATE) if largest else 1.0 for name, weight in sums.items()}

@@ -36,6 +36,11 @@ class BlendConfig:
     """Length of the first super-epoch of ``online`` and ``tracked``, in epochs."""
     next_epochs: int = 5
     """Length of the following super-epochs. The last one gets the epochs that remain."""
+    track_since: Literal["super-epoch", "start"] = "super-epoch"
+    """Since when ``tracked`` takes O and G: the beginning of the last ``super-epoch``, or the ``start`` of the run."""
+    encoder_rates: Literal["equal", "weighted"] = "equal"
+    """Learning rates of the encoders with ``online``, ``tracked`` and ``fixed``. The paper has ``equal``.
+    ``weighted`` multiplies each by the loss weight of its modality, over the largest weight of a modality."""
     measure: Literal["loss", "accuracy"] = "loss"
     """Measure from which O and G are computed.
     ``loss`` is the loss in nats, as in the tables of the paper.

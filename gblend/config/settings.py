@@ -75,6 +75,8 @@ LATER_SETTINGS = (
     "blend.train_on",
     "blend.ogm_last_epoch",
     "blend.ogm_noise",
+    "blend.track_since",
+    "blend.encoder_rates",
 )
 """Settings that were added after names of directories had been made from hashes of all settings."""
 

@@ -122,7 +122,7 @@ class Fixed(Method, name="fixed"):
     label = "fixed weights"
     has_plural_label = True
     description = f"{JOINT}, and the loss of each prediction has a weight that you set"
-    settings = ("fixed_weights",)
+    settings = ("fixed_weights", "encoder_rates")
 
     def check(self, config: TrainConfig, modalities: Sequence[str], tasks: Mapping[str, Task]) -> None:
         """Require a weight for every head, and one above 0 in every task."""

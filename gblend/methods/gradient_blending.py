@@ -50,7 +50,7 @@ class Online(Method, name="online"):
 
     label = "online Gradient-Blending"
     description = f"{DESCRIPTION}, as measured again and again"
-    settings = (*RULES, "smoothing", "probes", "staleness", "probe_epochs", "probe_fraction", "reuse")
+    settings = (*RULES, "smoothing", "probes", "staleness", "probe_epochs", "probe_fraction", "reuse", "encoder_rates")
     estimates_weights = True
 
     def check(self, config: TrainConfig, modalities: Sequence[str], tasks: Mapping[str, Task]) -> None:
@@ -105,11 +105,15 @@ class Online(Method, name="online"):
 
 
 class Tracked(Method, name="tracked"):
-    """A variant without probes: O and G of every head come from the run's own last super-epoch."""
+    """A variant without probes: O and G of every head come from the run's own losses.
+
+    A head whose weight is low hardly overfits any further. Judged by the last super-epoch alone, it therefore gets its
+    weight back. O and G since the start of the run (``blend.track_since``) keep what it has overfitted before.
+    """
 
     label = "Gradient-Blending without probes"
     description = DESCRIPTION
-    settings = (*RULES, "smoothing")
+    settings = (*RULES, "smoothing", "track_since", "encoder_rates")
     estimates_weights = True
 
     def check(self, config: TrainConfig, modalities: Sequence[str], tasks: Mapping[str, Task]) -> None:
@@ -129,5 +133,5 @@ class Tracked(Method, name="tracked"):
         if super_epoch.start_epoch == 0:
             return super_epoch.equal_weights
         blend = super_epoch.config.blend
-        is_second = super_epoch.start_epoch == blend.first_epochs
-        return super_epoch.estimator.from_last_epochs(blend.first_epochs if is_second else blend.next_epochs)
+        is_whole_run = blend.track_since == "start" or super_epoch.start_epoch == blend.first_epochs
+        return super_epoch.estimator.from_last_epochs(super_epoch.start_epoch if is_whole_run else blend.next_epochs)

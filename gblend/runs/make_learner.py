@@ -52,4 +52,7 @@ def make_learner(
         check_hook(hook)
     modules = nn.ModuleList(hook for hook in hooks if isinstance(hook, nn.Module)).to(device)
     prepare_for_training(model, config, compute)
-    return Learner(model=model, weights={}, optimizer=make_optimizer(model, config, modules), hooks=hooks), fresh_head
+    is_weighted = method.reads("encoder_rates") and config.blend.encoder_rates == "weighted"
+    encoders = dict(model.encoders.items()) if is_weighted else None
+    optimizer = make_optimizer(model, config, modules, weighted_encoders=encoders)
+    return Learner(model=model, weights={}, optimizer=optimizer, hooks=hooks), fresh_head

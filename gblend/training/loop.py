@@ -37,7 +37,7 @@ from gblend.training.randomness import ALL_RANKS, preserve_random_state, seed_ge
 from gblend.training.step import ActiveLearner, head_masks, parameters_outside, repeat_first_pass, train_step
 from gblend.training.step_hooks import overriding
 from gblend.training.step_trace import StepTrace, mark, with_marks
-from gblend.training.train_state import RATE_FACTOR, Learner, TrainState
+from gblend.training.train_state import MODALITY, RATE_FACTOR, Learner, TrainState
 
 RUN_STREAM = 0
 """Random stream of runs. All probes from epoch e of a run have the stream ``1 + e``."""
@@ -262,12 +262,17 @@ def _share_gradients(learner: Learner, config: TrainConfig) -> torch.nn.Module:
 
 
 def make_optimizer(
-    model: torch.nn.Module, config: TrainConfig, learned: torch.nn.Module | None = None
+    model: torch.nn.Module,
+    config: TrainConfig,
+    learned: torch.nn.Module | None = None,
+    *,
+    weighted_encoders: Mapping[str, torch.nn.Module] | None = None,
 ) -> torch.optim.Optimizer:
     """Create an optimizer for all parameters that are not frozen.
 
     Pre-trained encoders have a learning rate of their own, relative to the others' (``model.encoders``).
     The parameters of ``learned``, such as loss weights, get no weight decay, which would pull them towards 1.
+    The rates of ``weighted_encoders``, by modality, follow the loss weights (``blend.encoder_rates``).
     """
     optim = config.optim
     trained = [parameter for parameter in model.parameters() if parameter.requires_grad]
@@ -277,6 +282,8 @@ def make_optimizer(
     if any(parameter in pretrained for parameter in trained):
         factor = config.model.encoders.learning_rate_factor
         groups.append({"params": [p for p in trained if p in pretrained], RATE_FACTOR: factor})
+    if weighted_encoders:
+        groups = [part for group in groups for part in _split_by_encoder(group, weighted_encoders)]
     if learned is not None and (of_hooks := [p for p in parameters_outside(learned, model) if p.requires_grad]):
         groups.append({"params": of_hooks, "weight_decay": 0.0})
     rate, decay = optim.learning_rate, optim.weight_decay
@@ -290,6 +297,13 @@ def make_optimizer(
         return torch.optim.Adagrad(groups, lr=rate, weight_decay=decay)
     kind = torch.optim.AdamW if optim.name == "adamw" else torch.optim.Adam
     return kind(groups, lr=rate, weight_decay=decay, fused=True)
+
+
+def _split_by_encoder(group: dict, encoders: Mapping[str, torch.nn.Module]) -> list[dict]:
+    """Divide a group of parameters into one for each encoder, and one for the others."""
+    modalities = {parameter: name for name, encoder in encoders.items() for parameter in encoder.parameters()}
+    parts = {name: [p for p in group["params"] if modalities.get(p) == name] for name in (None, *encoders)}
+    return [group | {"params": part} | ({MODALITY: name} if name else {}) for name, part in parts.items() if part]
 
 
 def _start_momentum(optimizer: torch.optim.Optimizer, *_: object) -> None:

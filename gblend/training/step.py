@@ -15,6 +15,7 @@ from gblend.config import TrainConfig
 from gblend.data.batches import Batch
 from gblend.networks import distributed
 from gblend.networks.model import BeforeFusion
+from gblend.schedule import encoder_rate_factors
 from gblend.schemas.heads import FUSED, task_key_of
 from gblend.scoring.combine_heads import head_mask
 from gblend.training.hook_arguments import ForwardPass, Step, StepPosition
@@ -24,7 +25,7 @@ from gblend.training.mixed_precision import bf16_autocast
 from gblend.training.randomness import ALL_RANKS, Randomness, seed_of
 from gblend.training.step_hooks import overriding
 from gblend.training.step_trace import LossTerms, StepOutcome
-from gblend.training.train_state import RATE_FACTOR, Learner
+from gblend.training.train_state import MODALITY, RATE_FACTOR, Learner
 
 MULTI_LABEL_CLIP_NORM = 5.0
 """See `max_gradient_norm`. On a task of 527 classes, limits of 1, 2 and 5 gave the same mAP within 0.03."""
@@ -87,6 +88,8 @@ def train_step(
     for update in range(max((hook.updates_per_batch for hook in learner.hooks), default=1)):
         for group in learner.optimizer.param_groups:
             group["lr"] = rate * group.get(RATE_FACTOR, 1.0)
+            if MODALITY in group:
+                group["lr"] *= encoder_rate_factors(learner.weights, learner.model.modalities)[group[MODALITY]]
             for parameter in group["params"]:  # `Optimizer.zero_grad` takes ten times as long.
                 parameter.grad = None
         step = Step(

@@ -38,6 +38,9 @@ PER_WORKER = ("buffers", "generators")
 RATE_FACTOR = "lr_scale"
 """Key of an optimizer's group of parameters: its learning rate relative to that of the run. Without it, 1."""
 
+MODALITY = "weighted_modality"
+"""Key of a group with the parameters of one encoder, whose learning rate follows the loss weight of this modality."""
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Learner:
