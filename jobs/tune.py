@@ -22,7 +22,7 @@ def tune(
     config: Flat[TrainConfig],
     data: str,
     out: str,
-    num_samples: int = 16,
+    num_samples: int | None = None,
     max_concurrent: int | None = None,
     scheduler: Literal["asha", "median", "pbt", "none"] = "asha",
     search: Literal["random", "grid", "optuna"] = "random",
@@ -35,19 +35,20 @@ def tune(
     compute: Flat[ComputeConfig] = COMPUTE,
     recipe: Unchanged[TrainConfig] = None,
 ) -> Result:
-    """Search for a schedule of loss weights, and train the best one again beside the paper's and equal weights.
+    """Search for a schedule of loss weights, and compare it with no search, the paper's and equal weights.
 
-    A trial is one training run. It is scored on the validation split after every epoch. Only the best schedule and its
-    baselines are scored on the test split, once. The same command continues a stopped job, and retries failed trials.
+    A trial is one training run. It is scored on the validation split after every epoch. In a built-in space, the first
+    trial is the recipe's own schedule, and another one wins only if it also leads on further seeds. Only the winner and
+    its baselines are scored on the test split. The same command continues a stopped job, and retries failed trials.
 
     Args:
-        config: The recipe. Every field that the search does not draw is a flag. Learning rate and weight decay are
-            drawn around the values of the recipe.
+        config: The recipe. Every field is a flag. The built-in spaces start from the recipe with these flags.
         data: Dataset directory, written by `gblend preprocess`. If it lacks val or test, trials are scored on clips
             that are held out of train, and the winner on the split that it has.
-        out: Search directory: OUT/best.json, OUT/trials.parquet, OUT/report.html, OUT/trials/, OUT/final/. If there are
-            several nodes, they must share this storage.
-        num_samples: Number of trials. To add trials later, run the same command with a larger number.
+        out: Search directory: OUT/best.json, OUT/cheapest.json, OUT/trials.parquet, OUT/report.html and the runs. If
+            there are several nodes, they must share this storage.
+        num_samples: Number of trials. To add trials later, run the same command with a larger number. Default: 8 in
+            a random search of a built-in space without pbt, and otherwise 16.
         max_concurrent: Number of trials at the same time. Default: --parallel-runs, or as many as the cluster has room
             for.
         scheduler: What happens to trials that fall behind. asha (successive halving) and median stop them. pbt
@@ -59,9 +60,9 @@ def tune(
         final_seeds: Seeds of the final trainings. They must differ from the seed of the search.
         first_cut_epoch: First epoch after which asha or median may stop a trial. Default: half of the trial's epochs,
             but after its warm-up and its first super-epoch.
-        time_limit_s: End with the best trial so far when all starts of this search together have taken this time. The
+        time_limit_s: End with the winner so far when all starts of this search together have taken this time. The
             same command with a larger limit continues.
-        dry_run: Only check the search, and print the branch epochs of its trials and of its final comparison.
+        dry_run: Only check the search, and print the branch epochs of its trials, race and final comparison.
         compute: Workers of each trial and their resources.
         recipe: The configuration without flags. Default: ``config``.
     """

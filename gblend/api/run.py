@@ -453,7 +453,7 @@ def load_run(path: PathLike) -> Run:
     """
     path = absolute(path)
     if is_search(path):
-        from gblend.search.trial_files import winner_directory  # Not at the top, so that other jobs start sooner.
+        from gblend.search.winner import winner_directory  # Not at the top, so that other jobs start sooner.
 
         path = winner_directory(path)
     return Run(read_run(path))

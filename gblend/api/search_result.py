@@ -10,27 +10,14 @@ import pyarrow as pa
 from gblend.api.run import Run, load_run
 from gblend.api.tabular import Tabular
 from gblend.config import TrainConfig
-from gblend.errors import JobError
 from gblend.process.invocation import current_invocation
-from gblend.report.search_page import headline
-from gblend.results.table import ComparisonTable
 from gblend.results.table_columns import table_to_text
 from gblend.results.text_format import wrapped
-from gblend.scoring.head_metrics import metric_text
-from gblend.search.final_comparison import (
-    WINNER,
-    rows_legend,
-    with_labels,
-)
-from gblend.search.search_config import (
-    Search,
-)
-from gblend.search.trial_config import TrialConfig
-from gblend.search.trial_results import (
-    Trial,
-    best_so_far,
-    to_table,
-)
+from gblend.search.search_config import Search
+from gblend.search.trial_config import CHEAPEST_FILE
+from gblend.search.trial_results import Trial, to_table
+from gblend.search.verdict import FinalResult, verdict
+from gblend.search.winner import Selection
 
 
 class SearchResult(Tabular):
@@ -41,20 +28,23 @@ class SearchResult(Tabular):
         search: Search,
         trials: list[Trial],
         *,
-        winner: TrialConfig,
+        selection: Selection,
         best_config: TrainConfig,
-        tables: Sequence[ComparisonTable],
+        final: FinalResult | None,
         notes: Sequence[str] = (),
     ) -> None:
         self.path = search.out
-        """The search directory, with ``best.json``, ``trials.parquet`` and ``report.html``."""
-        self.best_method = winner.method
+        """The search directory, with ``best.json``, ``cheapest.json``, ``trials.parquet`` and ``report.html``."""
+        self.best_method = selection.winner.trial_config.method
         """Name of the method of the best trial."""
         self.best_config = best_config
         """Settings of the best trial."""
         self.notes = tuple(notes)
         """What limits the winner, such as failed or unfinished trials, in sentences."""
-        self._search, self._trials, self._tables, self._best = search, trials, tables, best_of(trials)
+        self.verdict = tuple(verdict(selection, final))
+        """What the search has gained over no search, and what else is as good or better, in sentences."""
+        self._search, self._trials, self._final = search, trials, final
+        self._best, self._cheapest = selection.winner, selection.cheapest
 
     @cached_property
     def best_run(self) -> Run:
@@ -82,19 +72,19 @@ class SearchResult(Tabular):
             "ended": dict(Counter(trial.state for trial in self._trials)),
             **about(self._best, self._search),
             **self._best.trial_config.to_json(),
-            "test": [table.to_json() for table in self._tables],
+            "test": [table.to_json() for table in (self._final.tables if self._final else ())],
+            "cheapest": {"trial": self._cheapest.number, "schedule": f"{self.path}/{CHEAPEST_FILE}"},
+            "verdict": list(self.verdict),
             "notes": list(self.notes),
         }
 
     def to_text(self, *, columns: int | None = None) -> str:
-        """Return the winner beside its baselines, and `notes`, wrapped at a width."""
-        epochs = self.best_config.epochs
-        legend = (
-            f"'{WINNER}' is the best trial ({self.best_method}), trained again with new seeds. {rows_legend(epochs)}"
-        )
-        first = legend if self._tables else headline(self._best, (), metric_text(self._best.metric))
-        tables = [table_to_text(with_labels(table, epochs), columns=columns) for table in self._tables]
-        return "\n".join([*tables, *(wrapped(text, columns) for text in (first, *self.notes))])
+        """Return the winner beside its baselines, the `verdict` and the `notes`, wrapped at a width."""
+        lines = []
+        if self._final is not None:
+            lines += [table_to_text(table, columns=columns) for table in self._final.labelled_tables]
+            lines += [wrapped(self._final.legend, columns), ""]
+        return "\n".join([*lines, *(wrapped(text, columns) for text in (*self.verdict, *self.notes))])
 
     def __fspath__(self) -> str:
         return self.path
@@ -104,20 +94,6 @@ class SearchResult(Tabular):
             f"trial {self._best.number} of {len(self._trials)}: {self.best_method} {self._best.trial_config.settings}"
         )
         return f"SearchResult({self.path!r}), best is {best}\n\n{self.to_text(columns=120)}"
-
-
-def best_of(trials: list[Trial]) -> Trial:
-    """Return the winner, or raise ``JobError`` with the reason why there is none."""
-    best = best_so_far(trials)
-    if best is None:
-        failed = [trial for trial in trials if trial.state == "failed"]
-        if not failed:
-            raise JobError("no trial has a score yet; the same command with a larger --time-limit-s continues")
-        raise JobError(
-            f"no trial was finished, and {len(failed)} failed (trial {failed[0].number}: {failed[0].reason}); the same "
-            "command tries them again"
-        )
-    return best
 
 
 def about(best: Trial, search: Search) -> dict:

@@ -7,34 +7,24 @@ from dataclasses import replace
 from typing import Any, Literal, get_args, overload
 
 from gblend.api.gpus import with_gpu_resources, with_gpu_settings
-from gblend.api.search_result import SearchResult, about, best_of
+from gblend.api.search_conclusion import conclude
+from gblend.api.search_result import SearchResult
 from gblend.api.settings import resolve_compute, resolve_config
 from gblend.config import BlendConfig, ComputeConfig, TrainConfig
 from gblend.config.custom_code import name_of, require_importable
-from gblend.config.settings import flatten_settings, settings_to_repeat
-from gblend.config.versions import VERSION
+from gblend.config.settings import flatten_settings
+from gblend.config.train_config import Auto
 from gblend.data.run_data import HOLDOUT_SPLIT, load_run_data, without_test
 from gblend.errors import InputError, JobError
 from gblend.methods import Equal, Online
 from gblend.process.logs import log_engine
 from gblend.process.progress import progress
 from gblend.recipes import Recipe, load_recipe, recipe_to_tune
-from gblend.report.search_page import trial_row, write_search_report
-from gblend.report.trial_figures import importance, why_no_importance
-from gblend.results.text_format import aligned
 from gblend.runs.plan import Plan, make_plan
 from gblend.schemas import Task
 from gblend.schemas.checks import require_one_of
 from gblend.schemas.heads import FUSED, head_names
-from gblend.schemas.run import REPORT_FILE
-from gblend.scoring.head_metrics import metric_text
 from gblend.search.budget import Budget, SearchCost, search_cost
-from gblend.search.final_comparison import (
-    FINAL_DIRECTORY,
-    FINAL_FILE,
-    compare_rows,
-    plan_rows,
-)
 from gblend.search.run_search import max_parallel_trials, run_search
 from gblend.search.search_config import (
     SchedulerName,
@@ -43,29 +33,26 @@ from gblend.search.search_config import (
     SearchOptions,
     require_usable_budget,
     require_usable_flags,
+    search_options,
 )
 from gblend.search.search_spaces import SearchSpace, find_space
 from gblend.search.trial_config import (
-    BEST_FILE,
-    CHOICE_OF_CLIPS,
-    TrialConfig,
     is_search,
-    search_version,
-    write_schedule,
 )
 from gblend.search.trial_files import (
     FIRST_CUT,
+    FROM_RECIPE,
     RUNG_FRACTION,
+    SCALED_PAPER,
     begun_first_cut,
     begun_workers,
     collect_trials,
     discard_trial,
-    final_runs,
     first_settings,
     load_trials,
-    read_about,
     require_same_search,
     rung_fraction_of,
+    with_rules,
     write_search,
 )
 from gblend.search.trial_points import (
@@ -78,19 +65,13 @@ from gblend.search.trial_points import (
 from gblend.search.trial_results import (
     Trial,
     count_unfinished,
-    pareto_trials,
-    require_storage,
-    search_notes,
 )
 from gblend.search.trial_task import SHARED_DIRECTORY
-from gblend.storage.documents import write_json
-from gblend.storage.files import delete
 from gblend.storage.outputs import claim_output
 from gblend.storage.paths import PathLike, absolute
 from gblend.workers.resources import cluster_nodes, require_room
-from gblend.workers.run_queue import TimeLimitError
 from gblend.workers.session import connect
-from gblend.workers.train_runs import ray_engine, train_plans
+from gblend.workers.train_runs import ray_engine
 
 logger = logging.getLogger(__name__)
 
@@ -105,7 +86,7 @@ def tune(  # pyright: ignore[reportInconsistentOverload]
     *,
     out: PathLike,
     space: str | SearchSpace = "blends",
-    num_samples: int = 16,
+    num_samples: int | None = None,
     search: SearchAlgorithm = "random",
     scheduler: SchedulerName = "asha",
     max_concurrent: int | None = None,
@@ -117,34 +98,40 @@ def tune(  # pyright: ignore[reportInconsistentOverload]
     time_limit_s: float | None = None,
     dry_run: bool = False,
 ) -> SearchResult | SearchCost:
-    """Search hyperparameters, and train the best trial again beside the paper's schedule and equal weights.
+    """Search hyperparameters, and compare the winner with no search, the paper's schedule and equal weights.
 
-    A trial is one run, scored on val after every epoch. Only the winner and its baselines are scored on test. The same
-    call continues a stopped search, and retries failed trials. Without a Ray cluster, it starts a private one.
+    A trial is one run, scored on val after every epoch. In a built-in space, the first trial is the recipe's own
+    ``online``, and another one wins only if it also leads on further seeds. Only the winner and its baselines are
+    scored on test. The same call continues a stopped search, and retries failed trials. Without a Ray cluster, it
+    starts a private one.
 
     Args:
         data: A `Dataset`, or its directory. If it lacks val or test, trials are scored on the holdout set.
-        config: A recipe, for all settings that the space does not draw.
+        config: A recipe: the starting point of a built-in space, and all settings that the space does not draw.
         out: Search directory. All nodes must share this storage.
         space: ``blends``, ``schedules``, ``weights``, or a custom function or its name as ``module:function``. It gets
             a `Draw`, the configuration and the names of the heads, and returns a `TrialConfig`.
-        num_samples: Number of trials. A larger number adds trials to a finished search.
+        num_samples: Number of trials. A larger number adds trials to a finished search. Default: 8 in a random search
+            of a built-in space without ``pbt``, and otherwise 16.
         search: How points are chosen: at random, from a grid, or by Optuna (needs ``gblend[tune]``).
         scheduler: ``asha`` and ``median`` stop trials that fall behind. ``pbt`` continues them from the best trial.
         max_concurrent: Number of trials at the same time. Default: as many as the cluster has resources for.
         seed: Seed of the search and of every trial.
         final_seeds: Seeds of the final runs. They must differ from ``seed``.
         compute: Workers of each trial and their resources.
-        recipe: What ``config`` was made from. ``best.json`` has the differences to it, and the space must draw none of
-            them, because they would be ignored. Default: the built-in recipe with the name of ``config``.
+        recipe: What ``config`` was made from. ``best.json`` has the differences to it, and a custom space must draw
+            none of them, which it would ignore. Default: the built-in recipe with the name of ``config``.
         first_cut_epoch: First epoch after which ``asha`` or ``median`` may stop a trial. Default: half of the trial's
             epochs, but after its warm-up and its first super-epoch.
-        time_limit_s: End with the best trial so far when all calls for ``out`` together have taken this time.
+        time_limit_s: End with the winner so far when all calls for ``out`` together have taken this time.
         dry_run: Only check the search and return its cost. Nothing is trained or written.
     """
     data, out, final_seeds = absolute(data), absolute(out), tuple(final_seeds)
     compute, given = resolve_compute(compute, data), load_recipe(config)
-    plain = resolve_config(recipe_to_tune(given) if recipe is None else load_recipe(recipe), data=data, out=out)
+    unchanged = recipe_to_tune(given) if recipe is None else load_recipe(recipe)
+    plain = resolve_config(unchanged, data=data, out=out)
+    if not isinstance(given.batch_size, Auto):  # That of a begun search is then the user's, which schedules must have.
+        plain = replace(plain, batch_size=unchanged.batch_size)
     config = resolve_config(given, data=data, out=out)
     if compute.in_process:
         raise InputError("in_process: the trials of a search need Ray's workers; debug with `fit` or `compare`")
@@ -157,13 +144,13 @@ def tune(  # pyright: ignore[reportInconsistentOverload]
     require_one_of("scheduler", scheduler, get_args(SchedulerName))
     require_usable_flags(num_samples, max_concurrent, scheduler, search, seed, final_seeds, config, compute)
     require_usable_budget(scheduler, first_cut=first_cut_epoch, time_limit_s=time_limit_s)
-    options = SearchOptions(search=search, scheduler=scheduler, samples=num_samples)
     with nullcontext() if dry_run else claim_output(out):
         is_estimate = dry_run and not is_search(out)  # It needs no GPU.
         chosen = config if is_estimate else with_gpu_settings(config, compute, data=data, out=out)
         searched, tasks, plan = open_search(data, out, chosen, compute, space=space, seed=seed, defaults=plain)
         searched = replace(searched, first_cut=first_cut_epoch or begun_first_cut(out))
-        searched = replace(searched, rung_fraction=rung_fraction_of(searched))
+        searched = with_rules(replace(searched, rung_fraction=rung_fraction_of(searched)))
+        options = search_options(searched, search, scheduler, num_samples)
         points, identity = draw_points(searched, options), identifying_settings(searched, options)
         require_not_drawn(replace(searched, recipe=config), points, recipe=plain)
         require_same_search(out, identity, searched.checksums)
@@ -171,10 +158,10 @@ def tune(  # pyright: ignore[reportInconsistentOverload]
         outdated = require_same_trials(searched, options, points, begun)
         kept = {trial.number for trial in begun if trial not in outdated}
         require_usable_points(searched, options, [each for at, each in enumerate(points) if at not in kept], tasks)
-        if len(points) < num_samples:
-            logger.info(f"this space has only {len(points)} different points for {num_samples} trials")
+        if len(points) < options.samples:
+            logger.info(f"this space has only {len(points)} different points for {options.samples} trials")
         options = replace(options, samples=count_trials(options, points, begun))
-        cost = search_cost(searched, options, [each.output for each in points], seeds=len(set(final_seeds)))
+        cost = search_cost(searched, options, [each.output for each in points], seeds=final_seeds)
         if dry_run:
             return cost
         logger.info(str(cost))
@@ -253,6 +240,8 @@ def identifying_settings(search: Search, options: SearchOptions) -> dict[str, An
         "scheduler": options.scheduler,
         FIRST_CUT: search.first_cut,
         RUNG_FRACTION: search.rung_fraction,
+        FROM_RECIPE: search.starts_from_recipe,
+        SCALED_PAPER: search.scales_paper_schedule,
         # A trial that joined a population later would never take over.
         **({"num_samples": options.samples} if options.scheduler == "pbt" else {}),
     }
@@ -285,81 +274,3 @@ def run_trials(
                 return run_search(search, options, budget=budget, step=bar.step if bar.live else None)
             except RuntimeError as error:
                 raise JobError(str(error)) from error
-
-
-def conclude(
-    search: Search,
-    options: SearchOptions,
-    trials: list[Trial],
-    budget: Budget,
-    *,
-    plain: TrainConfig,
-    seeds: Sequence[int],
-) -> SearchResult:
-    """Write the winner, compare it with its baselines if there is time left, and write the report."""
-    out, unfinished = search.out, count_unfinished(trials, options.samples)
-    require_storage(trial for trial in trials if trial.number < options.samples)
-    if unfinished and not budget.is_over:
-        raise JobError(f"{unfinished} of {options.samples} trials have not ended; the same command continues them")
-    best = best_of(trials)
-    # With the user's changes, because the winner is the best of runs with them.
-    changes = settings_to_repeat(plain, best.trial_config.config(search.recipe))
-    winner = replace(best.trial_config, settings={**changes, **best.trial_config.settings})
-    origin = about(best, search)
-    if not why_no_importance(trials, options.search):
-        domains = {trial.number: search.at(trial.point).domains for trial in trials}
-        origin["importance"] = importance(trials, domains, seed=search.seed)
-
-    def write_winner(runs: Mapping[str, Sequence[str]]) -> None:
-        within = {row: [run.removeprefix(f"{out}/") for run in of_row] for row, of_row in runs.items()}
-        write_schedule(
-            f"{out}/{BEST_FILE}", winner, about={**origin, "runs": within}, version=search_version(out) or VERSION
-        )
-
-    if read_about(out).get("trial") != best.number:
-        delete(f"{out}/{FINAL_FILE}")  # It is about a former winner.
-    runs, notes = final_runs(out, best), search_notes(trials, options.samples)
-    write_winner(runs)
-    if best.state == "finished":
-        logger.info(f"\n{in_table(pareto_trials(trials), best)}\n")
-    try:
-        if unfinished:
-            raise TimeLimitError
-        runs = train_rows(search, best.trial_config, seeds, budget)
-        write_winner(runs)
-    except TimeLimitError:
-        notes.append(
-            f"The time limit ended the search after {budget.used_s:,.0f} s, before its final comparison was done. The "
-            "same command with a larger --time-limit-s continues it."
-        )
-    if tables := compare_rows(runs):
-        write_json(f"{out}/{FINAL_FILE}", [table.to_json() for table in tables])
-    write_search_report(out, out=f"{out}/{REPORT_FILE}")
-    best_config = winner.without(CHOICE_OF_CLIPS).config(plain)
-    return SearchResult(search, trials, winner=winner, best_config=best_config, tables=tables, notes=notes)
-
-
-def train_rows(search: Search, winner: TrialConfig, seeds: Sequence[int], budget: Budget) -> dict[str, list[str]]:
-    """Train the final comparison, and return the run directories of each row."""
-    rows = plan_rows(winner, search.recipe, seeds, data=search.data, out=search.out, compute=search.compute)
-    plans = list({row.directories[0]: row.plan for row in rows if row.plan.pending}.values())
-    if plans and budget.is_over:
-        raise TimeLimitError
-    compute = with_gpu_resources(search.compute, search.recipe) if plans else search.compute
-    train_plans(plans, compute, storage=f"{search.out}/{FINAL_DIRECTORY}", deadline_s=budget.deadline_s)
-    return {row.name: row.directories for row in rows}
-
-
-def in_table(trials: list[Trial], best: Trial) -> str:
-    """Trials that are worth their cost, as text: what a cheaper schedule loses."""
-    shown = {
-        "number": "trial",
-        "method": "method",
-        "objective": f"{best.split} {metric_text(best.metric)}",
-        "to_best": "to the best",
-        "branch_epochs": "branch epochs",
-        "estimation_epochs": "estimates",
-        "seconds": "s",
-    }
-    rows = [trial_row(trial, best) for trial in trials]
-    return aligned([*shown.values()], [[str(row[name]) for name in shown] for row in rows])

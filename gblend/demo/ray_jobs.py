@@ -27,7 +27,7 @@ JOBS = {
     ),
     "search schedules of online Gradient-Blending on Ray Tune": (
         "gblend tune demo --data {out}/data --out {out}/search "
-        "--space schedules --num-samples 3 --epochs 6 --final-seeds 1"
+        "--space schedules --num-samples 3 --epochs 6 --blend.probe-epochs 1 --final-seeds 1"
     ),
     f"train the best schedule on {WORKERS} workers of Ray Train": (
         "gblend train demo --data {out}/data --out {out}/run --schedule {out}/search/best.json --workers {workers}"

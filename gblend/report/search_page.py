@@ -1,12 +1,10 @@
 """The HTML report of a search: the winner and its comparison with the baselines, then all trials."""
 
-import math
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from gblend.methods import label_of_row
 from gblend.report.figures import all_heads, weights_figure
 from gblend.report.page import Figure, figure_section, settings, versions, write_page
 from gblend.report.trial_figures import (
@@ -19,55 +17,54 @@ from gblend.report.trial_figures import (
     value_text,
     why_no_importance,
 )
-from gblend.results.table import ComparisonTable
 from gblend.results.table_columns import Group, comparison_columns
-from gblend.results.text_format import decimal, seeds_text, with_sd
+from gblend.results.text_format import decimal
 from gblend.runs.dataset_location import read_location
 from gblend.runs.finished_runs import FinishedRun, read_run
 from gblend.scoring.head_metrics import metric_text
 from gblend.search.budget import planned_trials
-from gblend.search.final_comparison import EQUAL, PAPER_SCHEDULE, WINNER, compare_rows, rows_legend, with_labels
+from gblend.search.final_comparison import EQUAL, UNSEARCHED
+from gblend.search.race import Race
 from gblend.search.trial_config import SEARCH_FILE
-from gblend.search.trial_files import RUN_DIRECTORY, final_runs, load_trials, read_about
-from gblend.search.trial_results import Trial, best_so_far, best_trial, pareto_trials, scored_split, search_notes
+from gblend.search.trial_files import RUN_DIRECTORY, load_trials
+from gblend.search.trial_results import Trial, pareto_trials, scored_split, search_notes
+from gblend.search.verdict import FinalResult, compare_rows, verdict
+from gblend.search.winner import Selection, final_runs, read_about, read_selection
 from gblend.storage.documents import read_object
 
 CURVES = (
     "Objective after every epoch. Trials that end with a dot are finished; those that end with "
     "a cross were stopped early or failed."
 )
-PARALLEL = (
-    "Each line is a trial: its settings and its objective. The best trial has a strong line; paler ones are worse."
-)
+PARALLEL = "Each line is a trial: its settings and its objective. The highest has a strong line; paler ones are worse."
 IMPORTANCE = (
     "Share of the objective's variance that each setting explains alone, by functional ANOVA of the finished trials "
     "that drew it."
 )
 COST = "Finished trials. Numbered ones are not beaten by any other trial at the same or a lower cost."
 FINAL_COLUMNS: tuple[Group, ...] = ("heads", "metrics", "differences", "cost", "repeats")
-BASELINES = {PAPER_SCHEDULE: "the paper's schedule", EQUAL: label_of_row(EQUAL)}
-"""Baselines of the winner, with their names in a sentence."""
-WEIGHTS = "Loss weights of the best trial, after each estimate."
+WEIGHTS = "Loss weights of the winning trial, after each estimate."
 
 
 def write_search_report(directory: str, *, out: str, title: str = "") -> str:
     """Write the report of a search from its files, also while it runs, and return its path."""
     trials, config = load_trials(directory), read_object(f"{directory}/{SEARCH_FILE}")
-    best, notes = best_trial(trials), search_notes(trials, planned_trials(directory))
-    about = read_about(directory)
-    tables = compare_rows(final_runs(directory, best))
-    if not tables:
+    selection, notes = read_selection(directory, trials), search_notes(trials, planned_trials(directory))
+    best, about = selection and selection.winner, read_about(directory)
+    final = compare_rows(final_runs(directory, best))
+    if final is None:
         notes.append("The final comparison is missing; the command of the search adds it.")
     return write_search_page(
         trials,
         out=out,
         title=title or f"Search of {config['name']} on {read_location(directory, config).path}",
-        tables=tables,
-        best_run=best and read_run(f"{best.directory}/{RUN_DIRECTORY}"),
+        selection=selection,
+        final=final,
+        best_run=read_run(f"{best.directory}/{RUN_DIRECTORY}") if best and best.state == "finished" else None,
         shares=about.get("importance", {}),
         why_no_shares=why_no_importance(trials, config["search"])
         or "It is computed after the last trial, if the objectives differ.",
-        config={**config, **({"final_seeds": tables[0].rows[0].seeds} if tables else {})},
+        config={**config, **({"final_seeds": final.tables[0].rows[0].seeds} if final else {})},
         command=about.get("command", ""),
         notes=notes,
     )
@@ -78,7 +75,8 @@ def write_search_page(
     *,
     out: str,
     title: str,
-    tables: Sequence[ComparisonTable],
+    selection: Selection | None,
+    final: FinalResult | None,
     best_run: FinishedRun | None,
     shares: Mapping[str, float],
     why_no_shares: str,
@@ -88,12 +86,12 @@ def write_search_page(
 ) -> str:
     """Write the report and return its path.
 
-    ``tables`` are those of the final comparison: that of all tasks first, none if there was no comparison. ``shares``
-    is the importance of settings, or ``why_no_shares`` says why there is none. ``notes`` stand beside the winner.
+    ``shares`` is the importance of settings, or ``why_no_shares`` says why there is none. ``notes`` stand beside the
+    winner.
     """
-    best, metric = best_so_far(trials), metric_text(next((t.metric for t in trials if t.metric), "objective"))
+    best, (headline, *facts) = selection and selection.winner, verdict(selection, final)
+    metric = metric_text(next((t.metric for t in trials if t.metric), "objective"))
     methods, heads = methods_of(trials), () if best_run is None else all_heads([best_run])
-    epochs = 0 if best is None else len(best.reached)
     names = (*heads, *methods)
     weights = Figure(missing="No trial was finished.") if best_run is None else weights_figure([best_run])
     section = partial(figure_section, names=names, legend=methods if len(methods) > 1 else (), layout="panels wide")
@@ -103,10 +101,10 @@ def write_search_page(
         names=names,
         title=title,
         subtitle=_subtitle(trials, metric),
-        headline=headline(best, tables, metric),
-        facts=[*(compare_with(tables[0], WINNER, BASELINES) if tables else []), *notes],
+        headline=headline,
+        facts=[*facts, *notes],
         split=scored_split(trials),
-        final_legend=rows_legend(epochs),
+        race=race_table(trials, selection.race) if selection and selection.race else None,
         best=None
         if best is None
         else [(name, value_text(value)) for name, value in best.trial_config.settings.items()],
@@ -129,7 +127,7 @@ def write_search_page(
             ),
         },
         front=[trial_row(trial, best) for trial in pareto_trials(trials)],
-        final=_final_table(with_labels(tables[0], epochs)) if tables else None,
+        final=final and _final_table(final),
         metric=metric,
         trials=[trial_row(trial, best) for trial in sorted(trials, key=lambda t: t.number)],
         settings=settings([config]),
@@ -138,50 +136,32 @@ def write_search_page(
     )
 
 
-def _final_table(table: ComparisonTable) -> dict[str, Any]:
-    columns = comparison_columns(table)
+def _final_table(final: FinalResult) -> dict[str, Any]:
+    table = final.labelled_tables[0]
+    columns = comparison_columns(table, (UNSEARCHED, EQUAL))
     shown = (column for group in FINAL_COLUMNS for column in columns[group] if column.is_filled)
     return {
         "scores": f"{table.split} {table.metric_label}",
         "methods": [row.method for row in table.rows],
         "columns": list(shown),
+        "legend": " ".join([final.legend, *table.predictor_notes]),
     }
 
 
-def headline(best: Trial | None, tables: Sequence[ComparisonTable], metric: str) -> str:
-    """Describe the winner in a sentence, with its test score for new seeds if there is one."""
-    if best is None:
-        return "No trial was finished."
-    text = (
-        f"Trial {best.number} is best: {best.trial_config.method}, {decimal(best.objective)} {metric} on {best.split}"
-    )
-    if best.state != "finished":
-        return f"{text}, after {len(best.reached)} epochs. No trial is finished yet."
-    row = tables[0].row(WINNER) if tables else None
-    score = None if row is None else tables[0].scores(row).get(row.primary)
-    if score is None:
-        return f"{text}."
-    seeds = seeds_text(len(score.values), "new seed")
-    return f"{text}; with {seeds} it reaches {with_sd(score.mean, score.sd)} on {tables[0].split}."
-
-
-def compare_with(table: ComparisonTable, method: str, baselines: Mapping[str, str]) -> list[str]:
-    """Describe how far a method is from each baseline, and whether that is more than chance.
-
-    ``baselines`` has the name of each baseline in a sentence.
-    """
-    row, sentences = table.row(method), []
-    for baseline, name in baselines.items():
-        difference = None if row is None else row.differences.get(baseline)
-        if difference is None or not math.isfinite(difference.mean):
-            continue
-        if table.noise is None:
-            judgement = f"one {table.repeat} does not show whether this is chance"
-        else:
-            more = "more" if abs(difference.mean) > table.noise else "not more"
-            judgement = f"{more} than chance explains ({decimal(table.noise)})"
-        sentences.append(f"Against {name}: {with_sd(difference.mean, difference.sd, signed=True)}, {judgement}.")
-    return sentences
+def race_table(trials: Sequence[Trial], race: Race) -> list[list[str]]:
+    """Return the titles of the columns, and a row for each entrant, for the terminal and the template."""
+    titles = ["trial", "method", *(f"seed {seed}" for seed in race.seeds), "mean", "branch epochs"]
+    rows = [
+        [
+            str(trial.number),
+            trial.trial_config.method,
+            *map(decimal, (*race.scores[trial.number], race.mean(trial.number))),
+            f"{round(trial.branch_epochs, 1):g}",
+        ]
+        for trial in trials
+        if trial.number in race.scores
+    ]
+    return [titles, *rows]
 
 
 def trial_row(trial: Trial, best: Trial | None) -> dict[str, Any]:

@@ -234,11 +234,11 @@ def _recommendation(table: ComparisonTable, chosen: MethodRow, guess: Guess | No
     )
     margin = table.plain_score(chosen) - table.score(chosen)
     compared = [
-        (text, detail, difference.mean + margin, table.row(difference.against))
+        (text, detail, difference.mean + margin, difference.noise, table.row(difference.against))
         for name, text, detail in baselines
         if (difference := chosen.differences.get(name)) is not None and math.isfinite(difference.mean)
     ]
-    parts = [difference_text(table, text, detail, difference) for text, detail, difference, _ in compared]
+    parts = [difference_text(table, text, detail, mean, noise) for text, detail, mean, noise, _ in compared]
     doubts = []
     control_epochs = max((row.branch_epochs for *_, row in compared if row is not None), default=math.inf)
     if chosen.borrowed_epochs and (epochs := _trained_epochs(table, chosen)) > control_epochs:

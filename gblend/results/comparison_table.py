@@ -14,11 +14,11 @@ from dataclasses import replace
 from gblend.errors import InputError
 from gblend.methods import Equal, Naive, method_of_row, method_order, modality_of_row
 from gblend.methods.names import find_row
-from gblend.results.noise import Spread, clip_noise, seed_noise, spread, total_noise
+from gblend.results.noise import Spread, clip_noise, paired_noise, seed_noise, spread, total_noise
 from gblend.results.table import ComparisonTable, Difference, MethodRow
 from gblend.results.text_format import head_order
 from gblend.schemas.heads import FUSED, branches_of, heads_by_task, select_task
-from gblend.schemas.run import HeadScore, RunResult
+from gblend.schemas.run import STACK, HeadScore, RunResult
 from gblend.scoring.compared_by import with_metric
 from gblend.scoring.head_metrics import ACCURACY, MEAN_OF_TASKS
 
@@ -31,15 +31,17 @@ RunsBySeed = Mapping[int, RunResult]
 """Runs of one method by seed."""
 
 
-def comparison_tables(results: Sequence[RunResult], *, also_against: str = "") -> tuple[ComparisonTable, ...]:
+def comparison_tables(results: Sequence[RunResult], *, also_against: Sequence[str] = ()) -> tuple[ComparisonTable, ...]:
     """Compute the main table, and with several tasks one table for each task after it."""
     return tuple(comparison_table(results, task, also_against=also_against) for task in ("", *_task_names(results)))
 
 
-def comparison_table(results: Sequence[RunResult], task: str = "", *, also_against: str = "") -> ComparisonTable:
+def comparison_table(
+    results: Sequence[RunResult], task: str = "", *, also_against: Sequence[str] = ()
+) -> ComparisonTable:
     """Compute the table of one task, or with an empty ``task`` of the only task or of all tasks together.
 
-    ``also_against`` is a method that serves as a baseline besides `BASELINES`.
+    ``also_against`` are methods that serve as baselines besides `BASELINES`.
     """
     if not results:
         raise InputError("no run to compare; give at least one finished run")
@@ -54,7 +56,7 @@ def comparison_table(results: Sequence[RunResult], task: str = "", *, also_again
     split = "test" if any("test" in result.scores for result in results) else "val"
     best_single = _best_single_modality(runs, split)
     val_scores = {method: _method_row(method, runs, {}, split).val_score for method in runs}
-    baselines = {name: find_row(name, val_scores) for name in (NAIVE, EQUAL, also_against) if name}
+    baselines = {name: find_row(name, val_scores) for name in (NAIVE, EQUAL, *also_against)}
     if best_single:
         baselines["best single"] = best_single
     rows = tuple(_method_row(method, runs, baselines, split) for method in method_order(runs))
@@ -118,24 +120,39 @@ def _method_row(method: str, runs: Mapping[str, RunsBySeed], baselines: Mapping[
             for name in ("val", "test")
         },
         fold_clips=sum(_clips(run, split) for run in of_method if run.fold),
+        stacked_seeds=tuple(run.seed for run in of_method if (run.predict_by, run.primary) == (FUSED, STACK)),
     )
 
 
 def _difference(runs: RunsBySeed, baseline: str, baseline_runs: RunsBySeed, split: str) -> Difference | None:
+    """Subtract the primary scores of a baseline."""
+    scores, others = ({seed: _primary_score(run, split) for seed, run in of.items()} for of in (runs, baseline_runs))
+    return paired_difference(scores, others, against=baseline, are_folds=len({run.fold for run in runs.values()}) > 1)
+
+
+def paired_difference(
+    scores: Mapping[int, HeadScore | None],
+    baseline: Mapping[int, HeadScore | None],
+    *,
+    against: str,
+    are_folds: bool = False,
+) -> Difference | None:
     """Subtract the scores of a baseline, for the seeds for which both were scored on the same number of clips.
 
     A method that was scored only on clips with audio, for example, may have had the easier clips.
     """
-    pairs = {seed: (runs[seed], baseline_runs[seed]) for seed in sorted({*runs} & {*baseline_runs})}
-    differences = {
-        seed: _score(run, split) - _score(other, split)
-        for seed, (run, other) in pairs.items()
-        if _primary_score(run, split) is not None and _clips(run, split) == _clips(other, split)
-    }
-    if not differences:
+    pairs = [
+        (seed, score, other)
+        for seed, score in sorted(scores.items())
+        if score is not None and (other := baseline.get(seed)) is not None and score.count == other.count
+    ]
+    if not pairs:
         return None
-    paired = spread(differences.values())
-    return Difference(against=baseline, seeds=(*differences,), values=paired.values, mean=paired.mean, sd=paired.sd)
+    seeds, ones, others = zip(*pairs, strict=True)
+    paired = spread(score.value - other.value for _, score, other in pairs)
+    clips = (sum if are_folds else min)(score.count for score in ones)
+    noise = paired_noise(ones, others, clips=clips) if clips else None
+    return Difference(against=against, seeds=seeds, values=paired.values, mean=paired.mean, sd=paired.sd, noise=noise)
 
 
 def _by_method(results: Sequence[RunResult]) -> dict[str, dict[int, RunResult]]:
@@ -230,11 +247,6 @@ def _other_metrics(runs: Sequence[RunResult], split: str) -> dict[str, Spread]:
 
 def _primary_score(run: RunResult, split: str) -> HeadScore | None:
     return run.scores.get(split, {}).get(run.primary)
-
-
-def _score(run: RunResult, split: str) -> float:
-    score = _primary_score(run, split)
-    return math.nan if score is None else score.value
 
 
 def _clips(run: RunResult, split: str) -> int:

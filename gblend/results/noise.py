@@ -67,6 +67,19 @@ def seed_noise(scores: Sequence[Spread], *, folds: int = 0) -> float | None:
     return min(difference, LARGEST_DIFFERENCE)
 
 
+def paired_noise(first: Sequence[HeadScore], second: Sequence[HeadScore], *, clips: int) -> float | None:
+    """Return how far the means of two lists of scores may differ by chance (95 %). None for a single pair.
+
+    The lists have a score for each seed or fold, in the same order. The noise of a paired t-test is combined with
+    `clip_noise`. Unlike with `seed_noise`, no third method has a part in it.
+    """
+    differences = spread(one.value - other.value for one, other in zip(first, second, strict=True))
+    if differences.sd is None or not math.isfinite(differences.sd):
+        return None
+    seeds_95 = student_t_95(len(first) - 1) * differences.sd / math.sqrt(len(first))
+    return total_noise(seeds_95, clip_noise([*first, *second], clips=clips))
+
+
 def clip_noise(scores: Sequence[HeadScore], *, clips: int) -> float | None:
     """Return how far the accuracies of two methods may differ by the choice of clips alone (95 %).
 

@@ -18,7 +18,7 @@ def explain_choice(table: ComparisonTable, chosen: MethodRow) -> list[str]:
     return [*filter(None, [_why(table, chosen), _naive_loses(table), _blending(table)])]
 
 
-def difference_text(table: ComparisonTable, text: str, detail: str, difference: float) -> str:
+def difference_text(table: ComparisonTable, text: str, detail: str, difference: float, noise: float | None) -> str:
     """Compare with a baseline: "clearly" if the difference is larger than noise, and "perhaps" if it may be chance.
 
     Neither word is used if a part of the noise is unknown that may be larger than the difference.
@@ -26,8 +26,8 @@ def difference_text(table: ComparisonTable, text: str, detail: str, difference: 
     amount = decimal(difference, signed=True)
     if amount == "0.000":
         return f"level with {text} ({detail})" if detail else f"level with {text}"
-    sure = "" if table.noise is None or table.clips_95 is None else "clearly "
-    if table.noise is not None and abs(difference) < table.noise:
+    sure = "" if noise is None or table.clips_95 is None else "clearly "
+    if noise is not None and abs(difference) < noise:
         sure = "perhaps "
     return f"{sure}{'above' if difference > 0 else 'below'} {text} ({', '.join(filter(None, [detail, amount]))})"
 
@@ -68,13 +68,15 @@ def _naive_loses(table: ComparisonTable) -> str:
     gap = difference.mean + table.plain_score(naive) - table.score(naive)
     if not gap <= -SMALLEST_DIFFERENCE:
         return ""
-    below = difference_text(table, "the best unimodal model", modality_of_row(table.best_single or ""), gap)
+    below = difference_text(
+        table, "the best unimodal model", modality_of_row(table.best_single or ""), gap, difference.noise
+    )
     by_fused = table.joint_predictor == FUSED
     blending = [name for name in (Offline().name, Online().name) if by_fused and table.row(name) is None]
     remedies = [f"the method {name}" for name in (EQUAL, *blending) if table.row(name) is None]
     remedies += ["--predict-by stack"] if by_fused else []
     advice = f"`gblend compare` with {join_words([*remedies, 'other values of --optim.learning-rate'])}"
-    if table.noise is None or -gap < table.noise:
+    if not difference.is_clear:
         return f"Naive joint training is {below}. If that holds with more {table.repeat}s and clips, try {advice}."
     helps = ", which is where Gradient-Blending can help" if blending else ""
     return f"Naive joint training is {below}{helps}. Try {advice}."
@@ -88,18 +90,18 @@ def _blending(table: ComparisonTable) -> str:
         if equal is None or difference is None or not math.isfinite(difference.mean):
             continue
         times = decimal(row.branch_epochs / equal.branch_epochs, 1)
-        gains.append(difference.mean)
+        gains.append(difference)
         parts.append(f"{row.method} {decimal(difference.mean, signed=True)} for {times} times the epochs")
     if not parts:
         return ""
-    noise = math.inf if table.noise is None else max(table.noise, SMALLEST_DIFFERENCE)
-    if abs(max(gains)) < noise:
+    best = max(gains, key=lambda gain: (gain.is_clear and gain.mean > 0, gain.mean))
+    if not best.is_clear or abs(best.mean) < SMALLEST_DIFFERENCE:
         outcome = "did not clearly beat equal weights"
     elif table.clips_95 is None:
-        side = "above" if max(gains) > 0 else "below"
+        side = "above" if best.mean > 0 else "below"
         outcome = f"is {side} equal weights by more than the noise of the {table.repeat}s"
     else:
-        outcome = "beat equal weights" if max(gains) > 0 else "lost to equal weights"
+        outcome = "beat equal weights" if best.mean > 0 else "lost to equal weights"
     by = "" if equal is None or equal.primary == FUSED else f", both with {PREDICTOR_NAMES[equal.primary]}"
     return f"Gradient-Blending {outcome}{by}: {join_words(parts)}."
 
@@ -122,5 +124,6 @@ def noise_text(table: ComparisonTable) -> str:
     if table.clips_95 is None:
         text += f"; how much the choice of clips adds is unknown for {table.metric_label}"
     if len(table.rows) > 2:
+        text += f". That is an average: each difference is judged by its own paired {table.repeat}s"
         text += f". The highest score of {len(table.rows)} methods is partly luck: expect a lower one on new data"
     return f"{text}."

@@ -30,6 +30,13 @@ class Difference:
     mean: float
     sd: float | None
     """Sample standard deviation of ``values``. None for a single seed."""
+    noise: float | None = None
+    """A smaller ``mean`` may be chance (`gblend.results.noise.paired_noise`). None for a single seed."""
+
+    @property
+    def is_clear(self) -> bool:
+        """Whether it is more than chance explains."""
+        return self.noise is not None and abs(self.mean) > self.noise
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -40,7 +47,7 @@ class MethodRow:
     seeds: tuple[int, ...]
     primary: str
     """Head or predictor whose score counts. If only some runs have a trained fused head, the others count by their
-    stack, under the same name."""
+    stack, under the same name: see ``stacked_seeds``."""
     test: dict[str, Spread]
     """Score per head on the test split, in the table's metric."""
     val: dict[str, Spread]
@@ -58,6 +65,13 @@ class MethodRow:
     """Number of clips per split that the primary predictor was scored on; the smallest of all seeds."""
     fold_clips: int = 0
     """Number of clips on the table's split, added up over the scored folds of the method; 0 without folds."""
+    stacked_seeds: tuple[int, ...] = ()
+    """Seeds that are scored by ``stack`` in place of the fused head, because its loss weight was always 0."""
+
+    @property
+    def is_mixed(self) -> bool:
+        """Whether its primary score is a mean over different predictors."""
+        return 0 < len(self.stacked_seeds) < len(self.seeds)
 
     @property
     def val_score(self) -> float:
@@ -190,6 +204,16 @@ class ComparisonTable:
         """A sentence on the windows behind the scores of each split; empty for features of whole clips."""
         parts = [f"{split}, {views_text(views)}" for split, views in self.windows.items()]
         return f"Scores per clip: {'; '.join(parts)}." if parts else ""
+
+    @property
+    def predictor_notes(self) -> list[str]:
+        """A sentence for each row with runs that are not scored by the predictor that was asked for."""
+        return [
+            f"'{row.method}' {'averages two predictors: it ' if row.is_mixed else ''}is scored by {STACK} in "
+            f"{len(row.stacked_seeds)} of {len(row.seeds)} runs, whose fused head was never trained."
+            for row in self.rows
+            if row.stacked_seeds
+        ]
 
     @property
     def joint_predictor(self) -> str:

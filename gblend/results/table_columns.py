@@ -19,6 +19,9 @@ Group = Literal["score", "differences", "cost", "heads", "other heads", "metrics
 """What columns show: the primary score, differences from baselines, the cost, the score of every head, those of the
 heads that are not primary in every row, further metrics of the primary predictor, or the number of seeds."""
 
+MIXED = "fused or stack"
+"""Title of the column for means over both predictors (`gblend.results.table.MethodRow.is_mixed`)."""
+
 TELLING = 0.05
 """Difference from which balanced accuracy is shown beside accuracy on the terminal. Pages always have both."""
 
@@ -53,16 +56,20 @@ class Column:
         return any(cell.text for cell in self.cells)
 
 
-def comparison_columns(table: ComparisonTable) -> dict[Group, list[Column]]:
+def comparison_columns(table: ComparisonTable, baselines: Sequence[str] = BASELINES) -> dict[Group, list[Column]]:
     """Return all columns of a comparison table but the names of the methods, by what they show."""
     rows = table.rows
     metrics = dict.fromkeys(metric for row in rows for metric in row.others)
-    heads = {head: _column(head, (table.scores(row).get(head) for row in rows)) for head in table.heads}
-    differences = {name: [row.differences.get(name) for row in rows] for name in BASELINES}
+    by_head = [
+        {MIXED if row.is_mixed and head == row.primary else head: score for head, score in table.scores(row).items()}
+        for row in rows
+    ]
+    heads = {head: _column(head, (scores.get(head) for scores in by_head)) for head in (*table.heads, MIXED)}
+    differences = {name: [row.differences.get(name) for row in rows] for name in baselines}
     return {
         "score": [_column(f"{table.split} {table.metric_label}", (table.scores(row).get(row.primary) for row in rows))],
         "differences": [
-            _column(f"vs {name}", of_baseline, signed=True, noise=table.noise)
+            _column(f"vs {name}", of_baseline, signed=True)
             for name, of_baseline in differences.items()
             if any(of_baseline)
         ],
@@ -126,7 +133,7 @@ def table_to_text(table: ComparisonTable, *, columns: int | None = None) -> str:
     titles, *lines = table_cells(table)
     note = f"Mean ± standard deviation over {table.repeat}s. " if table.min_seeds > 1 else ""
     note += "'epochs' is the cost, with the training of all models that a method builds on."
-    note = " ".join(filter(None, [note, table.windows_text]))
+    note = " ".join(filter(None, [note, table.windows_text, *table.predictor_notes]))
     return f"{aligned(titles, lines)}\n{wrapped(note, columns)}"
 
 
@@ -162,20 +169,18 @@ def _balanced(table: ComparisonTable) -> list[Column]:
     return [_column(metric_text(BALANCED_ACCURACY), scores)] if table.metric == ACCURACY and differ else []
 
 
-def _column(
-    title: str, values: Iterable[Spread | Difference | None], *, signed: bool = False, noise: float | None = None
-) -> Column:
-    cells = tuple(_cell(value, signed=signed, noise=noise) for value in values)
+def _column(title: str, values: Iterable[Spread | Difference | None], *, signed: bool = False) -> Column:
+    cells = tuple(_cell(value, signed=signed) for value in values)
     return Column(title=title, cells=cells, is_difference=signed)
 
 
-def _cell(value: Spread | Difference | None, *, signed: bool, noise: float | None) -> Cell:
+def _cell(value: Spread | Difference | None, *, signed: bool) -> Cell:
     if value is None:
         return Cell(text="")
     return Cell(
         text=decimal(value.mean, signed=signed),
         sd="" if value.sd is None else decimal(value.sd),
-        is_noise=noise is not None and abs(value.mean) < noise,
+        is_noise=isinstance(value, Difference) and value.noise is not None and not value.is_clear,
     )
 
 

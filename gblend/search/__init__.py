@@ -1,13 +1,15 @@
 """Search for loss weights and their schedule with Ray Tune (`gblend tune`). The way of a trial:
 
     trial_points.py            draws points (sampling.py) of a space (search_spaces.py), and checks them
+      near_recipe.py           those of the built-in spaces (recipe_spaces.py) start from the recipe
     run_search.py              has Ray Tune start trials at them, or at those of optuna_search.py
       trial_callback.py        queues them for workers (`gblend.workers`), and records their ends
         trial_task.py          trains one, and measures its objective after every epoch
           trial_relay.py       passes that to Ray Tune, whose scheduler (schedulers.py, cuts.py) may stop the trial
         trial_files.py         keeps its state, from which a restarted search continues
       trial_results.py         the best trial, and ``trials.parquet``
-    final_comparison.py        trains the winner and the baselines with new seeds
+    race.py                    trains the best trials and the recipe's with further seeds; winner.py chooses
+    final_comparison.py        trains the winner and the baselines with new seeds; verdict.py judges them
 
 Tune gets only the number of a trial and its objectives, and its trainable trains nothing:
 

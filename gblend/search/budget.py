@@ -5,13 +5,16 @@ import threading
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from gblend.config import TrainConfig
 from gblend.methods import RunSpec, find_method, with_needed_runs
 from gblend.runs.progress import branch_epochs
-from gblend.search.final_comparison import EQUAL, RECIPE, winner_and_baselines
+from gblend.search.final_comparison import first_equal_rows, winner_and_baselines
+from gblend.search.near_recipe import UNCUT_TRIALS
+from gblend.search.race import LEADERS, race_seeds
+from gblend.search.recipe_spaces import RATE
 from gblend.search.search_config import CUTTING, Search, SearchOptions
 from gblend.search.trial_config import TrialConfig
 from gblend.search.trial_task import shared_config, shared_runs_id
@@ -34,14 +37,18 @@ class SearchCost:
     first_cut_epochs: tuple[int, int] | None
     """Epochs after which trials may first stop. None: none stops."""
     search_branch_epochs: tuple[float, float]
-    """Cost of the trials: if all but one stop at their first cut, and if none stops."""
+    """Cost of the trials: if as many as possible stop at their first cut, and if none stops."""
     final_branch_epochs: tuple[float, float]
     """Cost of the final comparison, which depends on the winner."""
+    race_branch_epochs: tuple[float, float] = (0.0, 0.0)
+    """Cost of the further seeds of the best trials: if none challenges the recipe's, and if the most expensive do."""
 
     def __str__(self) -> str:
         cuts = f"first cut after epoch {_span(self.first_cut_epochs)}" if self.first_cut_epochs else "none stops early"
+        race = f"race of the best trials: {_span(self.race_branch_epochs)} branch epochs\n"
         return (
             f"search: {self.trials} trials, {_span(self.search_branch_epochs)} branch epochs, {cuts}\n"
+            f"{race if any(self.race_branch_epochs) else ''}"
             f"final comparison: {_span(self.final_branch_epochs)} branch epochs"
         )
 
@@ -50,8 +57,10 @@ def _span(ends: Sequence[float]) -> str:
     return " to ".join(dict.fromkeys(f"{end:,.0f}" for end in ends))
 
 
-def search_cost(search: Search, options: SearchOptions, trials: Sequence[TrialConfig], *, seeds: int) -> SearchCost:
-    """Count the branch epochs of these trials, and of a final comparison with this number of seeds."""
+def search_cost(
+    search: Search, options: SearchOptions, trials: Sequence[TrialConfig], *, seeds: Sequence[int]
+) -> SearchCost:
+    """Count the branch epochs of these trials, of their race, and of a final comparison with these seeds."""
     shared: dict[tuple[str, str], float] = {}
     whole, savings, cuts = 0.0, list[float](), list[int]()
     for trial in trials:
@@ -64,12 +73,17 @@ def search_cost(search: Search, options: SearchOptions, trials: Sequence[TrialCo
         savings.append(_cost_after(search, trial, cut) if may_stop else 0.0)
         cuts += [cut] * may_stop
     whole += sum(shared.values())
-    finals = [seeds * _final_cost(search, trial) for trial in trials]
+    winners = list(trials)
+    if options.follows_best(search):  # With the learning rate of another trial, fewer rows are equal.
+        other_rate = {RATE: 2 * search.recipe.optim.learning_rate}
+        winners += [replace(t, settings=t.settings | other_rate) for t in trials[UNCUT_TRIALS:] if RATE in t.settings]
+    finals = [len(set(seeds)) * _final_cost(search, winner) for winner in winners]
     return SearchCost(
         trials=len(trials),
         first_cut_epochs=(min(cuts), max(cuts)) if cuts else None,
         search_branch_epochs=(whole - sum(savings) + min(savings), whole),
         final_branch_epochs=(min(finals), max(finals)),
+        race_branch_epochs=(0.0, len(race_seeds(search.seed, seeds)) * _largest_race_cost(search, trials)),
     )
 
 
@@ -88,11 +102,24 @@ def _cost_after(search: Search, trial: TrialConfig, epoch: int) -> float:
     return method.count_models(modalities) * (config.epochs - epoch) + probes
 
 
+def _whole_cost(search: Search, trial: TrialConfig) -> float:
+    return sum(_run_costs(search, trial.method, trial.config(search.recipe)).values())
+
+
+def _largest_race_cost(search: Search, trials: Sequence[TrialConfig]) -> float:
+    """Return the cost of one seed of the most expensive `gblend.search.race.entrants`."""
+    if not search.starts_from_recipe or len(trials) == 1:
+        return 0.0
+    own, *others = (_whole_cost(search, trial) for trial in trials)
+    others.sort(reverse=True)
+    return own + sum(others[:LEADERS]) + max((cost for cost in others[LEADERS:] if cost < own), default=0.0)
+
+
 def _final_cost(search: Search, winner: TrialConfig) -> float:
-    rows = winner_and_baselines(winner, search.recipe)
-    if rows[RECIPE].config(search.recipe) == rows[EQUAL].config(search.recipe):
-        del rows[RECIPE]
-    return sum(sum(_run_costs(search, row.method, row.config(search.recipe)).values()) for row in rows.values())
+    rows = winner_and_baselines(winner, search.recipe, scales_paper=search.scales_paper_schedule)
+    return sum(
+        _whole_cost(search, rows[name]) for name in dict.fromkeys(first_equal_rows(rows, search.recipe).values())
+    )
 
 
 class Budget:

@@ -1,8 +1,8 @@
-"""The final comparison of a search: the winner against the paper's schedule and equal weights, trained with new seeds.
+"""The final comparison of a search: the winner against no search, the paper's schedule and equal weights.
 
 The objective of the winner is too optimistic, because it is the best of many trials. So all rows are trained with seeds
-that the search has not used, and only they are scored on the last split. The two controls share all settings of the
-winner but its blending, so that a difference comes from the blending. The recipe's row shows what the others gain.
+that the search has not used, and only they are scored on the last split. Two controls share all settings of the
+winner but its blending, so that a difference comes from the blending. The other two have the recipe's settings.
 """
 
 import hashlib
@@ -14,10 +14,9 @@ from typing import Any
 from gblend.config import BlendConfig, ComputeConfig, TrainConfig
 from gblend.config.settings import parse_change, settings_to_hash, settings_to_repeat, with_defaults
 from gblend.config.versions import upgrade_settings
-from gblend.methods import Equal, Online, RunSpec
+from gblend.methods import Equal, Online, RunSpec, find_method
+from gblend.methods.names import is_custom
 from gblend.methods.planning import METHOD_SETTINGS
-from gblend.results.comparison_table import ComparisonTable, comparison_tables
-from gblend.runs.finished_runs import read_run
 from gblend.runs.plan import Plan, make_plan
 from gblend.runs.run_files import identifying_settings
 from gblend.schedule import super_epochs
@@ -28,8 +27,10 @@ from gblend.storage.files import exists, list_directory
 
 FINAL_DIRECTORY, FINAL_FILE = "final", "final.json"
 
-WINNER, PAPER_SCHEDULE, EQUAL, RECIPE = "found", f"{Online().name} (10, 5)", Equal().name, "recipe"
-"""Names of the rows in the final table, as files have them. Readers see `row_label`."""
+WINNER, UNSEARCHED, PAPER_SCHEDULE, EQUAL, RECIPE = "found", "unsearched", "online (10, 5)", Equal().name, "recipe"
+"""Names of the rows in the final table, as files have them. Readers see `paper_label` for the paper's schedule."""
+
+PAPER_EPOCHS = 45
 
 PAPER_SUPER_EPOCHS: dict[str, Any] = {"blend.first_epochs": 10, "blend.next_epochs": 5}
 """Lengths of the super-epochs in the paper's experiments."""
@@ -49,53 +50,63 @@ class Row:
         return [run.directory for run in self.plan.runs if run.spec.method == self.method]
 
 
-def row_label(row: str, epochs: int) -> str:
-    """Return the name of a row for readers. That of the paper's schedule has the super-epochs that fit into the run.
+def paper_super_epochs(epochs: int) -> dict[str, Any]:
+    """Return the paper's lengths of super-epochs, scaled to a run of this length.
 
-    >>> [row_label(PAPER_SCHEDULE, epochs) for epochs in (6, 12, 45)]
-    ['online (6)', 'online (10, 2)', 'online (10, 5)']
+    >>> [[*paper_super_epochs(epochs).values()] for epochs in (3, 10, 45, 90)]
+    [[1, 1], [2, 1], [10, 5], [20, 10]]
     """
-    if row != PAPER_SCHEDULE:
-        return row
-    lengths = super_epochs(epochs, *PAPER_SUPER_EPOCHS.values())
+    return {name: max(1, round(length * epochs / PAPER_EPOCHS)) for name, length in PAPER_SUPER_EPOCHS.items()}
+
+
+def paper_label(settings: Mapping[str, Any]) -> str:
+    """Return the name of the paper's row for readers, with the first super-epochs that a run with these settings has.
+
+    >>> [paper_label(TrainConfig(name="doc", epochs=epochs).to_json()) for epochs in (6, 12)]
+    ['online (6)', 'online (10, 2)']
+    """
+    lengths = super_epochs(settings["epochs"], settings["blend"]["first_epochs"], settings["blend"]["next_epochs"])
     return f"{Online().name} ({', '.join(map(str, lengths[:2]))})"
 
 
-def with_labels(table: ComparisonTable, epochs: int) -> ComparisonTable:
-    """Return a final table with the `row_label` of each row, to show it."""
-    return replace(table, rows=tuple(replace(row, method=row_label(row.method, epochs)) for row in table.rows))
-
-
-def rows_legend(epochs: int) -> str:
-    """Explain the baselines of a winner with so many epochs."""
-    label = row_label(PAPER_SCHEDULE, epochs)
-    cut = "" if label == PAPER_SCHEDULE else f", cut off after epoch {epochs}"
-    return (
-        f"'{label}' is the paper's schedule{cut}. It and '{EQUAL}' have all settings of the best trial but its "
-        f"blending. '{RECIPE}' has equal weights and the settings without a search."
-    )
-
-
-def winner_and_baselines(winner: TrialConfig, recipe: TrainConfig) -> dict[str, TrialConfig]:
+def winner_and_baselines(
+    winner: TrialConfig, recipe: TrainConfig, *, scales_paper: bool = True
+) -> dict[str, TrialConfig]:
     """Return the configurations to compare, by the names of their rows.
 
     >>> winner = TrialConfig(method="tracked", settings={"blend.first_epochs": 2, "optim.learning_rate": 0.1})
     >>> rows = winner_and_baselines(winner, TrainConfig(name="doc"))
-    >>> [(name, row.method, row.settings.get("optim.learning_rate")) for name, row in rows.items()]
-    [('found', 'tracked', 0.1), ('online (10, 5)', 'online', 0.1), ('equal', 'equal', 0.1), ('recipe', 'equal', None)]
+    >>> {name: row.settings.get("optim.learning_rate") for name, row in rows.items()}
+    {'found': 0.1, 'unsearched': None, 'online (10, 5)': 0.1, 'equal': 0.1, 'recipe': None}
     """
     paper, config = _paper_settings(), winner.config(recipe)
+    lengths = paper_super_epochs(config.epochs) if scales_paper else PAPER_SUPER_EPOCHS
     # The sum of the weights scales the step size. Equal weights get the winner's sum; the paper's weights have sum 1.
     unblended = {name: value for name, value in paper.items() if name != "blend.scale"}
-    blending = {*unblended, *PAPER_SUPER_EPOCHS, "blend.probes"}
+    blending = {*unblended, *lengths, "blend.probes"}
     shared = {name: value for name, value in settings_to_repeat(recipe, config).items() if name not in blending}
     shared["later"] = tuple(change for change in config.later if not parse_change(change).name.startswith("blend."))
     return {
         WINNER: winner,
-        PAPER_SCHEDULE: TrialConfig(method=Online().name, settings={**shared, **paper, **PAPER_SUPER_EPOCHS}),
+        UNSEARCHED: TrialConfig(method=Online().name),
+        PAPER_SCHEDULE: TrialConfig(method=Online().name, settings={**shared, **paper, **lengths}),
         EQUAL: TrialConfig(method=EQUAL, settings={**shared, **unblended}),
         RECIPE: TrialConfig(method=EQUAL, settings=unblended),
     }
+
+
+def first_equal_rows(rows: Mapping[str, TrialConfig], recipe: TrainConfig) -> dict[str, str]:
+    """Return for each row the first one that trains the same models, which may be itself."""
+
+    def identity(row: TrialConfig) -> tuple[Any, ...]:
+        method, config = find_method(row.method), row.config(recipe)
+        if is_custom(row.method):  # It may read settings that it does not declare.
+            return row.method, config
+        unread = {name: v for name, v in _paper_settings().items() if not method.reads(name.removeprefix("blend."))}
+        return row.method, method.super_epochs(config), config.with_settings(unread | PAPER_SUPER_EPOCHS)
+
+    names, identities = list(rows), [*map(identity, rows.values())]
+    return {name: names[identities.index(each)] for name, each in zip(names, identities, strict=True)}
 
 
 def _paper_settings() -> dict[str, Any]:
@@ -109,24 +120,31 @@ def _paper_settings() -> dict[str, Any]:
 
 
 def plan_rows(
-    winner: TrialConfig, recipe: TrainConfig, seeds: Sequence[int], *, data: str, out: str, compute: ComputeConfig
+    winner: TrialConfig,
+    recipe: TrainConfig,
+    seeds: Sequence[int],
+    *,
+    data: str,
+    out: str,
+    compute: ComputeConfig,
+    scales_paper: bool = True,
 ) -> list[Row]:
-    """Plan the runs of the final comparison, with seeds that the search has not used."""
-    rows, configs = list[Row](), winner_and_baselines(winner, recipe)
-    for name, row in configs.items():
-        config = row.config(recipe)
-        if name == RECIPE and config == configs[EQUAL].config(recipe):
-            rows.append(replace(rows[-1], name=name))  # Only the blending was searched, so the runs are the same.
+    """Plan the runs of the final comparison, with seeds that the search has not used. Equal rows share their runs."""
+    rows, configs = dict[str, Row](), winner_and_baselines(winner, recipe, scales_paper=scales_paper)
+    for name, first in first_equal_rows(configs, recipe).items():
+        if first != name:
+            rows[name] = replace(rows[first], name=name)
             continue
+        row, config = configs[name], configs[name].config(recipe)
         directory = _row_directory(f"{out}/{FINAL_DIRECTORY}", name, row.method, config)
 
         def run_directory(run: RunSpec, directory: str = directory) -> str:
             return f"{directory}/{run.name}"
 
         plan = make_plan(data, config, [row.method], seeds, compute=compute, directory_of=run_directory, recipe=recipe)
-        label = "" if name == row.method else row_label(name, config.epochs)
-        rows.append(Row(name=name, method=row.method, plan=replace(plan, label=label)))
-    return rows
+        label = {row.method: "", PAPER_SCHEDULE: paper_label(config.to_json())}.get(name, name)
+        rows[name] = Row(name=name, method=row.method, plan=replace(plan, label=label))
+    return list(rows.values())
 
 
 def _prefix(row: str) -> str:
@@ -149,8 +167,9 @@ def _row_directory(final: str, name: str, method: str, config: TrainConfig) -> s
     """Return the directory of a row. A hash keeps apart the runs of another winner, which a longer search may find."""
     prefix, config = _prefix(name), replace(config, annotations_file="")
     wanted = identifying_settings(json.loads(json.dumps({**config.to_json(), "method": method})))
-    # Earlier releases had fewer settings, and so other hashes.
-    for row in (each for each in list_directory(final) if each.rpartition("-")[0] == prefix):
+    # Earlier releases had fewer settings, and so other hashes. A former winner may have been this row.
+    folders = (each for each, kind in list_directory(final).items() if kind == "directory")
+    for row in sorted(folders, key=lambda each: each.rpartition("-")[0] != prefix):
         for file in filter(exists, (f"{final}/{row}/{run}/{CONFIG_FILE}" for run in list_directory(f"{final}/{row}"))):
             upgraded = upgrade_settings(read_object(file), has_multi_label=config.loss.multi_label == "mean")
             stored = identifying_settings(with_defaults(upgraded))
@@ -159,14 +178,3 @@ def _row_directory(final: str, name: str, method: str, config: TrainConfig) -> s
                 return f"{final}/{row}"
     settings = json.dumps(settings_to_hash(config), sort_keys=True)
     return f"{final}/{prefix}-{hashlib.sha256(f'{method} {settings}'.encode()).hexdigest()[:8]}"
-
-
-def compare_rows(directories: Mapping[str, Sequence[str]]) -> tuple[ComparisonTable, ...]:
-    """Compare the finished runs of each row, by the predictor of the winner. Without any, there is no table."""
-    if not directories:
-        return ()
-    predictor = read_run(directories[WINNER][0]).config["predict_by"]
-    results = [
-        replace(read_run(run, predictor).result, method=row) for row, runs in directories.items() for run in runs
-    ]
-    return comparison_tables(results, also_against=PAPER_SCHEDULE)

@@ -18,6 +18,9 @@ from gblend.search.trial_relay import OBJECTIVE
 
 logger = logging.getLogger(__name__)
 
+STARTUP_TRIALS = 10
+"""TPE draws so many trials at random. In a search that starts from the recipe, points near it take their place."""
+
 MAX_SUGGESTIONS = 10
 """After this many known points in a row, a random new one is taken. TPE keeps returning to the best one."""
 
@@ -30,13 +33,15 @@ class OptunaPoints(Searcher):
         super().__init__(metric=OBJECTIVE, mode="max")
         self._search, self._points, self._spare = search, points, spare
         # With the seed of the first start, the sampler would suggest the same points again.
-        sampler = optuna.samplers.TPESampler(seed=search.seed + 1000 * len(points))
+        sampler = optuna.samplers.TPESampler(n_startup_trials=STARTUP_TRIALS, seed=search.seed + 1000 * len(points))
         self._study = optuna.create_study(direction="maximize", sampler=sampler)
         self._asked: dict[str, optuna.Trial] = {}
 
     def suggest(self, trial_id: str) -> dict[str, int]:
         """Return the configuration of the next trial. Those that have begun come again, for their results."""
         number = len(self._asked)
+        if self._search.starts_from_recipe and number < STARTUP_TRIALS:
+            self._points.setdefault(number, self._spare[number])
         if number in self._points:
             self._asked[trial_id], _ = self._ask(self._points[number])
         else:

@@ -20,6 +20,7 @@ import numpy as np
 
 from gblend.config import TrainConfig
 from gblend.config.settings import CHANGEABLE, Change, config_at, setting_of
+from gblend.search.race import RECIPE_TRIAL
 from gblend.search.sampling import Point, Sample, Space, perturb_point
 from gblend.search.search_config import Search
 from gblend.search.trial_config import TrialConfig
@@ -128,6 +129,8 @@ def _decide(search: Search, generation: int, epoch: int) -> dict[str, Any]:
     objectives = {number: trial.reached[-1].value for number, trial in trials.items()}
     copies = []
     for number, source in exploit(objectives, seed=search.seed, generation=generation).items():
+        if search.starts_from_recipe and number == RECIPE_TRIAL:  # The others must beat it as it is.
+            continue
         copied = Member(point=trials[source].point, trial_config=trials[source].trial_config)
         seed = (search.seed, generation, number)
         member = explore(search.draw_trial, copied, search.recipe, epoch=epoch, seed=seed)

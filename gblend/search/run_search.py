@@ -130,7 +130,14 @@ def _run_search(
         searcher = OptunaPoints(search, points, spare=drawn)
     relay = start_on_this_node(TrialRelay, threads=4 + 4 * options.max_concurrent)
     callback = TrialCallback(
-        search=search, relay=relay, step=step, samples=samples, points=points, trials=trials, budget=budget
+        search=search,
+        relay=relay,
+        step=step,
+        samples=samples,
+        points=points,
+        trials=trials,
+        budget=budget,
+        follows_best=options.follows_best(search),
     )
     try:
         with listen_to_workers(search.compute) as listener:

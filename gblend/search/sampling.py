@@ -248,10 +248,10 @@ def random_point(space: Space[Any], *, seed: int, number: int) -> Sample:
 
 def random_points(space: Space[Any], *, seed: int, count: int) -> list[Sample]:
     """Sample different random points. Small spaces may give fewer than ``count``."""
-    return _different_points(lambda number: random_point(space, seed=seed, number=number), count)
+    return different_points(lambda number: random_point(space, seed=seed, number=number), count)
 
 
-def _different_points(sample_number: Callable[[int], Sample], count: int) -> list[Sample]:
+def different_points(sample_number: Callable[[int], Sample], count: int) -> list[Sample]:
     """Call the function with 0, 1, 2, ... until it has returned ``count`` different points or only known ones."""
     samples: dict[tuple, Sample] = {}
     number = repeats = 0
@@ -310,7 +310,7 @@ def random_grid_points(space: Space[Any], *, seed: int, count: int) -> list[Samp
         rng = np.random.default_rng((GRID_STREAM, seed, number))
         return sample_space(space, lambda domain: (values := domain.grid())[int(rng.integers(len(values)))])
 
-    return _different_points(sample_number, count)
+    return different_points(sample_number, count)
 
 
 def perturb_point(

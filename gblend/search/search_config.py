@@ -6,7 +6,7 @@ It is checked before the search starts, so that each problem is one clear error 
 import importlib.util
 import math
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
 from gblend.config import ComputeConfig, TrainConfig
@@ -15,6 +15,8 @@ from gblend.errors import InputError
 from gblend.methods import find_method
 from gblend.schemas.checks import require
 from gblend.search.cuts import default_first_cut
+from gblend.search.near_recipe import UNCUT_TRIALS, points_near_recipe
+from gblend.search.recipe_spaces import RECIPE_SPACES
 from gblend.search.sampling import Draw, Sample, sample_at
 from gblend.search.search_spaces import find_space
 from gblend.search.trial_config import TrialConfig
@@ -23,6 +25,9 @@ from gblend.storage.dataset_files import read_dataset_info
 SearchAlgorithm = Literal["random", "grid", "optuna"]
 
 SchedulerName = Literal["asha", "median", "pbt", "none"]
+
+SAMPLES, SAMPLES_NEAR_RECIPE = 16, 8
+"""Default numbers of trials. Fewer are enough near the recipe, which leaves the cost of the others to the race."""
 
 CUTTING = ("asha", "median")
 """Schedulers that stop trials."""
@@ -60,6 +65,14 @@ class Search:
     """First epoch after which a trial may stop. None: it follows from the trial's settings."""
     rung_fraction: float | None = None
     """Fraction of their epochs at which trials are first compared. None, as up to 0.4.0: each at its own first cut."""
+    starts_from_recipe: bool = False
+    """Whether trial 0 is the recipe's own ``online``, which stays the winner unless it loses a `gblend.search.race`."""
+    scales_paper_schedule: bool = True
+    """Whether the final comparison scales the paper's super-epochs to the length of the run."""
+
+    def points_near_recipe(self, count: int) -> list[Sample]:
+        """Return the first points of a search that `starts_from_recipe`."""
+        return points_near_recipe(self.draw_trial, self.recipe, seed=self.seed, count=count)
 
     def rung_epochs_of(self, trial_config: TrialConfig) -> float | None:
         """Return `rung_fraction` in the epochs of a trial."""
@@ -67,10 +80,16 @@ class Search:
 
     def first_cut_of(self, trial_config: TrialConfig) -> int:
         """Return the first epoch after which a trial may stop. If there is none, it is beyond the last one."""
+        if self.starts_from_recipe and trial_config in [each.output for each in self.points_near_recipe(UNCUT_TRIALS)]:
+            return self.epochs_of(trial_config) + 1
         config = trial_config.config(self.recipe)
         cut = self.first_cut or default_first_cut(trial_config.method, config, self.recipe)
         cut = max(cut, math.ceil(self.rung_epochs_of(trial_config) or 0))
         return cut if cut < self.epochs_of(trial_config) else cut + 1
+
+    def config_of(self, trial_config: TrialConfig) -> TrainConfig:
+        """Return the settings of a trial's runs. They refit no fused head, because the objective does not use it."""
+        return trial_config.config(self.recipe).with_settings({"blend.refit_epochs": 0})
 
     def modalities_of(self, config: TrainConfig) -> tuple[str, ...]:
         """Return the modalities of a trial, which a space may change."""
@@ -84,7 +103,8 @@ class Search:
 
     def draw_trial(self, draw: Draw) -> TrialConfig:
         """Draw a trial from the search space. This method is a `gblend.search.sampling.Space`."""
-        trial_config = find_space(self.space)(draw, self.recipe, self.heads)
+        space = RECIPE_SPACES[self.space] if self.starts_from_recipe else find_space(self.space)
+        trial_config = space(draw, self.recipe, self.heads)
         if not isinstance(trial_config, TrialConfig):
             raise InputError(f"space {self.space} must return a gblend.TrialConfig, got {type(trial_config).__name__}")
         return trial_config
@@ -104,9 +124,21 @@ class SearchOptions:
     samples: int
     max_concurrent: int = 1
 
+    def follows_best(self, search: Search) -> bool:
+        """Return whether new trials take the optimizer settings of the best one (`gblend.search.near_recipe`)."""
+        return search.starts_from_recipe and self.search == "random" and self.scheduler != "pbt"
+
+
+def search_options(
+    search: Search, algorithm: SearchAlgorithm, scheduler: SchedulerName, samples: int | None
+) -> SearchOptions:
+    """Return the options of a search, with the default number of trials if none is given."""
+    options = SearchOptions(search=algorithm, scheduler=scheduler, samples=samples or SAMPLES)
+    return replace(options, samples=samples or SAMPLES_NEAR_RECIPE) if options.follows_best(search) else options
+
 
 def require_usable_flags(
-    num_samples: int,
+    num_samples: int | None,
     max_concurrent: int | None,
     scheduler: str,
     search: str,
@@ -116,7 +148,7 @@ def require_usable_flags(
     compute: ComputeConfig,
 ) -> None:
     """Raise `InputError` if a flag has a value that a search cannot use, alone or with the other flags."""
-    if num_samples < 1:
+    if num_samples is not None and num_samples < 1:
         raise InputError(f"--num-samples must be at least 1, got {num_samples}")
     if max_concurrent is not None and max_concurrent < 1:
         raise InputError(f"--max-concurrent must be at least 1, got {max_concurrent}")
@@ -134,7 +166,7 @@ def require_usable_flags(
         raise InputError(
             "--scheduler pbt changes the settings itself, from the points of --search random or grid; use one of them"
         )
-    if scheduler == "pbt" and num_samples < 2:
+    if scheduler == "pbt" and num_samples == 1:
         raise InputError(f"--scheduler pbt needs a population of --num-samples 2 or more, got {num_samples}")
     if search == "optuna" and importlib.util.find_spec("optuna") is None:
         raise InputError("--search optuna needs the package optuna; pip install 'gblend[tune]', or use another search")

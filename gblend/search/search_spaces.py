@@ -1,4 +1,7 @@
-"""The built-in search spaces. A custom one is a function with the same signature, `SearchSpace`.
+"""Search spaces by name, and parts for custom ones. A space is a function with the signature `SearchSpace`.
+
+The spaces here do not contain the recipe's schedule. Custom spaces build on them, and searches that began with them
+continue, so their draws must not change. New searches take the same names from `gblend.search.recipe_spaces`.
 
 A space only draws settings that the trial reads: for example, no length of later super-epochs if there are none, and no
 settings of probes for a method without probes. A custom space can call the functions below and draw some settings
@@ -52,12 +55,16 @@ def weights(draw: Draw, config: TrainConfig, heads: Sequence[str]) -> TrialConfi
 
     Population based training can change both during a run.
     """
+    return TrialConfig(method=Fixed().name, settings=fixed_weights(draw, heads) | learning_rate(draw, config))
+
+
+def fixed_weights(draw: Draw, heads: Sequence[str]) -> dict[str, Any]:
+    """Draw a loss weight for each head. Their sum is 1 in every task."""
     drawn = {head: draw.real(f"weight.{head}", 0.02, 1.0, scale="log") for head in heads}
-    settings = learning_rate(draw, config)
     shares = [
         drawn[head] / sum(drawn[other] for other in task) for task in heads_by_task(heads).values() for head in task
     ]
-    return TrialConfig(method=Fixed().name, settings={"blend.fixed_weights": tuple(shares), **settings})
+    return {"blend.fixed_weights": tuple(shares)}
 
 
 SPACES: dict[str, SearchSpace] = {"blends": blends, "schedules": schedules, "weights": weights}

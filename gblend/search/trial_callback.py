@@ -5,7 +5,6 @@ Failures do not pass through Tune: for it, a failed trial is one without further
 """
 
 import logging
-from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -15,6 +14,7 @@ from ray import tune
 from gblend.process.durations import LINE_EVERY_S, Step, Timer
 from gblend.scoring.head_metrics import metric_text
 from gblend.search.budget import Budget
+from gblend.search.near_recipe import UNCUT_TRIALS, with_optimizer_of
 from gblend.search.sampling import Sample
 from gblend.search.search_config import Search
 from gblend.search.trial_files import (
@@ -27,7 +27,7 @@ from gblend.search.trial_files import (
     trial_directory,
 )
 from gblend.search.trial_relay import DECIDED, EPOCH, OBJECTIVE, EpochResult, epoch_result
-from gblend.search.trial_results import Trial, write_trials
+from gblend.search.trial_results import Trial, best_trial, write_trials
 from gblend.search.trial_task import TrialTask, add_trial
 from gblend.workers.restarts import TaskError, failure_kind
 from gblend.workers.run_queue import RunQueue, TimeLimitError
@@ -43,9 +43,11 @@ class TrialCallback(tune.Callback):
     relay: Any
     """Handle of the `gblend.search.trial_relay.TrialRelay`."""
     samples: int
-    points: Mapping[int, Sample]
+    points: dict[int, Sample]
     """Points of the trials by number. Optuna adds each before its trial starts."""
     budget: Budget
+    follows_best: bool = False
+    """`gblend.search.search_config.SearchOptions.follows_best`."""
     step: Step | None = None
     """Called with finished epochs, epochs in total and a description. None: the log has lines about finished epochs."""
     pause_epoch: int | None = None
@@ -91,6 +93,11 @@ class TrialCallback(tune.Callback):
     def _begin(self, number: int) -> None:
         search, directory = self.search, trial_directory(self.search.out, number)
         if load_trial(directory) is None:
+            if self.follows_best and number >= UNCUT_TRIALS and (best := best_trial(self.trials.values())):
+                known = [each.point for each in (*self.points.values(), *self.trials.values())]
+                self.points[number] = with_optimizer_of(
+                    best.point, self.points[number], search.draw_trial, search.recipe, known=known
+                )
             point, config = self.points[number].point, self.points[number].output
             code = code_checksums(config.config(search.recipe))
             begin_trial(directory, number=number, point=point, trial_config=config, seed=search.seed, code=code)

@@ -25,7 +25,7 @@ from gblend.storage.files import exists, read_bytes
 
 logger = logging.getLogger(__name__)
 
-SEARCH_FILE, BEST_FILE = "search.json", "best.json"
+SEARCH_FILE, BEST_FILE, CHEAPEST_FILE = "search.json", "best.json", "cheapest.json"
 
 FORMAT = 1
 """Version of the format of ``best.json``."""

@@ -41,11 +41,11 @@ from gblend.runs.run_files import (
 )
 from gblend.schemas.run import CHECKPOINT_FILE, CONFIG_FILE, RUN_FILES, STATE_DIRECTORY
 from gblend.search.cuts import default_rung_fraction, former_first_cut
-from gblend.search.final_comparison import WINNER, former_final_runs
+from gblend.search.recipe_spaces import RECIPE_SPACES
 from gblend.search.sampling import Point, plain_value
 from gblend.search.search_config import CUTTING, Search
-from gblend.search.trial_config import BEST_FILE, SEARCH_FILE, TrialConfig, search_version
-from gblend.search.trial_results import Trial, TrialEpoch, best_trial, trial_epoch, write_trials
+from gblend.search.trial_config import SEARCH_FILE, TrialConfig, search_version
+from gblend.search.trial_results import Trial, TrialEpoch, trial_epoch, write_trials
 from gblend.storage.documents import read_json, read_object, to_json, write_json
 from gblend.storage.files import delete, exists, list_directory
 from gblend.storage.own_files import delete_own
@@ -54,6 +54,9 @@ TRIALS_DIRECTORY, TRIALS_FILE = "trials", "trials.parquet"
 
 FIRST_CUT, RUNG_FRACTION = "first_cut_epoch", "rung_fraction"
 """Keys in ``search.json``. Earlier releases did not write them."""
+
+FROM_RECIPE, SCALED_PAPER = "starts_from_recipe", "scales_paper_schedule"
+"""Keys in ``search.json``, and fields of `Search`. A search without them has neither rule."""
 
 TRIAL_FILE, REACHED_FILE, END_FILE, RUN_DIRECTORY = "trial.json", "reached.json", "end.json", "run"
 
@@ -72,6 +75,7 @@ def require_same_search(out: str, settings: Mapping[str, Any], checksums: Mappin
     stored = {**defaults, **written, **({FIRST_CUT: begun_first_cut(out)} if FIRST_CUT in current else {})}
     data_change, hint = describe_data_change(out.rstrip("/"), written, current, checksums or {})
     ignored = ("data", "data_fingerprint", ANNOTATIONS_FILE, f"blend.{HOLDOUT_LIMIT}", VERSION_KEY, BASE_RECIPE)
+    ignored += (FROM_RECIPE, SCALED_PAPER)  # No flag sets them.
     for settings in (stored, current):
         for name in (*ignored, *unchosen_settings(written)):
             settings.pop(name, None)
@@ -116,6 +120,16 @@ def rung_fraction_of(search: Search) -> float | None:
     if (stored := _read(f"{search.out}/{SEARCH_FILE}")) is not None:
         return stored.get(RUNG_FRACTION)
     return search.first_cut / search.recipe.epochs if search.first_cut else default_rung_fraction(search.recipe)
+
+
+def with_rules(search: Search) -> Search:
+    """Return a search with the rules for its winner and its final comparison. One that has begun keeps its own."""
+    rules = _read(f"{search.out}/{SEARCH_FILE}") or {FROM_RECIPE: True, SCALED_PAPER: True}
+    return replace(
+        search,
+        starts_from_recipe=rules.get(FROM_RECIPE, False) and search.space in RECIPE_SPACES,
+        scales_paper_schedule=rules.get(SCALED_PAPER, False),
+    )
 
 
 def trial_directory(out: str, number: int) -> str:
@@ -273,31 +287,6 @@ def collect_trials(out: str) -> list[Trial]:
     write_trials(f"{out}/{TRIALS_FILE}", trials)
     delete_ray_directories(out)
     return trials
-
-
-def read_about(out: str) -> dict[str, Any]:
-    """Return what ``best.json`` has about the winner and its runs; nothing before there is one."""
-    return (_read(f"{out}/{BEST_FILE}") or {}).get("about", {})
-
-
-def final_runs(out: str, best: Trial | None) -> dict[str, list[str]]:
-    """Return the run directories of each row of the final comparison; none if another trial has become the best."""
-    about = read_about(out)
-    if best is not None and best.number != about.get("trial"):
-        return {}
-    if about and "split" not in about:
-        return former_final_runs(out, read_json(f"{out}/{BEST_FILE}")["method"])
-    return {row: [f"{out}/{run}" for run in runs] for row, runs in about.get("runs", {}).items()}
-
-
-def winner_directory(out: str) -> str:
-    """Return the run directory with the model of a search: the winner's first final run, or else the best trial."""
-    best = best_trial(load_trials(out))
-    if runs := final_runs(out, best):
-        return runs[WINNER][0]
-    if best is None:
-        raise InputError(f"{out} is a search without a finished trial, so it has no model yet; let it continue")
-    return f"{best.directory}/{RUN_DIRECTORY}"
 
 
 def _checkpoint(directory: str, state: str) -> str:

@@ -24,9 +24,15 @@ logger = logging.getLogger(__name__)
 
 
 def draw_points(search: Search, options: SearchOptions) -> list[Sample]:
-    """Return the points of all trials by number. For Optuna, which chooses later, they are random examples."""
+    """Return the points of all trials by number. For Optuna, which chooses later, they are examples."""
+    if search.starts_from_recipe and options.search != "grid":
+        return search.points_near_recipe(options.samples)
     choose = random_grid_points if options.search == "grid" else random_points
-    return choose(search.draw_trial, seed=search.seed, count=options.samples)
+    points = choose(search.draw_trial, seed=search.seed, count=options.samples)
+    if not search.starts_from_recipe:
+        return points
+    (first,) = search.points_near_recipe(1)
+    return [first, *(each for each in points if not is_same_point(each.point, first.point))][: options.samples]
 
 
 def count_trials(options: SearchOptions, points: Sequence[Sample], begun: Sequence[Trial]) -> int:
@@ -65,7 +71,7 @@ def _changes(search: Search, options: SearchOptions, points: Sequence[Sample], t
         began = trial.trial_config.without(["later"]).to_json()
         changes = min((_differences(began, each.output.without(["later"]).to_json()) for each in points), key=len)
     else:
-        is_listed = options.search != "optuna" and trial.number < len(points)
+        is_listed = options.search != "optuna" and not options.follows_best(search) and trial.number < len(points)
         changes = _differences(trial.point, points[trial.number].point) if is_listed else []
         changes = changes or _differences(trial.trial_config.to_json(), sample.output.to_json())
     return changes or [f"{name} was edited" for name in edited_code(trial, search.recipe)]
@@ -121,6 +127,8 @@ def require_not_drawn(search: Search, points: Sequence[Sample], *, recipe: Train
 
     The recipe of ``search`` includes the user's flags, and ``recipe`` does not.
     """
+    if search.starts_from_recipe:  # The flags are its starting point.
+        return
     flags = changed_settings(recipe.to_json(), search.recipe.to_json())
     for sample in points:
         for name in sample.output.settings:

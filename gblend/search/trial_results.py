@@ -140,13 +140,15 @@ def write_trials(path: str, trials: Sequence[Trial]) -> None:
     write_bytes(path, buffer.getvalue())
 
 
-def best_trial(trials: Iterable[Trial]) -> Trial | None:
-    """Return the finished trial with the highest objective, or None if no trial is finished.
-
-    Among equal objectives, the cheaper trial wins, then the one with the lower number.
-    """
+def ranked_trials(trials: Iterable[Trial]) -> list[Trial]:
+    """Return the finished trials by falling objective. Among equal ones, the cheaper comes first, then the earlier."""
     finished = [trial for trial in trials if trial.state == "finished" and math.isfinite(trial.objective)]
-    return min(finished, key=lambda t: (-t.objective, t.branch_epochs, t.number), default=None)
+    return sorted(finished, key=lambda t: (-t.objective, t.branch_epochs, t.number))
+
+
+def best_trial(trials: Iterable[Trial]) -> Trial | None:
+    """Return the first of `ranked_trials`, or None if no trial is finished."""
+    return next(iter(ranked_trials(trials)), None)
 
 
 def best_so_far(trials: Sequence[Trial]) -> Trial | None:

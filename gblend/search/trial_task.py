@@ -155,9 +155,7 @@ def add_trial(
     queue: RunQueue, search: Search, trial_config: TrialConfig, *, number: int, pause_epoch: int | None, relay: Any
 ) -> None:
     """Add a trial to the queue, and before it the runs that it builds on, unless another trial has added them."""
-    config = trial_config.config(search.recipe)
-    # The objective does not use the refitted fused head, so trials do not train one.
-    config = replace(config, blend=replace(config.blend, refit_epochs=0))
+    config = search.config_of(trial_config)
     run = RunSpec(method=trial_config.method, seed=search.seed)
     shared = shared_config(config)
     directory = f"{search.out}/{SHARED_DIRECTORY}/{shared_runs_id(shared, search)}"

@@ -122,6 +122,7 @@ def test_four_submitted_jobs_train_a_model_and_ctrl_c_leaves_no_process(tmp_path
         assert not Path(token_file).parent.exists()
         for engine in ("preprocess: Ray Data", "tune: Ray Tune", "train: Ray Train with 2", "predict: Ray Data"):
             assert f"engine of {engine}" in logged
+        assert "The search found nothing better than the recipe's own schedule" in logged
         assert "Grad strides" not in logged
 
         with started_demo(out, other_server, "--json") as demo:
@@ -136,5 +137,5 @@ def test_four_submitted_jobs_train_a_model_and_ctrl_c_leaves_no_process(tmp_path
     score, run = result["score"], read_run(result["run"])
     assert score["value"] >= 2 * score["guessing"]
     assert score["value"] == pytest.approx(gb.load_run(result["run"]).scores["test"], abs=0.1)
-    assert (run.result.method, run.result.workers, len(run.estimates)) == ("online", 2, 4)
+    assert (run.result.method, run.result.workers, len(run.estimates)) == ("online", 2, 2)
     assert Path(result["result"]).is_file()

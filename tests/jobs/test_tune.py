@@ -38,6 +38,8 @@ from tests.support.tiny_search import COMPUTE, CONFIG, make_search, write_data
 
 OPTIONS = SearchOptions(search="random", scheduler="asha", samples=3)
 
+CUSTOM = "gblend.search.search_spaces:blends"
+
 SMALL = "--modalities rgb logmel --input.crop-px 8 --input.scale-px 8 --input.frames 2 --input.mel-frames 8 --workers 1"
 
 
@@ -124,18 +126,18 @@ def test_the_runs_of_each_winner_and_of_its_baselines_have_their_own_directories
 
     first, other = directories(0.05), directories(0.1)
     assert first == directories(0.05)
-    assert len({*first.values(), *other.values()}) == 7  # That of the recipe is the same.
+    assert len({*first.values(), *other.values()}) == 8  # The two with the recipe's settings are the same.
 
 
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        (["--space", "weights", "--blend.smoothing", "0.3"], "blend.smoothing is read by tracked, online only, not by"),
+        (["--blend.ogm-alpha", "0.3"], "blend.ogm_alpha is read by ogm-ge only, not by"),
         (
-            ["--name", "mine", "--blend.first-epochs", "2"],
-            "--blend.first-epochs 2 would not be used: --space blends draws it",
+            ["--space", CUSTOM, "--name", "mine", "--blend.first-epochs", "2"],
+            "--blend.first-epochs 2 would not be used",
         ),
-        (["--blend.first-epochs", "2"], "--blend.first-epochs 2 would not be used: --space blends draws it"),
+        (["--space", CUSTOM, "--blend.first-epochs", "2"], f"2 would not be used: --space {CUSTOM} draws it"),
         (["--space", "mine"], "--space must be blends or schedules or weights or module:function, got 'mine'"),
         (["--first-cut-epoch", "0"], "--first-cut-epoch must be a whole number of at least 1, got 0"),
         (["--first-cut-epoch", "2", "--scheduler", "none"], "--first-cut-epoch 2 is for --scheduler asha or median"),
@@ -173,7 +175,13 @@ def test_a_search_can_train_probes_sequentially_although_some_trials_have_none(t
         rows = winner_and_baselines(sample.output, recipe)
         probes = {name: row.config(recipe).blend.probes for name, row in rows.items()}
         winner_probes = "sequential" if sample.output.method == "online" else "shared"
-        assert probes == {"found": winner_probes, "online (10, 5)": "sequential", "equal": "shared", "recipe": "shared"}
+        assert probes == {
+            "found": winner_probes,
+            "unsearched": "sequential",
+            "online (10, 5)": "sequential",
+            "equal": "shared",
+            "recipe": "shared",
+        }
 
 
 def test_all_rows_of_the_final_comparison_start_alike_and_step_as_far():
@@ -206,10 +214,12 @@ def test_a_dataset_without_val_and_test_is_refused(tmp_path, capsys):
 def test_a_dry_run_prints_the_cost_and_writes_nothing(data, tmp_path, capsys):
     line = f"tune small-cpu --data {data} --out {tmp_path}/out {SMALL} --space weights --num-samples 4 --dry-run"
     assert main(line.split()) == 0
-    # 10 epochs, and three times 5 or 10. Then three seeds of three plain runs, and of one with three probes.
-    assert capsys.readouterr().out.splitlines()[-2:] == [
-        "search: 4 trials, 25 to 40 branch epochs, first cut after epoch 5",
-        "final comparison: 210 branch epochs",
+    # A run costs 10, or 40 with probes, as the first trial. Two trials may stop after 5. All four may race with two
+    # seeds. Three final seeds train two rows with probes, and one to three without.
+    assert capsys.readouterr().out.splitlines()[-3:] == [
+        "search: 4 trials, 60 to 70 branch epochs, first cut after epoch 5",
+        "race of the best trials: 0 to 140 branch epochs",
+        "final comparison: 270 to 330 branch epochs",
     ]
     assert not (tmp_path / "out").exists()
 

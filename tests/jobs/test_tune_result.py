@@ -14,7 +14,8 @@ import pytest
 import gblend as gb
 from gblend.jobs.cli import main
 from gblend.process.logs import redirect_log
-from gblend.search.trial_files import final_runs, load_trials
+from gblend.search.trial_files import load_trials
+from gblend.search.winner import final_runs
 from tests.support.search_lab import two_points
 
 LABELS = np.arange(200) % 4
@@ -83,11 +84,17 @@ def test_clips_of_train_choose_the_winner_and_only_the_final_comparison_reads_va
 def test_the_controls_have_the_winners_model_and_the_recipe_has_its_own_row(search):
     runs = {row: gb.load_run(run) for row, (run,) in final_runs(search.result.path, None).items()}
     sizes = {row: (run.config.model.tensor_width, run.config.epochs) for row, run in runs.items()}
-    assert sizes == {"found": (32, 4), "online (10, 5)": (32, 4), "equal": (32, 4), "recipe": (4, 2)}
-    assert all(any(f"/4] {row}" in line for line in search.lines) for row in ("found", "online (4)", "equal", "recipe"))
-    assert "online (4)" in search.result.to_text()
+    assert sizes == {
+        "found": (32, 4),
+        "online (10, 5)": (32, 4),
+        "equal": (32, 4),
+        "recipe": (4, 2),
+        "unsearched": (4, 2),
+    }
+    assert all(any(f"/5] {row}" in line for line in search.lines) for row in ("found", "online (1, 1)", "recipe"))
+    assert "online (1, 1)" in search.result.to_text()
     assert "(10, 5)" not in search.result.to_text()
-    assert sum(run.to_json()["branch_epochs"] for run in runs.values()) == search.cost.final_branch_epochs[1] == 26
+    assert sum(run.to_json()["branch_epochs"] for run in runs.values()) == search.cost.final_branch_epochs[1] == 34
     assert sum(search.result.trials["branch_epochs"].to_pylist()) == search.cost.search_branch_epochs[1]
 
 
@@ -100,7 +107,7 @@ def test_the_winners_model_predicts(search):
 
 def test_the_report_shows_every_trial_and_row_and_asks_nothing_of_the_network(search):
     page = Path(search.result, "report.html").read_text()
-    assert all(part in page for part in ('data-trial="0"', 'data-trial="1"', 'data-method="online (4)"'))
+    assert all(part in page for part in ('data-trial="0"', 'data-trial="1"', 'data-method="online (1, 1)"'))
     assert page.count("<svg") >= 3
     assert "http://" not in page.replace("http://www.w3.org", "")
 

@@ -20,6 +20,7 @@ from gblend.results.comparison import compare_runs
 from gblend.runs.finished_runs import read_runs
 from gblend.schemas.run import OUTPUTS_FILE
 from gblend.scoring.head_outputs import HeadOutputs, save_outputs
+from gblend.search.winner import select
 from tests.gblend.report.test_run_report import SAMPLES, SUMMARY, write_comparison
 from tests.gblend.report.test_trial_figures import trials
 
@@ -85,7 +86,8 @@ def pages(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
         trials(),
         out=str(folder / "search.html"),
         title="Search",
-        tables=(),
+        selection=select(trials(), None, starts_from_recipe=False),
+        final=None,
         best_run=None,
         shares={"method": 0.7},
         why_no_shares="",

@@ -7,7 +7,7 @@ from importlib import metadata
 import pytest
 
 from gblend.report.page import Figure
-from gblend.report.search_page import BASELINES, compare_with, headline, write_search_page
+from gblend.report.search_page import write_search_page
 from gblend.report.trial_figures import (
     cost_figure,
     curves_figure,
@@ -16,10 +16,7 @@ from gblend.report.trial_figures import (
     parallel_axes,
     parallel_figure,
 )
-from gblend.results.comparison_table import comparison_table
-from gblend.search.final_comparison import EQUAL, PAPER_SCHEDULE, WINNER
 from tests.gblend.search.test_trial_results import trial
-from tests.support.synthetic import result
 
 RATE, SHARE, RULE = "optim.learning_rate", "blend.floor", "blend.shrinkage"
 
@@ -87,36 +84,14 @@ def test_a_note_explains_lines_below_an_axis():
     assert "0.900" in texts(figure)
 
 
-def final_table(winner=(0.9, 0.8, 0.85), paper=(0.8, 0.75, 0.7), equal=(0.85, 0.75, 0.8)):
-    rows = {WINNER: winner, PAPER_SCHEDULE: paper, EQUAL: equal}
-    return comparison_table(
-        [result(name, seed, {"fused": value}) for name, values in rows.items() for seed, value in enumerate(values)],
-        also_against=PAPER_SCHEDULE,
-    )
-
-
-def test_the_winner_is_compared_with_the_baselines_seed_by_seed():
-    against_paper, against_equal = compare_with(final_table(), WINNER, BASELINES)
-    # Differences 0.1, 0.05, 0.15 and three times 0.05, with their standard deviations (n - 1).
-    assert against_paper.startswith("Against the paper's schedule: +0.100 ± 0.050, ")
-    assert against_equal.startswith("Against equal weights: +0.050 ± 0.000, ")
-
-
-def test_the_headline_has_the_objective_and_the_score_of_new_seeds():
-    text = headline(trials()[2], [final_table()], "accuracy")
-    assert text == (
-        "Trial 2 is best: online, 0.900 accuracy on val; with 3 new seeds it reaches 0.850 ± 0.050 on test."
-    )
-    assert headline(None, [], "accuracy") == "No trial was finished."
-
-
 def test_the_page_of_a_search_without_a_winner_shows_every_trial_and_why_it_failed(tmp_path):
     given = [trial(0, state="failed", reason="CUDA <out> of memory"), trial(1, 0.25, state="stopped")]
     out = write_search_page(
         given,
         out=str(tmp_path / "report.html"),
         title="Search",
-        tables=[],
+        selection=None,
+        final=None,
         best_run=None,
         shares={},
         why_no_shares="It needs 6.",

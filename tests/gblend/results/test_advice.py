@@ -33,9 +33,17 @@ def runs(seed: int) -> list:
     ]
 
 
+def with_noise(compared: ComparisonTable, noise: float) -> ComparisonTable:
+    rows = [
+        replace(row, differences={k: replace(v, noise=noise) for k, v in row.differences.items()})
+        for row in compared.rows
+    ]
+    return replace(compared, rows=tuple(rows), seeds_95=noise, clips_95=0.0)
+
+
 def table(*, val_noise: float = 0.1, noise: float = 0.05) -> ComparisonTable:
     both_seeds = comparison_table([*runs(0), *runs(1)])
-    return replace(both_seeds, val_noise=val_noise, seeds_95=noise, clips_95=0.0)
+    return with_noise(replace(both_seeds, val_noise=val_noise), noise)
 
 
 @pytest.mark.parametrize(("val_noise", "method"), [(0.07, "mmpareto"), (0.09, "equal")])
@@ -329,13 +337,13 @@ def test_a_network_as_good_as_the_best_modality_is_level_with_it():
 def test_naive_training_below_the_best_unimodal_model_is_named_with_what_to_try():
     assert not any(reason.startswith("Naive") for reason in advise(table(), None).reasons)
     alone = [result("uni:words", seed, {"words": 0.58}) for seed in (0, 1)]
-    losing = replace(comparison_table([*runs(0), *runs(1), *alone]), val_noise=0.1, seeds_95=0.05, clips_95=0.0)
+    losing = with_noise(replace(comparison_table([*runs(0), *runs(1), *alone]), val_noise=0.1), 0.05)
     (reason,) = [reason for reason in advise(losing, None).reasons if reason.startswith("Naive")]
     assert "clearly below the best unimodal model (words, " in reason
     assert "0.100" in reason
     assert "the method online" in reason
     assert "the method offline" not in reason
-    (reason,) = [each for each in advise(replace(losing, seeds_95=0.2), None).reasons if each.startswith("Naive")]
+    (reason,) = [each for each in advise(with_noise(losing, 0.2), None).reasons if each.startswith("Naive")]
     assert "perhaps below the best unimodal model" in reason
     assert "If that holds with more seeds" in reason
 

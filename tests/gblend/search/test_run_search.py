@@ -20,13 +20,13 @@ from gblend.search.trial_files import (
     collect_trials,
     discard_trial,
     end_trial,
-    final_runs,
     load_trials,
     trial_directory,
     write_reached,
 )
 from gblend.search.trial_relay import epoch_result
 from gblend.search.trial_results import TrialEpoch, best_so_far, require_storage, search_notes
+from gblend.search.winner import final_runs
 from gblend.storage.documents import write_json
 from gblend.workers.restarts import TaskError
 from tests.support.tiny_search import CONFIG, make_search

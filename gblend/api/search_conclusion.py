@@ -1,0 +1,188 @@
+"""What `gblend.tune` does after its trials: the race, the schedules, the final comparison and the report."""
+
+import logging
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+from gblend.api.gpus import with_gpu_resources
+from gblend.api.search_result import SearchResult, about
+from gblend.config import TrainConfig
+from gblend.config.settings import settings_to_repeat
+from gblend.config.versions import VERSION
+from gblend.errors import JobError
+from gblend.report.search_page import race_table, trial_row, write_search_report
+from gblend.report.trial_figures import importance, why_no_importance
+from gblend.results.text_format import aligned
+from gblend.runs.plan import Plan
+from gblend.schemas.run import REPORT_FILE
+from gblend.scoring.head_metrics import metric_text
+from gblend.search.budget import Budget
+from gblend.search.final_comparison import (
+    FINAL_DIRECTORY,
+    FINAL_FILE,
+    plan_rows,
+)
+from gblend.search.race import RACE_DIRECTORY, Race, entrants, plan_race, race_scores, race_seeds
+from gblend.search.search_config import (
+    Search,
+    SearchOptions,
+)
+from gblend.search.trial_config import (
+    BEST_FILE,
+    CHEAPEST_FILE,
+    CHOICE_OF_CLIPS,
+    TrialConfig,
+    search_version,
+    write_schedule,
+)
+from gblend.search.trial_results import (
+    Trial,
+    count_unfinished,
+    pareto_trials,
+    require_storage,
+    search_notes,
+)
+from gblend.search.verdict import compare_rows
+from gblend.search.winner import Selection, final_runs, read_about, read_selection, select
+from gblend.storage.documents import write_json
+from gblend.storage.files import delete
+from gblend.workers.run_queue import TimeLimitError
+from gblend.workers.train_runs import train_plans
+
+logger = logging.getLogger(__name__)
+
+
+def conclude(
+    search: Search,
+    options: SearchOptions,
+    trials: list[Trial],
+    budget: Budget,
+    *,
+    plain: TrainConfig,
+    seeds: Sequence[int],
+) -> SearchResult:
+    """Choose the winner and compare it with its baselines, as far as there is time left, and write the report."""
+    out, unfinished = search.out, count_unfinished(trials, options.samples)
+    require_storage(trial for trial in trials if trial.number < options.samples)
+    if unfinished and not budget.is_over:
+        raise JobError(f"{unfinished} of {options.samples} trials have not ended; the same command continues them")
+    selection, notes = _required(read_selection(out, trials), trials), search_notes(trials, options.samples)
+    details: dict[str, Any] = {}
+    if not why_no_importance(trials, options.search):
+        domains = {trial.number: search.at(trial.point).domains for trial in trials}
+        details["importance"] = importance(trials, domains, seed=search.seed)
+    if front := pareto_trials(trials):
+        logger.info(f"\n{_front_text(front)}\n")
+    _write_schedules(search, selection, plain, details)
+    try:
+        if unfinished:
+            raise TimeLimitError
+        if search.starts_from_recipe and (racing := entrants(trials, former_winner=selection.winner.number)):
+            race = _run_race(search, racing, race_seeds(search.seed, seeds), budget)
+            selection = _required(select(trials, race, starts_from_recipe=True), trials)
+            _write_schedules(search, selection, plain, details)
+        runs = _train_rows(search, selection.winner.trial_config, seeds, budget)
+        _write_schedules(search, selection, plain, details, runs)
+    except TimeLimitError:
+        notes.append(
+            f"The time limit ended the search after {budget.used_s:,.0f} s, before its final comparison was done. The "
+            "same command with a larger --time-limit-s continues it."
+        )
+    if final := compare_rows(final_runs(out, selection.winner)):
+        write_json(f"{out}/{FINAL_FILE}", [table.to_json() for table in final.tables])
+    write_search_report(out, out=f"{out}/{REPORT_FILE}")
+    best_config = _schedule_of(selection.winner, search, plain).without(CHOICE_OF_CLIPS).config(plain)
+    return SearchResult(search, trials, selection=selection, best_config=best_config, final=final, notes=notes)
+
+
+def _required(selection: Selection | None, trials: Sequence[Trial]) -> Selection:
+    """Return the selection, or raise `JobError` with the reason why there is none."""
+    if selection is not None:
+        return selection
+    failed = [trial for trial in trials if trial.state == "failed"]
+    if not failed:
+        raise JobError("no trial has a score yet; the same command with a larger --time-limit-s continues")
+    raise JobError(
+        f"no trial was finished, and {len(failed)} failed (trial {failed[0].number}: {failed[0].reason}); the same "
+        "command tries them again"
+    )
+
+
+def _schedule_of(trial: Trial, search: Search, plain: TrainConfig) -> TrialConfig:
+    """Return the settings of a trial with the user's changes, because it was chosen among runs with them."""
+    changes = settings_to_repeat(plain, trial.trial_config.config(search.recipe))
+    return replace(trial.trial_config, settings={**changes, **trial.trial_config.settings})
+
+
+def _write_schedules(
+    search: Search,
+    selection: Selection,
+    plain: TrainConfig,
+    details: Mapping[str, Any],
+    runs: Mapping[str, Sequence[str]] | None = None,
+) -> None:
+    """Write ``cheapest.json`` and ``best.json``. The latter lists these final runs, or those of the winner so far."""
+    out, winner = search.out, selection.winner
+    if read_about(out).get("trial") != winner.number:
+        delete(f"{out}/{FINAL_FILE}")  # It is about a former winner.
+    runs = runs or final_runs(out, winner)
+    details = {**details, "runs": {row: [run.removeprefix(f"{out}/") for run in of] for row, of in runs.items()}}
+    if selection.race is not None:
+        details["race"] = selection.race.to_json()
+    for name, trial, more in ((CHEAPEST_FILE, selection.cheapest, {}), (BEST_FILE, winner, details)):
+        schedule, version = _schedule_of(trial, search, plain), search_version(out) or VERSION
+        write_schedule(f"{out}/{name}", schedule, about=about(trial, search) | more, version=version)
+
+
+def _run_race(search: Search, racing: Sequence[Trial], seeds: Sequence[int], budget: Budget) -> Race:
+    """Train the entrants with further seeds, unless there is only one."""
+    if len(racing) == 1:
+        return Race(seeds=(search.seed,), scores={racing[0].number: (racing[0].objective,)})
+    logger.info(f"race: trials {', '.join(str(trial.number) for trial in racing)} meet on further seeds")
+    plans = {trial.number: plan_race(search, trial, seeds) for trial in racing}
+    _train(search, list(plans.values()), budget, folder=RACE_DIRECTORY)
+    scores = {trial.number: race_scores(trial, plans[trial.number]) for trial in racing}
+    race = Race(seeds=(search.seed, *seeds), scores=scores)
+    titles, *rows = race_table(racing, race)
+    logger.info(f"\n{aligned(titles, rows)}\n")
+    return race
+
+
+def _train_rows(search: Search, winner: TrialConfig, seeds: Sequence[int], budget: Budget) -> dict[str, list[str]]:
+    """Train the final comparison, and return the run directories of each row."""
+    rows = plan_rows(
+        winner,
+        search.recipe,
+        seeds,
+        data=search.data,
+        out=search.out,
+        compute=search.compute,
+        scales_paper=search.scales_paper_schedule,
+    )
+    _train(search, list({row.directories[0]: row.plan for row in rows}.values()), budget, folder=FINAL_DIRECTORY)
+    return {row.name: row.directories for row in rows}
+
+
+def _train(search: Search, plans: Sequence[Plan], budget: Budget, *, folder: str) -> None:
+    is_pending = any(plan.pending for plan in plans)
+    if is_pending and budget.is_over:
+        raise TimeLimitError
+    compute = with_gpu_resources(search.compute, search.recipe) if is_pending else search.compute
+    train_plans(plans, compute, storage=f"{search.out}/{folder}", deadline_s=budget.deadline_s)
+
+
+def _front_text(front: Sequence[Trial]) -> str:
+    """Return the Pareto front as a table: what a cheaper schedule loses."""
+    best = max(front, key=lambda trial: trial.objective)
+    shown = {
+        "number": "trial",
+        "method": "method",
+        "objective": f"{best.split} {metric_text(best.metric)}",
+        "to_best": "to the best",
+        "branch_epochs": "branch epochs",
+        "estimation_epochs": "of them in probes",
+        "seconds": "s",
+    }
+    rows = [trial_row(trial, best) for trial in front]
+    return aligned([*shown.values()], [[str(row[name]) for name in shown] for row in rows])

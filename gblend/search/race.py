@@ -1,0 +1,136 @@
+"""The race that decides a search: its best trials meet the recipe's schedule on further seeds.
+
+The best of many trials with one seed is partly lucky. So, as in SMAC (Hutter et al., LION 2011), it replaces the
+incumbent only if it is also ahead on the same further seeds. These runs are scored like trials, never on test.
+"""
+
+import itertools
+import math
+import statistics
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+from gblend.results.run_notes import without_diverged_scores
+from gblend.runs.finished_runs import read_run
+from gblend.runs.plan import Plan, make_plan
+from gblend.search.search_config import Search
+from gblend.search.trial_results import Trial, ranked_trials
+
+RACE_DIRECTORY = "race"
+
+RECIPE_TRIAL = 0
+"""Number of the trial with the recipe's schedule."""
+
+LEADERS = 2
+"""So many trials enter the race for their score, and one more for its low cost."""
+
+MAX_SEEDS = 2
+
+SEED_OFFSET = 1000
+"""Keeps the seeds of the race away from those that users give to later runs."""
+
+AS_GOOD = 0.01
+"""A cheaper schedule is as good as the winner if its mean score is at most this much lower."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Race:
+    """The scores of some trials with the same seeds."""
+
+    seeds: tuple[int, ...]
+    """The seed of the search, then the further ones."""
+    scores: Mapping[int, tuple[float, ...]]
+    """By the number of a trial, a score for each seed."""
+
+    def mean(self, number: int) -> float:
+        """Return the mean score of a trial."""
+        return statistics.fmean(self.scores[number])
+
+    def has_lead(self, number: int) -> bool:
+        """Return whether a trial beats the recipe's by more than a standard error of their paired differences.
+
+        The seed of the search has chosen the trial, so it must also be ahead without that seed.
+
+        >>> scores = {0: (0.80, 0.82, 0.78), 1: (0.83, 0.84, 0.79), 2: (0.90, 0.81, 0.78)}
+        >>> [Race(seeds=(0, 1, 2), scores=scores).has_lead(number) for number in scores]
+        [False, True, False]
+        """
+        gains = [one - other for one, other in zip(self.scores[number], self.scores[RECIPE_TRIAL], strict=True)]
+        is_ahead_again = round(sum(gains[1:]), 9) > 0
+        return is_ahead_again and statistics.fmean(gains) > statistics.stdev(gains) / math.sqrt(len(gains))
+
+    @property
+    def winner(self) -> int:
+        """The best trial with a lead, or else the recipe's. If that has failed, the best one."""
+        leading = [number for number in self.scores if RECIPE_TRIAL not in self.scores or self.has_lead(number)]
+        return max(leading, key=self.mean, default=RECIPE_TRIAL)
+
+    def to_json(self) -> dict[str, Any]:
+        """Return JSON values."""
+        return {"seeds": list(self.seeds), "scores": {str(number): list(each) for number, each in self.scores.items()}}
+
+    @classmethod
+    def from_json(cls, values: Mapping[str, Any]) -> "Race":
+        """Read what `to_json` returned."""
+        scores = {int(number): tuple(each) for number, each in values["scores"].items()}
+        return cls(seeds=tuple(values["seeds"]), scores=scores)
+
+
+def race_seeds(seed: int, final_seeds: Sequence[int]) -> tuple[int, ...]:
+    """Return the further seeds: no more than the final comparison has, and none of those.
+
+    >>> race_seeds(0, [1, 2, 3]), race_seeds(0, [1000])
+    ((1000, 1001), (1001,))
+    """
+    unused = (each for each in itertools.count(seed + SEED_OFFSET) if each not in final_seeds)
+    return tuple(itertools.islice(unused, min(MAX_SEEDS, len(set(final_seeds)))))
+
+
+def entrants(trials: Sequence[Trial], *, former_winner: int | None = None) -> list[Trial]:
+    """Return the recipe's trial, the best ones above it, and the best other one that is cheaper and about as good.
+
+    If a search is extended, the winner of its former race enters, too.
+    """
+    ranked = ranked_trials(trials)
+    own = next((trial for trial in ranked if trial.number == RECIPE_TRIAL), None)
+    score, cost = (-math.inf, math.inf) if own is None else (own.objective, own.branch_epochs)
+    leaders = [trial for trial in ranked if trial.objective > score][:LEADERS]
+    cheaper = [t for t in ranked if t not in leaders and t.branch_epochs < cost and _is_as_good(t.objective, score)]
+    chosen = [own, *leaders, min(cheaper, key=lambda trial: trial.branch_epochs, default=None)]
+    return [trial for trial in ranked if trial in chosen or trial.number == former_winner]
+
+
+def plan_race(search: Search, trial: Trial, seeds: Sequence[int]) -> Plan:
+    """Plan the runs of one entrant."""
+    plan = make_plan(
+        search.data,
+        search.config_of(trial.trial_config),
+        [trial.trial_config.method],
+        seeds,
+        compute=search.compute,
+        directory_of=lambda run: f"{search.out}/{RACE_DIRECTORY}/{trial.number:04d}/{run.name}",
+        test="hidden",
+        recipe=search.recipe,
+    )
+    return replace(plan, label=f"trial {trial.number}")
+
+
+def race_scores(trial: Trial, plan: Plan) -> tuple[float, ...]:
+    """Return the objective of an entrant, and the scores of its finished further runs. A diverged run scores 0."""
+    runs = (read_run(run.directory) for run in plan.runs if run.spec.method == trial.trial_config.method)
+    scores = (without_diverged_scores(run).primary_score(trial.split) for run in runs)
+    return (trial.objective, *(score.value if score and math.isfinite(score.value) else 0.0 for score in scores))
+
+
+def cheapest_as_good(trials: Sequence[Trial], winner: Trial, race: Race | None) -> Trial:
+    """Return the cheapest trial that is as good as the winner: in the race, or without one by the trials' scores."""
+    scores = {t.number: t.objective for t in ranked_trials(trials)}
+    scores = scores if race is None else {number: race.mean(number) for number in race.scores}
+    least = scores.get(winner.number, math.inf)
+    good = [t for t in trials if t.number in scores and _is_as_good(scores[t.number], least)]
+    return min(good, key=lambda t: (t.branch_epochs, t != winner, -scores[t.number]), default=winner)
+
+
+def _is_as_good(score: float, other: float) -> bool:
+    return round(other - score, 9) <= AS_GOOD

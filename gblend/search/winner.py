@@ -1,0 +1,76 @@
+"""The winner of a search and its final runs, as the files of the search tell, also while it runs."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from gblend.errors import InputError
+from gblend.search.final_comparison import WINNER, former_final_runs
+from gblend.search.race import RECIPE_TRIAL, Race, cheapest_as_good
+from gblend.search.trial_config import BEST_FILE, SEARCH_FILE
+from gblend.search.trial_files import FROM_RECIPE, RUN_DIRECTORY, load_trials
+from gblend.search.trial_results import Trial, best_so_far, best_trial
+from gblend.storage.documents import read_object
+from gblend.storage.files import exists
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Selection:
+    """The trials that a search has chosen so far."""
+
+    winner: Trial
+    cheapest: Trial
+    """The cheapest trial that is as good as the winner, which may be the winner."""
+    race: Race | None
+    """None if the search has none, or has not finished one."""
+    keeps_recipe: bool
+    """Whether the winner is the recipe's own schedule."""
+
+
+def select(trials: Sequence[Trial], race: Race | None, *, starts_from_recipe: bool) -> Selection | None:
+    """Choose the winner. The recipe's schedule stays until it loses a race. None if no trial has a score."""
+    scored = {trial.number: trial for trial in trials if trial.reached and trial.state != "failed"}
+    winner = scored.get(RECIPE_TRIAL if race is None else race.winner) if starts_from_recipe else None
+    if (winner := winner or best_so_far(trials)) is None:
+        return None
+    return Selection(
+        winner=winner,
+        cheapest=winner if starts_from_recipe and race is None else cheapest_as_good(trials, winner, race),
+        race=race,
+        keeps_recipe=starts_from_recipe and winner.number == RECIPE_TRIAL,
+    )
+
+
+def read_selection(out: str, trials: Sequence[Trial]) -> Selection | None:
+    """Return `select` for the search in a directory, with the last race that it has finished."""
+    race = read_about(out).get("race")
+    starts_from_recipe = read_object(f"{out}/{SEARCH_FILE}").get(FROM_RECIPE, False)
+    return select(trials, Race.from_json(race) if race else None, starts_from_recipe=starts_from_recipe)
+
+
+def read_about(out: str) -> dict[str, Any]:
+    """Return what ``best.json`` has about the winner and its runs; nothing before there is one."""
+    return read_object(f"{out}/{BEST_FILE}").get("about", {}) if exists(f"{out}/{BEST_FILE}") else {}
+
+
+def final_runs(out: str, best: Trial | None) -> dict[str, list[str]]:
+    """Return the run directories of each row of the final comparison; none if another trial has become the best."""
+    about = read_about(out)
+    if best is not None and best.number != about.get("trial"):
+        return {}
+    if about and "split" not in about:
+        return former_final_runs(out, read_object(f"{out}/{BEST_FILE}")["method"])
+    return {row: [f"{out}/{run}" for run in runs] for row, runs in about.get("runs", {}).items()}
+
+
+def winner_directory(out: str) -> str:
+    """Return the run directory with the model of a search: the winner's first final run, or else a finished trial."""
+    trials = load_trials(out)
+    selection = read_selection(out, trials)
+    winner = selection and selection.winner
+    if runs := final_runs(out, winner):
+        return runs[WINNER][0]
+    best = winner if winner is not None and winner.state == "finished" else best_trial(trials)
+    if best is None:
+        raise InputError(f"{out} is a search without a finished trial, so it has no model yet; let it continue")
+    return f"{best.directory}/{RUN_DIRECTORY}"

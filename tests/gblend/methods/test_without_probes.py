@@ -1,0 +1,63 @@
+"""``blend.track_since`` and ``blend.encoder_rates``."""
+
+import numpy as np
+import pytest
+import torch
+
+import gblend as gb
+from gblend.networks.model import make_model
+from gblend.schedule import encoder_rate_factors
+from tests.support.interrupted_runs import assert_same_run, stop_repeatedly
+from tests.support.tiny import tiny_config, tiny_data
+from tests.support.trained_runs import estimates_of, history_of, parameters, train_run
+
+WEIGHTED = {"blend.encoder_rates": "weighted"}
+BOTH = {"blend.first_epochs": 1, "blend.next_epochs": 1, "blend.track_since": "start", **WEIGHTED}
+
+
+def test_g_is_taken_since_the_start(tmp_path):
+    train_run(tmp_path, "tracked", config=tiny_config(epochs=4).with_settings(BOTH))
+    losses = [record.heldout["rgb"].loss_nats for record in history_of(tmp_path)]
+    gains = [record.generalization[record.heads.index("rgb")] for record in estimates_of(tmp_path)]
+    assert gains == pytest.approx([losses[0] - loss for loss in losses[1:4]])
+
+
+@pytest.mark.parametrize("optimizer", ["sgd", "adamw"])
+def test_the_step_of_an_encoder_shrinks_with_its_weight_and_that_of_a_head_does_not(tmp_path, optimizer):
+    data, settings = tiny_data(), {"optim.name": optimizer, "blend.fixed_weights": (0.4, 0.1, 0.0, 0.5)}
+    one_step = tiny_config(epochs=1, batch_size=len(data.train)).with_settings(settings)
+    train_run(tmp_path / "plain", "fixed", config=one_step)
+    train_run(tmp_path / "weighted", "fixed", config=one_step.with_settings(WEIGHTED))
+    plain, weighted = parameters(tmp_path / "plain"), parameters(tmp_path / "weighted")
+    factors = dict(zip(data.modalities, (1.0, 0.25, 0.02), strict=True))
+    for name, start in make_model(data.modalities, data.classes, one_step.model, seed=0).named_parameters():
+        factor = factors[name.split(".")[1]] if name.startswith("encoders.") else 1.0
+        # Parameters of size 1 are rounded by 1e-7 in each operation.
+        torch.testing.assert_close(weighted[name] - start, factor * (plain[name] - start), atol=1e-6, rtol=0)
+    assert not all(torch.allclose(plain[name], weighted[name]) for name in plain)
+
+
+def test_the_weights_of_all_tasks_count():
+    weights = {"verb/rgb": 0.5, "verb/flow": 0.0, "noun/rgb": 0.25, "noun/flow": 0.375, "noun/fused": 0.375}
+    assert encoder_rate_factors(weights, ["rgb", "flow"]) == {"rgb": 1.0, "flow": 0.5}
+
+
+@pytest.mark.slow
+def test_a_stopped_run_resumes_to_the_same_bits(tmp_path):
+    config = tiny_config(epochs=3).with_settings({**BOTH, "optim.name": "adamw"})
+    train_run(tmp_path / "whole", "tracked", config=config)
+    stop_repeatedly(lambda: train_run(tmp_path / "stopped", "tracked", config=config), others=False)
+    assert_same_run(tmp_path / "stopped", tmp_path / "whole")
+
+
+@pytest.mark.slow
+@pytest.mark.in_process
+def test_the_fused_head_gains_where_one_modality_can_only_be_memorized(tmp_path):
+    rng, labels = np.random.default_rng(0), np.arange(1200) % 4
+    features = {"signal": 2.5 * np.eye(4)[labels] + rng.normal(size=(1200, 4)), "noise": rng.normal(size=(1200, 256))}
+    splits = ["train"] * 200 + ["val"] * 300 + ["test"] * 700
+    data = gb.Dataset.from_arrays(features, labels, splits=splits, out=tmp_path / "data")
+    config = gb.recipes.features().with_settings({"min_epoch_steps": 0, "model.tensor_width": 32, "epochs": 30})
+    equal = gb.fit(data, config, method="equal", out=tmp_path / "equal")
+    tracked = gb.fit(data, config.with_settings(BOTH), method="tracked", out=tmp_path / "tracked")
+    assert tracked.scores["test"] > max(0.8, equal.scores["test"] + 0.1)

@@ -1,0 +1,87 @@
+"""The final comparison of a search: its rows, and what it concludes from given scores."""
+
+import math
+from dataclasses import replace
+
+import pytest
+import scipy.stats
+
+from gblend.recipes import paper_r3d50, small_cpu
+from gblend.results.table_columns import comparison_columns, table_to_text
+from gblend.schemas.run import PredictionScores
+from gblend.search.final_comparison import first_equal_rows, winner_and_baselines
+from gblend.search.trial_config import TrialConfig
+from gblend.search.verdict import compare_rows
+from gblend.storage.documents import to_json, write_json
+from tests.support.synthetic import result, score
+
+PAPER = "online (10, 5)"
+LOW, HIGH, UNSTABLE = (0.60, 0.66, 0.63, 0.58, 0.68), (0.72, 0.77, 0.76, 0.70, 0.80), (0.1, 0.9, 0.2, 0.8, 0.5)
+
+
+def final(tmp_path, rows, *, rgb=0.0, stack=0.0):
+    """Compare runs with these scores of the fused head. Others are better by a margin. None: only the stack has 0.8."""
+    directories = {}
+    for row, values in ({"found": LOW, "unsearched": LOW, PAPER: LOW, "equal": LOW} | rows).items():
+        directories[row] = [f"{tmp_path}/{row}/{seed}" for seed in range(5)]
+        for seed, (directory, fused) in enumerate(zip(directories[row], values, strict=True)):
+            predictions = PredictionScores(
+                scores={split: {"stack": score((fused or 0.8) + stack)} for split in ("val", "test")},
+                ranking=("rgb", "fused") if fused else ("rgb",),
+                stack_weights={"rgb": 1.0},
+                stack_clips=60,
+            )
+            run = result("online", seed, {"rgb": (fused or 0.8) + rgb, "fused": fused or 0.1})
+            write_json(f"{directory}/result.json", to_json(replace(run, predictions=predictions)))
+            write_json(f"{directory}/config.json", replace(small_cpu(), predict_by="fused").to_json())
+    return compare_rows(directories)
+
+
+@pytest.mark.parametrize(
+    ("found", "unsearched", "start"),
+    [
+        (HIGH, LOW, "beats no search: 0.750"),
+        (LOW, HIGH, "loses to no search: 0.630"),
+        (UNSTABLE, LOW, "does not clearly"),
+    ],
+)
+def test_the_verdict_is_about_no_search_first(tmp_path, found, unsearched, start):
+    assert final(tmp_path, {"found": found, "unsearched": unsearched}).headline.startswith(f"The search {start}")
+
+
+def test_an_unstable_third_row_hides_no_difference(tmp_path):
+    compared = final(tmp_path, {"found": HIGH, PAPER: UNSTABLE})
+    by_seeds = scipy.stats.ttest_rel(HIGH, LOW).confidence_interval().high - 0.12
+    noise = math.hypot(by_seeds, 1.96 * math.sqrt(2 * 0.69 * 0.31 / 200))
+    assert noise < 0.12 < compared.tables[0].noise
+    assert compared.facts[1] == f"Against equal weights: +0.120 ± 0.007, more than chance explains ({noise:.3f})."
+    assert "not more than chance" in compared.facts[0]
+
+
+def test_a_clearly_better_predictor_or_modality_is_named_and_a_slightly_better_one_is_not(tmp_path):
+    assert final(tmp_path, {}, rgb=0.02, stack=0.03).facts[2:] == ()
+    assert final(tmp_path, {"recipe": LOW}, rgb=0.15, stack=0.2).facts[2:] == (
+        "The winner is clearly better with --predict-by stack: +0.200 ± 0.000.",
+        "The winner's head of rgb alone is clearly better: +0.150 ± 0.000.",
+        "Without a search, --method equal --predict-by stack is clearly better than the winner: +0.200 ± 0.000.",
+    )
+
+
+def test_a_mean_over_two_predictors_is_declared_and_does_not_stand_under_fused(tmp_path):
+    (table,) = final(tmp_path, {PAPER: (0.5, 0.5, 0.5, None, None)}).tables
+    at = table.rows.index(table.row(PAPER))
+    cells = {column.title: column.cells[at].text for column in comparison_columns(table)["heads"]}
+    assert (cells["fused"], cells["fused or stack"]) == ("", "0.620")
+    assert table_to_text(table).count("averages two predictors: it is scored by stack in 2 of 5 runs") == 1
+    assert list(table.to_json()["rows"][at]["stacked_seeds"]) == [3, 4]
+
+
+def test_equal_rows_train_once():
+    def trained(recipe, method, **blend):
+        winner = TrialConfig(method=method, settings={f"blend.{name}": value for name, value in blend.items()})
+        return set(first_equal_rows(winner_and_baselines(winner, recipe), recipe).values())
+
+    assert trained(paper_r3d50(), "online") == {"found", "equal"}
+    assert trained(paper_r3d50(), "online", next_epochs=4) == {"found", "unsearched", "equal"}
+    assert trained(small_cpu(), "online") == {"found", PAPER, "equal"}
+    assert trained(small_cpu(), "equal") == {"found", "unsearched", PAPER}
