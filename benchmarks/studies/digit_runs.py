@@ -92,12 +92,8 @@ class Setup:
     out: Path
 
     def train(self, method: str, rate: float, seeds: Sequence[int]) -> list[FinishedRun]:
-        """Return a run for each seed. `gblend.compare` would also draw a report for every call."""
-        name, compute = method_name(method), gb.ComputeConfig(in_process=True, checkpoint_every=0)
-        config, folder = recipe(self.optimizer, rate), self.out.absolute() / str(rate)
-        plan = make_plan(self.data, config, [name], seeds, compute=compute, directory_of=lambda r: f"{folder}/{r.name}")
-        train_in_process([plan], compute)
-        return [read_run(run.directory) for run in plan.runs if run.spec.method == name]
+        """Return a run for each seed."""
+        return train_runs(self.data, recipe(self.optimizer, rate), method, seeds, self.out / str(rate))
 
     def tuned(self, method: str) -> Row:
         """Measure a method at the learning rate with the best mean accuracy on val."""
@@ -110,14 +106,13 @@ class Setup:
     def at_rate(self, method: str, rate: float) -> Row:
         """Measure a method at one learning rate."""
         runs = self.train(method, rate, SEEDS)
-        row = Row(rate=rate, rates_tried=1, accuracy=[_accuracy(run, "test") for run in runs])
+        row = scores_of(runs)
         if FUSED not in runs[0].result.heads:
             return row
         without_audio, dead_units = zip(*(_audio_use(run, self.data) for run in runs), strict=True)
         lacking = [run.result.without[AUDIO]["test"] for run in runs if run.result.without]
         return replace(
             row,
-            stack=[run.result.predictions.scores["test"][STACK].value for run in runs if run.result.predictions],
             stack_without_audio=[scores[STACK].value for scores in lacking if STACK in scores],
             without_audio=list(without_audio),
             dead_units=list(dead_units),
@@ -126,6 +121,24 @@ class Setup:
                 for run in runs
             ],
         )
+
+
+def train_runs(data: str, config: gb.TrainConfig, method: str, seeds: Sequence[int], out: Path) -> list[FinishedRun]:
+    """Return a run for each seed, trained in this process. `gblend.compare` would also draw a report for every call."""
+    name, compute, folder = method_name(method), gb.ComputeConfig(in_process=True, checkpoint_every=0), out.absolute()
+    plan = make_plan(data, config, [name], seeds, compute=compute, directory_of=lambda run: f"{folder}/{run.name}")
+    train_in_process([plan], compute)
+    return [read_run(run.directory) for run in plan.runs if run.spec.method == name]
+
+
+def scores_of(runs: Sequence[FinishedRun]) -> Row:
+    """Return the test accuracies of runs with one learning rate."""
+    return Row(
+        rate=runs[0].config["optim"]["learning_rate"],
+        rates_tried=1,
+        accuracy=[_accuracy(run, "test") for run in runs],
+        stack=[run.result.predictions.scores["test"][STACK].value for run in runs if run.result.predictions],
+    )
 
 
 def _accuracy(run: FinishedRun, split: str) -> float:

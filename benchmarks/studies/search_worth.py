@@ -1,65 +1,131 @@
-"""Asks whether a search of blends beats equal weights whose learning rate got a search of the same cost.
+"""Asks whether a search beats no search, and whether it recovers from a poor start.
 
-    python -m benchmarks.search_worth DIGITS --out DIR
+    python -m benchmarks.search_worth DIGITS OTHER_DIGITS FEATURES --out DIR [--check]
 
-The task is that of `benchmarks.studies.when_blending` with weak audio and SGD. Both searches choose on val. Their
-winners train with five new seeds, and only these runs are read on test.
+The first two are compositions of `benchmarks.studies.digit_clips`, and FEATURES is a real dataset of feature vectors
+with val and test. Every search is `gblend.tune` with its defaults and five final seeds. The same command continues
+after a stop.
 """
 
 import argparse
 import logging
-import math
-import statistics
-from collections.abc import Sequence
-from functools import partial
+import sys
+from collections.abc import Mapping
+from dataclasses import dataclass
 from pathlib import Path
+from statistics import fmean, stdev
+from typing import Any
 
 import gblend as gb
 from benchmarks.shared.table import paired, table
 from benchmarks.studies.digit_models import digit_dataset
-from benchmarks.studies.digit_runs import RATES, recipe
-from gblend.search.final_comparison import WINNER
-from gblend.search.trial_files import final_runs
+from benchmarks.studies.digit_runs import recipe
+from gblend.search.final_comparison import UNSEARCHED, WINNER
+from gblend.search.winner import read_about
 
 SEEDS = (1, 2, 3, 4, 5)
 
+RATES = {"sgd": 0.08, "adamw": 0.008}
+"""The middle of `benchmarks.studies.digit_runs.RATES`."""
 
-def equal_rates(draw: gb.Draw, config: gb.TrainConfig, heads: Sequence[str]) -> gb.TrialConfig:
-    """Draw only the learning rate, in a range so wide that it also covers larger sums of the weights."""
-    rate = draw.real("optim.learning_rate", RATES["sgd"][0], RATES["sgd"][-1], scale="log")
-    return gb.TrialConfig(method="equal", settings={"optim.learning_rate": rate})
+SEARCHES = (
+    (0, "weak-audio", "sgd", "blends"),
+    (0, "weak-audio", "adamw", "blends"),
+    (0, "both", "sgd", "schedules"),
+    (0, "both", "adamw", "schedules"),
+    (1, "weak-audio", "sgd", "schedules"),
+    (1, "weak-audio", "adamw", "blends"),
+    (1, "both", "sgd", "blends"),
+)
+"""Composition, level of noise, optimizer and space."""
+
+POOR_STARTS: dict[str, tuple[int, str, dict[str, Any]]] = {
+    "a quarter of the rate": (0, "blends", {"optim.learning_rate": RATES["sgd"] / 4}),
+    "one super-epoch": (0, "schedules", {"blend.first_epochs": 10}),
+}
+"""The position in `SEARCHES` of the search whose recipe is spoiled, the space, and the settings that spoil it."""
+
+MAX_LOSS, MIN_GAIN, MIN_RECOVERED = 0.01, 0.01, 0.8
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
-    parser.add_argument("digits", type=Path, help="folder with weak-audio")
-    parser.add_argument("--out", type=Path, required=True, help="directory that keeps the searches")
-    args = parser.parse_args()
-    logging.getLogger("gblend").setLevel(logging.ERROR)
-    data, config = digit_dataset(args.digits / "weak-audio", out=args.out / "digits"), recipe("sgd", 0.08)
-    tune = partial(gb.tune, data, config, final_seeds=SEEDS, compute=gb.ComputeConfig(parallel_runs=1))
-    blends = tune(out=args.out / "blends")
-    samples = math.ceil(sum(blends.trials["branch_epochs"].to_pylist()) / config.epochs)
-    space = "benchmarks.studies.search_worth:equal_rates"
-    rates = tune(out=args.out / "rates", space=space, num_samples=samples, scheduler="none")
-    for search in (blends, rates):
-        cost = sum(search.trials["branch_epochs"].to_pylist())
-        print(f"{len(search.trials)} trials, {cost:g} branch epochs: {search.best_method}", *search.notes)
-    control = "equal, own search"
-    directories = {**final_runs(blends.path, None), control: final_runs(rates.path, None)[WINNER]}
-    runs = {row: [*map(gb.load_run, of_row)] for row, of_row in directories.items()}
-    scores = {row: [run.scores["test"] for run in of_row] for row, of_row in runs.items()}
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Outcome:
+    """One search, with test scores by final seed."""
+
+    space: str
+    winner: str
+    found: list[float]
+    unsearched: list[float]
+    branch_epochs: float
+    """Of the trials and the race."""
+
+    @property
+    def gains(self) -> list[float]:
+        """The paired differences."""
+        return [one - other for one, other in zip(self.found, self.unsearched, strict=True)]
+
+    @property
+    def loses(self) -> bool:
+        """Whether the winner is more than `MAX_LOSS` below no search, beyond two standard errors."""
+        return fmean(self.gains) + 2 * stdev(self.gains) / len(SEEDS) ** 0.5 < -MAX_LOSS
+
+
+def search(data: str, config: gb.TrainConfig, space: str, out: Path) -> Outcome:
+    """Search one trial at a time, so that the result does not depend on the order in which trials end."""
+    result = gb.tune(data, config, out=out, space=space, final_seeds=SEEDS, max_concurrent=1)
+    print(out.name, *result.verdict, *result.notes, sep="\n  ", flush=True)
+    rows = {row["method"]: list(row["test"][row["primary"]]["values"]) for row in result.to_json()["test"][0]["rows"]}
+    about, costs = read_about(result.path), result.trials["branch_epochs"].to_pylist()
+    race = sum(costs[int(number)] * (len(scores) - 1) for number, scores in about["race"]["scores"].items())
+    winner = f"{about['trial']}, {result.best_method}"
+    return Outcome(
+        space=space, winner=winner, found=rows[WINNER], unsearched=rows[UNSEARCHED], branch_epochs=sum(costs) + race
+    )
+
+
+def outcomes_text(outcomes: Mapping[str, Outcome]) -> str:
     cells = [
         [
-            row,
-            f"{runs[row][0].config.optim.learning_rate:.3f}",
-            f"{statistics.mean(test):.3f}",
-            paired(test, scores[control]),
+            name,
+            each.space,
+            each.winner,
+            f"{fmean(each.unsearched):.3f}",
+            paired(each.found, each.unsearched),
+            round(each.branch_epochs),
         ]
-        for row, test in scores.items()
+        for name, each in outcomes.items()
     ]
-    print(table(["", "rate", "test", f"minus {control}"], cells))
+    return table(["", "space", "winning trial", UNSEARCHED, "gain of the winner", "branch epochs"], cells)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
+    parser.add_argument("digits", type=Path, nargs=2, help="folders with weak-audio and both")
+    parser.add_argument("features", type=Path, help="dataset of feature vectors")
+    parser.add_argument("--out", type=Path, required=True, help="directory that keeps the searches")
+    parser.add_argument("--check", action="store_true", help="exit with 1 if a search misses a limit")
+    args = parser.parse_args()
+    logging.getLogger("gblend").setLevel(logging.ERROR)
+    outcomes, starts = dict[str, Outcome](), []
+    for composition, level, optimizer, space in SEARCHES:
+        folder, config = args.digits[composition], recipe(optimizer, RATES[optimizer])
+        data = digit_dataset(folder / level, out=args.out / folder.name / level / "data").path
+        name = f"{folder.name}-{level}-{optimizer}"
+        outcomes[name] = search(data, config, space, args.out / name)
+        starts.append((data, config, fmean(outcomes[name].unsearched)))
+    name = args.features.name
+    outcomes[name] = search(str(args.features), gb.recipes.features(), "blends", args.out / name)
+    gain = fmean(fmean(each.gains) for each in outcomes.values() if each.space == "blends")
+    lines, has_missed = [f"mean gain with blends: {gain:+.3f}"], gain < MIN_GAIN
+    for name, (position, space, settings) in POOR_STARTS.items():
+        data, config, unspoiled = starts[position]
+        poor = outcomes[name] = search(data, config.with_settings(settings), space, args.out / name.replace(" ", "-"))
+        loss, recovered = unspoiled - fmean(poor.unsearched), fmean(poor.gains)
+        lines.append(f"{name} loses {loss:.3f}, and the search gains {recovered:.3f}")
+        has_missed |= recovered < MIN_RECOVERED * loss
+    print(outcomes_text(outcomes), *lines, sep="\n")
+    return int(args.check and (has_missed or any(each.loses for each in outcomes.values())))
 
 
 if __name__ == "__main__":
-    main()
+    sys.exit(main())
