@@ -23,7 +23,7 @@ from gblend.search.final_comparison import (
     FINAL_FILE,
     plan_rows,
 )
-from gblend.search.race import RACE_DIRECTORY, Race, entrants, plan_race, race_scores, race_seeds
+from gblend.search.race import RACE_DIRECTORY, Race, entrants, plan_race, race_scores
 from gblend.search.search_config import (
     Search,
     SearchOptions,
@@ -65,7 +65,7 @@ def conclude(
     """Choose the winner and compare it with its baselines, as far as there is time left, and write the report."""
     out, unfinished = search.out, count_unfinished(trials, options.samples)
     require_storage(trial for trial in trials if trial.number < options.samples)
-    if unfinished and not budget.is_over:
+    if unfinished and not budget.is_over_for_trials:
         raise JobError(f"{unfinished} of {options.samples} trials have not ended; the same command continues them")
     selection, notes = _required(read_selection(out, trials), trials), search_notes(trials, options.samples)
     details: dict[str, Any] = {}
@@ -76,12 +76,12 @@ def conclude(
         logger.info(f"\n{_front_text(front)}\n")
     _write_schedules(search, selection, plain, details)
     try:
-        if unfinished:
-            raise TimeLimitError
         if search.starts_from_recipe and (racing := entrants(trials, former_winner=selection.winner.number)):
-            race = _run_race(search, racing, race_seeds(search.seed, seeds), budget)
+            race = _run_race(search, racing, budget)
             selection = _required(select(trials, race, starts_from_recipe=True), trials)
             _write_schedules(search, selection, plain, details)
+        if unfinished:
+            raise TimeLimitError
         runs = _train_rows(search, selection.winner.trial_config, seeds, budget)
         _write_schedules(search, selection, plain, details, runs)
     except TimeLimitError:
@@ -135,15 +135,15 @@ def _write_schedules(
         write_schedule(f"{out}/{name}", schedule, about=about(trial, search) | more, version=version)
 
 
-def _run_race(search: Search, racing: Sequence[Trial], seeds: Sequence[int], budget: Budget) -> Race:
+def _run_race(search: Search, racing: Sequence[Trial], budget: Budget) -> Race:
     """Train the entrants with further seeds, unless there is only one."""
     if len(racing) == 1:
         return Race(seeds=(search.seed,), scores={racing[0].number: (racing[0].objective,)})
     logger.info(f"race: trials {', '.join(str(trial.number) for trial in racing)} meet on further seeds")
-    plans = {trial.number: plan_race(search, trial, seeds) for trial in racing}
+    plans = {trial.number: plan_race(search, trial, search.race_seeds) for trial in racing}
     _train(search, list(plans.values()), budget, folder=RACE_DIRECTORY)
     scores = {trial.number: race_scores(trial, plans[trial.number]) for trial in racing}
-    race = Race(seeds=(search.seed, *seeds), scores=scores)
+    race = Race(seeds=(search.seed, *search.race_seeds), scores=scores)
     titles, *rows = race_table(racing, race)
     logger.info(f"\n{aligned(titles, rows)}\n")
     return race

@@ -25,6 +25,7 @@ from gblend.schemas import Task
 from gblend.schemas.checks import require_one_of
 from gblend.schemas.heads import FUSED, head_names
 from gblend.search.budget import Budget, SearchCost, search_cost
+from gblend.search.race import race_seeds
 from gblend.search.run_search import max_parallel_trials, run_search
 from gblend.search.search_config import (
     SchedulerName,
@@ -67,6 +68,7 @@ from gblend.search.trial_results import (
     count_unfinished,
 )
 from gblend.search.trial_task import SHARED_DIRECTORY
+from gblend.search.winner import read_race
 from gblend.storage.outputs import claim_output
 from gblend.storage.paths import PathLike, absolute
 from gblend.workers.resources import cluster_nodes, require_room
@@ -150,6 +152,8 @@ def tune(  # pyright: ignore[reportInconsistentOverload]
         searched, tasks, plan = open_search(data, out, chosen, compute, space=space, seed=seed, defaults=plain)
         searched = replace(searched, first_cut=first_cut_epoch or begun_first_cut(out))
         searched = with_rules(replace(searched, rung_fraction=rung_fraction_of(searched)))
+        if searched.starts_from_recipe:
+            searched = replace(searched, race_seeds=race_seeds(seed, final_seeds, read_race(out)))
         options = search_options(searched, search, scheduler, num_samples)
         points, identity = draw_points(searched, options), identifying_settings(searched, options)
         require_not_drawn(replace(searched, recipe=config), points, recipe=plain)
@@ -161,7 +165,7 @@ def tune(  # pyright: ignore[reportInconsistentOverload]
         if len(points) < options.samples:
             logger.info(f"this space has only {len(points)} different points for {options.samples} trials")
         options = replace(options, samples=count_trials(options, points, begun))
-        cost = search_cost(searched, options, [each.output for each in points], seeds=final_seeds)
+        cost = search_cost(searched, options, [each.output for each in points], seeds=len(set(final_seeds)))
         if dry_run:
             return cost
         logger.info(str(cost))

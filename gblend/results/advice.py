@@ -246,7 +246,7 @@ def _recommendation(table: ComparisonTable, chosen: MethodRow, guess: Guess | No
         doubts.append(f"it had {epochs:.0f} epochs and the controls {control_epochs:.0f}, so a lead may be due to that")
     if guess is not None and not _beats_guessing(table, chosen, guess):
         doubts.append(f"it may be no better than guessing ({decimal(guess.score)})")
-    if parts and table.noise is None:
+    if parts and any(noise is None for *_, noise, _ in compared):
         doubts.append(f"one {table.repeat} cannot show whether that is chance")
     if table.heldout_clips < MIN_CLIPS and (
         method_of_row(chosen.method).estimates_weights or chosen.primary in (STACK, BEST_HEAD)

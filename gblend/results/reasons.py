@@ -123,7 +123,7 @@ def noise_text(table: ComparisonTable) -> str:
     text = f"With {seeds}, differences under {decimal(table.noise)} may be chance (95 %)"
     if table.clips_95 is None:
         text += f"; how much the choice of clips adds is unknown for {table.metric_label}"
+    text += f". That is pooled over the methods; each difference is judged by its own paired {table.repeat}s"
     if len(table.rows) > 2:
-        text += f". That is an average: each difference is judged by its own paired {table.repeat}s"
         text += f". The highest score of {len(table.rows)} methods is partly luck: expect a lower one on new data"
     return f"{text}."

@@ -13,7 +13,7 @@ from gblend.methods import RunSpec, find_method, with_needed_runs
 from gblend.runs.progress import branch_epochs
 from gblend.search.final_comparison import first_equal_rows, winner_and_baselines
 from gblend.search.near_recipe import UNCUT_TRIALS
-from gblend.search.race import LEADERS, race_seeds
+from gblend.search.race import LEADERS
 from gblend.search.recipe_spaces import RATE
 from gblend.search.search_config import CUTTING, Search, SearchOptions
 from gblend.search.trial_config import TrialConfig
@@ -57,10 +57,8 @@ def _span(ends: Sequence[float]) -> str:
     return " to ".join(dict.fromkeys(f"{end:,.0f}" for end in ends))
 
 
-def search_cost(
-    search: Search, options: SearchOptions, trials: Sequence[TrialConfig], *, seeds: Sequence[int]
-) -> SearchCost:
-    """Count the branch epochs of these trials, of their race, and of a final comparison with these seeds."""
+def search_cost(search: Search, options: SearchOptions, trials: Sequence[TrialConfig], *, seeds: int) -> SearchCost:
+    """Count the branch epochs of these trials, of their race, and of a final comparison with this number of seeds."""
     shared: dict[tuple[str, str], float] = {}
     whole, savings, cuts = 0.0, list[float](), list[int]()
     for trial in trials:
@@ -77,13 +75,13 @@ def search_cost(
     if options.follows_best(search):  # With the learning rate of another trial, fewer rows are equal.
         other_rate = {RATE: 2 * search.recipe.optim.learning_rate}
         winners += [replace(t, settings=t.settings | other_rate) for t in trials[UNCUT_TRIALS:] if RATE in t.settings]
-    finals = [len(set(seeds)) * _final_cost(search, winner) for winner in winners]
+    finals = [seeds * _final_cost(search, winner) for winner in winners]
     return SearchCost(
         trials=len(trials),
         first_cut_epochs=(min(cuts), max(cuts)) if cuts else None,
         search_branch_epochs=(whole - sum(savings) + min(savings), whole),
         final_branch_epochs=(min(finals), max(finals)),
-        race_branch_epochs=(0.0, len(race_seeds(search.seed, seeds)) * _largest_race_cost(search, trials)),
+        race_branch_epochs=(0.0, len(search.race_seeds) * _largest_race_cost(search, trials)),
     )
 
 
@@ -130,6 +128,8 @@ class Budget:
         self._started_s = time.monotonic() - _read(out).get("seconds", 0.0)
         self.deadline_s = None if limit_s is None else self._started_s + limit_s
         """When the time is over, on the monotonic clock."""
+        self.reserved_s = 0.0
+        """What the trials leave for the race. Without one, none of them could win."""
 
     @property
     def used_s(self) -> float:
@@ -140,6 +140,11 @@ class Budget:
     def is_over(self) -> bool:
         """Whether there is no time left."""
         return self.deadline_s is not None and time.monotonic() >= self.deadline_s
+
+    @property
+    def is_over_for_trials(self) -> bool:
+        """Whether no more than `reserved_s` is left."""
+        return self.deadline_s is not None and time.monotonic() >= self.deadline_s - self.reserved_s
 
     @contextmanager
     def recorded(self) -> Iterator[None]:

@@ -35,6 +35,9 @@ WITHOUT_PROBES = {
 UNCUT_TRIALS = 2
 """The first trials are never stopped: the recipe, which the others must beat, and a schedule without probes."""
 
+RATE_FACTORS = (2, 0.5, 4)
+"""Learning rates of the next trials, relative to the recipe's."""
+
 PROBES_EVERY = 3
 """One in so many of the random points has probes."""
 
@@ -55,11 +58,12 @@ def points_near_recipe(space: Space[TrialConfig], recipe: TrainConfig, *, seed: 
             return sample_space(space, choose)
 
         if number and at({}).domains["method"].contains(Fixed().name):  # No recipe has weights to stay near.
-            start = at({"method": Fixed().name})
-        elif number < len(first_changes):
+            rate = recipe.optim.learning_rate * dict(enumerate(RATE_FACTORS, UNCUT_TRIALS)).get(number, 1)
+            rates = str(rng.choice(("equal", "weighted")))
+            return at({"method": Fixed().name, RATE: rate, "blend.encoder_rates": rates})
+        if number < len(first_changes):
             return at(first_changes[number])
-        else:
-            start = at({} if number % PROBES_EVERY == 0 else WITHOUT_PROBES)
+        start = at({} if number % PROBES_EVERY == 0 else WITHOUT_PROBES)
         domains = [domain for name, domain in start.domains.items() if name != "method" and len(domain.grid()) > 1]
         # Long searches use up the nearest points, and then move further.
         point = dict(start.point)
@@ -90,7 +94,7 @@ def _first_changes(recipe: TrainConfig) -> list[Mapping[str, Any]]:
     return [
         {},
         WITHOUT_PROBES,
-        *({**WITHOUT_PROBES, RATE: recipe.optim.learning_rate * factor} for factor in (2, 0.5, 4)),
+        *({**WITHOUT_PROBES, RATE: recipe.optim.learning_rate * factor} for factor in RATE_FACTORS),
         {**WITHOUT_PROBES, "blend.shrinkage": "noise" if recipe.blend.shrinkage == 0 else 0.0},
         WEIGHTED,
         {"blend.first_epochs": first, "blend.next_epochs": following},

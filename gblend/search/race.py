@@ -30,6 +30,12 @@ MAX_SEEDS = 2
 SEED_OFFSET = 1000
 """Keeps the seeds of the race away from those that users give to later runs."""
 
+DIVERGED = 0.0
+"""Score of a run that has diverged."""
+
+TIME_MARGIN, START_S = 1.25, 60.0
+"""Factor and addition to the measured time of the trials in `race_seconds`. The latter is for starting workers."""
+
 AS_GOOD = 0.01
 """A cheaper schedule is as good as the winner if its mean score is at most this much lower."""
 
@@ -62,8 +68,9 @@ class Race:
 
     @property
     def winner(self) -> int:
-        """The best trial with a lead, or else the recipe's. If that has failed, the best one."""
-        leading = [number for number in self.scores if RECIPE_TRIAL not in self.scores or self.has_lead(number)]
+        """The best trial with a lead, or else the recipe's. If that has failed or diverged, the best one."""
+        has_failed = DIVERGED in self.scores.get(RECIPE_TRIAL, [DIVERGED])
+        leading = [number for number in sorted(self.scores) if has_failed or self.has_lead(number)]
         return max(leading, key=self.mean, default=RECIPE_TRIAL)
 
     def to_json(self) -> dict[str, Any]:
@@ -77,28 +84,42 @@ class Race:
         return cls(seeds=tuple(values["seeds"]), scores=scores)
 
 
-def race_seeds(seed: int, final_seeds: Sequence[int]) -> tuple[int, ...]:
+def race_seeds(seed: int, final_seeds: Sequence[int], former: Race | None = None) -> tuple[int, ...]:
     """Return the further seeds: no more than the final comparison has, and none of those.
+
+    A ``former`` race of the same search is not decided again with fewer.
 
     >>> race_seeds(0, [1, 2, 3]), race_seeds(0, [1000])
     ((1000, 1001), (1001,))
     """
     unused = (each for each in itertools.count(seed + SEED_OFFSET) if each not in final_seeds)
-    return tuple(itertools.islice(unused, min(MAX_SEEDS, len(set(final_seeds)))))
+    count = max(min(MAX_SEEDS, len(set(final_seeds))), len(former.seeds) - 1 if former else 0)
+    return tuple(itertools.islice(unused, count))
 
 
 def entrants(trials: Sequence[Trial], *, former_winner: int | None = None) -> list[Trial]:
-    """Return the recipe's trial, the best ones above it, and the best other one that is cheaper and about as good.
+    """Return the recipe's trial, the best ones above it, and the cheapest other one that is about as good.
 
-    If a search is extended, the winner of its former race enters, too.
+    If a search is extended, the winner of its former race enters, too. Nobody does before the recipe's trial has ended.
     """
+    if not any(trial.number == RECIPE_TRIAL and trial.state != "running" for trial in trials):
+        return []
     ranked = ranked_trials(trials)
     own = next((trial for trial in ranked if trial.number == RECIPE_TRIAL), None)
     score, cost = (-math.inf, math.inf) if own is None else (own.objective, own.branch_epochs)
     leaders = [trial for trial in ranked if trial.objective > score][:LEADERS]
     cheaper = [t for t in ranked if t not in leaders and t.branch_epochs < cost and _is_as_good(t.objective, score)]
+    cheaper = [trial for trial in cheaper if _is_as_good(trial.objective, ranked[0].objective)] or cheaper
     chosen = [own, *leaders, min(cheaper, key=lambda trial: trial.branch_epochs, default=None)]
     return [trial for trial in ranked if trial in chosen or trial.number == former_winner]
+
+
+def race_seconds(trials: Sequence[Trial], *, seeds: int, parallel_runs: int) -> float:
+    """Estimate how long a race of these trials would take, from their own times."""
+    seconds = [trial.reached[-1].seconds for trial in entrants(trials)]
+    if len(seconds) < 2 or not seeds:
+        return 0.0
+    return START_S + TIME_MARGIN * max(seeds * sum(seconds) / parallel_runs, *seconds)
 
 
 def plan_race(search: Search, trial: Trial, seeds: Sequence[int]) -> Plan:
@@ -117,10 +138,10 @@ def plan_race(search: Search, trial: Trial, seeds: Sequence[int]) -> Plan:
 
 
 def race_scores(trial: Trial, plan: Plan) -> tuple[float, ...]:
-    """Return the objective of an entrant, and the scores of its finished further runs. A diverged run scores 0."""
+    """Return the objective of an entrant, and the scores of its finished further runs."""
     runs = (read_run(run.directory) for run in plan.runs if run.spec.method == trial.trial_config.method)
     scores = (without_diverged_scores(run).primary_score(trial.split) for run in runs)
-    return (trial.objective, *(score.value if score and math.isfinite(score.value) else 0.0 for score in scores))
+    return (trial.objective, *(score.value if score and math.isfinite(score.value) else DIVERGED for score in scores))
 
 
 def cheapest_as_good(trials: Sequence[Trial], winner: Trial, race: Race | None) -> Trial:

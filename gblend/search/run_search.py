@@ -137,7 +137,7 @@ def _run_search(
         points=points,
         trials=trials,
         budget=budget,
-        follows_best=options.follows_best(search),
+        options=options,
     )
     try:
         with listen_to_workers(search.compute) as listener:

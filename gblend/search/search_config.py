@@ -67,6 +67,8 @@ class Search:
     """Fraction of their epochs at which trials are first compared. None, as up to 0.4.0: each at its own first cut."""
     starts_from_recipe: bool = False
     """Whether trial 0 is the recipe's own ``online``, which stays the winner unless it loses a `gblend.search.race`."""
+    race_seeds: tuple[int, ...] = ()
+    """Further seeds of that race."""
     scales_paper_schedule: bool = True
     """Whether the final comparison scales the paper's super-epochs to the length of the run."""
 

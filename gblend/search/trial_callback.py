@@ -15,8 +15,9 @@ from gblend.process.durations import LINE_EVERY_S, Step, Timer
 from gblend.scoring.head_metrics import metric_text
 from gblend.search.budget import Budget
 from gblend.search.near_recipe import UNCUT_TRIALS, with_optimizer_of
+from gblend.search.race import race_seconds
 from gblend.search.sampling import Sample
-from gblend.search.search_config import Search
+from gblend.search.search_config import Search, SearchOptions
 from gblend.search.trial_files import (
     TRIALS_FILE,
     begin_trial,
@@ -46,8 +47,7 @@ class TrialCallback(tune.Callback):
     points: dict[int, Sample]
     """Points of the trials by number. Optuna adds each before its trial starts."""
     budget: Budget
-    follows_best: bool = False
-    """`gblend.search.search_config.SearchOptions.follows_best`."""
+    options: SearchOptions
     step: Step | None = None
     """Called with finished epochs, epochs in total and a description. None: the log has lines about finished epochs."""
     pause_epoch: int | None = None
@@ -73,7 +73,10 @@ class TrialCallback(tune.Callback):
         """End the search if its time is over, or if no worker can start."""
         try:
             self.queue.check()
-            if self.budget.is_over:
+            self.budget.reserved_s = race_seconds(
+                list(self.trials.values()), seeds=len(self.search.race_seeds), parallel_runs=self.options.max_concurrent
+            )
+            if self.budget.is_over_for_trials:
                 raise TimeLimitError
         except Exception:
             ray.get(self.relay.end_all.remote())  # Tune waits for its processes, and they wait for results.
@@ -93,7 +96,8 @@ class TrialCallback(tune.Callback):
     def _begin(self, number: int) -> None:
         search, directory = self.search, trial_directory(self.search.out, number)
         if load_trial(directory) is None:
-            if self.follows_best and number >= UNCUT_TRIALS and (best := best_trial(self.trials.values())):
+            best = best_trial(self.trials.values())
+            if best is not None and self.options.follows_best(search) and number >= UNCUT_TRIALS:
                 known = [each.point for each in (*self.points.values(), *self.trials.values())]
                 self.points[number] = with_optimizer_of(
                     best.point, self.points[number], search.draw_trial, search.recipe, known=known

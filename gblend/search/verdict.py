@@ -32,7 +32,7 @@ class FinalResult:
     """The same with the names of rows that readers see."""
     legend: str
     headline: str
-    """The winner against no search. Empty if the comparison lacks that row."""
+    """The winner against no search."""
     facts: tuple[str, ...]
 
 
@@ -52,6 +52,7 @@ def compare_rows(directories: Mapping[str, Sequence[str]]) -> FinalResult | None
         for row, of_row in runs.items()
         if (count := sum(map(has_diverged, of_row)))
     ]
+    others = {row: name for row, name in BASELINES.items() if directories.get(row) != directories[WINNER]}
     return FinalResult(
         tables=tables,
         labelled_tables=tuple(
@@ -60,7 +61,7 @@ def compare_rows(directories: Mapping[str, Sequence[str]]) -> FinalResult | None
         ),
         legend=_legend(labels),
         headline=_against_no_search(tables[0], is_same=directories[WINNER] == directories.get(UNSEARCHED)),
-        facts=(*compare_with(tables[0], WINNER, BASELINES), *better_predictors(results, tables[0].split), *diverged),
+        facts=(*compare_with(tables[0], WINNER, others), *better_predictors(results, tables[0].split), *diverged),
     )
 
 
@@ -112,10 +113,11 @@ def _score_of(run: RunResult, name: str, split: str) -> HeadScore | None:
 
 def _against_no_search(table: ComparisonTable, *, is_same: bool) -> str:
     found, unsearched = table.row(WINNER), table.row(UNSEARCHED)
-    if found is None or unsearched is None:
-        return ""
+    assert found is not None
     seeds = seeds_text(len(found.seeds), "new seed")
     score = f"{decimal(table.score(found))} {table.split} {table.metric_label} with {seeds}"
+    if unsearched is None:
+        return f"The winner reaches {score}. The command of the search adds the comparison with no search."
     if is_same:
         return f"The search found nothing better than the recipe's own schedule, which reaches {score}."
     scores = f"{score}, against {decimal(table.score(unsearched))} for the recipe's own schedule"
@@ -169,7 +171,8 @@ def _legend(labels: Mapping[str, str]) -> str:
     meanings = {
         WINNER: "is the winner, trained again with new seeds.",
         UNSEARCHED: "is the recipe's own online, with your flags.",
-        PAPER_SCHEDULE: f"is the paper's schedule for this length. It and '{EQUAL}' have the winner's other settings.",
+        PAPER_SCHEDULE: f"is the paper's method with these super-epochs. It and '{EQUAL}' have the "
+        "winner's other settings.",
         RECIPE: "has equal weights and the settings without a search.",
     }
     return " ".join(f"'{labels[row]}' {meaning}" for row, meaning in meanings.items() if row in labels)

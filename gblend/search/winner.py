@@ -42,10 +42,15 @@ def select(trials: Sequence[Trial], race: Race | None, *, starts_from_recipe: bo
 
 
 def read_selection(out: str, trials: Sequence[Trial]) -> Selection | None:
-    """Return `select` for the search in a directory, with the last race that it has finished."""
-    race = read_about(out).get("race")
+    """Return `select` for the search in a directory."""
     starts_from_recipe = read_object(f"{out}/{SEARCH_FILE}").get(FROM_RECIPE, False)
-    return select(trials, Race.from_json(race) if race else None, starts_from_recipe=starts_from_recipe)
+    return select(trials, read_race(out), starts_from_recipe=starts_from_recipe)
+
+
+def read_race(out: str) -> Race | None:
+    """Return the last race that the search in a directory has finished."""
+    race = read_about(out).get("race")
+    return Race.from_json(race) if race else None
 
 
 def read_about(out: str) -> dict[str, Any]:

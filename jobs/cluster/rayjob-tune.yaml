@@ -18,7 +18,7 @@ metadata:
   name: gblend-tune
 spec:
   entrypoint: >-
-    gblend tune paper-r3d50 --data /shared/data --out /shared/search --space schedules --num-samples 16 --final-seeds 1 --gpus 8
+    gblend tune paper-r3d50 --data /shared/data --out /shared/search --space schedules --num-samples 8 --final-seeds 1 --gpus 8
   shutdownAfterJobFinishes: true
   # Two trials of eight GPUs train side by side; a search that is submitted again keeps those that ended.
   # The job replaces lost workers itself (--restarts). This retry is for the loss of the head node: the job continues on

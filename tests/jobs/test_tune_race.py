@@ -1,4 +1,4 @@
-"""One search of a built-in space from a poor start. Its time limit ends it before the race, and then it continues."""
+"""One search of a built-in space from a poor start. Its time limit ends its trials, and then it continues."""
 
 import json
 import time
@@ -24,12 +24,13 @@ def search(tmp_path_factory, ray_session):
     config, out = gb.recipes.features().with_settings(FLAGS), root / "out"
     tune = partial(gb.tune, data, config, out=out, final_seeds=[1, 2], compute=gb.ComputeConfig(parallel_runs=1))
     cost = tune(dry_run=True)
-    # On this clock, the last trial takes two days.
-    clock = SimpleNamespace(monotonic=lambda: time.monotonic() + 2 * DAY_S * (out / "trials/0007/end.json").exists())
+    # On this clock, the sixth trial leaves one minute, in which the time stands still.
+    now_s = time.monotonic()
+    clock = SimpleNamespace(monotonic=lambda: now_s + (DAY_S - 60) * (out / "trials/0005/end.json").exists())
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("gblend.search.budget.time", clock)
         limited = tune(time_limit_s=DAY_S)
-    assert not (out / "race").exists()
+    assert not (out / "final").exists()
     return SimpleNamespace(data=data, config=config, out=out, tune=tune, cost=cost, limited=limited, result=tune())
 
 
@@ -37,9 +38,9 @@ def results(folder: Path) -> list[dict]:
     return [json.loads(path.read_text()) for path in sorted(folder.rglob("result.json"))]
 
 
-def test_without_time_for_the_race_the_recipe_stays(search):
-    assert (search.limited.best_method, search.limited.best_config.optim) == ("online", search.config.optim)
-    assert "best.json is the recipe's own schedule" in search.limited.to_text()
+def test_the_trials_leave_time_for_the_race(search):
+    assert search.limited.best_config.optim.learning_rate == 4e-3
+    assert all(part in search.limited.to_text() for part in ("with 3 seeds", "Unfinished", "larger --time-limit-s"))
 
 
 def test_the_search_finds_a_higher_rate_and_beats_what_train_gives(search, tmp_path):

@@ -184,4 +184,4 @@ def test_a_custom_space_tunes_a_custom_method_whose_winner_can_be_trained(tone_d
     assert DWA in (tmp_path / "search" / "report.html").read_text()
     best = json.loads((tmp_path / "search" / "best.json").read_text())
     assert search.best_config == gb.recipes.small_cpu().with_settings(best["settings"])
-    assert "'found' is the best trial (" in repr(search)
+    assert "is best: " in repr(search)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from gblend.search.race import Race, entrants
+from gblend.search.race import Race, entrants, race_seeds
 from gblend.search.verdict import verdict
 from gblend.search.winner import select
 from tests.gblend.search.test_trial_results import trial
@@ -31,6 +31,16 @@ def test_the_two_best_and_a_cheap_one_meet_the_recipe():
     assert numbers(entrants(TRIALS)) == [0, 1, 2, 3]
     assert numbers(entrants(TRIALS, former_winner=4)) == [0, 1, 2, 3, 4]
     assert numbers(entrants([trial(0, 0.9), *TRIALS[1:]])) == [0]
+    assert entrants([trial(0, 0.1, state="running"), *TRIALS[1:]]) == []
+    assert numbers(entrants([*TRIALS, trial(7, 0.9), trial(8, 0.895, cost=2.0)])) == [0, 2, 7, 8]
+
+
+def test_a_recipe_that_diverges_with_a_further_seed_loses():
+    assert selection({0: (0.8, 0.0, 0.8), 3: (0.81, 0.81, 0.78)}).winner.number == 3
+
+
+def test_fewer_final_seeds_do_not_reopen_a_race():
+    assert race_seeds(0, [4], selection({}).race) == (1000, 1001)
 
 
 @pytest.mark.parametrize(
