@@ -136,13 +136,14 @@ def main() -> int:
     parser.add_argument("--check", action="store_true", help="exit with 1 if the gain or the time misses its limit")
     args = parser.parse_args()
     logging.getLogger("gblend").setLevel(logging.ERROR)  # High rates do not learn, as intended.
-    compositions: dict[str, list[Task]] = {}
+    compositions, setups = dict[str, list[Task]](), list[Setup]()
     for folder in args.digits:
         tasks = {}
         for level, optimizer in product(SNR_DB, RATES):
             data = digit_dataset(folder / level, out=args.out / folder.name / level / "data")
             setup = Setup(data=data.path, optimizer=optimizer, out=Path(data.path).with_name(optimizer))
             tasks[f"{level}, {optimizer}"] = digit_task(setup)
+            setups.append(setup)
         compositions[folder.name] = list(tasks.values())
         columns = {name: [task] for name, task in tasks.items()} | {"mean": compositions[folder.name]}
         print(f"{folder.name}\n{gains_text(columns)}\n", flush=True)
@@ -150,7 +151,7 @@ def main() -> int:
         name = Path(dataset.partition(":")[0]).name
         print(f"{gains_text({f'ResNets, {name}': [resnet_task(dataset, args.out / name)]})}\n", flush=True)
     every = [task for tasks in compositions.values() for task in tasks]
-    times = cpu_times(setup, every[-1][EQUAL].rate)
+    times = cpu_times(setups[-1], every[-1][EQUAL].rate)
     gains = {title: fmean(mean_by_seed(every, title)) - fmean(mean_by_seed(every, EQUAL)) for title in times}
     cells = [[title, gains[title] / gains[ONLINE], times[title]] for title in times]
     print(table(["all digits", "gain over that of online", "CPU time over that of equal"], cells))
