@@ -5,6 +5,7 @@ ray job submit --working-dir . -- \
 """
 
 import sys
+from functools import partial
 from typing import Any, Literal
 
 import gblend
@@ -84,7 +85,7 @@ def preprocess(
 
 def _preview(config: PreprocessConfig) -> Result:
     """Describe what a job will take, without writing to its dataset."""
-    estimate, cores = preview(config, cluster=connect)
+    estimate, cores = preview(config, cluster=partial(connect, uses_ray_data=True))
     if estimate is None:
         return Result(text="there is nothing to decode", data={"clips": 0})
     numbers = {

@@ -222,6 +222,7 @@ def _write_missing(
             in_dataset=plan.name in known,
             only_grows=plan.finished is not None and not is_made_of(plan.finished, manifest, plan.positions),
             shared_source=shared_sources.get(plan.name, ""),
+            digests=dataset_plan.digests,
         )
         for plan in plans.values()
     )

@@ -19,7 +19,8 @@ import logging
 import math
 import os
 import threading
-from collections.abc import Generator, Iterable, Sequence
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import cache
 from typing import Any, Literal, cast
 
@@ -29,11 +30,14 @@ from ray.data import ActorPoolStrategy
 from ray.exceptions import RayError
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
+from gblend.errors import InputError, JobError
 from gblend.pipelines.row_attempts import Attempts
 from gblend.process.durations import LINE_EVERY_S
 from gblend.process.logs import PROGRESS
 from gblend.process.machine_limits import GPU_LABEL, can_add_nodes, read_node_limits
-from gblend.storage.outputs import find_unshared, held_claims
+from gblend.process.node_check import MISMATCH, node_name
+from gblend.storage.files import writing_as
+from gblend.storage.outputs import new_owner, revoke
 
 logger = logging.getLogger(PROGRESS)
 
@@ -54,23 +58,40 @@ class WorkerError(RayError):
     """Workers of the cluster failed, although nothing is known to be wrong with a row. The text is one line."""
 
 
+class DeadlyRowError(JobError):
+    """The workers of a row have died too often."""
+
+
 def count_attempts() -> Any:
-    """Start an actor with `Attempts`, for `begin_row`. If it is killed, it starts again and counts from 0."""
+    """Start an actor with `Attempts`, for `attempt_row`. If it is killed, it starts again and counts from 0."""
     here = NodeAffinitySchedulingStrategy(ray.get_runtime_context().get_node_id(), soft=False)
     actor = ray.remote(Attempts).options(num_cpus=0, max_restarts=-1, max_task_retries=-1, scheduling_strategy=here)
-    return actor.remote(held_claims())
+    return actor.remote()
 
 
-def begin_row(attempts: Any, name: str) -> str | None:
-    """Return a problem if a row was begun too often, or this node does not see the output. Every step calls this first.
+@contextmanager
+def attempt_row(attempts: Any, name: str, *, claim: str | None = None) -> Iterator[None]:
+    """Work on a row during a ``with`` block. Earlier attempts at it write no more to the output with this claim.
 
-    A step returns such problems, and its own errors, as values in the row. Ray would turn an exception into a traceback
-    of several processes.
+    A step returns errors, also `DeadlyRowError`, as values in the row. Ray would turn an exception into a traceback of
+    several processes.
     """
-    begun, claims = cast(Any, ray.get(attempts.begin.remote(name)))
-    if begun > MAX_ATTEMPTS:
-        return f"its worker died {MAX_ATTEMPTS} times, mostly for lack of memory"
-    return find_unshared(claims)
+    with new_owner(claim) as owner:
+        begun, earlier = cast(Any, ray.get(attempts.begin.remote(name, owner)))
+        if begun > MAX_ATTEMPTS:
+            raise DeadlyRowError(f"its worker died {MAX_ATTEMPTS} times, mostly for lack of memory")
+        # A node that comes back has seconds until it ends itself, in which it must not oust its successor.
+        if earlier and not _is_node_alive():
+            raise JobError(f"Ray has given up {node_name()}")
+        for each in earlier:
+            revoke(each)
+        with writing_as(owner):
+            yield
+
+
+def _is_node_alive() -> bool:
+    node_id = ray.get_runtime_context().get_node_id()
+    return any(node["Alive"] for node in ray.nodes() if node["NodeID"] == node_id)
 
 
 def cpu_nodes_only() -> dict[str, str]:
@@ -156,13 +177,17 @@ def take_results(
     """Run the steps of a Ray dataset and yield each row as soon as it is finished. Closing it ends the tasks.
 
     ``steps`` has the resource and the `count_attempts` of each step. The log says for which of them the job waits.
+    A node that fails its check is an `InputError`.
     """
     batches: Any = iter(dataset.iter_batches(batch_size=None, batch_format="pyarrow", prefetch_batches=0))
     done = threading.Event()
     threading.Thread(target=_report_waits, args=(steps, done), daemon=True).start()
     try:
         for table in batches:
-            yield from table.to_pylist()
+            for row in table.to_pylist():
+                if row.get(MISMATCH):
+                    raise InputError(row[MISMATCH])
+                yield row
     except RayError as error:
         raise WorkerError(f"{type(error).__name__}: {' '.join(str(error).split())[-500:]}") from error
     finally:

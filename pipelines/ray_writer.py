@@ -13,21 +13,30 @@ sends a shard only through the step that it lacks. The second step decodes the v
 before frames are compressed, and uncompressed frames are too large to store.
 """
 
+import json
 from collections.abc import Generator, Iterable, Iterator
 from contextlib import closing
 from dataclasses import dataclass, replace
-from functools import partial
-from typing import Any, Literal, cast
+from itertools import chain
+from typing import Any, Literal
 
 import pyarrow as pa
 import ray
 from ray.data import TaskPoolStrategy
 
+from gblend.errors import GblendError
 from gblend.pipelines.decoding.subprocess_client import shared_decoder
+from gblend.pipelines.node_expectations import (
+    expect_file,
+    expect_job,
+    expect_media_store,
+    expect_packages,
+    require_same_media,
+)
 from gblend.pipelines.ray_rows import (
     WorkerError,
     actor_pool,
-    begin_row,
+    attempt_row,
     count_attempts,
     count_cpus,
     count_gpus,
@@ -46,8 +55,12 @@ from gblend.pipelines.shards.shard_task import (
     write_task,
 )
 from gblend.process.machine_limits import can_add_nodes
+from gblend.process.node_check import checked_actor, checked_task
 from gblend.schemas.features import FeatureSpec
 from gblend.schemas.layout import ShardDone
+from gblend.schemas.tables import AUDIO_URI
+from gblend.storage.files import is_local
+from gblend.storage.outputs import claim_of
 
 Row = dict[str, Any]
 
@@ -72,7 +85,16 @@ class RayEngine:
         self, tasks: Iterable[ShardTask], config: PreprocessConfig, *, work_s: float
     ) -> Generator[FinishedShard, None, None]:
         """Run `write_task` for every shard and yield each as soon as it is finished. Closing it ends the tasks."""
-        rows = [_to_row(source, group) for source, group in group_tasks(tasks)]
+        remaining, claim, has_paths = iter(tasks), claim_of(config.out), is_local(config.videos)
+        if (first := next(remaining, None)) is None:
+            return
+        groups = group_tasks(chain([first], remaining))
+        rows = [_to_row(source, group, with_digests=has_paths) for source, group in groups]
+        expected = expect_job() + expect_media_store(config.videos, next(iter(first.digests), ""))
+        with_flow = expected
+        if self.features.wants_gpu:
+            weights = expect_file(config.features.flow.raft_weights, role="the weights")
+            with_flow = [*expected, *expect_packages(["torchvision"]), *weights]
         most = max(1, min(count_cpus(work_s), len(rows)))  # Ray would warn of more tasks than rows.
         gpus, cpu_features, selector = self._gpus(), self.cpu_features, cpu_nodes_only()
         # Ray Data asks for machines for all steps together, so its own requests cannot have the selector of one step.
@@ -82,10 +104,12 @@ class RayEngine:
         if not gpus or cpu_features.modalities:
             steps.append(("CPU", attempts := count_attempts()))
             shards = shards.flat_map(
-                partial(
+                checked_task(
                     write_first if gpus else write_shard,
                     config=replace(config, features=cpu_features),
                     attempts=attempts,
+                    claim=claim,
+                    expectations=expected if gpus else with_flow,
                 ),
                 compute=TaskPoolStrategy(size=most if can_add_nodes() else None),
                 label_selector=selector,
@@ -93,8 +117,7 @@ class RayEngine:
         if gpus:
             steps.append(("GPU", attempts := count_attempts()))
             shards = shards.flat_map(
-                cast(Any, AddFlow),
-                fn_constructor_args=(config, attempts),
+                checked_actor(AddFlow, config, attempts, claim, expectations=with_flow),
                 compute=actor_pool(DECODERS_PER_GPU * count_gpus(), most=DECODERS_PER_GPU * gpus),
                 num_gpus=1 / DECODERS_PER_GPU,
                 num_cpus=0,  # Otherwise a small machine would have no CPU left for the first step.
@@ -115,15 +138,26 @@ class RayEngine:
         return count_gpus(can_be_added=True) if self.features.wants_gpu else 0
 
 
-def _to_row(source: str, tasks: Iterable[ShardTask]) -> Row:
+def _to_row(source: str, tasks: Iterable[ShardTask], *, with_digests: bool) -> Row:
     shards = [
-        {"name": task.name, "rows": to_bytes(task.rows), "in_dataset": task.in_dataset, "only_grows": task.only_grows}
+        {
+            "name": task.name,
+            "rows": to_bytes(task.rows),
+            "in_dataset": task.in_dataset,
+            "only_grows": task.only_grows,
+            "digests": json.dumps(_own_digests(task) if with_digests else {}),
+        }
         for task in tasks
     ]
     return {"source": source, "tasks": to_bytes(pa.Table.from_pylist(shards))}
 
 
-def write_shard(row: Row, config: PreprocessConfig, attempts: Any) -> Iterator[Row]:
+def _own_digests(task: ShardTask) -> dict[str, str]:
+    uris = (uri for name in ("uri", AUDIO_URI) if name in task.rows.column_names for uri in task.rows[name].to_pylist())
+    return {uri: task.digests[uri] for uri in uris if uri in task.digests}
+
+
+def write_shard(row: Row, config: PreprocessConfig, attempts: Any, claim: str | None) -> Iterator[Row]:
     """Run `write_task` for the shards of a row in a Ray task, which has this name on Ray's dashboard.
 
     Every shard yields a result, also after an error: if Ray repeats the task, it skips as many as it has already.
@@ -132,15 +166,19 @@ def write_shard(row: Row, config: PreprocessConfig, attempts: Any) -> Iterator[R
     error: str | None = row.get("error")
     with hold_source(row["source"], config):
         for values in from_bytes(row["tasks"]).to_pylist():
-            task = ShardTask(**{**values, "rows": from_bytes(values["rows"])})
+            task = ShardTask(**{**values, "rows": from_bytes(values["rows"]), "digests": json.loads(values["digests"])})
             result = {"name": task.name, "ledger": b"", "done": ""}
-            if error is None and (problem := begin_row(attempts, task.name)) is not None:
-                error = f"shard {task.name} could not be written: {problem}"
             if error is None:
                 try:
-                    shard = write_task(task, config)
+                    require_same_media({config.videos: task.digests})
+                    with attempt_row(attempts, task.name, claim=claim):
+                        shard = write_task(task, config)
+                    if shard.done.failed:
+                        require_same_media({config.videos: task.digests})
                 except ShardError as failure:
                     error = str(failure)
+                except (GblendError, OSError) as failure:
+                    error = f"shard {task.name} could not be written: {failure}"
                 else:
                     result |= {"ledger": to_bytes(shard.ledger), "done": shard.done.dumps()}
                     if row["source"]:  # A death at a later shard repeats the row, and must not count against this one.
@@ -148,21 +186,21 @@ def write_shard(row: Row, config: PreprocessConfig, attempts: Any) -> Iterator[R
             yield {**result, "error": error}
 
 
-def write_first(row: Row, config: PreprocessConfig, attempts: Any) -> Iterator[Row]:
+def write_first(row: Row, config: PreprocessConfig, attempts: Any, claim: str | None) -> Iterator[Row]:
     """Write the part of the shards of a row that needs no GPU, and pass the row on."""
-    *_, last = write_shard(row, config, attempts)
+    *_, last = write_shard(row, config, attempts, claim)
     yield {**row, "error": last["error"]}
 
 
 class AddFlow:
     """Adds flow to shards. An actor keeps its decoder, which has loaded the model."""
 
-    def __init__(self, config: PreprocessConfig, attempts: Any) -> None:
-        self.config, self.attempts = config, attempts
+    def __init__(self, config: PreprocessConfig, attempts: Any, claim: str | None) -> None:
+        self.config, self.attempts, self.claim = config, attempts, claim
 
     def __call__(self, row: Row) -> Iterator[Row]:
         """Add flow to a shard. If a clip fails now, the whole shard is written again, as it would be in one step."""
-        yield from write_shard(row, self.config, self.attempts)
+        yield from write_shard(row, self.config, self.attempts, self.claim)
 
 
 def to_bytes(table: pa.Table) -> bytes:

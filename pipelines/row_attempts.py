@@ -1,24 +1,23 @@
 """The actor that counts attempts. Every row waits for its start, so it is apart from the modules that need Ray Data."""
 
-from collections import Counter
-from collections.abc import Sequence
+from collections import Counter, defaultdict
 
 
 class Attempts:
-    """Counts how often the steps of a job began each row. An actor on the node of the driver, which ends with it."""
+    """Knows the attempts at each row of a step. An actor on the node of the driver, which ends with it."""
 
-    def __init__(self, claims: Sequence[str] = ()) -> None:
-        self._begun, self._claims, self._has_begun = Counter[str](), claims, False
+    def __init__(self) -> None:
+        self._begun, self._owners = Counter[str](), defaultdict[str, list[str]](list)
 
-    def begin(self, name: str) -> tuple[int, Sequence[str]]:
-        """Count an attempt. Return the number of attempts so far, and the driver's claims of its outputs."""
+    def begin(self, name: str, owner: str | None) -> tuple[int, list[str]]:
+        """Count an attempt. Return the number of attempts so far, and the owner files of the earlier ones."""
         self._begun[name] += 1
-        self._has_begun = True
-        return self._begun[name], self._claims
+        self._owners[name] += [owner] if owner else []
+        return self._begun[name], [each for each in self._owners[name] if each != owner]
 
     def has_begun(self) -> bool:
         """Whether any row has got a worker."""
-        return self._has_begun
+        return bool(self._owners)
 
     def forget(self, name: str) -> None:
         """Count from 0 again, after an attempt has succeeded."""

@@ -31,6 +31,20 @@ def write_clips(
     return names
 
 
+def write_two_classes(root: Path) -> None:
+    """Write 48 tiny videos to ``SPLIT/CLASS/``. Both brightness and pitch tell the class."""
+    rng, time_s = np.random.default_rng(0), np.arange(16_000) / 16_000
+    for split, count in (("train", 16), ("val", 4), ("test", 4)):
+        for label, darkest, pitch_hz in (("dark", 0, 300), ("bright", 128, 3000)):
+            (root / split / label).mkdir(parents=True)
+            for number in range(count):
+                images = rng.integers(darkest, darkest + 128, (8, 32, 32, 3), np.uint8)
+                samples = 0.3 * np.sin(2 * np.pi * pitch_hz * time_s) + rng.normal(0, 0.02, len(time_s))
+                write_video(
+                    root / split / label / f"{split}{label}{number}.mp4", images, samples, fps=8, rate_hz=16_000
+                )
+
+
 def write_clip(path: Path, *, seed: int, seconds: float, height: int, width: int, fps: int) -> None:
     """Write one video: a scrolling textured background, three moving textured patches, and two tones with noise."""
     rng = np.random.default_rng(seed)

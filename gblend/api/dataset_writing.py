@@ -6,6 +6,7 @@ import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import asdict
+from functools import partial
 from typing import Any
 
 from gblend.api.manifest import Manifest
@@ -31,7 +32,11 @@ def write_dataset(manifest: Manifest | PathLike, *, out: str, **settings: Any) -
     """Write a dataset, and return `gblend.Dataset.counts`. ``settings`` are other fields of `PreprocessConfig`."""
     embedded = _embedding_sources(out)
     with _manifest_file(manifest) as file, progress("preprocess", "clips") as bar:
-        summary = make_dataset(PreprocessConfig(manifest=file, out=out, **settings), step=bar.step, cluster=connect)
+        summary = make_dataset(
+            PreprocessConfig(manifest=file, out=out, **settings),
+            step=bar.step,
+            cluster=partial(connect, uses_ray_data=True),
+        )
     _log_summary(summary, embedded)
     return {name: value for name, value in asdict(summary).items() if name != "out"}
 

@@ -83,7 +83,7 @@ def on_devices(work: Callable[..., Summary], config: Any, device: Device, *, tit
         if is_on_cluster() or (device != "cpu" and torch.cuda.device_count() > 1):
             from gblend.workers.embed_workers import embed_on_cluster  # Only here, because Ray takes a second to load.
 
-            with connect():
+            with connect(uses_ray_data=True):
                 on_cluster = named("Ray Data", partial(embed_on_cluster, device=device))
                 return work(config, step=bar.step, embed_shards=on_cluster)
         if device == "cuda" and not torch.cuda.is_available():

@@ -32,6 +32,18 @@ def checksum_of_imports(path: str) -> str:
     first, name = _definition(path)
     if not _source_of(first):
         return _checksum(list(_bytecode(getattr(sys.modules[first], name), first, set())))
+    return _checksum(_imported_texts(first, name))
+
+
+def checksum_on_disk(path: str) -> str:
+    """Return the SHA-256 of all of your own code that a callable uses, without running its module; empty if unknown."""
+    module_name, _, name = path.partition("(")[0].partition(":")
+    source = _source_of(module_name)
+    own = [_as_text(statement, source) for statement in _used_statements(source, {name})]
+    return _checksum([*own, *_imported_texts(module_name, name)])
+
+
+def _imported_texts(first: str, name: str) -> list[str]:
     waiting: list[tuple[str, str | None]] = [(first, name)]
     seen, texts = set(waiting), set[str]()
     while waiting:
@@ -43,7 +55,7 @@ def checksum_of_imports(path: str) -> str:
             new = {each for each in _imports(statement, module_name) if _is_own(each[0], first)} - seen
             seen |= new
             waiting += new
-    return _checksum(sorted(texts))
+    return sorted(texts)
 
 
 def _checksum(texts: list[str]) -> str:

@@ -23,6 +23,7 @@ from gblend.errors import GblendError, JobError
 from gblend.inference.file_prediction import require_working
 from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.sources import EMPTY_FOLDER, Source
+from gblend.inference.stored_predictions import identify_clips, local_digests
 from gblend.pipelines.decoding.clip_types import ClipFailure, DecodeJob
 from gblend.pipelines.decoding.errors import DecoderCrashError
 from gblend.pipelines.decoding.subprocess_client import DecoderClient, shared_decoder
@@ -30,6 +31,7 @@ from gblend.process.durations import Step
 from gblend.process.global_state import compute_threads
 from gblend.process.logs import log_engine
 from gblend.process.machine_limits import count_cores, count_threads, is_on_cluster
+from gblend.storage.files import is_local
 from gblend.workers.session import connect
 
 MAX_AT_ONCE = 4
@@ -144,8 +146,15 @@ def _predict_on_cluster(
 ) -> Generator[tuple[Source, VideoPrediction], None, None]:
     """Predict videos in the actors of a cluster, which must be able to read them."""
     from gblend.workers.embed_workers import spread_rows
+    from gblend.workers.task_expectations import expect_prediction
 
-    rows = [{"at": at, "source": pickle.dumps(each.for_workers())} for at, each in enumerate(sources)]
+    def to_row(at: int, source: Source) -> dict[str, Any]:
+        has_path = source.contents is None and is_local(source.root)
+        media = local_digests(identify_clips([source], with_text=False)) if has_path else {}
+        return {"at": at, "source": pickle.dumps((source.for_workers(), media))}
+
+    rows = [to_row(at, source) for at, source in enumerate(sources)]
+    root, uri = next(((each.root, each.uri) for each in sources if each.contents is None), ("", ""))
     results = spread_rows(
         rows,
         PredictVideo,
@@ -154,6 +163,7 @@ def _predict_on_cluster(
             attempts,
         ),
         device=predictor.model.device,
+        expectations=expect_prediction(predictor.model.trained, root=root, uri=uri),
     )
     waiting, following = dict[int, VideoPrediction](), 0
     with closing(results):
@@ -176,19 +186,31 @@ class PredictVideo:
 
     def __call__(self, row: dict[str, Any]) -> dict[str, Any]:
         """Predict one video."""
-        from gblend.pipelines.ray_rows import begin_row
+        from gblend.pipelines.node_expectations import require_same_media
 
-        if problem := begin_row(self.attempts, str(row["at"])):
-            failure = ClipFailure(stage="open", reason=DecoderCrashError.reason, message=problem)
-            prediction = VideoPrediction(curves=failure, timeline=None)
-        else:
-            try:
-                prediction = self.predictor.predict(pickle.loads(row["source"]))
-            except (RuntimeError, ValueError) as error:
-                try:
-                    require_working(self.predictor.model, self.predictor.job)
-                except GblendError as fault:  # Such as an encoder that this machine lacks.
-                    return {"at": row["at"], "prediction": b"", "error": str(fault)}
-                failure = ClipFailure(stage="encode", reason="internal-error", message=str(error))
-                prediction = VideoPrediction(curves=failure, timeline=None)
+        source, media = pickle.loads(row["source"])
+        try:
+            require_same_media(media)
+            prediction = self._predict(str(row["at"]), source)
+            if isinstance(prediction.curves, ClipFailure):
+                require_same_media(media)
+        except GblendError as fault:
+            return {"at": row["at"], "prediction": b"", "error": str(fault)}
         return {"at": row["at"], "prediction": pickle.dumps(prediction), "error": ""}
+
+    def _predict(self, name: str, source: Source) -> VideoPrediction:
+        from gblend.pipelines.ray_rows import DeadlyRowError, attempt_row
+        from gblend.process.node_check import node_name
+
+        try:
+            with attempt_row(self.attempts, name):
+                return self.predictor.predict(source)
+        except DeadlyRowError as error:
+            failure = ClipFailure(stage="open", reason=DecoderCrashError.reason, message=str(error))
+        except (RuntimeError, ValueError) as error:
+            try:
+                require_working(self.predictor.model, self.predictor.job)
+            except GblendError as fault:  # Such as an encoder that this machine lacks.
+                raise JobError(f"{fault} (on {node_name()})") from fault
+            failure = ClipFailure(stage="encode", reason="internal-error", message=str(error))
+        return VideoPrediction(curves=failure, timeline=None)

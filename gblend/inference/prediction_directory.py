@@ -116,6 +116,7 @@ class PredictionDirectory:
         """Remove all parts but these, and mark the directory as complete."""
         for name in {*filter(PART_NAME.fullmatch, self.store.entries())} - {*parts}:
             self.store.remove(name)
+        self.store.clear_unfinished("")  # Of lost workers.
         if is_complete:
             self.store.put(SUCCESS_FILE, b"")
 

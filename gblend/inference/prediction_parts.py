@@ -8,7 +8,7 @@ import json
 import logging
 import pickle
 from collections import Counter
-from collections.abc import Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import asdict, dataclass, replace
@@ -33,6 +33,7 @@ from gblend.inference.stored_predictions import (
     Clip,
     identify_clips,
     keys_metadata,
+    local_digests,
     match_parts,
     update_part,
 )
@@ -44,6 +45,7 @@ from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas.layout import shard_name
 from gblend.schemas.tables import pc
 from gblend.storage.files import Store
+from gblend.storage.outputs import claim_of
 
 logger = logging.getLogger(__name__)
 
@@ -76,16 +78,23 @@ class PartWriter:
     views: Views
     out: str
 
-    def write(self, part: Part, step: Step = lambda *_: None) -> Counter[str]:
-        """Predict and write a part, and return the numbers of its failed clips by reason."""
+    def write(
+        self, part: Part, step: Step = lambda *_: None, *, after_failures: Callable[[], None] = lambda: None
+    ) -> Counter[str]:
+        """Predict and write a part, and return the numbers of its failed clips by reason.
+
+        If there are any, ``after_failures`` can raise an error before they are stored.
+        """
         predictions, sources = [], [clip.source for clip in part.clips]
         for each in predict_files(sources, self.model, self.job, views=self.views, looks_ahead=True, catches=True):
             predictions.append(each)
             step(len(predictions), len(sources), "")
         table = prediction_table(predictions, self.model.trained.inputs.by_key, rows=part.rows)
         metadata = {LIMITS_KEY: self.limits, **keys_metadata(clip.key for clip in part.clips)}
+        if reasons := count_reasons(table):
+            after_failures()
         write_part(Store(self.out), part.name, table, metadata)
-        return count_reasons(table)
+        return reasons
 
     @property
     def limits(self) -> bytes:
@@ -206,13 +215,17 @@ def _loses_unnamed(stored: pa.Table, new: pa.Table, *, has_fewer: bool) -> bool:
 def _write_on_cluster(
     parts: Sequence[Part], writer: PartWriter, device: Literal["cpu", "cuda"]
 ) -> Generator[tuple[Part, Counter[str]], None, None]:
-    from gblend.workers.embed_workers import spread_rows  # Only here, because Ray takes a second to load.
+    # Only here, because Ray takes a second to load.
+    from gblend.workers.embed_workers import spread_rows
+    from gblend.workers.task_expectations import expect_prediction
 
     def arguments(device: Literal["cpu", "cuda"], attempts: Any) -> tuple[Any, ...]:
-        return replace(writer, model=LoadedModel(writer.model.trained, device=device)), attempts
+        return replace(writer, model=LoadedModel(writer.model.trained, device=device)), attempts, claim_of(writer.out)
 
     rows = [{"at": at, "part": pickle.dumps(part)} for at, part in enumerate(parts)]
-    with closing(spread_rows(rows, PredictPart, arguments, device=device)) as results:
+    first = parts[0].clips[0].source
+    expected = expect_prediction(writer.model.trained, root=first.root, uri=first.uri)
+    with closing(spread_rows(rows, PredictPart, arguments, device=device, expectations=expected)) as results:
         for row in results:
             if row["error"]:
                 raise JobError(f"{parts[row['at']].name} could not be predicted: {row['error']}")
@@ -222,19 +235,24 @@ def _write_on_cluster(
 class PredictPart:
     """Predicts parts in an actor of a cluster, which loads the encoders with its first part."""
 
-    def __init__(self, writer: PartWriter, attempts: Any) -> None:
-        self.writer, self.attempts = writer, attempts
+    def __init__(self, writer: PartWriter, attempts: Any, claim: str | None) -> None:
+        self.writer, self.attempts, self.claim = writer, attempts, claim
         cv2.setNumThreads(1)  # Ray assigns the cores.
 
     def __call__(self, row: dict[str, Any]) -> dict[str, Any]:
         """Write one part, and return the numbers of its failed clips, or an error."""
-        from gblend.pipelines.ray_rows import begin_row
+        from gblend.pipelines.node_expectations import require_same_media
+        from gblend.pipelines.ray_rows import attempt_row
+        from gblend.process.node_check import node_name
 
-        reasons = Counter[str]()
+        reasons, problem, part = Counter[str](), "", pickle.loads(row["part"])
         try:
-            problem = begin_row(self.attempts, str(row["at"]))
-            if problem is None:
-                reasons = self.writer.write(pickle.loads(row["part"]))
+            require_same_media(media := local_digests(part.clips))
+            with attempt_row(self.attempts, str(row["at"]), claim=self.claim):
+                try:
+                    reasons = self.writer.write(part, after_failures=lambda: require_same_media(media))
+                except GblendError as error:  # Such as an encoder that this machine lacks.
+                    raise JobError(f"{error} (on {node_name()})") from error
         except Exception as error:
             problem = str(error) if isinstance(error, ValueError | GblendError) else f"{type(error).__name__}: {error}"
-        return {"at": row["at"], "reasons": json.dumps(reasons), "error": problem or ""}
+        return {"at": row["at"], "reasons": json.dumps(reasons), "error": problem}

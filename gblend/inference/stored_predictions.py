@@ -75,6 +75,17 @@ def identify_clips(sources: Sequence[Source], *, with_text: bool) -> list[Clip]:
     return clips
 
 
+def local_digests(clips: Iterable[Clip]) -> dict[str, dict[str, str]]:
+    """Return the digests that `identify_clips` has found of local files, by root and path."""
+    digests = defaultdict[str, dict[str, str]](dict)
+    for clip in clips:
+        # Texts come last, and have versions only if the model reads them.
+        for (root, uri), version in zip(clip.source.files(with_text=True), clip.versions, strict=False):
+            if version is not None:
+                digests[root][uri] = version.partition(" ")[0]
+    return {root: of_root for root, of_root in digests.items() if is_local(root)}
+
+
 def _identity(root: str, uri: str) -> str:
     """Name a file. A new signature leaves it the same, unless only a token tells which file a link means."""
     return f"{root if is_media(uri) else whole_link(root)}/{uri}"

@@ -6,7 +6,7 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from gblend.storage.files import Store
+from gblend.storage.files import Store, require_ownership
 from gblend.storage.own_files import delete_own
 
 FILE_BYTES = 1 << 18
@@ -37,6 +37,7 @@ class TensorBoard:
         if len(data) == self._stored_bytes:
             return
         if self._store.is_local:  # In place, because a running TensorBoard keeps the file open.
+            require_ownership()
             os.makedirs(self._store.root, exist_ok=True)
             with open(self._store.path(self._name), "ab") as file:
                 file.write(data[file.tell() :])

@@ -30,8 +30,9 @@ from gblend.search.trial_config import TrialConfig
 from gblend.search.trial_files import RUN_DIRECTORY, read_reached, trial_directory, write_reached
 from gblend.search.trial_relay import epoch_result
 from gblend.search.trial_results import TrialEpoch
+from gblend.storage.files import Store
 from gblend.workers.run_queue import RunQueue
-from gblend.workers.worker import TrainRun, WorkerProcess
+from gblend.workers.worker import TaskInputs, TrainRun, WorkerProcess
 
 SHARED_DIRECTORY = "shared"
 """Directory of runs that several trials build on, in that of the search."""
@@ -69,6 +70,11 @@ class TrialTask:
         """Expected time, without probes."""
         return float(self.config.epochs)
 
+    @property
+    def inputs(self) -> TaskInputs:
+        """What it reads."""
+        return TaskInputs(data=self.data, config=self.config, method=self.run.method)
+
     def work(self, process: WorkerProcess) -> bool:
         """Train the run, and return whether it is finished."""
         evaluator = TrialEvaluator(task=self)
@@ -105,6 +111,7 @@ class TrialEvaluator:
 
     def __post_init__(self) -> None:
         if distributed.rank() == 0:
+            Store(self.task.trial_directory).clear_unfinished("")
             self.epochs = list(read_reached(self.task.trial_directory))
             self.objectives = {each.epoch: each.value for each in self.epochs}
 

@@ -6,6 +6,7 @@
   not help, the error is a `StoreError`: one line with the URL and a hint, whatever exception the client of the store
   has raised. `gblend.storage.clients` chooses the credentials. Errors of local files are raised as they are.
 - Listings never come from a cache, because other processes write to the same directories.
+- A worker of a cluster changes files only while its attempt is their owner (`writing_as`).
 
 `Store` is for many files of one directory. It keeps its file system open, so that threads share the connections.
 """
@@ -49,6 +50,34 @@ the marker of an empty directory afterwards, which does no harm."""
 
 NO_SPACE = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 """Error numbers of a full disk, a used-up quota and a limit on file size."""
+
+
+class ReplacedError(StoreError):
+    """This process may write no more, because another one has got its work, or its job has ended."""
+
+
+_owners: list["Store"] = []
+"""The file that must exist for this process to write, if any. It holds for all threads."""
+
+
+@contextmanager
+def writing_as(owner: str | None) -> Iterator[None]:
+    """Let every write and deletion in a ``with`` block require an owner file (`gblend.storage.outputs.new_owner`)."""
+    _owners[:] = [] if owner is None else [Store(owner)]
+    try:
+        yield
+    finally:
+        _owners.clear()
+
+
+def require_ownership() -> None:
+    """Raise `ReplacedError` if the owner file of this process is gone. `Store` calls this before every change."""
+    for owner in _owners:
+        if owner.read("") is None:  # NFS asks its server when a file is opened, but not for every `stat`.
+            raise ReplacedError(
+                f"this worker may no longer write to {owner.url.rpartition('/')[0]}: it was replaced, or the files "
+                f"{CLAIM}* were deleted; when no other job writes there, run the same command again"
+            )
 
 
 @dataclass(slots=True)
@@ -100,7 +129,12 @@ class Store:
 
     def change(self, name: str, request: Callable[[Any, str], Response]) -> Response:
         """Like `request`, to write or delete. This is never tried without credentials."""
-        return self._repeat(self._client.authorized, name, request)
+
+        def as_owner(fs: Any, path: str) -> Response:
+            require_ownership()  # For each repetition, because an outage can outlast the ownership.
+            return request(fs, path)
+
+        return self._repeat(self._client.authorized, name, as_owner)
 
     def _repeat(self, attempt: Callable[..., Any], name: str, request: Callable[[Any, str], Response]) -> Response:
         path = self.path(name)
@@ -217,7 +251,7 @@ class Store:
     def move(self, name: str, target: str) -> None:
         """Rename a file or a directory. In a remote store, all files are copied before any is removed."""
         if self.is_local:
-            os.rename(self.path(name), self.path(target))
+            self.change(name, lambda _, path: os.rename(path, self.path(target)))
             return
         source = Store(f"{self.url}/{name}")
         for suffix in [f"/{each}" for each in source.find_files()] if source.is_directory() else [""]:
@@ -229,14 +263,18 @@ class Store:
         if self.is_local:
             for name in self.entries(directory):
                 if name.startswith(TEMPORARY):
-                    os.unlink(os.path.join(self.path(directory), name))
+                    self.remove(posixpath.join(directory, name))
 
     @contextmanager
     def _renamed(self, names: list[str]) -> Iterator[dict[str, str]]:
         """Yield temporary paths beside the final local ones, and rename the files when the block has succeeded.
 
         If it fails, the temporary files are deleted, so that they do not fill a disk that is full already.
+
+        A process that freezes between the last check of its owner and the rename replaces nothing either, if its
+        successor has called `clear_unfinished`.
         """
+        require_ownership()
         prefix = f"{TEMPORARY}{uuid.uuid4().hex[:12]}-"
         temporary = {}
         for name in names:
@@ -248,6 +286,7 @@ class Store:
                 yield temporary
                 for path in temporary.values():
                     sync(path)  # After a crash, a renamed file could otherwise lack its contents.
+            require_ownership()
             for name, path in temporary.items():
                 os.replace(path, self.path(name))
         except BaseException:

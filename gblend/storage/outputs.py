@@ -8,7 +8,11 @@ The file's name says which process it belongs to. On the same machine, the claim
 once. Jobs on other machines watch the contents, which a live job changes every few seconds. They remove a
 claim that stays the same, as that of a suspended job does. A job that finds its claim removed stops without saving.
 
-Workers on other nodes look for the same file (`find_unshared`). If they do not see it, their results would be lost.
+Workers on other nodes look for the same file (`find_claim`). If they do not see it, their results would be lost.
+
+A worker that Ray has given up may still run, and reach the storage. So each attempt at a task has an owner file beside
+the claim, which its writes require. That file is removed before the next attempt begins, and with its claim. No clock
+takes part in this.
 """
 
 import logging
@@ -19,7 +23,7 @@ import socket
 import threading
 import time
 import uuid
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -32,6 +36,9 @@ from gblend.storage.store_errors import DISK_FAULTS, DeniedError, ObjectError
 logger = logging.getLogger(__name__)
 
 CLAIM_NAME = re.compile(rf"{re.escape(CLAIM)}(?P<table>[0-9a-f]+)-(?P<pid>\d+)-(?P<start>\d+)-[0-9a-f]+")
+
+OWNER = ".owner-"
+"""Follows the name of a claim in the names of its owner files."""
 
 HEARTBEAT_S = 5.0
 """Time between two changes of a claim."""
@@ -50,9 +57,6 @@ RAY_WORKING_DIRECTORY = "/runtime_resources/working_dir_files/"
 
 _held: dict[str, Store] = {}
 """The claims of this process: directories by the name of the file."""
-
-_seen: set[str] = set()
-"""Claims of drivers that this process has found."""
 
 
 def require_writable_file(path: str) -> None:
@@ -118,30 +122,68 @@ def require_no_live_comparison(run: str) -> None:
         store = Store(job[1])
         for other in _other_claims(store):
             _require_void(store, other)
+        _remove_orphans(store)
 
 
 def held_claims() -> tuple[str, ...]:
-    """Return the paths of this process's claims, for `find_unshared`. Stores with URLs are the same for all nodes."""
-    return tuple(store.path(name) for name, store in list(_held.items()) if store.is_local)
+    """Return the paths or URLs of this process's claims."""
+    return tuple(f"{_location(store)}/{name}" for name, store in list(_held.items()))
 
 
-def find_unshared(claims: Sequence[str]) -> str | None:
-    """Return a line for the user if this node does not see an output directory of the driver."""
-    for claim in (claim for claim in claims if claim not in _seen):
-        deadline_s = time.monotonic() + VISIBLE_S
-        while not os.path.exists(claim):
-            if time.monotonic() > deadline_s:
-                return (
-                    f"the nodes do not share {os.path.dirname(claim)}: a worker on {socket.gethostname()} does not see "
-                    "what the job writes there; use a file system that all nodes mount at the same path, or a URL such "
-                    "as s3://bucket/directory"
-                )
-            time.sleep(0.5)
-            for folder in reversed(Path(claim).parents):  # Opening a directory makes NFS refresh it.
-                with suppress(OSError):
-                    os.scandir(folder).close()
-        _seen.add(claim)
-    return None
+def claim_of(directory: str) -> str | None:
+    """Return the innermost claim of this process that covers a directory; None if there is none."""
+    path = f"{_location(Store(directory))}/" if directory else ""
+    covering = (claim for claim in held_claims() if path.startswith(f"{claim.rpartition('/')[0]}/"))
+    return max(covering, key=len, default=None)
+
+
+def _location(store: Store) -> str:
+    return store.root if store.is_local else store.url.rstrip("/")
+
+
+def find_claim(claim: str) -> str | None:
+    """Return the claim of a driver if this node sees it."""
+    store, deadline_s = Store(claim), time.monotonic() + VISIBLE_S
+    while store.read("") is None:
+        if not store.is_local or time.monotonic() > deadline_s:
+            return None
+        time.sleep(0.5)
+        for folder in reversed(Path(claim).parents):  # Opening a directory makes NFS refresh it.
+            with suppress(OSError):
+                os.scandir(folder).close()
+    return claim
+
+
+@contextmanager
+def new_owner(claim: str | None) -> Iterator[str | None]:
+    """Yield the file of an attempt that may write during a ``with`` block (`gblend.storage.files.writing_as`).
+
+    Without a claim, there is none. If the claim is gone, that is a `JobError`.
+    """
+    if claim is None:
+        yield None
+        return
+    owner = f"{claim}{OWNER}{uuid.uuid4().hex[:12]}"
+    _write(Store(owner), "")
+    try:
+        if Store(claim).read("") is None:  # Only now, so that whoever removes the claim later finds the new file.
+            raise _lost_error(Store(claim.rpartition("/")[0]))
+        yield owner
+    finally:
+        revoke(owner)
+
+
+def revoke(owner: str) -> None:
+    """Let an attempt write no more."""
+    _remove(Store(owner), "")
+
+
+def _remove_orphans(store: Store) -> None:
+    """Remove the owner files whose claim is gone."""
+    names = store.entries()
+    for name in names:
+        if name.startswith(CLAIM) and name.partition(OWNER)[0] not in names:
+            _remove(store, name)
 
 
 def _try_renaming(store: Store, *, output: str) -> None:
@@ -271,6 +313,7 @@ def _acquire(store: Store) -> str:
         _held[name] = store
         try:
             others = _other_claims(store)
+            _remove_orphans(store)
         except BaseException:
             _withdraw(store, name)
             raise
@@ -366,6 +409,7 @@ def _write(store: Store, name: str, *, create: bool = True) -> None:
 def _withdraw(store: Store, name: str) -> None:
     try:
         _remove(store, name)
+        _remove_orphans(store)
     except OSError as error:  # It must not hide why the job ends. The claim is void when this process has ended.
         logger.warning(f"{name} could not be removed from {store.url}: {error}")
     finally:

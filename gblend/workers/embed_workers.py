@@ -11,18 +11,20 @@ from dataclasses import replace
 from functools import cached_property
 from typing import Any, Literal, cast
 
-import ray
-
 from gblend.data.embedding_source import SpeechSource
 from gblend.embedding.embed_dataset import EmbedConfig, ShardEmbedder
 from gblend.embedding.finished_dataset import write_column
 from gblend.embedding.transcribe_dataset import ShardTranscriber
-from gblend.errors import InputError
-from gblend.pipelines.ray_rows import actor_pool, begin_row, count_attempts, cpu_nodes_only, make_rows, take_results
+from gblend.errors import GblendError, InputError
+from gblend.pipelines.node_expectations import expect_job
+from gblend.pipelines.ray_rows import actor_pool, attempt_row, count_attempts, cpu_nodes_only, make_rows, take_results
 from gblend.process.machine_limits import can_add_nodes, read_node_limits
+from gblend.process.node_check import Expectation, checked_actor, node_name
 from gblend.schemas.layout import ShardDone
+from gblend.storage.outputs import claim_of
 from gblend.workers.placement import count_fitting_workers
 from gblend.workers.resources import cluster_nodes, this_node
+from gblend.workers.task_expectations import expect_models
 
 WORKER_BYTES = 2 * 1024**3
 """Memory for a worker without a GPU: a model, and a batch of frames in it."""
@@ -34,12 +36,14 @@ def spread_rows(
     make_arguments: Callable[[Literal["cpu", "cuda"], Any], tuple[Any, ...]],
     *,
     device: Literal["auto", "cpu", "cuda"],
+    expectations: Sequence[Expectation] = (),
 ) -> Generator[dict[str, Any], None, None]:
     """Yield the result for each row, as soon as it is there. Closing the generator ends the workers.
 
     ``worker`` is the class of the actors, which is called with a row and returns another one. ``make_arguments`` gets
-    the device of the actors and the actor that counts attempts (`gblend.pipelines.ray_rows.begin_row`), and returns the
-    arguments of ``worker``. The device auto takes GPUs if the cluster has some, or can add some.
+    the device of the actors and the actor that counts attempts (`gblend.pipelines.ray_rows.attempt_row`), and returns
+    the arguments of ``worker``. The device auto takes GPUs if the cluster has some, or can add some. Each node must
+    meet the ``expectations``, besides those of every job.
     """
     nodes, limits, grows = cluster_nodes(), read_node_limits(), can_add_nodes()
     places = count_fitting_workers(nodes, {"GPU": 1.0, "CPU": 1.0})
@@ -54,9 +58,9 @@ def spread_rows(
         unknown = len(rows) if grows else 0
         most = unknown if limits is None else limits.cpus
     attempts = count_attempts()
-    results = make_rows(rows, label_selector=None if on_gpus else cpu_nodes_only()).map(
-        cast(Any, worker),
-        fn_constructor_args=make_arguments("cuda" if on_gpus else "cpu", attempts),
+    arguments = make_arguments("cuda" if on_gpus else "cpu", attempts)
+    results = make_rows(rows, label_selector=None if on_gpus else cpu_nodes_only()).flat_map(
+        checked_actor(worker, *arguments, expectations=[*expect_job(), *expectations]),
         compute=actor_pool(places, most=min(max(places, most), len(rows))),
         num_gpus=1 if on_gpus else None,  # Ray Data adds a CPU.
     )
@@ -82,8 +86,10 @@ def embed_on_cluster(
             replace(embedder.config, device=device),
             embedder.source,
             attempts,
+            claim_of(embedder.config.data),
         ),
         device=device,
+        expectations=expect_models([embedder.source.model]),
     )
     with closing(workers):  # An error's traceback would keep the actors, and their CPUs.
         for row in workers:
@@ -95,8 +101,10 @@ def embed_on_cluster(
 class EmbedShard:
     """Embeds shards. An actor loads the encoder once, with its first shard."""
 
-    def __init__(self, kind: type[Embedder], config: Any, source: SpeechSource, attempts: Any) -> None:
-        self.kind, self.config, self.source, self.attempts = kind, config, source, attempts
+    def __init__(
+        self, kind: type[Embedder], config: Any, source: SpeechSource, attempts: Any, claim: str | None
+    ) -> None:
+        self.kind, self.config, self.source, self.attempts, self.claim = kind, config, source, attempts, claim
 
     @cached_property
     def embedder(self) -> Embedder:
@@ -106,21 +114,23 @@ class EmbedShard:
             # The encoder is faster than one core can decode, so each core decodes clips of its own.
             node = this_node()
             config = replace(config, threads=max(1, int(node.get("CPU", 1) // node.get("GPU", 1))))
-        embedder = self.kind(config)
+        try:
+            embedder = self.kind(config)
+        except InputError as error:  # The driver has loaded the same model.
+            raise InputError(f"on {node_name()}: {error}") from error
         if not embedder.source.is_same(cast(Any, self.source)):
             raise InputError(
-                f"{self.source.model} has other weights or code on {ray.util.get_node_ip_address()} than where the job "
+                f"{self.source.model} has other weights or code on {node_name()} than where the job "
                 "was started; copy the same files to all machines"
             )
         return embedder
 
     def __call__(self, row: dict[str, Any]) -> dict[str, Any]:
         """Embed one shard and return its ``done.json``, or an error."""
-        shard, done = row["shard"], ""
+        shard, done, problem = row["shard"], "", None
         try:
-            problem = begin_row(self.attempts, shard)
-            if problem is None:
+            with attempt_row(self.attempts, shard, claim=self.claim):
                 done = write_column(self.embedder, shard).dumps()
         except Exception as error:
-            problem = str(error) if isinstance(error, ValueError) else f"{type(error).__name__}: {error}"
+            problem = str(error) if isinstance(error, ValueError | GblendError) else f"{type(error).__name__}: {error}"
         return {"shard": shard, "done": done, "error": problem and f"shard {shard} could not be embedded: {problem}"}

@@ -18,7 +18,7 @@ from gblend.runs.evaluation_files import SplitScores
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.workers.session import connect
 from gblend.workers.train_runs import ray_engine
-from gblend.workers.worker import WorkerProcess
+from gblend.workers.worker import TaskInputs, WorkerProcess
 
 logger = logging.getLogger(__name__)
 
@@ -42,6 +42,11 @@ class EvaluationTask:
     def title(self) -> str:
         """Name in messages."""
         return f"evaluation of {self.run}"
+
+    @property
+    def inputs(self) -> TaskInputs:
+        """What it reads."""
+        return TaskInputs(data=self.data, run=self.run)
 
     def work(self, process: WorkerProcess) -> SplitScores:
         """Score the run, on all processes of a worker together."""

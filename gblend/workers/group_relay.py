@@ -1,6 +1,7 @@
 """The actor between the driver and a group of workers. It is apart, so that its process starts without PyTorch.
 
-All workers of a group take their task here. A group that has lost a worker and starts again gets the same task again.
+All workers of a group take their task here. If Ray Train replaces them by itself, as after an announced preemption
+or to resize an elastic group, the driver gives the new ones a new attempt.
 """
 
 import threading
@@ -14,6 +15,8 @@ class GroupRelay:
         self._task: list[Any] | None = None
         self._result: bytes | None = None
         self._controller: Any = None
+        self._placement_group: Any = None
+        self._mismatch: str | None = None
         self._has_workers = False
         self._end: str | None = None
         self._changed = threading.Condition()
@@ -25,6 +28,26 @@ class GroupRelay:
                 self._controller = controller
             return self._end
 
+    def place(self, placement_group: Any) -> None:
+        """Keep the placement group of new workers, and end the attempt of the former ones."""
+        with self._changed:
+            self._placement_group, self._task, self._has_workers = placement_group, None, False
+            self._changed.notify_all()
+
+    def placement_group(self) -> Any:
+        """Return that of the last workers; None if there were none."""
+        return self._placement_group
+
+    def refuse(self, mismatch: str) -> None:
+        """End the group, because one of its nodes differs from the driver."""
+        with self._changed:
+            self._mismatch, self._end = self._mismatch or mismatch, self._end or mismatch
+            self._changed.notify_all()
+
+    def mismatch(self) -> str | None:
+        """Return the line that `refuse` got first."""
+        return self._mismatch
+
     def wait_for_workers(self) -> str | None:
         """Return None when the workers have started, or why there will be none."""
         with self._changed:
@@ -32,11 +55,11 @@ class GroupRelay:
             return self._end
 
     def run(self, task: list[Any]) -> tuple[bytes | None, str | None]:
-        """Return the result of a task, or why the group has ended without one."""
+        """Return the result of a task, or why the group has ended without one. Neither: it has new workers."""
         with self._changed:
             self._task, self._result = task, None
             self._changed.notify_all()
-            self._changed.wait_for(lambda: self._result is not None or self._end is not None)
+            self._changed.wait_for(lambda: self._task is None or self._end is not None)
             return self._result, self._end
 
     def take(self) -> list[Any] | None:
@@ -47,11 +70,12 @@ class GroupRelay:
             self._changed.wait_for(lambda: self._task is not None or self._end is not None)
             return None if self._end is not None else self._task
 
-    def finish(self, result: bytes) -> None:
-        """Take the result of the task from the first worker."""
+    def finish(self, task: list[Any], result: bytes) -> None:
+        """Take the result of a task from the first worker, unless that has been replaced."""
         with self._changed:
-            self._task, self._result = None, result
-            self._changed.notify_all()
+            if task == self._task:
+                self._task, self._result = None, result
+                self._changed.notify_all()
 
     def close(self, reason: str) -> Any:
         """Hand out no more tasks. Return the controller if it must be aborted, because the workers ask for none."""

@@ -26,7 +26,7 @@ from gblend.workers.placement import groups_beside, resources_of
 from gblend.workers.resources import cluster_nodes
 from gblend.workers.restarts import TaskError
 from gblend.workers.run_queue import RunQueue, at_work
-from gblend.workers.worker import Worker, WorkerProcess
+from gblend.workers.worker import TaskInputs, Worker, WorkerProcess
 from gblend.workers.worker_log import Listener, error_reason, queue_on_this_node
 
 logger = logging.getLogger(__name__)
@@ -96,6 +96,11 @@ class TrainProbe:
     directory: str = ""
     needed: Mapping[str, str] = field(default_factory=dict)
     epochs: float = 1.0
+
+    @property
+    def inputs(self) -> TaskInputs:
+        """What it reads."""
+        return TaskInputs(data=self.data, config=cast(ProbeTask, ray.get(self.probes)).config)
 
     def work(self, process: WorkerProcess) -> State:
         """Train the probe, and return the measured losses."""

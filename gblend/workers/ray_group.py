@@ -13,8 +13,8 @@ import pickle
 import threading
 import time
 import traceback
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any, NoReturn, cast, get_args
 
@@ -22,22 +22,25 @@ import ray.train
 import ray.train.torch
 from ray.exceptions import RayError
 from ray.train.v2._internal.callbacks.datasets import DatasetsCallback
-from ray.train.v2._internal.execution.callback import ControllerCallback
+from ray.train.v2._internal.exceptions import WorkerGroupStartupFailedError
+from ray.train.v2._internal.execution.callback import ControllerCallback, WorkerGroupCallback
 
 from gblend.config import ComputeConfig
+from gblend.errors import InputError
 from gblend.networks import distributed
 from gblend.process.durations import Report
+from gblend.process.node_check import Expectation, call_checked, find_mismatch, send_later
 from gblend.process.termination import RunStoppedError
 from gblend.runs.run_files import RAY_PREFIX
 from gblend.storage.files import delete
-from gblend.storage.outputs import find_unshared
+from gblend.workers.attempt import Attempt, expect_worker, new_attempt
 from gblend.workers.group_relay import GroupRelay
-from gblend.workers.loopback_group import torch_config
 from gblend.workers.placement import resources_of
+from gblend.workers.process_group import torch_config
 from gblend.workers.ray_storage import ray_storage
 from gblend.workers.ray_worker import RayWorker, count_sharers
 from gblend.workers.restarts import FailureKind, TaskError, with_restarts
-from gblend.workers.worker import Worker, WorkerProcess, WorkerTask, run_task, set_up_process
+from gblend.workers.worker import Worker, WorkerProcess, WorkerTask, set_up_process
 from gblend.workers.worker_log import (
     Listener,
     Presence,
@@ -95,11 +98,12 @@ class RayGroup:
     def _run(self, task: WorkerTask, report: Report) -> Any:
         if self._fitting is None or not self._fitting.is_alive():
             self._start()
-        with self._listener.expect(report) as number:
-            # Within a list, the relay gets a reference, and only the workers read the task.
-            result, end = ray.get(self._relay.run.remote([ray.put((task, number))]))
+        result = end = None
+        while result is None and end is None:
+            with new_attempt(task, self._listener, report) as attempt:
+                result, end = ray.get(self._relay.run.remote(send_later(attempt)))  # Only the workers read it.
         if result is None:
-            self._raise_end(end)
+            self._raise_end(str(end))
         return pickle.loads(result)
 
     def _raise_end(self, reason: str) -> NoReturn:
@@ -107,6 +111,8 @@ class RayGroup:
         assert self._fitting is not None
         failure = None if self._stopped else self._failure
         self._fitting.join(STOP_TIMEOUT_S)
+        if (mismatch := ray.get(self._relay.mismatch.remote())) is not None:
+            raise InputError(mismatch)
         raise failure or RuntimeError(reason)
 
     def request_stop(self) -> None:
@@ -136,6 +142,10 @@ class RayGroup:
             traceback.clear_frames(error.__traceback__)
         self._listener.hear(Presence(worker=self._name, is_here=False))
         with suppress(RayError):
+            # Ray Train 2.60 keeps it until the job ends if the workers fail to start, as in `init_process_group`.
+            if (placement_group := cast(Any, ray.get(relay.placement_group.remote()))) is not None:
+                ray.util.remove_placement_group(placement_group)
+        with suppress(RayError):
             ray.get(relay.close.remote("its group has ended"))
 
     def _fit_trainer(self, relay: Any) -> None:
@@ -159,6 +169,7 @@ class RayGroup:
                 storage_filesystem=filesystem,
                 callbacks=[
                     cast(Any, _SendController(relay)),
+                    cast(Any, _CheckNodes(relay, expect_worker(compute))),
                     *([_ReportFailures(log, self._name)] if compute.restarts else []),
                 ],
             ),
@@ -188,8 +199,6 @@ def _work_on_tasks(settings: dict[str, Any]) -> None:
     relay, is_first, number = settings["relay"], ray.train.get_context().get_world_rank() == 0, 0
     set_up_process(compute)
     log.watch_for_stop()
-    if (problem := find_unshared(log.claims)) is not None:
-        ray.get(relay.close.remote(problem))  # An exception would only make Ray Train start the group again.
     distributed.barrier()
     if is_first:
         log.put(Presence(worker=settings["name"], is_here=True))
@@ -205,16 +214,20 @@ def _work_on_tasks(settings: dict[str, Any]) -> None:
         report=report,
     )
     while (sent := ray.get(relay.take.remote())) is not None:
-        task, number = ray.get(sent[0])
+        attempt = cast(Attempt, ray.get(sent[0]))
+        number, mismatch = attempt.number, find_mismatch(attempt.expectations)
+        if not distributed.all_true(mismatch is None, device=process.device):
+            if mismatch is not None:  # An exception would only make the driver start the group again.
+                ray.get(relay.refuse.remote(mismatch))
+            return
         try:
-            with log.forward():
-                result = run_task(task, process)
+            result = attempt.work(process, log)
         except RunStoppedError as error:
             distributed.barrier()  # The first worker writes last.
             ray.get(relay.close.remote(str(error)))
             return
         if is_first:
-            ray.get(relay.finish.remote(pickle.dumps(result)))
+            ray.get(relay.finish.remote(sent, pickle.dumps(result)))
         distributed.barrier()  # No worker asks for the next task before this one is marked as finished.
 
 
@@ -235,6 +248,33 @@ class _SendController(ControllerCallback):
         end: Any = ray.get(self.relay.set_controller.remote(ray.get_runtime_context().current_actor))
         if end is not None:
             raise RuntimeError(end)
+
+
+class _CheckNodes(WorkerGroupCallback):
+    """Checks the nodes of new workers, before Ray Train sends them anything that needs gblend."""
+
+    def __init__(self, relay: Any, expectations: Sequence[Expectation]) -> None:
+        self.relay, self.expectations = relay, expectations
+
+    @contextmanager
+    def on_worker_group_start(self) -> Iterator[None]:
+        try:
+            yield
+        except WorkerGroupStartupFailedError as error:  # Ray Train would try for ever, and without a message.
+            raise error.__cause__ or RuntimeError(str(error)) from None
+
+    def before_init_train_context(self, workers: Any) -> dict[str, list[Any]]:
+        ray.get(self.relay.place.remote(ray.get(workers[0].execute_async(ray.util.get_current_placement_group))))
+        imports = send_later(_import_worker)
+        for mismatch, _ in ray.get([each.execute_async(call_checked, self.expectations, imports) for each in workers]):
+            if mismatch is not None:
+                ray.get(self.relay.refuse.remote(mismatch))
+                raise InputError(mismatch)
+        return {}
+
+
+def _import_worker() -> None:
+    """To unpickle this function, a node has to import all that a worker needs."""
 
 
 class _ReportFailures(ray.train.UserCallback):

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict
 from functools import lru_cache, partial
 from itertools import groupby
-from typing import Any, cast
+from typing import cast
 
 import numpy as np
 import pyarrow as pa
@@ -27,7 +27,11 @@ from gblend.data.batches import Batch, read_batch
 from gblend.data.run_data import RunData
 from gblend.data.shared_loader import Failure
 from gblend.data.stored_clip_dataset import BatchIndex, StoredClipDataset
+from gblend.errors import InputError
+from gblend.pipelines.node_expectations import PACKAGES, expect_packages
+from gblend.process.node_check import MISMATCH, checked_task, expect_gblend
 from gblend.workers.resources import OPEN_SETS
+from gblend.workers.task_expectations import expect_dataset
 
 Columns = dict[str, np.ndarray]
 """A batch as columns with one row per clip: ``position``, ``enlarged``, ``labels.KEY``, ``arrays.NAME`` and
@@ -61,6 +65,8 @@ class RayLoader:
     def __init__(self, sets: Mapping[str, StoredClipDataset], *, readers: int, device: torch.device) -> None:
         self._sets = {name: ray.put(clips.without_metadata()) for name, clips in sets.items()}
         self._readers, self._device = readers, device
+        self._paths = {name: clips.reader.files.data for name, clips in sets.items()}
+        self._installation = [expect_gblend(), *expect_packages(PACKAGES)]
 
     def batches(self, name: str, modalities: tuple[str, ...], indices: Sequence[BatchIndex]) -> Iterator[Batch]:
         """Load batches of one set in order."""
@@ -71,9 +77,10 @@ class RayLoader:
         windows.context.execution_options.preserve_order = True
         windows.context.execution_options.resource_limits = ExecutionResources.for_limits(cpu=self._readers)
         windows.context.enable_progress_bars = False
+        # This worker has passed the check, and so stands for the driver.
+        expected = self._installation + expect_dataset(self._paths[name], modalities)
         loaded = windows.map_batches(
-            cast(Any, _load_windows),
-            fn_kwargs={"clips": self._sets[name], "modalities": modalities},
+            checked_task(_load_windows, expectations=expected, clips=self._sets[name], modalities=modalities),
             batch_size=None,
             batch_format="pyarrow",
             compute=TaskPoolStrategy(size=max(1, min(self._readers, len(tasks)))),  # Ray would warn of more.
@@ -144,6 +151,8 @@ def _load_windows(windows: pa.Table, *, clips: ray.ObjectRef, modalities: tuple[
 def _raise_failures(blocks: Iterable[Columns]) -> Iterator[Columns]:
     """Pass blocks on until one of them is a failure, and raise that."""
     for block in blocks:
+        if MISMATCH in block:
+            raise InputError(str(block[MISMATCH][0]))
         if FAILURE in block:
             raise Failure(**json.loads(str(block[FAILURE][0]))).as_error()
         yield block

@@ -14,11 +14,12 @@ from ray.exceptions import RayError
 from gblend.config import ComputeConfig
 from gblend.errors import InputError
 from gblend.process.durations import Report
-from gblend.storage.outputs import find_unshared
+from gblend.process.node_check import Checked, find_mismatch, send_later
+from gblend.workers.attempt import Attempt, expect_worker, new_attempt
 from gblend.workers.placement import count_fitting_workers, resources_of
 from gblend.workers.resources import OPEN_SETS, this_node
 from gblend.workers.restarts import with_restarts
-from gblend.workers.worker import WorkerTask, process_here, run_task
+from gblend.workers.worker import WorkerTask, process_here
 from gblend.workers.worker_log import Listener, Presence, TaskProgress, WorkerLog, task_error
 
 
@@ -41,21 +42,25 @@ class RayWorker:
 
     def _start(self) -> None:
         self._actor = (
-            ray.remote(WorkerActor)
+            ray.remote(Checked)
             .options(num_cpus=self._compute.cpus_per_worker, num_gpus=self._compute.gpus_per_worker)
-            .remote(self._name, self._compute, self._listener.log)
+            .remote()
         )
         if self._stopped:  # Before there was an actor to end.
             self.stop()
-        if (problem := self._get(self._actor.arrive.remote())) is not None:
-            raise InputError(problem)
+        make = send_later(partial(WorkerActor, self._name, self._compute, self._listener.log))
+        if (mismatch := self._get(self._actor.start.remote(expect_worker(self._compute), make))) is not None:
+            raise InputError(mismatch)
 
     def _run(self, task: WorkerTask, report: Report) -> Any:
         if self._actor is None:
             self._start()
         actor: Any = self._actor
-        with self._listener.expect(report) as number:
-            return self._get(actor.run.remote(task, number))
+        with new_attempt(task, self._listener, report) as attempt:
+            mismatch, result = self._get(actor.call.remote("run", attempt))
+        if mismatch is not None:
+            raise InputError(mismatch)
+        return result
 
     def _get(self, call: Any) -> Any:
         try:
@@ -80,27 +85,22 @@ class RayWorker:
 
 
 class WorkerActor:
-    """The actor."""
+    """What the actor holds, once its node has passed the check."""
 
     def __init__(self, name: str, compute: ComputeConfig, log: WorkerLog) -> None:
-        self._name, self._log, self._task = name, log, 0
+        self._log, self._task = log, 0
         self._process = process_here(
             compute,
             sharers=count_sharers(compute, here=1),
             report=lambda share, note: log.put(TaskProgress(task=self._task, share=share, note=note)),
         )
+        log.watch_for_stop()
+        log.put(Presence(worker=name, is_here=True))
 
-    def arrive(self) -> str | None:
-        """Tell the driver that this worker has started. Return why it cannot work on its node, if it cannot."""
-        self._log.watch_for_stop()
-        self._log.put(Presence(worker=self._name, is_here=True))
-        return find_unshared(self._log.claims)
-
-    def run(self, task: WorkerTask, number: int) -> Any:
-        """Return the result of a task."""
-        self._task = number
-        with self._log.forward():
-            return run_task(task, self._process)
+    def run(self, attempt: Attempt) -> tuple[str | None, Any]:
+        """Return how this node differs from the driver, or else the result of a task."""
+        self._task, mismatch = attempt.number, find_mismatch(attempt.expectations)
+        return mismatch, None if mismatch else attempt.work(self._process, self._log)
 
 
 def count_sharers(compute: ComputeConfig, *, here: int) -> int:

@@ -4,6 +4,7 @@ A plain ``ray.init()`` would join any cluster on the machine, write an authentic
 listen on all interfaces, send requests to cloud metadata addresses, and print much. So its defaults are set here.
 """
 
+import gc
 import json
 import logging
 import os
@@ -15,8 +16,10 @@ from pathlib import Path
 from typing import Any
 
 from gblend.errors import ClusterError
+from gblend.process.collector import THRESHOLDS
 from gblend.process.global_state import environment_variables, log_levels
 from gblend.process.import_path import PACKAGE, has_other_gblend, import_path
+from gblend.process.invocation import current_invocation
 from gblend.process.machine_limits import CLUSTER_CONFIG_FILE, count_cores, free_memory_bytes
 from gblend.process.system import machine_free_bytes, require_unix, short_temporary_directory
 from gblend.process.termination import keep_sigterm_handler
@@ -47,7 +50,7 @@ NO_USAGE_STATS = {"RAY_USAGE_STATS_ENABLED": "0"}
 ONE_THREAD = {"OMP_NUM_THREADS": "1"}
 
 WORKER_SETUP = {"worker_process_setup_hook": "gblend.process.collector.collect_rarely"}
-"""What the workers of a private cluster, or of a submitted job without a hook, call before they import PyTorch."""
+"""What the workers of a private cluster call before they import PyTorch."""
 
 SCRATCH_PREFIX = "gb-"
 """Prefix of the directories of private clusters."""
@@ -69,6 +72,8 @@ def connect(*, num_cpus: int | None = None, uses_ray_data: bool = False) -> Iter
     import ray  # Only here, because it takes a second, and few jobs on a single machine need it.
 
     require_unix("a job on Ray")
+    if uses_ray_data:
+        refuse_ray_client("Ray Data")
     if ray.is_initialized():
         yield
         return
@@ -91,6 +96,18 @@ def connect(*, num_cpus: int | None = None, uses_ray_data: bool = False) -> Iter
             ray.shutdown()
             if scratch is not None:
                 scratch.remove()
+
+
+def refuse_ray_client(library: str) -> None:
+    """Raise `ClusterError` if this process uses a ``ray://`` address, through which this library does not work."""
+    import ray
+    from ray.util.client import ray as client
+
+    if client.is_connected() if ray.is_initialized() else os.environ.get("RAY_ADDRESS", "").startswith("ray://"):
+        raise ClusterError(
+            f"this job needs {library}, which does not work through Ray Client (ray://); unset RAY_ADDRESS, and submit "
+            f"it: ray job submit --address http://HEAD:8265 -- {current_invocation().command or 'python SCRIPT'}"
+        )
 
 
 def _start(num_cpus: int | None) -> Scratch | None:
@@ -179,8 +196,9 @@ def _added_runtime_env() -> dict[str, Any]:
     if has_other_gblend(os.curdir) and "PYTHONPATH" not in of_job:
         # Workers search the driver's directory, where a clone would hide an editable installation.
         variables["PYTHONPATH"] = os.pathsep.join([str(PACKAGE.parent), "${PYTHONPATH}"])
-    # Only the driver of a submitted job shows that gblend can be imported on the cluster, also by Ray's own actors.
-    hook = WORKER_SETUP if job and WORKER_SETUP.keys().isdisjoint(submitted) else {}
+    # Ray sends a lambda by value. With a name, no worker would start on a node without gblend, not even to report that.
+    set_up = dict.fromkeys(WORKER_SETUP, lambda: gc.set_threshold(*THRESHOLDS))
+    hook = set_up if job and set_up.keys().isdisjoint(submitted) else {}
     return {"env_vars": variables, **hook}
 
 

@@ -27,12 +27,13 @@ from typing import Any, Protocol, runtime_checkable
 import cv2
 import torch
 
-from gblend.config import ComputeConfig
+from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.custom_code import is_user_file
 from gblend.data.run_data import RunData, load_run_data, without_test
 from gblend.data.shared_loader import LoaderSettings, describe_reading
 from gblend.errors import GblendError
 from gblend.estimation.probes import SubmitProbes
+from gblend.methods.own_settings import with_own_settings
 from gblend.networks import distributed
 from gblend.process.durations import Report
 from gblend.runs.plan import Plan, PlannedRun
@@ -151,9 +152,24 @@ def error_text(error: BaseException) -> str:
     return f"{text}{where}" if text and is_clear else f"{type(error).__name__}: {text}{where}"
 
 
+@dataclass(frozen=True, kw_only=True, slots=True)
+class TaskInputs:
+    """What a task reads outside of the job's output (`gblend.workers.task_expectations`)."""
+
+    data: str
+    config: TrainConfig | None = None
+    """Settings of the model that it makes."""
+    method: str = ""
+    run: str = ""
+    """A finished run that it loads."""
+
+
 @runtime_checkable
 class WorkerTask(Protocol):
-    """Work for a worker. It is sent to the process, so it consists of plain values."""
+    """Work for a worker. It is sent to the process, so it consists of plain values.
+
+    A task that reads files names them in the attribute ``inputs``, and one that writes has a ``directory``.
+    """
 
     @property
     def title(self) -> str:
@@ -214,6 +230,12 @@ class TrainRun:
     def epochs(self) -> float:
         """Expected time, in model epochs."""
         return self.run.network_epochs
+
+    @property
+    def inputs(self) -> TaskInputs:
+        """What it reads."""
+        method = self.run.spec.method
+        return TaskInputs(data=self.plan.data, config=with_own_settings(method, self.plan.config), method=method)
 
     def work(self, process: WorkerProcess) -> RunResult:
         """Train the run."""

@@ -24,7 +24,6 @@ from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 from gblend.config import ComputeConfig
 from gblend.process.durations import LINE_EVERY_S, Report, Timer
 from gblend.process.termination import exit_after, is_stop_requested, request_stop
-from gblend.storage.outputs import held_claims
 from gblend.workers.placement import amounts_text, resources_of
 from gblend.workers.restarts import TaskError, failure_kind
 from gblend.workers.worker import error_text
@@ -73,6 +72,8 @@ def error_reason(error: BaseException) -> str:
     cause = root_cause(error)
     if type(cause) is RayError:  # The error could not be pickled. Ray sends its traceback instead.
         return str(cause).strip().splitlines()[-1]
+    if getattr(cause, "actor_init_failed", False):  # Ray has only the text of the exception.
+        return f"its process could not start: {str(cause).strip().splitlines()[-1]}"
     return PROCESS_LOST if isinstance(cause, RayError) else error_text(cause)
 
 
@@ -130,8 +131,6 @@ class WorkerLog:
     """The workers' end of the queue. It can be sent to them."""
 
     queue: Queue
-    claims: tuple[str, ...] = field(default_factory=held_claims)
-    """The driver's claims of its outputs, which every worker must see (`gblend.storage.outputs`)."""
     stop_name: str = field(default_factory=lambda: f"gblend-stop-{uuid.uuid4().hex}")
     """Name of an actor whose existence asks the workers to stop. A busy actor takes no call, and the thread of a worker
     of Ray Train no signal."""

@@ -1,8 +1,8 @@
 """The work on one shard, which is the same for every engine (`gblend.pipelines.engines`)."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, nullcontext
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from itertools import groupby
 
 import pyarrow as pa
@@ -34,6 +34,8 @@ class ShardTask:
     """Whether it is finished and was made from other rows, so that it only gets modalities."""
     shared_source: str = ""
     """A remote video that neighbouring tasks read too, so that one download serves all. Empty if there is none."""
+    digests: Mapping[str, str] = field(default_factory=dict)
+    """What the driver has found of the media files of the job (`gblend.pipelines.shards.media_digests`)."""
 
 
 def group_tasks(tasks: Iterable[ShardTask]) -> Iterator[tuple[str, Iterator[ShardTask]]]:

@@ -1,7 +1,11 @@
-"""PyTorch's process group on a cluster that listens on loopback alone, such as the private one.
+"""How the workers of a group find each other, to form PyTorch's process group.
+
+Gloo listens on the address of the host name, which Debian and Ubuntu resolve to 127.0.1.1. So each worker names the
+interface that has its Ray address. Runs on GPUs use NCCL alone, for which Ray Train sets no interface either. It keeps
+its own choice: that ignores host names, prefers InfiniBand, and may come from ``nccl.conf``.
 
 Ray Train 2.60 and 2.61 always let workers meet at a ``TCPStore``, which listens on all interfaces and asks for no
-token. These workers share a machine, so they meet at a file.
+token. On a cluster that listens on loopback alone, such as the private one, they meet at a file instead.
 """
 
 import os
@@ -11,6 +15,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any
 
+import psutil
 import ray
 import ray.train
 import torch.distributed as dist
@@ -24,8 +29,32 @@ _RayBackend: Any = TorchConfig().backend_cls
 def torch_config(*, has_gpus: bool) -> TorchConfig:
     """Return how the workers of a group on the connected cluster find each other."""
     if any(node["NodeManagerAddress"] != "127.0.0.1" for node in ray.nodes()):
-        return TorchConfig()
+        return _NetworkConfig()
     return _LoopbackConfig(backend="nccl" if has_gpus else "gloo", directory=process_scratch())
+
+
+class _NetworkConfig(TorchConfig):
+    @property
+    def backend_cls(self) -> Any:
+        return _NetworkBackend
+
+
+class _NetworkBackend(_RayBackend):
+    def on_start(self, worker_group: Any, backend_config: TorchConfig) -> None:
+        worker_group.execute(_choose_interface)
+        super().on_start(worker_group, backend_config)
+
+
+def _choose_interface() -> None:
+    if (name := interface_of(ray.util.get_node_ip_address())) is not None:
+        os.environ.setdefault("GLOO_SOCKET_IFNAME", name)
+
+
+def interface_of(address: str) -> str | None:
+    """Return the interface of this machine that has an address or a host name; None if none has, as behind NAT."""
+    wanted = {each[4][0] for each in socket.getaddrinfo(address, None)}
+    interfaces = psutil.net_if_addrs().items()
+    return next((name for name, own in interfaces if any(each.address in wanted for each in own)), None)
 
 
 @dataclass

@@ -1,0 +1,114 @@
+"""What training and inference expect of a node (`gblend.process.node_check`): dataset, weights and custom code.
+
+The driver looks again for every attempt. So labels that are corrected on shared storage during a job are no mismatch.
+"""
+
+import os
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from functools import partial
+from importlib import import_module
+
+from gblend.config import TrainConfig
+from gblend.config.code_checksum import checksum_on_disk
+from gblend.embedding.extractor import LIBRARIES
+from gblend.errors import InputError
+from gblend.methods import is_custom
+from gblend.networks.backbones.hub import cached_revision
+from gblend.pipelines.node_expectations import ACCESS, COPY, expect_file, expect_media_store, expect_packages
+from gblend.process.node_check import Expectation, expect
+from gblend.runs.trained_network import TrainedNetwork
+from gblend.schemas.features import fingerprint_of
+from gblend.schemas.layout import CLIPS_FILE, DATASET_FILE, feature_file
+from gblend.schemas.run import CHECKPOINT_FILE
+from gblend.storage.dataset_files import read_dataset_info, read_done
+from gblend.storage.files import Store
+from gblend.workers.worker import TaskInputs
+
+SAMPLED_SHARDS = 128
+"""Most shards of a dataset on a path that are looked at. The checksums of all others are in its index, but the index
+shows neither an interrupted copy nor added modalities."""
+
+MODEL_FILES = (".json", ".safetensors", ".bin", ".pt", ".pth")
+
+
+def expect_inputs(inputs: TaskInputs | None) -> list[Expectation]:
+    """Return what a task with these inputs expects."""
+    if inputs is None:
+        return []
+    config = inputs.config
+    expectations = expect_dataset(inputs.data, () if config is None else config.modalities)
+    expectations += expect_file(inputs.run and f"{inputs.run}/{CHECKPOINT_FILE}", role="the model")
+    expectations += expect_models(filter(is_custom, [inputs.method]))
+    return expectations if config is None else expectations + _expect_start(config)
+
+
+def _expect_start(config: TrainConfig) -> list[Expectation]:
+    """Expect all that a new model is made of."""
+    encoders = config.model.encoders
+    pretrained = [encoders.paths()[modality] for modality in encoders.pretrained()]
+    expectations = expect_models([*config.custom_code().values(), *pretrained])
+    for path in (config.model.visual_weights, config.model.audio_weights):
+        expectations += expect_file(path, role="the weights")
+    for name in pretrained:
+        if revision := cached_revision(name):
+            remedy = "copy the driver's cache (HF_HOME) to that node, or let it download NAME@REVISION"
+            expectations += expect(f"the weights of {name}", partial(_find_revision, name, revision), remedy=remedy)
+    return expectations
+
+
+def _find_revision(name: str, of_driver: str) -> str | None:
+    can_download = not import_module("huggingface_hub.constants").HF_HUB_OFFLINE
+    revision = cached_revision(name) or (of_driver if can_download else "")
+    return f"revision {revision[:12]}" if revision else None
+
+
+def expect_prediction(trained: TrainedNetwork, *, root: str, uri: str) -> list[Expectation]:
+    """Return what predictions expect, given one of their files. The model itself comes from the driver."""
+    names = [name for source in trained.inputs.encoders.values() for name in (source.encoder, source.recogniser)]
+    return expect_models([*trained.config.custom_code().values(), *names]) + expect_media_store(root, uri)
+
+
+def expect_models(names: Iterable[str]) -> list[Expectation]:
+    """Expect the package and the local files of each ``library:MODEL``, and the code of each ``module:name``."""
+    expectations: list[Expectation] = []
+    for name in names:
+        module, _, model = name.partition(":")
+        if module in LIBRARIES:
+            expectations += expect_packages([module])
+            for file in sorted(os.listdir(model)) if os.path.isdir(model) else ():
+                if file.endswith(MODEL_FILES):
+                    expectations += expect_file(f"{model}/{file}", role="the model file")
+        elif model and module != "__main__":
+            remedy = "install the same code on all nodes, or upload it with `ray job submit --working-dir .`"
+            expectations += expect(f"the code of {name}", partial(_describe_code, name), remedy=remedy)
+    return expectations
+
+
+def _describe_code(name: str) -> str | None:
+    return f"checksum {checksum[:12]}" if (checksum := checksum_on_disk(name)) else None
+
+
+def expect_dataset(data: str, modalities: Sequence[str]) -> list[Expectation]:
+    """Expect the same clips, labels and stored checksums. Without ``modalities``, all of them count."""
+    remedy = COPY if Store(data).is_local else ACCESS
+    return expect(f"the dataset {data}", partial(_describe_dataset, data, tuple(modalities)), remedy=remedy)
+
+
+def _describe_dataset(data: str, modalities: tuple[str, ...]) -> str | None:
+    store = Store(data)
+    if store.info(DATASET_FILE) is None:
+        return None
+    info = read_dataset_info(data)
+    names = [shard.name for shard in info.shards if shard.clips]
+    columns = {name: spec.describe() for name, spec in info.columns.items() if name in modalities or not modalities}
+    contents: list[object] = [info.index, info.annotations, names, columns]
+    if store.is_local:  # Nodes have no copies of their own at one URL.
+        contents.append(info.annotations and store.size(info.annotations))
+        files = [CLIPS_FILE, *map(feature_file, modalities or info.stored_modalities)]
+        for shard in names[:: -(1 + len(names) // SAMPLED_SHARDS)]:  # From the end, which a copy reaches last.
+            contents += [store.size(f"{shard}/{file}") for file in files]
+            with suppress(InputError):  # Local shards are read without it, so it may be damaged for the driver too.
+                done = read_done(store, shard)
+                contents += [done and done.checksums.get(file) for file in files]
+    return f"checksum {fingerprint_of(contents)[:12]}"

@@ -1,0 +1,96 @@
+"""What jobs expect of their nodes (`gblend.process.node_check`): packages, the output, and input files.
+
+Files are compared by samples of their bytes, and never by their times. So equal copies on local disks pass.
+"""
+
+import os
+from collections.abc import Iterable, Mapping
+from functools import partial
+from importlib.metadata import distributions
+from importlib.util import find_spec
+
+from gblend.errors import InputError
+from gblend.pipelines.shards.media_digests import digest_media
+from gblend.process.node_check import INSTALL, Expectation, expect, expect_gblend, mismatch_text
+from gblend.storage.files import Store
+from gblend.storage.outputs import find_claim, held_claims
+from gblend.storage.store_errors import ObjectError
+
+PACKAGES = ("av", "cv2", "numpy", "pyarrow", "torch", "torchaudio")
+"""Modules whose versions affect shards, weights or predictions."""
+
+OPENCV = tuple(f"opencv{contrib}-python{headless}" for contrib in ("-contrib", "") for headless in ("-headless", ""))
+
+COPY = "give that node the same files at the same path, or use storage that all nodes share"
+ACCESS = "give all nodes the same packages, credentials and settings for this store"
+
+MediaDigests = Mapping[str, Mapping[str, str]]
+"""The driver's digests of local media files, by root and path."""
+
+
+def expect_job() -> list[Expectation]:
+    """Return what every job expects: its installation, and that the nodes see what it writes."""
+    expectations = [expect_gblend(), *expect_packages(PACKAGES)]
+    for claim in held_claims():
+        directory = claim.rpartition("/")[0]
+        remedy = "use a file system that all nodes mount at the same path, or a URL such as s3://bucket/directory"
+        remedy = f"the nodes do not share {directory}: {remedy if Store(directory).is_local else ACCESS}"
+        expectations += expect("the output of the job", partial(find_claim, claim), remedy=remedy)
+    return expectations
+
+
+def expect_packages(modules: Iterable[str], *, in_any_version: bool = False) -> list[Expectation]:
+    """Expect the packages of these modules. Builds of one version, such as for CPUs and for CUDA, count as equal."""
+    observe = _find_package if in_any_version else _package_version
+    return [each for name in modules for each in expect(f"the package {name}", partial(observe, name), remedy=INSTALL)]
+
+
+def _find_package(module: str) -> str | None:
+    return None if find_spec(module) is None else "an unknown version"
+
+
+def _package_version(module: str) -> str | None:
+    installed = (each for name in (OPENCV if module == "cv2" else (module,)) for each in distributions(name=name))
+    unknown = _find_package(module)
+    return unknown and next((f"version {each.version.partition('+')[0]}" for each in installed), unknown)
+
+
+def expect_file(path: str | None, *, role: str) -> list[Expectation]:
+    """Expect a file, such as one with weights. One on the web may be in a node's cache, and is not asked for."""
+    if not path or (store := Store(path)).is_web:
+        return []
+    return expect(f"{role} {path}", partial(_describe_file, path), remedy=COPY if store.is_local else ACCESS)
+
+
+def _describe_file(path: str) -> str | None:
+    store = Store(path)
+    if store.is_local:
+        folder, name = os.path.split(store.root)
+        digest = digest_media(folder, [name], follow_links=True).get(name)
+        return digest and f"checksum {digest}"
+    try:
+        size = store.size("")
+    except ObjectError:  # If this object is denied to the driver too, no node is the cause.
+        return None
+    return None if size is None else f"{size} bytes"
+
+
+def expect_media_store(root: str, uri: str) -> list[Expectation]:
+    """Expect access to a remote root, by one of its files. Otherwise a node's missing rights would fail clips."""
+    if not uri or Store(root).is_local or "::" in root or ".." in uri.split("/"):
+        return []
+    return expect_file(f"{root}/{uri}", role="the media file")
+
+
+def require_same_media(media: MediaDigests) -> None:
+    """Raise `InputError` if this node lacks a media file of a row, or has another one under that name.
+
+    A step calls this before the row, and again if clips have failed, because the node may have lost a mount meanwhile.
+    As expectations of the job, all files would be opened by every new worker.
+    """
+    for root, expected in media.items():
+        digests = digest_media(root, expected, follow_links=True)  # The driver has left out what links may not reach.
+        for uri, digest in expected.items():
+            if digests.get(uri) != digest:
+                value = f"checksum {digests[uri]}" if uri in digests else None
+                raise InputError(mismatch_text(f"the media file {root}/{uri}", value, digest, COPY))
