@@ -47,6 +47,10 @@ ONE_MACHINE_SETTINGS = {
 NO_USAGE_STATS = {"RAY_USAGE_STATS_ENABLED": "0"}
 """A driver needs this as well as the head: for these statistics, Ray Data polls a Prometheus server on port 9090."""
 
+KEEPALIVE = {"RAY_grpc_client_keepalive_time_ms": "60000", "RAY_grpc_client_keepalive_timeout_ms": "60000"}
+"""Environment variables of a driver of Ray Data, unless the user has set them. Ray 2.60 gives up a silent node after a
+minute, but repeats its tasks only when their connections time out, by default after seven."""
+
 ONE_THREAD = {"OMP_NUM_THREADS": "1"}
 
 WORKER_SETUP = {"worker_process_setup_hook": "gblend.process.collector.collect_rarely"}
@@ -87,6 +91,8 @@ def connect(*, num_cpus: int | None = None, uses_ray_data: bool = False) -> Iter
     if not os.environ.get("RAY_ADDRESS"):
         access = private_access()
         variables |= NO_USAGE_STATS
+    elif uses_ray_data:
+        variables |= {name: os.environ.get(name, value) for name, value in KEEPALIVE.items()}
     with environment_variables(variables), log_levels(levels), access:
         with keep_sigterm_handler():  # That of Ray would exit before the workers have saved.
             scratch = _start(num_cpus)
