@@ -174,6 +174,11 @@ def resolve_compute(compute: ComputeConfig | None, data: str) -> ComputeConfig:
     compute = compute or ComputeConfig()
     if compute.gpus:
         each = 1.0 if compute.leaves_open("gpus_per_worker") else compute.gpus_per_worker
+        if compute.world_size * each > compute.gpus:
+            raise InputError(
+                f"--workers {compute.world_size} would take {compute.world_size} GPUs, one each, and --gpus is "
+                f"{compute.gpus}; leave --workers out, or use --loader-processes for processes that decode clips"
+            )
         compute = replace(compute, workers=compute.world_size, gpus_per_worker=each)
     flags = [] if compute.cache_dir is None else [f"--cache-dir {compute.cache_dir}"]
     if compute.cache_gib != ComputeConfig().cache_gib:

@@ -11,6 +11,7 @@ error. The queue between the processes would pickle the batch in a thread that d
 /dev/shm is full, and the worker would wait forever.
 """
 
+import logging
 import multiprocessing
 import os
 import pickle
@@ -40,14 +41,19 @@ from gblend.process.termination import defer_sigterm, is_sigterm_deferred
 from gblend.schemas import feature_file
 from gblend.storage.range_file import RangeFile
 from gblend.storage.shard_cache import GIB, ShardCache
-from gblend.storage.shared_memory import leave_memory
+from gblend.storage.shared_memory import leave_memory, room_for_batches
 from gblend.storage.store_errors import is_storage_fault
+
+logger = logging.getLogger(__name__)
 
 Request = tuple[str, tuple[str, ...], BatchIndex, Sequence[BatchIndex]]
 """Name of a dataset, modalities, the index of a batch, and those of the batches that the same process reads next."""
 
 SAMPLED_WINDOWS = 8
 """Number of windows from which the bytes of an epoch are estimated."""
+
+PREFETCHED_BATCHES, HELD_BATCHES = 2, 2
+"""Batches in shared memory: those of each loader process, and the current and the last one of their worker."""
 
 _HINT = "use fewer --loader-processes, or a smaller batch"
 
@@ -65,6 +71,8 @@ class LoaderSettings:
     memory_bytes: int | None = None
     """Memory of this machine for what all processes read (`gblend.storage.shared_memory`). None: a part of what is
     free."""
+    workers_here: int = 1
+    """Number of workers that share ``/dev/shm``."""
 
     @classmethod
     def of(cls, compute: ComputeConfig, *, device: torch.device, workers_here: int) -> "LoaderSettings":
@@ -74,7 +82,13 @@ class LoaderSettings:
             limit_bytes=int(compute.cache_gib * GIB),
             sharers=workers_here * max(1, compute.loader_processes),
         )
-        return cls(processes=compute.loader_processes, device=device, cache=cache, memory_bytes=compute.memory_bytes)
+        return cls(
+            processes=compute.loader_processes,
+            device=device,
+            cache=cache,
+            memory_bytes=compute.memory_bytes,
+            workers_here=workers_here,
+        )
 
 
 def describe_reading(dataset: WindowDataset) -> str | None:
@@ -157,6 +171,7 @@ class SharedLoader:
         self._requests: list[Request] = []
         self._loader: DataLoader | None = None
         self._loop = 0
+        self._processes, self._room_bytes = settings.processes, room_for_batches() / settings.workers_here
 
     def batches(self, name: str, modalities: tuple[str, ...], indices: Sequence[BatchIndex]) -> Iterator[Batch]:
         """Load batches of one dataset in order. The loop may be left early.
@@ -166,7 +181,7 @@ class SharedLoader:
         """
         dataset = self._source.select(name, modalities)
         # An index into memory takes less time than a message.
-        processes = self._settings.processes if dataset.modalities_read else 0
+        processes = self._fit_processes(dataset, indices) if self._processes and dataset.modalities_read else 0
         load = self._load_elsewhere if processes else self._load_here
         requests: list[Request] = [
             (
@@ -181,6 +196,20 @@ class SharedLoader:
             for step, batch in enumerate(load(requests)):
                 report_read(step)
                 yield batch
+
+    def _fit_processes(self, dataset: StoredClipDataset, indices: Sequence[BatchIndex]) -> int:
+        """Shrink the pool until ``/dev/shm`` has room for these batches, and return its size."""
+        batch_bytes = dataset.sample_bytes() * max((len(positions) for positions, _ in indices), default=0)
+        needed_bytes = batch_bytes * min(len(indices) + 1, HELD_BATCHES + PREFETCHED_BATCHES * self._processes)
+        if needed_bytes > self._room_bytes:
+            fitting = max(0, int(self._room_bytes / batch_bytes - HELD_BATCHES) // PREFETCHED_BATCHES)
+            logger.warning(
+                f"warning: {fitting} of {self._settings.processes} loader processes are used, because a batch takes "
+                f"{bytes_text(batch_bytes)}, and /dev/shm has {bytes_text(self._room_bytes)} for those of a worker; "
+                "enlarge it, as with `docker run --shm-size`"
+            )
+            self._processes, self._loader = fitting, None
+        return self._processes
 
     def _load_here(self, requests: list[Request]) -> Iterator[Batch]:
         for name, modalities, index, ahead in requests:
@@ -232,7 +261,8 @@ class SharedLoader:
             cast(Dataset, self._source),
             sampler=self._requests,
             batch_size=None,  # PyTorch then passes on what it does not know, such as a `PickledBatch`.
-            num_workers=self._settings.processes,
+            num_workers=self._processes,
+            prefetch_factor=PREFETCHED_BATCHES,
             persistent_workers=True,
             multiprocessing_context=fork_server("--loader-processes", ["__main__", __name__]),
             worker_init_fn=partial(_initialise_process, defers_sigterm=is_sigterm_deferred()),

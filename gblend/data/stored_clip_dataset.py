@@ -224,6 +224,12 @@ class StoredClipDataset(Dataset):
                 clip_bytes += decoded_bytes(clip, name, self._config)
         return 0 if self._memory is None else clip_bytes * self._memory.clips
 
+    def sample_bytes(self) -> int:
+        """Return the bytes that a window takes in a batch. It reads no clip."""
+        central = Window(start_frame=0, top=0.5, left=0.5, mirrored=False)
+        arrays = cut_window(StoredClip(), central, self._config, self._spec, self.modalities, columns=self.columns)
+        return sum(array.nbytes for array in arrays.values())
+
     def window_bytes(self, position: int) -> int:
         """Return the bytes that the central window of a clip takes from a store. It reads them."""
         files = [self.reader.file(self.index.shards[position], name) for name in self.modalities_read]

@@ -25,6 +25,16 @@ class GpuSyncedBatchNorm(nn.SyncBatchNorm):
 
     def forward(self, input: Tensor) -> Tensor:
         """Normalize (batch, channels, ...)."""
+        is_shared = self.training and distributed.world_size() > 1
+        if not is_shared or self.running_var is None or input.numel() > self.num_features:
+            return self._normalize(input)
+        # If all workers together have one value for a channel, the kernel divides by zero. On CPUs, its variance is 0.
+        before, output = self.running_var.clone(), self._normalize(input)
+        momentum = 1.0 / cast(Tensor, self.num_batches_tracked) if self.momentum is None else self.momentum
+        self.running_var.copy_(self.running_var.where(self.running_var.isfinite(), (1.0 - momentum) * before))
+        return output
+
+    def _normalize(self, input: Tensor) -> Tensor:
         if len(input):
             return super().forward(input)
         # For an empty batch, PyTorch sends statistics in the type of the input, while the other workers send float32.
@@ -115,6 +125,11 @@ def sync_batch_norm(model: nn.Module) -> None:
                 f"{type(child).__qualname__}; use batch_norm local, or another model"
             )
         setattr(module, name, SyncedBatchNorm.of(child) if is_on_cpu else _sharing(GpuSyncedBatchNorm, child))
+
+
+def has_synced_batch_norm(model: nn.Module) -> bool:
+    """Return whether `sync_batch_norm` has replaced any layer."""
+    return any(type(part) in _FORWARDS for part in model.modules())
 
 
 def can_sync_batch_norm(model: nn.Module) -> bool:

@@ -5,17 +5,22 @@ them, which takes several times as long. Measurements use TF32 even if training 
 versions are refused.
 """
 
+import logging
+
 import torch
 from torch import nn
 
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.errors import InputError
+from gblend.networks import distributed
 from gblend.networks.backbones.backbone import PatchLayer
 from gblend.networks.backbones.encoder import PretrainedEncoder
-from gblend.networks.batch_norm import exclude_from_compilation, sync_batch_norm
+from gblend.networks.batch_norm import exclude_from_compilation, has_synced_batch_norm, sync_batch_norm
 from gblend.networks.model import BlendModel
 from gblend.networks.resnet import Trunk
 from gblend.schemas import FeatureSpec
+
+logger = logging.getLogger(__name__)
 
 FAULTY_CUDNN = range(90800, 91500)
 """Version numbers of cuDNN with faulty 3D convolutions, as in `torch.backends.cudnn.version`."""
@@ -37,6 +42,11 @@ def prepare_for_training(model: BlendModel, config: TrainConfig, compute: Comput
         if isinstance(part, Trunk):
             part.use_memory_format(compute.memory_format)
     if compute.compile == "inductor":
+        if has_synced_batch_norm(model) and distributed.rank() == 0:
+            logger.warning(
+                "warning: with --batch-norm sync, --compile inductor leaves the convolutions beside BatchNorm layers "
+                "uncompiled, and gains little; use --batch-norm local, or leave --compile out"
+            )
         exclude_from_compilation()
         model.compile_parts()
 

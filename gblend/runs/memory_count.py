@@ -2,11 +2,13 @@
 
 import copy
 import weakref
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
 import torch
+import torch.nn.functional as F
 from torch import Tensor
 from torch.utils._python_dispatch import TorchDispatchMode
 
@@ -92,12 +94,35 @@ def _peaks(model: BlendModel, inputs: Mapping[str, Tensor]) -> tuple[int, int]:
     for parameter in (each for each in model.parameters() if each.requires_grad):
         parameter.grad = torch.zeros_like(parameter)
     existing = [*model.parameters(), *model.buffers(), *(p.grad for p in model.parameters() if p.grad is not None)]
-    with torch.random.fork_rng(devices=[]):
+    with torch.random.fork_rng(devices=[]), _fused_attention():
         with _PeakBytes(existing) as measuring, torch.no_grad():
             model.eval()(inputs)
         with _PeakBytes(existing) as training, torch.enable_grad():
             torch.stack([logits.sum() for logits in model.train()(inputs).values()]).sum().backward()
     return training.peak, measuring.peak
+
+
+@contextmanager
+def _fused_attention() -> Iterator[None]:
+    """Give meta tensors the fused attention of GPUs. By default, they keep a weight for each pair of tokens.
+
+    A `TorchFunctionMode` would miss the call inside of `torch.nn.MultiheadAttention`.
+    """
+    usual = F.scaled_dot_product_attention
+
+    def attend(
+        query: Tensor, key: Tensor, value: Tensor, attn_mask: Tensor | None = None, *rest: Any, **named: Any
+    ) -> Tensor:
+        has_kernel = query.dim() == 4 and query.shape[:2] == key.shape[:2] and key.shape == value.shape
+        if query.is_meta and has_kernel and not (attn_mask is not None and attn_mask.requires_grad):
+            return torch.ops.aten._scaled_dot_product_flash_attention_for_cpu(query, key, value, attn_mask=attn_mask)[0]
+        return usual(query, key, value, attn_mask, *rest, **named)
+
+    F.scaled_dot_product_attention = attend
+    try:
+        yield
+    finally:
+        F.scaled_dot_product_attention = usual
 
 
 class _PeakBytes(TorchDispatchMode):

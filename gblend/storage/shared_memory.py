@@ -9,6 +9,7 @@ The first process decides how much memory the arrays may take. What does not fit
 
 import atexit
 import hashlib
+import math
 import mmap
 import os
 import shutil
@@ -217,6 +218,14 @@ def memory_limit(limit_bytes: int | None) -> int:
     """Return how much memory the arrays may take, given the user's limit. None: a part of what is free."""
     room = shutil.disk_usage(_root()).free
     return int(FREE_SHARE * min(free_memory_bytes(), room)) if limit_bytes is None else min(limit_bytes, room)
+
+
+def room_for_batches() -> float:
+    """Return the bytes of ``/dev/shm`` that the arrays leave to loader processes. Systems without it have no limit."""
+    if not os.path.isdir(MEMORY_FOLDER):
+        return math.inf
+    usage = shutil.disk_usage(MEMORY_FOLDER)
+    return min(usage.free, (1 - FREE_SHARE) * usage.total) if usage.total else math.inf  # A tmpfs may have no size.
 
 
 def remove_unused_memory() -> None:

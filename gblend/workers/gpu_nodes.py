@@ -1,6 +1,7 @@
 """Find the GPUs of this machine or of a Ray cluster, whose resources tell their number, but not their memory."""
 
 import logging
+import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -34,9 +35,18 @@ def find_gpus(compute: ComputeConfig) -> list[Gpu]:
         import ray  # Only here, because it takes a second.
         from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
-        task: Any = ray.remote(num_cpus=0, max_calls=1, runtime_env={"env_vars": KEEP_DEVICES})(local_gpus)
+        from gblend.process.node_check import call_checked, expect_gblend, send_later
+
+        task: Any = ray.remote(num_cpus=0, max_calls=1, runtime_env={"env_vars": KEEP_DEVICES})(call_checked)
         on_nodes = (NodeAffinitySchedulingStrategy(node, soft=False) for node in nodes)
-        found = ray.get([task.options(scheduling_strategy=each).remote() for each in on_nodes])
+        arguments = [expect_gblend()], send_later(local_gpus)
+        try:
+            answers = ray.get([task.options(scheduling_strategy=each).remote(*arguments) for each in on_nodes])
+        except InputError as error:  # Ray has put a traceback into its message.
+            raise getattr(error, "cause", error) from None
+    if mismatch := next((mismatch for mismatch, _ in answers if mismatch), None):
+        raise InputError(mismatch)
+    found = [gpus for _, gpus in answers]
     if not all(found):
         raise InputError(
             f"--gpus {compute.gpus}: PyTorch finds no GPU on {found.count([])} of the {len(found)} nodes on which Ray "
@@ -47,7 +57,12 @@ def find_gpus(compute: ComputeConfig) -> list[Gpu]:
 
 def local_gpus() -> list[Gpu]:
     """Return the GPUs that this process sees. Before compute capability 8, bf16 is only emulated."""
-    devices = map(torch.cuda.get_device_properties, range(torch.cuda.device_count()))
+    try:
+        devices = [torch.cuda.get_device_properties(index) for index in range(torch.cuda.device_count())]
+    except (RuntimeError, torch.cuda.DeferredCudaCallError) as error:  # Counting them does not start CUDA.
+        raise InputError(
+            f"--gpus: CUDA does not start on {socket.gethostname()}: {' '.join(str(error).split())}"
+        ) from error
     return [Gpu(memory_bytes=each.total_memory, has_bf16=each.major >= 8) for each in devices]
 
 

@@ -17,6 +17,7 @@ import traceback
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from multiprocessing import resource_tracker
 from multiprocessing.process import BaseProcess
 from pathlib import Path
 from types import ModuleType
@@ -163,6 +164,18 @@ def _without_main_module() -> Iterator[None]:
             sys.modules["__main__"] = main
 
 
+def _start_own_resource_tracker() -> None:
+    """Have the semaphores of this worker's loaders removed as soon as it ends, which it does by a kill.
+
+    The driver's tracker would keep them until the job ends, and then warn of a leak. `multiprocessing` has no public
+    way to leave it. The new tracker's warning must not become the last line of the worker's log either.
+    """
+    with open(os.devnull, "w") as nowhere:
+        os.dup2(nowhere.fileno(), 2)
+    resource_tracker._resource_tracker.__init__()
+    resource_tracker.ensure_running()
+
+
 def _serve(
     connection: Any,
     sharers: int,
@@ -181,6 +194,8 @@ def _serve(
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches all processes of a terminal. The driver handles it.
     defer_sigterm()
     end_with_parent()
+    if compute.loader_processes:
+        _start_own_resource_tracker()
     with open(log, "a") as output:
         os.dup2(output.fileno(), 1)
         os.dup2(output.fileno(), 2)

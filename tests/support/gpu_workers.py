@@ -6,6 +6,7 @@ import torch
 
 from gblend.config import ComputeConfig
 from gblend.data.batches import training_batches
+from gblend.networks.batch_norm import GpuSyncedBatchNorm
 from gblend.networks.model import make_model
 from gblend.networks.prepare import prepare_for_training
 from gblend.training.loop import EpochRange, train
@@ -42,6 +43,11 @@ def run_worker(rank, directory):
     torch.cuda.set_device(rank)
     torch.distributed.init_process_group("nccl", f"file://{directory}/store", timedelta(minutes=2), 2, rank)
     states = states_after_a_step()
+    norm = GpuSyncedBatchNorm(3).cuda()
+    norm(torch.ones(rank, 3).cuda())  # Both workers together have one value, whose variance is 0.
+    torch.testing.assert_close(norm.running_var.cpu(), torch.full((3,), 0.9))
+    norm(torch.full((1, 3), 2.0 * rank).cuda())  # 0 and 2 have the unbiased variance 2.
+    torch.testing.assert_close(norm.running_var.cpu(), torch.full((3,), 0.9 * 0.9 + 0.1 * 2))
     if rank == 1:
         torch.save(states, directory / "states.pt")
     torch.distributed.destroy_process_group()
