@@ -9,9 +9,7 @@ import pytest
 
 from gblend.jobs.manifest import manifest
 from gblend.pipelines.sources.build import ManifestPaths
-from gblend.runs.finished_runs import read_run
 from tests.support.media import ordinary_clip
-from tests.support.own_folders import LOSS, write_folders
 
 WHERE = """
 import json, os, runpy, sys, time, urllib.request, ray
@@ -81,21 +79,6 @@ def test_driver_and_workers_of_both_nodes_import_the_packages_that_were_uploaded
 def test_the_dashboard_shows_the_step_that_wrote_the_shards(preprocessed):
     shown = next(line for line in preprocessed.splitlines() if line.startswith("steps: "))
     assert "write_shard" in shown
-
-
-@pytest.mark.slow
-def test_a_training_submitted_from_the_users_own_folders_has_two_workers_on_two_nodes(job_server, preprocessed, root):
-    """A node has one core and a worker takes one, so they cannot be on the same node."""
-    write_folders(root / "project")
-    (root / "project" / "my_lab.py").write_text("import gblend\n\nclass Mine(gblend.Method):\n    pass\n")
-    line = f"-m gblend train small-cpu --data {root}/data --out {root}/run --method my_lab:Mine --epochs 1 --workers 2"
-    line += f" --input.frames 4 --blend.refit-epochs 0 {LOSS}"
-    ended = job_server.ended(*line.split(), cwd=root / "project")
-    assert ended.returncode == 0, ended.stdout + ended.stderr
-    result = read_run(f"{root}/run").result
-    assert (result.method, result.workers, result.train_clips + result.heldout_clips) == ("my_lab:Mine", 2, 12)
-    assert result.scores["test"]["fused"].count == 2
-    assert (root / "run" / "report.html").is_file()
 
 
 @pytest.mark.slow

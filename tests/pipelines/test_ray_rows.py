@@ -15,7 +15,7 @@ from ray.autoscaler.v2.utils import ResourceRequestUtil
 from ray.core.generated.autoscaler_pb2 import ResourceRequestByCount
 
 from gblend.pipelines import ray_rows
-from gblend.pipelines.ray_rows import begin_row, count_attempts, make_rows, take_results
+from gblend.pipelines.ray_rows import DeadlyRowError, attempt_row, count_attempts, make_rows, take_results
 from tests.support.paths import ROOT
 
 SHARDS = 940
@@ -120,11 +120,12 @@ def test_a_row_that_always_kills_its_worker_ends_with_a_problem(ray_session, tmp
     attempts = count_attempts()
 
     def die(row):
-        problem = begin_row(attempts, row["name"])
-        if problem is None:
-            (tmp_path / str(time.time_ns())).touch()
-            os.kill(os.getpid(), signal.SIGKILL)
-        return {"problem": problem}
+        try:
+            with attempt_row(attempts, row["name"]):
+                (tmp_path / str(time.time_ns())).touch()
+                os.kill(os.getpid(), signal.SIGKILL)
+        except DeadlyRowError as error:
+            return {"problem": str(error)}
 
     results = list(take_results(make_rows([{"name": "train/00007"}]).map(die)))
     assert results == [{"problem": "its worker died 4 times, mostly for lack of memory"}]

@@ -17,7 +17,7 @@ from gblend.storage import outputs
 from gblend.storage.files import Store
 from gblend.storage.outputs import (
     claim_output,
-    find_unshared,
+    find_claim,
     held_claims,
     require_no_live_comparison,
     require_writable_file,
@@ -225,9 +225,9 @@ def test_an_output_that_would_be_lost_is_refused(tmp_path, out, message):
 def test_a_node_with_a_directory_of_its_own_at_the_same_path_is_found(tmp_path, fast):
     with claim_output(str(tmp_path)):
         (claim,) = held_claims()
-        assert find_unshared([claim]) is None
+        assert find_claim(claim) == claim
         (tmp_path / "own").mkdir()
-        assert "the nodes do not share" in (find_unshared([str(tmp_path / "own" / Path(claim).name)]) or "")
+        assert find_claim(str(tmp_path / "own" / Path(claim).name)) is None
 
 
 def test_a_run_of_a_live_comparison_is_not_trained_by_another_job(tmp_path, start_jobs):

@@ -1,0 +1,78 @@
+"""What the check of a node notices, and what it lets pass. Here, the files change between the driver and the node."""
+
+import shutil
+import socket
+
+import numpy as np
+import pytest
+
+import gblend as gb
+from gblend.errors import InputError
+from gblend.pipelines.node_expectations import expect_packages, require_same_media
+from gblend.pipelines.shards.media_digests import digest_media
+from gblend.process.node_check import find_mismatch
+from gblend.workers.process_group import interface_of
+from gblend.workers.task_expectations import expect_inputs
+from gblend.workers.worker import TaskInputs
+
+CODE = "def make(channels):\n    return 1\n\nraise SystemExit('the check must not run this')\n"
+
+
+def write_data(root, *, seed=0):
+    shutil.rmtree(root / "data", ignore_errors=True)
+    features = {"a": np.random.default_rng(seed).normal(size=(30, 4)), "unread": np.ones((30, 4))}
+    gb.Dataset.from_arrays(features, np.arange(30) % 2, out=root / "data")
+
+
+@pytest.mark.parametrize(
+    ("change", "expected"),
+    [
+        (write_data, None),
+        (lambda root: (root / "data/train/00000/unread.arrow").unlink(), None),
+        (lambda root: (root / "on_node.py").write_text(f"# A comment.\n{CODE}UNUSED = 1\n"), None),
+        (lambda root: write_data(root, seed=1), "differs from the driver in the dataset"),
+        (lambda root: (root / "data/train/00000/a.arrow").write_bytes(b"half"), "in the dataset"),
+        (lambda root: (root / "data/dataset.json").unlink(), "does not find the dataset"),
+        (lambda root: (root / "weights.pt").unlink(), "does not find the weights"),
+        (lambda root: (root / "weights.pt").write_bytes(b"old"), "in the weights"),
+        (lambda root: (root / "on_node.py").write_text(CODE.replace("1", "2")), "in the code of on_node:make"),
+        (lambda root: (root / "on_node.py").unlink(), "does not find the code"),
+    ],
+)
+def test_a_node_must_have_what_a_run_reads(change, expected, tmp_path, monkeypatch):
+    monkeypatch.setattr("gblend.process.node_check._met", set())  # As in a new worker.
+    write_data(tmp_path)
+    (tmp_path / "weights.pt").write_bytes(b"new")
+    (tmp_path / "on_node.py").write_text(CODE)
+    monkeypatch.syspath_prepend(tmp_path)
+    model = {"model.visual_weights": f"{tmp_path}/weights.pt", "model.encoders.other": {"a": "on_node:make"}}
+    config = gb.recipes.features().with_settings({"modalities": ["a"], **model})
+    expectations = expect_inputs(TaskInputs(data=f"{tmp_path}/data", config=config))
+    change(tmp_path)
+    mismatch = find_mismatch(expectations)
+    assert mismatch is None if expected is None else expected in mismatch and socket.gethostname() in mismatch
+
+
+def test_a_package_may_be_another_build_of_the_same_version(tmp_path, monkeypatch):
+    (tmp_path / "needed.py").touch()
+    (metadata := tmp_path / "needed-0.dist-info/METADATA").parent.mkdir()
+    monkeypatch.syspath_prepend(tmp_path)
+    metadata.write_text("Name: needed\nVersion: 2.1+cpu\n")
+    expectations = expect_packages(["needed"])
+    metadata.write_text("Name: needed\nVersion: 2.0+cpu\n")
+    assert "the package needed: it has version 2.0, and the driver version 2.1" in find_mismatch(expectations)
+    metadata.write_text("Name: needed\nVersion: 2.1+cu130\n")
+    assert find_mismatch(expectations) is None
+
+
+def test_a_media_file_that_the_driver_lacks_too_is_no_fault_of_the_node(tmp_path):
+    (tmp_path / "a.mp4").write_bytes(b"new")
+    media = {str(tmp_path): digest_media(str(tmp_path), ["a.mp4", "missing.mp4"], follow_links=False)}
+    require_same_media(media)
+    (tmp_path / "a.mp4").write_bytes(b"old")
+    with pytest.raises(InputError, match=r"differs from the driver in the media file .*a\.mp4"):
+        require_same_media(media)
+
+
+def test_gloo_gets_an_interface_only_if_one_has_the_address():
+    assert (interface_of("127.0.0.1"), interface_of("203.0.113.77")) == (socket.if_indextoname(1), None)
