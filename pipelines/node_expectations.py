@@ -4,14 +4,13 @@ Files are compared by samples of their bytes, and never by their times. So equal
 """
 
 import os
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from functools import partial
 from importlib.metadata import distributions
 from importlib.util import find_spec
 
-from gblend.errors import InputError
 from gblend.pipelines.shards.media_digests import digest_media
-from gblend.process.node_check import INSTALL, Expectation, expect, expect_gblend, mismatch_text
+from gblend.process.node_check import INSTALL, Expectation, expect, expect_gblend
 from gblend.storage.files import Store
 from gblend.storage.outputs import find_claim, held_claims
 from gblend.storage.store_errors import ObjectError
@@ -23,9 +22,6 @@ OPENCV = tuple(f"opencv{contrib}-python{headless}" for contrib in ("-contrib", "
 
 COPY = "give that node the same files at the same path, or use storage that all nodes share"
 ACCESS = "give all nodes the same packages, credentials and settings for this store"
-
-MediaDigests = Mapping[str, Mapping[str, str]]
-"""The driver's digests of local media files, by root and path."""
 
 
 def expect_job() -> list[Expectation]:
@@ -80,17 +76,3 @@ def expect_media_store(root: str, uri: str) -> list[Expectation]:
     if not uri or Store(root).is_local or "::" in root or ".." in uri.split("/"):
         return []
     return expect_file(f"{root}/{uri}", role="the media file")
-
-
-def require_same_media(media: MediaDigests) -> None:
-    """Raise `InputError` if this node lacks a media file of a row, or has another one under that name.
-
-    A step calls this before the row, and again if clips have failed, because the node may have lost a mount meanwhile.
-    As expectations of the job, all files would be opened by every new worker.
-    """
-    for root, expected in media.items():
-        digests = digest_media(root, expected, follow_links=True)  # The driver has left out what links may not reach.
-        for uri, digest in expected.items():
-            if digests.get(uri) != digest:
-                value = f"checksum {digests[uri]}" if uri in digests else None
-                raise InputError(mismatch_text(f"the media file {root}/{uri}", value, digest, COPY))

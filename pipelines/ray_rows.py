@@ -19,7 +19,7 @@ import logging
 import math
 import os
 import threading
-from collections.abc import Generator, Iterable, Iterator, Sequence
+from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import cache
 from typing import Any, Literal, cast
@@ -31,11 +31,13 @@ from ray.exceptions import RayError
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
 from gblend.errors import InputError, JobError
+from gblend.pipelines.node_expectations import COPY
 from gblend.pipelines.row_attempts import Attempts
+from gblend.pipelines.shards.media_digests import digest_media
 from gblend.process.durations import LINE_EVERY_S
 from gblend.process.logs import PROGRESS
 from gblend.process.machine_limits import GPU_LABEL, can_add_nodes, read_node_limits
-from gblend.process.node_check import MISMATCH, node_name
+from gblend.process.node_check import MISMATCH, mismatch_text, node_name
 from gblend.storage.files import writing_as
 from gblend.storage.outputs import new_owner, revoke
 
@@ -92,6 +94,24 @@ def attempt_row(attempts: Any, name: str, *, claim: str | None = None) -> Iterat
 def _is_node_alive() -> bool:
     node_id = ray.get_runtime_context().get_node_id()
     return any(node["Alive"] for node in ray.nodes() if node["NodeID"] == node_id)
+
+
+def require_same_media(attempts: Any, media: Mapping[str, Mapping[str, str]]) -> None:
+    """Raise `InputError` unless this node has the local files of a row. ``media`` has their digests by root and path.
+
+    A step calls this before the row, and again if clips have failed, because the node may have lost a mount meanwhile.
+    As expectations of the job (`gblend.pipelines.node_expectations`), all files would be opened by every new worker.
+    """
+    for root, planned in media.items():
+        if not planned:
+            continue
+        here = digest_media(root, planned, follow_links=True)  # The driver has left out what links may not reach.
+        others = [uri for uri, digest in planned.items() if here.get(uri) != digest]
+        # A file that has changed for the driver too is no fault of this node.
+        for uri, digest in cast(Any, ray.get(attempts.digest.remote(root, others))).items() if others else ():
+            if here.get(uri) != digest:
+                value = f"checksum {here[uri]}" if uri in here else None
+                raise InputError(mismatch_text(f"the media file {root}/{uri}", value, digest, COPY))
 
 
 def cpu_nodes_only() -> dict[str, str]:

@@ -31,7 +31,6 @@ from gblend.pipelines.node_expectations import (
     expect_job,
     expect_media_store,
     expect_packages,
-    require_same_media,
 )
 from gblend.pipelines.ray_rows import (
     WorkerError,
@@ -42,6 +41,7 @@ from gblend.pipelines.ray_rows import (
     count_gpus,
     cpu_nodes_only,
     make_rows,
+    require_same_media,
     take_results,
 )
 from gblend.pipelines.settings import PreprocessConfig
@@ -170,11 +170,11 @@ def write_shard(row: Row, config: PreprocessConfig, attempts: Any, claim: str | 
             result = {"name": task.name, "ledger": b"", "done": ""}
             if error is None:
                 try:
-                    require_same_media({config.videos: task.digests})
+                    require_same_media(attempts, {config.videos: task.digests})
                     with attempt_row(attempts, task.name, claim=claim):
                         shard = write_task(task, config)
                     if shard.done.failed:
-                        require_same_media({config.videos: task.digests})
+                        require_same_media(attempts, {config.videos: task.digests})
                 except ShardError as failure:
                     error = str(failure)
                 except (GblendError, OSError) as failure:

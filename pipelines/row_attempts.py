@@ -22,3 +22,9 @@ class Attempts:
     def forget(self, name: str) -> None:
         """Count from 0 again, after an attempt has succeeded."""
         del self._begun[name]
+
+    def digest(self, root: str, uris: list[str]) -> dict[str, str]:
+        """Return the digests that some media files have now, on the driver's node."""
+        from gblend.pipelines.shards.media_digests import digest_media  # Only here, because few jobs ask.
+
+        return digest_media(root, uris, follow_links=True)

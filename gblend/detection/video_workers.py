@@ -186,14 +186,14 @@ class PredictVideo:
 
     def __call__(self, row: dict[str, Any]) -> dict[str, Any]:
         """Predict one video."""
-        from gblend.pipelines.node_expectations import require_same_media
+        from gblend.pipelines.ray_rows import require_same_media
 
         source, media = pickle.loads(row["source"])
         try:
-            require_same_media(media)
+            require_same_media(self.attempts, media)
             prediction = self._predict(str(row["at"]), source)
             if isinstance(prediction.curves, ClipFailure):
-                require_same_media(media)
+                require_same_media(self.attempts, media)
         except GblendError as fault:
             return {"at": row["at"], "prediction": b"", "error": str(fault)}
         return {"at": row["at"], "prediction": pickle.dumps(prediction), "error": ""}

@@ -241,16 +241,15 @@ class PredictPart:
 
     def __call__(self, row: dict[str, Any]) -> dict[str, Any]:
         """Write one part, and return the numbers of its failed clips, or an error."""
-        from gblend.pipelines.node_expectations import require_same_media
-        from gblend.pipelines.ray_rows import attempt_row
+        from gblend.pipelines.ray_rows import attempt_row, require_same_media
         from gblend.process.node_check import node_name
 
         reasons, problem, part = Counter[str](), "", pickle.loads(row["part"])
         try:
-            require_same_media(media := local_digests(part.clips))
+            require_same_media(self.attempts, media := local_digests(part.clips))
             with attempt_row(self.attempts, str(row["at"]), claim=self.claim):
                 try:
-                    reasons = self.writer.write(part, after_failures=lambda: require_same_media(media))
+                    reasons = self.writer.write(part, after_failures=lambda: require_same_media(self.attempts, media))
                 except GblendError as error:  # Such as an encoder that this machine lacks.
                     raise JobError(f"{error} (on {node_name()})") from error
         except Exception as error:

@@ -18,7 +18,8 @@ from pathlib import Path
 from typing import Any
 
 import ray
-from ray import cloudpickle
+from ray.cloudpickle import cloudpickle
+from ray.exceptions import RaySystemError
 
 cloudpickle.register_pickle_by_value(sys.modules[__name__])
 
@@ -115,7 +116,7 @@ class Checked:
             return mismatch
         try:
             function: Any = ray.get(make[0])
-        except ray.exceptions.RaySystemError as error:  # It cannot be unpickled, mostly for a missing package.
+        except RaySystemError as error:  # It cannot be unpickled, mostly for a missing package.
             return _unusable_text("the code of the job", error.client_exc, INSTALL)
         self.made = function()
         return None

@@ -32,7 +32,8 @@ from gblend.search.trial_relay import epoch_result
 from gblend.search.trial_results import TrialEpoch
 from gblend.storage.files import Store
 from gblend.workers.run_queue import RunQueue
-from gblend.workers.worker import TaskInputs, TrainRun, WorkerProcess
+from gblend.workers.task_inputs import TaskInputs
+from gblend.workers.worker import TrainRun, WorkerProcess
 
 SHARED_DIRECTORY = "shared"
 """Directory of runs that several trials build on, in that of the search."""

@@ -7,6 +7,8 @@
           local_worker.py      a process of this machine
           ray_worker.py        a process of a cluster
           ray_group.py         several processes that share every batch, with one group_relay.py for their tasks
+            process_group.py   how these find each other
+          attempt.py           one attempt on a cluster: its owner, and the task_expectations.py for task_inputs.py
         restarts.py            the kinds of failures, and when a new worker continues a task
         worker_log.py          lines and progress on their way from a cluster to the terminal
         worker_output.py       what custom code prints, warns and logs, on its way to the driver

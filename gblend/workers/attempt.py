@@ -36,7 +36,7 @@ class Attempt:
 @contextmanager
 def new_attempt(task: WorkerTask, listener: Listener, report: Report) -> Iterator[Attempt]:
     """Yield an attempt, in the driver. After the ``with`` block, its worker writes no more, even if it still runs."""
-    expectations = expect_inputs(getattr(task, "inputs", None))
+    expectations = expect_inputs(getattr(task, "inputs", None), listener.datasets)
     with listener.expect(report) as number, new_owner(claim_of(getattr(task, "directory", ""))) as owner:
         yield Attempt(task=task, number=number, expectations=expectations, owner=owner)
 

@@ -17,8 +17,9 @@ from gblend.runs.evaluation import SplitData, evaluate, open_evaluation
 from gblend.runs.evaluation_files import SplitScores
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.workers.session import connect
+from gblend.workers.task_inputs import TaskInputs
 from gblend.workers.train_runs import ray_engine
-from gblend.workers.worker import TaskInputs, WorkerProcess
+from gblend.workers.worker import WorkerProcess
 
 logger = logging.getLogger(__name__)
 

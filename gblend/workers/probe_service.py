@@ -26,7 +26,8 @@ from gblend.workers.placement import groups_beside, resources_of
 from gblend.workers.resources import cluster_nodes
 from gblend.workers.restarts import TaskError
 from gblend.workers.run_queue import RunQueue, at_work
-from gblend.workers.worker import TaskInputs, Worker, WorkerProcess
+from gblend.workers.task_inputs import TaskInputs
+from gblend.workers.worker import Worker, WorkerProcess
 from gblend.workers.worker_log import Listener, error_reason, queue_on_this_node
 
 logger = logging.getLogger(__name__)

@@ -31,7 +31,7 @@ from gblend.errors import InputError
 from gblend.pipelines.node_expectations import PACKAGES, expect_packages
 from gblend.process.node_check import MISMATCH, checked_task, expect_gblend
 from gblend.workers.resources import OPEN_SETS
-from gblend.workers.task_expectations import expect_dataset
+from gblend.workers.task_expectations import KnownDatasets, expect_dataset
 
 Columns = dict[str, np.ndarray]
 """A batch as columns with one row per clip: ``position``, ``enlarged``, ``labels.KEY``, ``arrays.NAME`` and
@@ -66,6 +66,7 @@ class RayLoader:
         self._sets = {name: ray.put(clips.without_metadata()) for name, clips in sets.items()}
         self._readers, self._device = readers, device
         self._paths = {name: clips.reader.files.data for name, clips in sets.items()}
+        self._known: KnownDatasets = {}
         self._installation = [expect_gblend(), *expect_packages(PACKAGES)]
 
     def batches(self, name: str, modalities: tuple[str, ...], indices: Sequence[BatchIndex]) -> Iterator[Batch]:
@@ -78,7 +79,7 @@ class RayLoader:
         windows.context.execution_options.resource_limits = ExecutionResources.for_limits(cpu=self._readers)
         windows.context.enable_progress_bars = False
         # This worker has passed the check, and so stands for the driver.
-        expected = self._installation + expect_dataset(self._paths[name], modalities)
+        expected = self._installation + expect_dataset(self._paths[name], modalities, self._known)
         loaded = windows.map_batches(
             checked_task(_load_windows, expectations=expected, clips=self._sets[name], modalities=modalities),
             batch_size=None,

@@ -23,7 +23,7 @@ from gblend.schemas.layout import CLIPS_FILE, DATASET_FILE, feature_file
 from gblend.schemas.run import CHECKPOINT_FILE
 from gblend.storage.dataset_files import read_dataset_info, read_done
 from gblend.storage.files import Store
-from gblend.workers.worker import TaskInputs
+from gblend.workers.task_inputs import TaskInputs
 
 SAMPLED_SHARDS = 128
 """Most shards of a dataset on a path that are looked at. The checksums of all others are in its index, but the index
@@ -31,13 +31,16 @@ shows neither an interrupted copy nor added modalities."""
 
 MODEL_FILES = (".json", ".safetensors", ".bin", ".pt", ".pth")
 
+KnownDatasets = dict[tuple[object, ...], list[Expectation]]
+"""What a job has found of its datasets. It looks at the shards again only if ``dataset.json`` has been written."""
 
-def expect_inputs(inputs: TaskInputs | None) -> list[Expectation]:
+
+def expect_inputs(inputs: TaskInputs | None, known: KnownDatasets) -> list[Expectation]:
     """Return what a task with these inputs expects."""
     if inputs is None:
         return []
     config = inputs.config
-    expectations = expect_dataset(inputs.data, () if config is None else config.modalities)
+    expectations = expect_dataset(inputs.data, () if config is None else config.modalities, known)
     expectations += expect_file(inputs.run and f"{inputs.run}/{CHECKPOINT_FILE}", role="the model")
     expectations += expect_models(filter(is_custom, [inputs.method]))
     return expectations if config is None else expectations + _expect_start(config)
@@ -89,10 +92,15 @@ def _describe_code(name: str) -> str | None:
     return f"checksum {checksum[:12]}" if (checksum := checksum_on_disk(name)) else None
 
 
-def expect_dataset(data: str, modalities: Sequence[str]) -> list[Expectation]:
+def expect_dataset(data: str, modalities: Sequence[str], known: KnownDatasets) -> list[Expectation]:
     """Expect the same clips, labels and stored checksums. Without ``modalities``, all of them count."""
-    remedy = COPY if Store(data).is_local else ACCESS
-    return expect(f"the dataset {data}", partial(_describe_dataset, data, tuple(modalities)), remedy=remedy)
+    store, observe = Store(data), partial(_describe_dataset, data, tuple(modalities))
+    if not store.is_local:
+        return expect(f"the dataset {data}", observe, remedy=ACCESS)
+    key = data, *modalities, store.read(DATASET_FILE), (store.info(DATASET_FILE) or {}).get("mtime")
+    if key not in known:
+        known[key] = expect(f"the dataset {data}", observe, remedy=COPY)
+    return [*known[key]]
 
 
 def _describe_dataset(data: str, modalities: tuple[str, ...]) -> str | None:

@@ -27,7 +27,7 @@ from typing import Any, Protocol, runtime_checkable
 import cv2
 import torch
 
-from gblend.config import ComputeConfig, TrainConfig
+from gblend.config import ComputeConfig
 from gblend.config.custom_code import is_user_file
 from gblend.data.run_data import RunData, load_run_data, without_test
 from gblend.data.shared_loader import LoaderSettings, describe_reading
@@ -41,6 +41,7 @@ from gblend.runs.progress import with_label
 from gblend.runs.runner import Runner
 from gblend.schemas.run import RunResult
 from gblend.workers.restarts import KIND_ATTRIBUTE, failure_kind
+from gblend.workers.task_inputs import TaskInputs
 
 logger = logging.getLogger(__name__)
 
@@ -150,18 +151,6 @@ def error_text(error: BaseException) -> str:
     text, is_clear = " ".join(str(error).split()), isinstance(error, GblendError | OSError | RuntimeError)
     where = f" ({getattr(error, USER_FRAME)})" if hasattr(error, USER_FRAME) else ""
     return f"{text}{where}" if text and is_clear else f"{type(error).__name__}: {text}{where}"
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class TaskInputs:
-    """What a task reads outside of the job's output (`gblend.workers.task_expectations`)."""
-
-    data: str
-    config: TrainConfig | None = None
-    """Settings of the model that it makes."""
-    method: str = ""
-    run: str = ""
-    """A finished run that it loads."""
 
 
 @runtime_checkable

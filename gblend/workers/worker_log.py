@@ -26,6 +26,7 @@ from gblend.process.durations import LINE_EVERY_S, Report, Timer
 from gblend.process.termination import exit_after, is_stop_requested, request_stop
 from gblend.workers.placement import amounts_text, resources_of
 from gblend.workers.restarts import TaskError, failure_kind
+from gblend.workers.task_expectations import KnownDatasets
 from gblend.workers.worker import error_text
 from gblend.workers.worker_output import Output, forward_output, log_levels
 
@@ -173,6 +174,7 @@ class Listener:
     workers: set[str] = field(default_factory=set)
     reports: dict[int, Report] = field(default_factory=dict)
     """Functions that are called with the progress of a task, by its number."""
+    datasets: KnownDatasets = field(default_factory=dict)
     timer: Timer = field(init=False)
     """Tells when a wait for workers is worth a line."""
     _stop_request: Any = None

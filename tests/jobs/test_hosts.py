@@ -95,7 +95,7 @@ def error_of(network):
     with subprocess.Popen(head.command(sys.executable, "-c", DRIVER), env=head.environment, **pipes) as driver:
 
         def run(command, address=f"{head.address}:6379"):
-            out = shared / f"failed-{time.time_ns()}"
+            out = shared / f"failed-{time.time_ns()}{'.parquet' * command.startswith('predict')}"
             print(f"{address} {command} --out {out}", file=driver.stdin, flush=True)
             status, log = json.loads(next(line for line in driver.stdout if line.startswith("ended "))[6:])
             assert (status, "Traceback" in log) == (1, False), log
@@ -120,6 +120,14 @@ def test_files_that_only_the_head_has_cost_no_trial_and_no_clip(network, error_o
     assert ") does not find the dataset /tmp/current, which the driver has" in error
     error = error_of(f"preprocess --manifest {network.shared}/clips.parquet --videos /tmp/videos {FEATURES}")
     assert ") does not find the media file /tmp/videos/" in error
+
+
+def test_a_stale_video_is_not_predicted(network, error_of):
+    run, config = network.shared / "small", gb.recipes.demo().with_settings({"epochs": 1, "input.frames": 2})
+    gb.fit(network.shared / "current", config, method="uni:rgb", out=run, compute=gb.ComputeConfig(in_process=True))
+    for host, video in zip(network.hosts, (network.shared / "videos").rglob("*.mp4"), strict=False):
+        shutil.copy(video, host.tmp / "new.mp4")
+    assert "differs from the driver in the media file /tmp/new.mp4" in error_of(f"predict --run {run} /tmp/new.mp4")
 
 
 @pytest.fixture

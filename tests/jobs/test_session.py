@@ -97,6 +97,13 @@ def test_beside_a_clone_workers_get_the_path_of_gblend_unless_they_have_one(init
         assert init["runtime_env"]["env_vars"].get("PYTHONPATH") == sent
 
 
+def test_a_driver_of_ray_data_gives_up_silent_connections_sooner_unless_the_user_decides(init, monkeypatch):
+    monkeypatch.setenv("RAY_ADDRESS", "head:6379")
+    monkeypatch.setenv("RAY_grpc_client_keepalive_timeout_ms", "7")
+    with connect(uses_ray_data=True):
+        assert [os.environ[f"RAY_grpc_client_keepalive_{name}_ms"] for name in ("time", "timeout")] == ["60000", "7"]
+
+
 @pytest.mark.parametrize("runtime_env", [{}, {"worker_process_setup_hook": "mine.set_up"}])
 def test_a_submitted_job_gets_a_setup_hook_unless_it_has_one(init, monkeypatch, runtime_env):
     monkeypatch.setenv("RAY_ADDRESS", "head:6379")

@@ -66,6 +66,7 @@ def test_workers_take_no_more_gpus_than_the_user_gives():
     assert resolve_compute(gb.ComputeConfig(gpus=2, workers=4, keep=("gpus_per_worker",)), "data").gpus_per_worker == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("norm", "compiler", "warns"), [("sync", "inductor", 1), ("local", "inductor", 0), ("sync", "none", 0)]
 )

@@ -7,13 +7,11 @@ import numpy as np
 import pytest
 
 import gblend as gb
-from gblend.errors import InputError
-from gblend.pipelines.node_expectations import expect_packages, require_same_media
-from gblend.pipelines.shards.media_digests import digest_media
+from gblend.pipelines.node_expectations import expect_packages
 from gblend.process.node_check import find_mismatch
 from gblend.workers.process_group import interface_of
-from gblend.workers.task_expectations import expect_inputs
-from gblend.workers.worker import TaskInputs
+from gblend.workers.task_expectations import expect_dataset, expect_inputs
+from gblend.workers.task_inputs import TaskInputs
 
 CODE = "def make(channels):\n    return 1\n\nraise SystemExit('the check must not run this')\n"
 
@@ -47,10 +45,18 @@ def test_a_node_must_have_what_a_run_reads(change, expected, tmp_path, monkeypat
     monkeypatch.syspath_prepend(tmp_path)
     model = {"model.visual_weights": f"{tmp_path}/weights.pt", "model.encoders.other": {"a": "on_node:make"}}
     config = gb.recipes.features().with_settings({"modalities": ["a"], **model})
-    expectations = expect_inputs(TaskInputs(data=f"{tmp_path}/data", config=config))
+    expectations = expect_inputs(TaskInputs(data=f"{tmp_path}/data", config=config), {})
     change(tmp_path)
     mismatch = find_mismatch(expectations)
     assert mismatch is None if expected is None else expected in mismatch and socket.gethostname() in mismatch
+
+
+def test_a_dataset_that_changes_for_all_nodes_during_a_job_is_no_mismatch(tmp_path):
+    known = {}
+    for seed in range(2):
+        write_data(tmp_path, seed=seed)
+        expectations = expect_dataset(f"{tmp_path}/data", (), known)
+    assert find_mismatch(expectations) is None
 
 
 def test_a_package_may_be_another_build_of_the_same_version(tmp_path, monkeypatch):
@@ -63,15 +69,6 @@ def test_a_package_may_be_another_build_of_the_same_version(tmp_path, monkeypatc
     assert "the package needed: it has version 2.0, and the driver version 2.1" in find_mismatch(expectations)
     metadata.write_text("Name: needed\nVersion: 2.1+cu130\n")
     assert find_mismatch(expectations) is None
-
-
-def test_a_media_file_that_the_driver_lacks_too_is_no_fault_of_the_node(tmp_path):
-    (tmp_path / "a.mp4").write_bytes(b"new")
-    media = {str(tmp_path): digest_media(str(tmp_path), ["a.mp4", "missing.mp4"], follow_links=False)}
-    require_same_media(media)
-    (tmp_path / "a.mp4").write_bytes(b"old")
-    with pytest.raises(InputError, match=r"differs from the driver in the media file .*a\.mp4"):
-        require_same_media(media)
 
 
 def test_gloo_gets_an_interface_only_if_one_has_the_address():
