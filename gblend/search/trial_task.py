@@ -147,7 +147,9 @@ class TrialEvaluator:
         )
         goes_on = True
         if distributed.rank() == 0:
-            # A run that resumed from an earlier checkpoint repeats some epochs.
+            # A run that resumed from an earlier checkpoint repeats some epochs. It may have later probes already.
+            cost = next((each.branch_epochs for each in self.epochs if each.epoch == epoch), current.branch_epochs)
+            current = replace(current, branch_epochs=cost)
             self.epochs = [*(earlier for earlier in self.epochs if earlier.epoch < epoch), current]
             self.objectives[epoch] = score.value
             write_reached(task.trial_directory, score.metric, self.epochs, split=split)

@@ -8,14 +8,19 @@ from unittest.mock import MagicMock
 
 import pytest
 
+from gblend.data.run_data import load_run_data, without_test
+from gblend.methods import RunSpec
+from gblend.runs.runner import Runner
+from gblend.runs.trainer import Trainer
 from gblend.schemas.run import HeadScore
 from gblend.search.search_config import Search
 from gblend.search.trial_config import TrialConfig
 from gblend.search.trial_files import read_reached, trial_directory
-from gblend.search.trial_task import TrialEvaluator, add_trial, shared_config, shared_runs_id
+from gblend.search.trial_task import TrialEvaluator, TrialTask, add_trial, shared_config, shared_runs_id
 from gblend.workers.run_queue import RunQueue
 from gblend.workers.worker import WorkerProcess
-from tests.support.tiny_search import CONFIG, make_search, write_data
+from tests.support.interrupted_runs import StoppedError
+from tests.support.tiny_search import COMPUTE, CONFIG, make_search, write_data
 
 REUSE = TrialConfig(method="online", settings={"blend.reuse": "offline"})
 
@@ -101,3 +106,30 @@ def test_trials_have_their_number_and_objective_in_mlflow_also_after_a_pause(sea
     }
     first, second = ((each.epoch, each.value) for each in read_reached(trial_directory(search.out, 0)))
     assert curves == {"trial 0: equal-s0": [first, second], "trial 1: equal-s0": [first]}
+
+
+def test_a_trial_that_resumes_after_probes_does_not_count_them_for_the_epoch_before(tmp_path, monkeypatch):
+    data, run, directory = write_data(tmp_path / "data"), RunSpec(method="online", seed=0), str(tmp_path / "trial")
+    task = TrialTask(
+        number=0,
+        data=data,
+        config=CONFIG,
+        run=run,
+        trial_directory=directory,
+        first_cut=1,
+        needed={},
+        pause_epoch=1,
+        relay=None,
+    )
+    task.work(process := WorkerProcess.alone(COMPUTE, sharers=1))
+
+    def stop(*_):
+        raise StoppedError
+
+    monkeypatch.setattr(Trainer, "_train_super_epoch", stop)
+    with pytest.raises(StoppedError):  # It has saved the probes for the second epoch.
+        Runner(data=without_test(load_run_data(data, CONFIG), data), config=CONFIG, data_path=data).run(
+            run, task.directory
+        )
+    task.work(process)
+    assert [each.branch_epochs for each in read_reached(directory)] == [3 + 1]
