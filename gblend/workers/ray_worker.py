@@ -41,8 +41,9 @@ class RayWorker:
         return with_restarts(attempt, task=task, restarts=self._compute.restarts, is_stopped=lambda: self._stopped)
 
     def _start(self) -> None:
+        named = type(WorkerActor.__name__, (Checked,), {"__module__": Checked.__module__})  # For Ray's dashboard.
         self._actor = (
-            ray.remote(Checked)
+            ray.remote(named)
             .options(num_cpus=self._compute.cpus_per_worker, num_gpus=self._compute.gpus_per_worker)
             .remote()
         )

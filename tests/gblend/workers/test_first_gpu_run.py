@@ -28,8 +28,8 @@ def data(tmp_path_factory):
 
 @pytest.mark.slow
 def test_a_small_dev_shm_gets_fewer_loaders_which_leave_no_semaphore(data, tmp_path):
-    """A batch has 4 x 4 x 32 x 32 x 3 bytes, and half of 450 KiB has room for four."""
-    mounted = ["unshare", "-rm", "sh", "-ec", 'mount -t tmpfs -o size=450k shm /dev/shm; "$@"', "-"]
+    """A batch has up to 5 x 4 x 32 x 32 x 3 bytes, and half of 560 KiB has room for four."""
+    mounted = ["unshare", "-rm", "sh", "-ec", 'mount -t tmpfs -o size=560k shm /dev/shm; "$@"', "-"]
     if not shutil.which("unshare") or subprocess.run([*mounted, "true"], check=False).returncode:
         pytest.skip("a /dev/shm of its own needs the rights for namespaces")
     line = f"-m gblend train demo --data {data} --out {tmp_path} --method uni:rgb --epochs 8 --batch-size 4"
