@@ -72,7 +72,7 @@ from gblend.search.winner import read_race
 from gblend.storage.outputs import claim_output
 from gblend.storage.paths import PathLike, absolute
 from gblend.workers.resources import cluster_nodes, require_room
-from gblend.workers.session import connect
+from gblend.workers.session import connect, refuse_ray_client
 from gblend.workers.train_runs import ray_engine
 
 logger = logging.getLogger(__name__)
@@ -267,6 +267,7 @@ def run_trials(
     if budget.is_over or not count_unfinished(ended, options.samples):
         write_search(search.out, identity, search.checksums)
         return collect_trials(search.out)
+    refuse_ray_client("Ray Tune beside the driver")  # The callback holds the queue of this process.
     search = replace(search, compute=with_gpu_resources(search.compute, search.recipe))
     with connect():
         require_room(search.compute, spread=False)

@@ -167,5 +167,6 @@ def test_a_group_that_cannot_start_on_the_users_interface_ends_the_job(network, 
 
 def test_what_ray_client_cannot_do_names_the_command_that_works(network, error_of):
     preprocess = f"preprocess --manifest {network.shared}/clips.parquet --videos {network.shared}/videos"
-    error = error_of(preprocess, f"ray://{network.hosts[0].address}:10001")
-    assert "ray job submit --address http://HEAD:8265 -- " in error
+    for command in (preprocess, f"tune {MODEL} --data {network.shared}/current --space schedules --num-samples 2"):
+        error = error_of(command, f"ray://{network.hosts[0].address}:10001")
+        assert "ray job submit --address http://HEAD:8265 -- " in error

@@ -3,6 +3,7 @@
 import os
 import signal
 import time
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from gblend.networks import distributed
 from gblend.pipelines.ray_rows import attempt_row, count_attempts
 from gblend.storage.files import write_bytes
 from gblend.storage.outputs import claim_of, claim_output
+from gblend.workers.group_relay import GroupRelay
 from gblend.workers.ray_group import make_ray_worker
 from gblend.workers.worker_log import listen_to_workers
 
@@ -86,3 +88,15 @@ def test_an_attempt_at_a_row_ends_the_earlier_ones_at_that_row(row, expected, tm
             write_bytes(f"{tmp_path}/result", b"right")
         ray.wait([running])
     assert (tmp_path / "result").read_bytes() == expected
+
+
+def test_workers_that_ray_train_has_replaced_do_not_finish_the_next_attempt():
+    relay = GroupRelay()
+    with ThreadPoolExecutor(1) as driver:
+        first, taken = driver.submit(relay.run, ["first"]), relay.take()
+        relay.place("another placement group")
+        assert first.result() == (None, None)
+        second, current = driver.submit(relay.run, ["second"]), relay.take()
+        relay.finish(taken, b"stale")
+        relay.finish(current, b"right")
+        assert second.result() == (b"right", None)
