@@ -57,9 +57,9 @@ from gblend.pipelines.shards.shard_task import (
 from gblend.process.machine_limits import can_add_nodes
 from gblend.process.node_check import checked_actor, checked_task
 from gblend.schemas.features import FeatureSpec
-from gblend.schemas.layout import ShardDone
+from gblend.schemas.layout import DONE_FILE, ShardDone
 from gblend.schemas.tables import AUDIO_URI
-from gblend.storage.files import is_local
+from gblend.storage.files import Store, is_local
 from gblend.storage.outputs import claim_of
 
 Row = dict[str, Any]
@@ -173,8 +173,8 @@ def write_shard(row: Row, config: PreprocessConfig, attempts: Any, claim: str | 
                     require_same_media(attempts, {config.videos: task.digests})
                     with attempt_row(attempts, task.name, claim=claim):
                         shard = write_task(task, config)
-                    if shard.done.failed:
-                        require_same_media(attempts, {config.videos: task.digests})
+                        if shard.done.failed:
+                            _require_media_still_there(task, config, attempts)
                 except ShardError as failure:
                     error = str(failure)
                 except (GblendError, OSError) as failure:
@@ -184,6 +184,16 @@ def write_shard(row: Row, config: PreprocessConfig, attempts: Any, claim: str | 
                     if row["source"]:  # A death at a later shard repeats the row, and must not count against this one.
                         ray.get(attempts.forget.remote(task.name))
             yield {**result, "error": error}
+
+
+def _require_media_still_there(task: ShardTask, config: PreprocessConfig, attempts: Any) -> None:
+    """Withdraw a new shard if this node has lost its media meanwhile. The next job would keep its failed clips."""
+    try:
+        require_same_media(attempts, {config.videos: task.digests})
+    except GblendError:
+        if not task.in_dataset:  # Otherwise it has readers.
+            Store(config.out).remove(f"{task.name}/{DONE_FILE}")
+        raise
 
 
 def write_first(row: Row, config: PreprocessConfig, attempts: Any, claim: str | None) -> Iterator[Row]:

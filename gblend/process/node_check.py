@@ -59,11 +59,14 @@ def expect_gblend() -> Expectation:
     return Expectation(subject="gblend", value=value, observe=observe, remedy=INSTALL)
 
 
-def _installation() -> tuple[str, str]:
-    return socket.gethostname(), os.path.dirname(import_module("gblend").__file__ or "")
+def _installation() -> tuple[str, ...]:
+    """Identify the folder of gblend. Cloned machines and containers may have the same host name and path."""
+    root = os.path.dirname(import_module("gblend").__file__ or "")
+    boot = Path("/proc/sys/kernel/random/boot_id")
+    return socket.gethostname(), root, str(os.stat(root).st_dev), boot.read_text() if boot.exists() else ""
 
 
-def _describe_gblend(known: dict[tuple[str, str], str] | None = None) -> str:
+def _describe_gblend(known: dict[tuple[str, ...], str] | None = None) -> str:
     """Return the version, and a checksum of the source, because all commits between two releases have one version."""
     if known and _installation() in known:  # These are the driver's own files.
         return known[_installation()]

@@ -10,7 +10,7 @@ from gblend.pipelines.node_expectations import expect_job, expect_packages
 from gblend.process.durations import Report
 from gblend.process.node_check import Expectation
 from gblend.storage.files import writing_as
-from gblend.storage.outputs import claim_of, new_owner
+from gblend.storage.outputs import claim_of, find_claim, new_owner
 from gblend.workers.task_expectations import expect_inputs
 from gblend.workers.worker import WorkerProcess, WorkerTask, run_task
 from gblend.workers.worker_log import Listener, WorkerLog
@@ -29,6 +29,8 @@ class Attempt:
 
     def work(self, process: WorkerProcess, log: WorkerLog) -> Any:
         """Return the result of the task, on a node that meets the expectations."""
+        if self.owner is not None:
+            find_claim(self.owner)  # A network file system may show a new file late. Writes notice if it is gone.
         with log.forward(), writing_as(self.owner):
             return run_task(self.task, process)
 

@@ -15,7 +15,8 @@ from gblend.process.machine_limits import is_on_cluster
 from gblend.process.progress import progress
 from gblend.runs.evaluation import SplitData, evaluate, open_evaluation
 from gblend.runs.evaluation_files import SplitScores
-from gblend.runs.trained_network import TrainedNetwork
+from gblend.runs.trained_network import TrainedNetwork, load_trained
+from gblend.storage.dataset_files import read_dataset_info
 from gblend.workers.session import connect
 from gblend.workers.task_inputs import TaskInputs
 from gblend.workers.train_runs import ray_engine
@@ -47,7 +48,9 @@ class EvaluationTask:
     @property
     def inputs(self) -> TaskInputs:
         """What it reads."""
-        return TaskInputs(data=self.data, run=self.run)
+        trained = load_trained(self.run, info=read_dataset_info(self.data))
+        code, modalities = tuple(trained.config.custom_code().values()), trained.model.modalities
+        return TaskInputs(data=self.data, run=self.run, method=trained.result.method, code=code, modalities=modalities)
 
     def work(self, process: WorkerProcess) -> SplitScores:
         """Score the run, on all processes of a worker together."""

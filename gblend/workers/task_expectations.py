@@ -15,7 +15,7 @@ from gblend.embedding.extractor import LIBRARIES
 from gblend.errors import InputError
 from gblend.methods import is_custom
 from gblend.networks.backbones.hub import cached_revision
-from gblend.pipelines.node_expectations import ACCESS, COPY, expect_file, expect_media_store, expect_packages
+from gblend.pipelines.node_expectations import ACCESS, COPY, PACKAGES, expect_file, expect_media_store, expect_packages
 from gblend.process.node_check import Expectation, expect
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas.features import fingerprint_of
@@ -40,9 +40,9 @@ def expect_inputs(inputs: TaskInputs | None, known: KnownDatasets) -> list[Expec
     if inputs is None:
         return []
     config = inputs.config
-    expectations = expect_dataset(inputs.data, () if config is None else config.modalities, known)
+    expectations = expect_dataset(inputs.data, inputs.modalities if config is None else config.modalities, known)
     expectations += expect_file(inputs.run and f"{inputs.run}/{CHECKPOINT_FILE}", role="the model")
-    expectations += expect_models(filter(is_custom, [inputs.method]))
+    expectations += expect_models([*inputs.code, *filter(is_custom, [inputs.method])])
     return expectations if config is None else expectations + _expect_start(config)
 
 
@@ -82,7 +82,9 @@ def expect_models(names: Iterable[str]) -> list[Expectation]:
             for file in sorted(os.listdir(model)) if os.path.isdir(model) else ():
                 if file.endswith(MODEL_FILES):
                     expectations += expect_file(f"{model}/{file}", role="the model file")
-        elif model and module != "__main__":
+        elif module.partition(".")[0] in (*LIBRARIES, *PACKAGES):  # Reading their imports would take many seconds.
+            expectations += expect_packages([module.partition(".")[0]])
+        elif model and module.partition(".")[0] not in ("__main__", "gblend"):
             remedy = "install the same code on all nodes, or upload it with `ray job submit --working-dir .`"
             expectations += expect(f"the code of {name}", partial(_describe_code, name), remedy=remedy)
     return expectations

@@ -15,3 +15,7 @@ class TaskInputs:
     method: str = ""
     run: str = ""
     """A finished run that it loads."""
+    code: tuple[str, ...] = ()
+    """Custom code of that run, each as ``module:name``."""
+    modalities: tuple[str, ...] = ()
+    """Modalities of that run."""

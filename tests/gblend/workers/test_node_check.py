@@ -7,8 +7,10 @@ import numpy as np
 import pytest
 
 import gblend as gb
+from gblend.data.choose_window import Views
 from gblend.pipelines.node_expectations import expect_packages
 from gblend.process.node_check import find_mismatch
+from gblend.workers.evaluate_run import EvaluationTask
 from gblend.workers.process_group import interface_of
 from gblend.workers.task_expectations import expect_dataset, expect_inputs
 from gblend.workers.task_inputs import TaskInputs
@@ -73,3 +75,20 @@ def test_a_package_may_be_another_build_of_the_same_version(tmp_path, monkeypatc
 
 def test_gloo_gets_an_interface_only_if_one_has_the_address():
     assert (interface_of("127.0.0.1"), interface_of("203.0.113.77")) == (socket.if_indextoname(1), None)
+
+
+@pytest.mark.in_process
+def test_an_evaluation_needs_the_method_of_its_run_and_no_unread_modality(tmp_path, monkeypatch):
+    write_data(tmp_path)
+    (module := tmp_path / "scored_lab.py").write_text(
+        "import gblend\nclass Mine(gblend.Method):\n    min_modalities = 1\n"
+    )
+    monkeypatch.syspath_prepend(tmp_path)
+    config = gb.recipes.features().with_settings({"modalities": ["a"], "epochs": 1, "min_epoch_steps": 0})
+    run = gb.fit(tmp_path / "data", config, method="scored_lab:Mine", out=tmp_path / "run")
+    expectations = expect_inputs(
+        EvaluationTask(run=run.path, data=f"{tmp_path}/data", split="train", views=Views()).inputs, {}
+    )
+    (tmp_path / "data/train/00000/unread.arrow").unlink()
+    module.write_text(f"{module.read_text()}    heads = 'fused'\n")
+    assert "in the code of scored_lab:Mine" in find_mismatch(expectations)
