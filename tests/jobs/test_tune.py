@@ -124,8 +124,8 @@ def test_the_runs_of_each_winner_and_of_its_baselines_have_their_own_directories
         rows = plan_rows(winner, CONFIG, (1,), data=data, out=str(tmp_path), compute=COMPUTE)
         return {row.name: str(Path(*(run.directory for run in row.plan.runs))) for row in rows}
 
-    first, other = directories(0.05), directories(0.1)
-    assert first == directories(0.05)
+    first, other = directories(0.2), directories(0.1)
+    assert first == directories(0.2)
     assert len({*first.values(), *other.values()}) == 8  # The two with the recipe's settings are the same.
 
 
