@@ -93,7 +93,16 @@ def conclude(
         write_json(f"{out}/{FINAL_FILE}", [table.to_json() for table in final.tables])
     write_search_report(out, out=f"{out}/{REPORT_FILE}")
     best_config = _schedule_of(selection.winner, search, plain).without(CHOICE_OF_CLIPS).config(plain)
-    return SearchResult(search, trials, selection=selection, best_config=best_config, final=final, notes=notes)
+    return SearchResult(
+        search,
+        trials,
+        winner=selection.winner.trial_config,
+        tables=final.tables if final else (),
+        selection=selection,
+        best_config=best_config,
+        final=final,
+        notes=notes,
+    )
 
 
 def _required(selection: Selection | None, trials: Sequence[Trial]) -> Selection:

@@ -10,14 +10,16 @@ import pyarrow as pa
 from gblend.api.run import Run, load_run
 from gblend.api.tabular import Tabular
 from gblend.config import TrainConfig
+from gblend.errors import JobError
 from gblend.process.invocation import current_invocation
+from gblend.results.table import ComparisonTable
 from gblend.results.table_columns import table_to_text
 from gblend.results.text_format import wrapped
 from gblend.search.search_config import Search
-from gblend.search.trial_config import CHEAPEST_FILE
+from gblend.search.trial_config import CHEAPEST_FILE, TrialConfig
 from gblend.search.trial_results import Trial, to_table
 from gblend.search.verdict import FinalResult, verdict
-from gblend.search.winner import Selection
+from gblend.search.winner import Selection, select
 
 
 class SearchResult(Tabular):
@@ -28,14 +30,20 @@ class SearchResult(Tabular):
         search: Search,
         trials: list[Trial],
         *,
-        selection: Selection,
+        winner: TrialConfig,
         best_config: TrainConfig,
-        final: FinalResult | None,
+        tables: Sequence[ComparisonTable],
         notes: Sequence[str] = (),
+        selection: Selection | None = None,
+        final: FinalResult | None = None,
     ) -> None:
+        selection = selection or select(trials, None, starts_from_recipe=False)
+        if selection is None:
+            raise JobError("no trial has a score yet")
+        self._tables = tables
         self.path = search.out
         """The search directory, with ``best.json``, ``cheapest.json``, ``trials.parquet`` and ``report.html``."""
-        self.best_method = selection.winner.trial_config.method
+        self.best_method = winner.method
         """Name of the method of the best trial."""
         self.best_config = best_config
         """Settings of the best trial."""
@@ -72,7 +80,7 @@ class SearchResult(Tabular):
             "ended": dict(Counter(trial.state for trial in self._trials)),
             **about(self._best, self._search),
             **self._best.trial_config.to_json(),
-            "test": [table.to_json() for table in (self._final.tables if self._final else ())],
+            "test": [table.to_json() for table in self._tables],
             "cheapest": {"trial": self._cheapest.number, "schedule": f"{self.path}/{CHEAPEST_FILE}"},
             "verdict": list(self.verdict),
             "notes": list(self.notes),
@@ -80,9 +88,9 @@ class SearchResult(Tabular):
 
     def to_text(self, *, columns: int | None = None) -> str:
         """Return the winner beside its baselines, the `verdict` and the `notes`, wrapped at a width."""
-        lines = []
+        tables = self._tables if self._final is None else self._final.labelled_tables
+        lines = [table_to_text(table, columns=columns) for table in tables]
         if self._final is not None:
-            lines += [table_to_text(table, columns=columns) for table in self._final.labelled_tables]
             lines += [wrapped(self._final.legend, columns), ""]
         return "\n".join([*lines, *(wrapped(text, columns) for text in (*self.verdict, *self.notes))])
 
