@@ -6,7 +6,9 @@ from gblend.methods.names import BUILT_IN
 from tests.support.paths import ROOT
 
 OTHER_MEANINGS = {
-    "gblend/config/blend_config.py": {"offline"},  # A value of blend.reuse.
+    "gblend/config/blend_config.py": {"offline", "equal"},  # Values of blend.reuse and blend.encoder_rates.
+    "gblend/search/near_recipe.py": {"equal"},
+    "gblend/search/recipe_spaces.py": {"equal"},
     "gblend/search/search_spaces.py": {"offline"},
     "gblend/config/train_config.py": {"equal"},  # A value of loss.class_weights.
     "gblend/scoring/compared_by.py": {"equal"},

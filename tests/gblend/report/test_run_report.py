@@ -256,9 +256,10 @@ def test_captions_carry_the_numbers_of_these_runs(text):
 
 def test_the_page_begins_with_what_to_use_a_figure_and_the_commands_for_it(text):
     head = " ".join(text[: text.index('id="methods"')].split())
+    # Both seeds lead logmel by 0.1, and 200 clips explain 0.097. They lead naive by 0.15 and 0.13: 12.7 * 0.01 more.
     sentence = (
-        "Use equal weights: 0.600 accuracy</p> <p>Scored on 200 test clips. It is perhaps above the best unimodal "
-        "model (logmel, +0.100) and clearly above naive joint training (+0.140)."
+        "Use equal weights: 0.600 accuracy</p> <p>Scored on 200 test clips. It is clearly above the best unimodal "
+        "model (logmel, +0.100) and perhaps above naive joint training (+0.140)."
     )
     assert head.count(sentence) == 1
     assert head.index(sentence) < head.index("<svg") < head.index("gblend train small-cpu")
