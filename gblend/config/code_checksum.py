@@ -32,29 +32,42 @@ def checksum_of_imports(path: str) -> str:
     first, name = _definition(path)
     if not _source_of(first):
         return _checksum(list(_bytecode(getattr(sys.modules[first], name), first, set())))
-    return _checksum(_imported_texts(first, name))
+    return _checksum(_texts_of(_reached_from(first, name) - {(first, name)}))
 
 
-def checksum_on_disk(path: str) -> str:
-    """Return the SHA-256 of all of your own code that a callable uses, without running its module; empty if unknown."""
+CodePart = tuple[str, str | None]
+"""A module and a name in it. None stands for the whole module."""
+
+
+def parts_of(path: str) -> set[CodePart]:
+    """Return all of your own code that a callable uses, without running its module."""
     module_name, _, name = path.partition("(")[0].partition(":")
-    source = _source_of(module_name)
-    own = [_as_text(statement, source) for statement in _used_statements(source, {name})]
-    return _checksum([*own, *_imported_texts(module_name, name)])
+    return _reached_from(module_name, name)
 
 
-def _imported_texts(first: str, name: str) -> list[str]:
-    waiting: list[tuple[str, str | None]] = [(first, name)]
-    seen, texts = set(waiting), set[str]()
+def checksum_on_disk(parts: set[CodePart]) -> str:
+    """Return the SHA-256 of some code, whether it is installed here or not; empty if there is none."""
+    return _checksum(_texts_of(parts))
+
+
+def _reached_from(first: str, name: str) -> set[CodePart]:
+    waiting: list[CodePart] = [(first, name)]
+    seen = set(waiting)
     while waiting:
         module_name, wanted = waiting.pop()
-        source = _source_of(module_name)
-        for statement in _used_statements(source, None if wanted is None else {wanted}):
-            if (module_name, wanted) != (first, name):
-                texts.add(f"{module_name}: {_as_text(statement, source)}")
+        for statement in _used_statements(_source_of(module_name), None if wanted is None else {wanted}):
             new = {each for each in _imports(statement, module_name) if _is_own(each[0], first)} - seen
             seen |= new
             waiting += new
+    return seen
+
+
+def _texts_of(parts: set[CodePart]) -> list[str]:
+    texts = set[str]()
+    for module_name, wanted in parts:
+        source = _source_of(module_name)
+        statements = _used_statements(source, None if wanted is None else {wanted})
+        texts |= {f"{module_name}: {_as_text(statement, source)}" for statement in statements}
     return sorted(texts)
 
 

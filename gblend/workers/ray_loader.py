@@ -78,8 +78,8 @@ class RayLoader:
         windows.context.execution_options.preserve_order = True
         windows.context.execution_options.resource_limits = ExecutionResources.for_limits(cpu=self._readers)
         windows.context.enable_progress_bars = False
-        # This worker has passed the check, and so stands for the driver.
-        expected = self._installation + expect_dataset(self._paths[name], modalities, self._known)
+        # This worker has passed the check, and so stands for the driver. It sends the labels itself.
+        expected = self._installation + expect_dataset(self._paths[name], modalities, self._known, reads_labels=False)
         loaded = windows.map_batches(
             checked_task(_load_windows, expectations=expected, clips=self._sets[name], modalities=modalities),
             batch_size=None,

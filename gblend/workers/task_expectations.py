@@ -10,7 +10,7 @@ from functools import partial
 from importlib import import_module
 
 from gblend.config import TrainConfig
-from gblend.config.code_checksum import checksum_on_disk
+from gblend.config.code_checksum import CodePart, checksum_on_disk, parts_of
 from gblend.embedding.extractor import LIBRARIES
 from gblend.errors import InputError
 from gblend.methods import is_custom
@@ -69,6 +69,7 @@ def _find_revision(name: str, of_driver: str) -> str | None:
 def expect_prediction(trained: TrainedNetwork, *, root: str, uri: str) -> list[Expectation]:
     """Return what predictions expect, given one of their files. The model itself comes from the driver."""
     names = [name for source in trained.inputs.encoders.values() for name in (source.encoder, source.recogniser)]
+    names += filter(is_custom, [trained.result.method])
     return expect_models([*trained.config.custom_code().values(), *names]) + expect_media_store(root, uri)
 
 
@@ -86,17 +87,19 @@ def expect_models(names: Iterable[str]) -> list[Expectation]:
             expectations += expect_packages([module.partition(".")[0]])
         elif model and module.partition(".")[0] not in ("__main__", "gblend"):
             remedy = "install the same code on all nodes, or upload it with `ray job submit --working-dir .`"
-            expectations += expect(f"the code of {name}", partial(_describe_code, name), remedy=remedy)
+            expectations += expect(f"the code of {name}", partial(_describe_code, parts_of(name)), remedy=remedy)
     return expectations
 
 
-def _describe_code(name: str) -> str | None:
-    return f"checksum {checksum[:12]}" if (checksum := checksum_on_disk(name)) else None
+def _describe_code(parts: set[CodePart]) -> str | None:
+    return f"checksum {checksum[:12]}" if (checksum := checksum_on_disk(parts)) else None
 
 
-def expect_dataset(data: str, modalities: Sequence[str], known: KnownDatasets) -> list[Expectation]:
+def expect_dataset(
+    data: str, modalities: Sequence[str], known: KnownDatasets, *, reads_labels: bool = True
+) -> list[Expectation]:
     """Expect the same clips, labels and stored checksums. Without ``modalities``, all of them count."""
-    store, observe = Store(data), partial(_describe_dataset, data, tuple(modalities))
+    store, observe = Store(data), partial(_describe_dataset, data, tuple(modalities), reads_labels=reads_labels)
     if not store.is_local:
         return expect(f"the dataset {data}", observe, remedy=ACCESS)
     key = data, *modalities, store.read(DATASET_FILE), (store.info(DATASET_FILE) or {}).get("mtime")
@@ -105,16 +108,17 @@ def expect_dataset(data: str, modalities: Sequence[str], known: KnownDatasets) -
     return [*known[key]]
 
 
-def _describe_dataset(data: str, modalities: tuple[str, ...]) -> str | None:
+def _describe_dataset(data: str, modalities: tuple[str, ...], *, reads_labels: bool) -> str | None:
     store = Store(data)
     if store.info(DATASET_FILE) is None:
         return None
     info = read_dataset_info(data)
     names = [shard.name for shard in info.shards if shard.clips]
     columns = {name: spec.describe() for name, spec in info.columns.items() if name in modalities or not modalities}
-    contents: list[object] = [info.index, info.annotations, names, columns]
+    annotations = info.annotations if reads_labels else ""
+    contents: list[object] = [info.index, annotations, names, columns]
     if store.is_local:  # Nodes have no copies of their own at one URL.
-        contents.append(info.annotations and store.size(info.annotations))
+        contents.append(annotations and store.size(annotations))
         files = [CLIPS_FILE, *map(feature_file, modalities or info.stored_modalities)]
         for shard in names[:: -(1 + len(names) // SAMPLED_SHARDS)]:  # From the end, which a copy reaches last.
             contents += [store.size(f"{shard}/{file}") for file in files]

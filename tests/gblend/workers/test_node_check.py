@@ -12,7 +12,7 @@ from gblend.pipelines.node_expectations import expect_packages
 from gblend.process.node_check import find_mismatch
 from gblend.workers.evaluate_run import EvaluationTask
 from gblend.workers.process_group import interface_of
-from gblend.workers.task_expectations import expect_dataset, expect_inputs
+from gblend.workers.task_expectations import expect_dataset, expect_inputs, expect_models
 from gblend.workers.task_inputs import TaskInputs
 
 CODE = "def make(channels):\n    return 1\n\nraise SystemExit('the check must not run this')\n"
@@ -92,3 +92,16 @@ def test_an_evaluation_needs_the_method_of_its_run_and_no_unread_modality(tmp_pa
     (tmp_path / "data/train/00000/unread.arrow").unlink()
     module.write_text(f"{module.read_text()}    heads = 'fused'\n")
     assert "in the code of scored_lab:Mine" in find_mismatch(expectations)
+
+
+def test_a_helper_package_may_be_a_checkout_for_the_driver_and_installed_on_the_node(tmp_path, monkeypatch):
+    (tmp_path / "uses_helper.py").write_text("from node_helper import WIDTH\ndef make(channels):\n    return WIDTH\n")
+    (tmp_path / "node_helper.py").write_text("WIDTH = 1\n")
+    monkeypatch.syspath_prepend(tmp_path)
+    expectations = expect_models(["uses_helper:make"])
+    (installed := tmp_path / "site-packages/node_helper.py").parent.mkdir()
+    installed.write_text("WIDTH = 2\n")
+    monkeypatch.syspath_prepend(installed.parent)
+    assert "in the code of uses_helper:make" in find_mismatch(expectations)
+    installed.write_text("WIDTH = 1\n")
+    assert find_mismatch(expectations) is None
