@@ -9,6 +9,8 @@
 Errors of the operating system, such as ``FileNotFoundError``, keep their type.
 """
 
+from typing import Self
+
 
 class GblendError(Exception):
     """Base class of the exceptions of gblend."""
@@ -16,6 +18,20 @@ class GblendError(Exception):
 
 class InputError(GblendError, ValueError):
     """A setting, a path, the data or custom code cannot be used. The message has the value and the remedy."""
+
+    settings: tuple[str, ...] = ()
+    origins: tuple[str, ...] = ()
+
+    def about(self, *settings: str) -> Self:
+        """Name the settings that cause this error, so that its message can tell where their values come from."""
+        self.settings = settings
+        return self
+
+    def __str__(self) -> str:
+        return self._message() + (f" ({'; '.join(self.origins)})" if self.origins else "")
+
+    def _message(self) -> str:
+        return super().__str__()
 
 
 class StoreError(GblendError, OSError):

@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 from gblend.config import BlendConfig, InputConfig, ModelConfig, OptimConfig, TrainConfig
 from gblend.config.blend_config import ROBUST
 from gblend.config.custom_code import import_object
+from gblend.config.settings import Settings, settings_to_repeat
 from gblend.config.train_config import Auto
 from gblend.errors import InputError
 
@@ -185,22 +186,20 @@ def load_recipe(recipe: Recipe) -> TrainConfig:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class WithFlags:
-    """A recipe that flags have changed. Unlike the recipe's own settings, a flag that no method reads is an error."""
+class ChangedRecipe:
+    """A recipe, and apart from it the user's settings, which may even repeat its values."""
 
     recipe: TrainConfig
-    config: TrainConfig
+    changes: Settings
+
+    @classmethod
+    def between(cls, recipe: TrainConfig, config: TrainConfig) -> "ChangedRecipe":
+        """Return a configuration as changes of the recipe that it was made from."""
+        return cls(recipe=recipe, changes=settings_to_repeat(recipe, config))
 
     def __call__(self) -> TrainConfig:
-        """Return the settings with the flags."""
-        return self.config
-
-
-def defaults_of(recipe: Recipe) -> TrainConfig | None:
-    """Return a recipe without the user's changes. None for a configuration, which does not tell them apart."""
-    if isinstance(recipe, WithFlags):
-        return recipe.recipe
-    return None if isinstance(recipe, TrainConfig) else load_recipe(recipe)
+        """Return the recipe with the changes."""
+        return self.recipe.with_settings(self.changes)
 
 
 def recipe_of(config: TrainConfig) -> TrainConfig:

@@ -32,7 +32,7 @@ from gblend import __version__
 from gblend.aliases import old_names
 from gblend.errors import GblendError, InputError, JobError
 from gblend.jobs.early_start import start_workers_early
-from gblend.jobs.gpu_flags import with_kept_flags
+from gblend.jobs.given_flags import with_given_flags
 from gblend.jobs.help import COMMON_FLAGS, metavar, short_help, unwrap_arguments
 from gblend.jobs.hints import did_you_mean, refuse_misspelt_methods, refuse_unknown_subcommand, shorten_complaint
 from gblend.jobs.terminal import (
@@ -307,7 +307,7 @@ def _with_output_flags(
         if "config" in named:
             start_workers_early(plain.__name__, named)
             refuse_misspelt_methods(named.get("methods") or [named.get("method")])  # It imports PyTorch.
-        return job(*given, **with_kept_flags(named, words))
+        return job(*given, **with_given_flags(named, words))
 
     plain = _plain(job)
     call.__doc__ = unwrap_arguments(plain.__doc__)
@@ -334,16 +334,19 @@ def _with_recipe(
         what = f"there is no recipe {name!r}" if named else "the first argument names a recipe"
         print(f"error: {what}; {hint}recipes: {names}, or your own as module:function", file=sys.stderr)
         raise SystemExit(2)
-    from gblend.recipes import load_recipe  # Not at the top, so that `gblend --help` responds at once.
+    from gblend.recipes import ChangedRecipe, load_recipe  # Not at the top, so that `gblend --help` responds at once.
 
     rest, taken = arguments[1:], inspect.signature(job).parameters
     config = recipes[name]() if name in recipes else load_recipe(name)
+    given = ChangedRecipe(recipe=config, changes={})
     if "schedule" in taken and (schedule := _value_of("--schedule", rest)):
         from gblend.search.trial_config import read_schedule
 
         # The job applies the schedule. This lets `--help` show its values, and checks flags together with them.
         config = read_schedule(schedule).config(config)
-    defaults = {argument: config for argument in ("config", "recipe") if argument in taken}
+    defaults: dict[str, object] = {argument: config for argument in ("config", "recipe") if argument in taken}
+    if "given" in taken and taken["given"].annotation == Unchanged[ChangedRecipe]:
+        defaults["given"] = given
     return functools.partial(job, **defaults), rest, f"{prog} {name}"
 
 

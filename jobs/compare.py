@@ -11,9 +11,8 @@ from gblend.config import ComputeConfig, TrainConfig
 from gblend.jobs.cli import Flat, Unchanged, main, prints_log
 from gblend.jobs.shell import gblend_here
 from gblend.jobs.terminal import Result, echo, terminal_columns
-from gblend.jobs.train import schedule_below_flags
 from gblend.process.invocation import invoked_as
-from gblend.recipes import WithFlags
+from gblend.recipes import ChangedRecipe
 
 COMPUTE = ComputeConfig()
 SEEDS = (0, 1, 2)
@@ -32,6 +31,7 @@ def compare(
     compute: Flat[ComputeConfig] = COMPUTE,
     video: Unchanged[str] = None,
     recipe: Unchanged[TrainConfig] = None,
+    given: Unchanged[ChangedRecipe] = None,
 ) -> Result:
     """Train every method with every seed and compare them: OUT/report.html, OUT/table.json, OUT/runs/.
 
@@ -53,12 +53,12 @@ def compare(
         compute: Workers and their resources.
         video: A video to name in the command that uses the recommended model.
         recipe: The configuration without flags.
+        given: The recipe and the flags of a command, in place of ``config`` and ``recipe``.
     """
-    below_flags = schedule_below_flags(schedule, config, recipe)
-    given = config if recipe is None else WithFlags(recipe=recipe, config=config)
+    chosen = given or (config if recipe is None else ChangedRecipe.between(recipe, config))
     with invoked_as(example_file=video or ""):
         comparison = gblend.compare(
-            data, given, out=out, methods=methods, seeds=seeds, folds=folds, schedule=below_flags, compute=compute
+            data, chosen, out=out, methods=methods, seeds=seeds, folds=folds, schedule=schedule, compute=compute
         )
     echo(f"\n{comparison.to_text(columns=terminal_columns(), program=gblend_here(), brief=True)}")
     best = comparison.recommended

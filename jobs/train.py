@@ -8,11 +8,10 @@ import sys
 
 import gblend
 from gblend.config import ComputeConfig, TrainConfig
-from gblend.config.settings import settings_to_repeat
 from gblend.jobs.cli import Flat, Unchanged, main, prints_log
 from gblend.jobs.shell import as_typed_here
 from gblend.jobs.terminal import Result, echo
-from gblend.recipes import WithFlags
+from gblend.recipes import ChangedRecipe
 
 COMPUTE = ComputeConfig()
 
@@ -28,6 +27,7 @@ def train(
     schedule: str = "",
     compute: Flat[ComputeConfig] = COMPUTE,
     recipe: Unchanged[TrainConfig] = None,
+    given: Unchanged[ChangedRecipe] = None,
 ) -> Result:
     """Train one model and write its run directory.
 
@@ -44,20 +44,13 @@ def train(
         schedule: `best.json` of a search. Its settings replace those of the recipe, and flags replace both.
         compute: Workers and their resources.
         recipe: The configuration without flags.
+        given: The recipe and the flags of a command, in place of ``config`` and ``recipe``.
     """
-    below_flags = schedule_below_flags(schedule, config, recipe)
-    given = config if recipe is None else WithFlags(recipe=recipe, config=config)
-    run = gblend.fit(data, given, out=out, method=method, seed=seed, schedule=below_flags, compute=compute)
+    chosen = given or (config if recipe is None else ChangedRecipe.between(recipe, config))
+    run = gblend.fit(data, chosen, out=out, method=method, seed=seed, schedule=schedule, compute=compute)
     if command := run.use_command(directory=out, data=data):
         echo(f"to use it: {as_typed_here(command)}")
     return Result(path=run.path, data={"report": f"{run.path}/report.html", **run.to_json()})
-
-
-def schedule_below_flags(path: str, config: TrainConfig, recipe: TrainConfig | None) -> "gblend.TrialConfig | None":
-    """Read a schedule without the settings that flags replace. A flag may even restore the value of the recipe."""
-    from gblend.search.trial_config import read_schedule  # Not at the top, so that `--help` responds at once.
-
-    return read_schedule(path).without(settings_to_repeat(recipe or config, config)) if path else None
 
 
 if __name__ == "__main__":

@@ -12,6 +12,7 @@ import gblend
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.jobs.cli import Flat, Unchanged, main, prints_log
 from gblend.jobs.terminal import Result, echo, terminal_columns
+from gblend.recipes import ChangedRecipe
 
 COMPUTE = ComputeConfig()
 
@@ -34,6 +35,7 @@ def tune(
     dry_run: bool = False,
     compute: Flat[ComputeConfig] = COMPUTE,
     recipe: Unchanged[TrainConfig] = None,
+    given: Unchanged[ChangedRecipe] = None,
 ) -> Result:
     """Search for a schedule of loss weights, and compare it with no search, the paper's and equal weights.
 
@@ -65,10 +67,11 @@ def tune(
         dry_run: Only check the search, and print the branch epochs of its trials, race and final comparison.
         compute: Workers of each trial and their resources.
         recipe: The configuration without flags. Default: ``config``.
+        given: The recipe and the flags of a command, in place of ``config`` and ``recipe``.
     """
     result = gblend.tune(
         data,
-        config,
+        given or config,
         out=out,
         space=space,
         num_samples=num_samples,

@@ -18,7 +18,7 @@ def require(condition: bool, name: str, rule: str, value: Any) -> None:
     gblend.errors.InputError: epochs must be at least 1, got 0
     """
     if not condition:
-        raise InputError(f"{name} must be {rule}, got {value}")
+        raise InputError(f"{name} must be {rule}, got {value}").about(name)
 
 
 def require_number(name: str, value: Any, *, maximum: float) -> None:

@@ -6,14 +6,15 @@ The two are apart so that repeating a finished command makes no autoscaler start
 import logging
 from collections.abc import Sequence
 from dataclasses import replace
+from typing import Any
 
-from gblend.api.settings import started_settings
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.compute_config import GPU_RESOURCES, GPU_SETTINGS
-from gblend.config.settings import to_flags
+from gblend.config.settings import Settings, to_flags
 from gblend.data.batches import batch_sizes
 from gblend.data.run_data import load_run_data
 from gblend.methods import find_method
+from gblend.methods.own_settings import split_settings
 from gblend.networks.batch_norm import can_sync_batch_norm
 from gblend.networks.model import make_model
 from gblend.runs.memory_count import count_memory, empty_inputs
@@ -23,34 +24,33 @@ from gblend.workers.gpu_nodes import find_gpus, gpu_nodes
 logger = logging.getLogger(__name__)
 
 
-def with_gpu_settings(
-    config: TrainConfig, compute: ComputeConfig, methods: Sequence[str] = (), *, data: str, out: str, fold: str = ""
-) -> TrainConfig:
-    """Return the settings that the work in ``out`` began with, or else those that suit the GPUs.
-
-    Of a cross-validation, ``fold`` is the one that stands for all.
-    """
-    unchosen = [name for name in GPU_SETTINGS if compute.leaves_open(name, config)]
-    if not (compute.gpus and unchosen):
-        return config
-    if started := started_settings(out, has_multi_label=False):
-        return config.with_settings({name: started[name] for name in unchosen if name in started})
-    if not compute.gpus_per_worker:
-        return config
+def gpu_settings(
+    names: Sequence[str], config: TrainConfig, compute: ComputeConfig, methods: Sequence[str], *, data: str
+) -> dict[str, Any]:
+    """Return values that suit the GPUs for some of `GPU_SETTINGS`. The method that needs the most memory decides."""
+    if not names:
+        return {}
     copies = max((find_method(name).encoder_copies for name in methods), default=1)
-    loaded = load_run_data(data, replace(config, fold=fold or config.fold))
-    gpus = find_gpus(compute)
-    model = make_model(loaded.modalities, loaded.classes, config.model, seed=0, shapes=loaded.shapes)
-    memory = count_memory(model, empty_inputs(loaded, config), config, copies=copies)
-    sizes = [
-        size
-        for clips in (loaded.train, loaded.probe_part)
-        if clips
-        for size in batch_sizes(len(clips), config.batch_size)
-    ]
-    return choose_settings(
-        config, compute, gpus, memory, batch_sizes=sizes, can_sync=can_sync_batch_norm(model.train())
-    )
+    loaded, gpus = load_run_data(data, config), find_gpus(compute)
+
+    def choose(own: Settings) -> dict[str, Any]:
+        variant, left = config.with_settings(own), [name for name in names if name not in own]
+        model = make_model(loaded.modalities, loaded.classes, variant.model, seed=0, shapes=loaded.shapes)
+        memory = count_memory(model, empty_inputs(loaded, variant), variant, copies=copies)
+        parts = filter(None, (loaded.train, loaded.probe_part))
+        sizes = [size for clips in parts for size in batch_sizes(len(clips), variant.batch_size)]
+        can_sync = can_sync_batch_norm(model.train())
+        chosen = choose_settings(left, variant, compute, gpus, memory, batch_sizes=sizes, can_sync=can_sync)
+        return {name: getattr(chosen, name) for name in left}
+
+    variants = {repr(own): own for own in map(_own_memory_settings, methods)}
+    choices = sorted(map(choose, variants.values() or [{}]), key=lambda each: each.get("micro_batches", 0))
+    return {name: value for each in choices for name, value in each.items()}
+
+
+def _own_memory_settings(method: str) -> Settings:
+    own = split_settings(method)[1]
+    return {name: value for name, value in own.items() if name.startswith(("model.", "batch_size", *GPU_SETTINGS))}
 
 
 def with_gpu_resources(compute: ComputeConfig, config: TrainConfig | None = None) -> ComputeConfig:

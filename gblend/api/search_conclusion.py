@@ -1,14 +1,15 @@
 """What `gblend.tune` does after its trials: the race, the schedules, the final comparison and the report."""
 
 import logging
-from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
 from typing import Any
 
-from gblend.api.gpus import with_gpu_resources
 from gblend.api.search_result import SearchResult, about
-from gblend.config import TrainConfig
-from gblend.config.settings import settings_to_repeat
+from gblend.config import ComputeConfig, TrainConfig
+from gblend.config.compute_config import GPU_SETTINGS
+from gblend.config.origins import Origin, TracedConfig
+from gblend.config.settings import setting_of, settings_to_repeat
 from gblend.config.versions import VERSION
 from gblend.errors import JobError
 from gblend.report.search_page import race_table, trial_row, write_search_report
@@ -32,6 +33,7 @@ from gblend.search.trial_config import (
     BEST_FILE,
     CHEAPEST_FILE,
     CHOICE_OF_CLIPS,
+    GPU_CHOICES,
     TrialConfig,
     search_version,
     write_schedule,
@@ -53,56 +55,128 @@ from gblend.workers.train_runs import train_plans
 logger = logging.getLogger(__name__)
 
 
-def conclude(
-    search: Search,
-    options: SearchOptions,
-    trials: list[Trial],
-    budget: Budget,
-    *,
-    plain: TrainConfig,
-    seeds: Sequence[int],
-) -> SearchResult:
-    """Choose the winner and compare it with its baselines, as far as there is time left, and write the report."""
-    out, unfinished = search.out, count_unfinished(trials, options.samples)
-    require_storage(trial for trial in trials if trial.number < options.samples)
-    if unfinished and not budget.is_over_for_trials:
-        raise JobError(f"{unfinished} of {options.samples} trials have not ended; the same command continues them")
-    selection, notes = _required(read_selection(out, trials), trials), search_notes(trials, options.samples)
-    details: dict[str, Any] = {}
-    if not why_no_importance(trials, options.search):
-        domains = {trial.number: search.at(trial.point).domains for trial in trials}
-        details["importance"] = importance(trials, domains, seed=search.seed)
-    if front := pareto_trials(trials):
-        logger.info(f"\n{_front_text(front)}\n")
-    _write_schedules(search, selection, plain, details)
-    try:
-        if search.starts_from_recipe and (racing := entrants(trials, former_winner=selection.winner.number)):
-            race = _run_race(search, racing, budget)
-            selection = _required(select(trials, race, starts_from_recipe=True), trials)
-            _write_schedules(search, selection, plain, details)
-        if unfinished:
-            raise TimeLimitError
-        runs = _train_rows(search, selection.winner.trial_config, seeds, budget)
-        _write_schedules(search, selection, plain, details, runs)
-    except TimeLimitError:
-        notes.append(
-            f"The time limit ended the search after {budget.used_s:,.0f} s, before its final comparison was done. The "
-            "same command with a larger --time-limit-s continues it."
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Conclusion:
+    """The end of a search."""
+
+    search: Search
+    budget: Budget
+    settings: TracedConfig
+    plain: TrainConfig
+    """The recipe without the user's changes. A schedule has the differences to it."""
+    resources: Callable[[], ComputeConfig]
+    """Called only if there is something to train, because it may start nodes."""
+
+    def reach(self, options: SearchOptions, trials: list[Trial], *, seeds: Sequence[int]) -> SearchResult:
+        """Choose the winner and compare it with its baselines, as far as there is time left, and write the report."""
+        search, budget = self.search, self.budget
+        out, unfinished = search.out, count_unfinished(trials, options.samples)
+        require_storage(trial for trial in trials if trial.number < options.samples)
+        if unfinished and not budget.is_over_for_trials:
+            raise JobError(f"{unfinished} of {options.samples} trials have not ended; the same command continues them")
+        selection, notes = _required(read_selection(out, trials), trials), search_notes(trials, options.samples)
+        details: dict[str, Any] = {}
+        if not why_no_importance(trials, options.search):
+            domains = {trial.number: search.at(trial.point).domains for trial in trials}
+            details["importance"] = importance(trials, domains, seed=search.seed)
+        if front := pareto_trials(trials):
+            logger.info(f"\n{_front_text(front)}\n")
+        self._write_schedules(selection, details)
+        try:
+            if search.starts_from_recipe and (racing := entrants(trials, former_winner=selection.winner.number)):
+                race = self._run_race(racing)
+                selection = _required(select(trials, race, starts_from_recipe=True), trials)
+                self._write_schedules(selection, details)
+            if unfinished:
+                raise TimeLimitError
+            runs = self._train_rows(selection.winner.trial_config, seeds)
+            self._write_schedules(selection, details, runs)
+        except TimeLimitError:
+            notes.append(
+                f"The time limit ended the search after {budget.used_s:,.0f} s, before its final comparison was done. "
+                "The same command with a larger --time-limit-s continues it."
+            )
+        if final := compare_rows(final_runs(out, selection.winner)):
+            write_json(f"{out}/{FINAL_FILE}", [table.to_json() for table in final.tables])
+        write_search_report(out, out=f"{out}/{REPORT_FILE}")
+        best_config = self._schedule_of(selection.winner).without(CHOICE_OF_CLIPS).config(self.plain)
+        return SearchResult(
+            search,
+            trials,
+            winner=selection.winner.trial_config,
+            tables=final.tables if final else (),
+            selection=selection,
+            best_config=best_config,
+            final=final,
+            notes=notes,
         )
-    if final := compare_rows(final_runs(out, selection.winner)):
-        write_json(f"{out}/{FINAL_FILE}", [table.to_json() for table in final.tables])
-    write_search_report(out, out=f"{out}/{REPORT_FILE}")
-    best_config = _schedule_of(selection.winner, search, plain).without(CHOICE_OF_CLIPS).config(plain)
-    return SearchResult(
-        search,
-        trials,
-        winner=selection.winner.trial_config,
-        tables=final.tables if final else (),
-        selection=selection,
-        best_config=best_config,
-        final=final,
-        notes=notes,
-    )
+
+    @property
+    def _gpu_choices(self) -> dict[str, Any]:
+        chosen = self.settings.names_from(Origin.HARDWARE, Origin.BEGUN)
+        return {name: getattr(self.search.recipe, name) for name in GPU_SETTINGS if name in chosen}
+
+    def _schedule_of(self, trial: Trial) -> TrialConfig:
+        """Return the settings of a trial with the user's changes, because it was chosen among runs with them."""
+        config = trial.trial_config.config(self.search.recipe)
+        names = [name for name in settings_to_repeat(self.plain, config) if name not in self._gpu_choices]
+        # Even if these equal the recipe's, another dataset or other GPUs would change them.
+        names += [name for name in ("batch_size", *GPU_SETTINGS) if self.settings.origin(name) is Origin.USER]
+        changes = {name: setting_of(config, name) for name in names}
+        return replace(trial.trial_config, settings={**changes, **trial.trial_config.settings})
+
+    def _write_schedules(
+        self,
+        selection: Selection,
+        details: Mapping[str, Any],
+        runs: Mapping[str, Sequence[str]] | None = None,
+    ) -> None:
+        """Write ``cheapest.json`` and ``best.json``. The latter lists these final runs, or the winner's so far."""
+        out, winner = self.search.out, selection.winner
+        if read_about(out).get("trial") != winner.number:
+            delete(f"{out}/{FINAL_FILE}")  # It is about a former winner.
+        runs = runs or final_runs(out, winner)
+        details = {**details, "runs": {row: [run.removeprefix(f"{out}/") for run in of] for row, of in runs.items()}}
+        if selection.race is not None:
+            details["race"] = selection.race.to_json()
+        for name, trial, more in ((CHEAPEST_FILE, selection.cheapest, {}), (BEST_FILE, winner, details)):
+            schedule, version = self._schedule_of(trial), search_version(out) or VERSION
+            source = about(trial, self.search) | {GPU_CHOICES: self._gpu_choices} | more
+            write_schedule(f"{out}/{name}", schedule, about=source, version=version)
+
+    def _run_race(self, racing: Sequence[Trial]) -> Race:
+        """Train the entrants with further seeds, unless there is only one."""
+        if len(racing) == 1:
+            return Race(seeds=(self.search.seed,), scores={racing[0].number: (racing[0].objective,)})
+        logger.info(f"race: trials {', '.join(str(trial.number) for trial in racing)} meet on further seeds")
+        plans = {trial.number: plan_race(self.search, trial, self.search.race_seeds) for trial in racing}
+        self._train(list(plans.values()), folder=RACE_DIRECTORY)
+        scores = {trial.number: race_scores(trial, plans[trial.number]) for trial in racing}
+        race = Race(seeds=(self.search.seed, *self.search.race_seeds), scores=scores)
+        titles, *rows = race_table(racing, race)
+        logger.info(f"\n{aligned(titles, rows)}\n")
+        return race
+
+    def _train_rows(self, winner: TrialConfig, seeds: Sequence[int]) -> dict[str, list[str]]:
+        """Train the final comparison, and return the run directories of each row."""
+        rows = plan_rows(
+            winner,
+            self.search.recipe,
+            seeds,
+            data=self.search.data,
+            out=self.search.out,
+            compute=self.search.compute,
+            scales_paper=self.search.scales_paper_schedule,
+        )
+        self._train(list({row.directories[0]: row.plan for row in rows}.values()), folder=FINAL_DIRECTORY)
+        return {row.name: row.directories for row in rows}
+
+    def _train(self, plans: Sequence[Plan], *, folder: str) -> None:
+        is_pending = any(plan.pending for plan in plans)
+        if is_pending and self.budget.is_over:
+            raise TimeLimitError
+        compute = self.resources() if is_pending else self.search.compute
+        train_plans(plans, compute, storage=f"{self.search.out}/{folder}", deadline_s=self.budget.deadline_s)
 
 
 def _required(selection: Selection | None, trials: Sequence[Trial]) -> Selection:
@@ -116,69 +190,6 @@ def _required(selection: Selection | None, trials: Sequence[Trial]) -> Selection
         f"no trial was finished, and {len(failed)} failed (trial {failed[0].number}: {failed[0].reason}); the same "
         "command tries them again"
     )
-
-
-def _schedule_of(trial: Trial, search: Search, plain: TrainConfig) -> TrialConfig:
-    """Return the settings of a trial with the user's changes, because it was chosen among runs with them."""
-    changes = settings_to_repeat(plain, trial.trial_config.config(search.recipe))
-    return replace(trial.trial_config, settings={**changes, **trial.trial_config.settings})
-
-
-def _write_schedules(
-    search: Search,
-    selection: Selection,
-    plain: TrainConfig,
-    details: Mapping[str, Any],
-    runs: Mapping[str, Sequence[str]] | None = None,
-) -> None:
-    """Write ``cheapest.json`` and ``best.json``. The latter lists these final runs, or those of the winner so far."""
-    out, winner = search.out, selection.winner
-    if read_about(out).get("trial") != winner.number:
-        delete(f"{out}/{FINAL_FILE}")  # It is about a former winner.
-    runs = runs or final_runs(out, winner)
-    details = {**details, "runs": {row: [run.removeprefix(f"{out}/") for run in of] for row, of in runs.items()}}
-    if selection.race is not None:
-        details["race"] = selection.race.to_json()
-    for name, trial, more in ((CHEAPEST_FILE, selection.cheapest, {}), (BEST_FILE, winner, details)):
-        schedule, version = _schedule_of(trial, search, plain), search_version(out) or VERSION
-        write_schedule(f"{out}/{name}", schedule, about=about(trial, search) | more, version=version)
-
-
-def _run_race(search: Search, racing: Sequence[Trial], budget: Budget) -> Race:
-    """Train the entrants with further seeds, unless there is only one."""
-    if len(racing) == 1:
-        return Race(seeds=(search.seed,), scores={racing[0].number: (racing[0].objective,)})
-    logger.info(f"race: trials {', '.join(str(trial.number) for trial in racing)} meet on further seeds")
-    plans = {trial.number: plan_race(search, trial, search.race_seeds) for trial in racing}
-    _train(search, list(plans.values()), budget, folder=RACE_DIRECTORY)
-    scores = {trial.number: race_scores(trial, plans[trial.number]) for trial in racing}
-    race = Race(seeds=(search.seed, *search.race_seeds), scores=scores)
-    titles, *rows = race_table(racing, race)
-    logger.info(f"\n{aligned(titles, rows)}\n")
-    return race
-
-
-def _train_rows(search: Search, winner: TrialConfig, seeds: Sequence[int], budget: Budget) -> dict[str, list[str]]:
-    """Train the final comparison, and return the run directories of each row."""
-    rows = plan_rows(
-        winner,
-        search.recipe,
-        seeds,
-        data=search.data,
-        out=search.out,
-        compute=search.compute,
-        scales_paper=search.scales_paper_schedule,
-    )
-    _train(search, list({row.directories[0]: row.plan for row in rows}.values()), budget, folder=FINAL_DIRECTORY)
-    return {row.name: row.directories for row in rows}
-
-
-def _train(search: Search, plans: Sequence[Plan], budget: Budget, *, folder: str) -> None:
-    is_pending = any(plan.pending for plan in plans)
-    if is_pending and budget.is_over:
-        raise TimeLimitError
-    compute = with_gpu_resources(search.compute, search.recipe) if is_pending else search.compute
-    train_plans(plans, compute, storage=f"{search.out}/{folder}", deadline_s=budget.deadline_s)
 
 
 def _front_text(front: Sequence[Trial]) -> str:

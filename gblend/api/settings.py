@@ -1,34 +1,46 @@
-"""The settings that runs really train with: a recipe, the size of the dataset, a schedule, and the user's changes.
+"""The settings that runs train with. `fit`, `compare` and `tune` get them from `resolve_settings`.
 
-Each of these replaces the ones before it. Work that has started keeps the settings that it started with.
+A setting has the value of the last of these origins that gives it one:
+
+    1  the built-in recipe
+    2  the dataset              batch size and modalities of ``features``, and whether all clips train
+    3  the hardware             precision, micro-batches and BatchNorm, with ``gpus``
+    4  work that has begun      what 1 to 3 gave when it began
+    5  a custom recipe
+    6  the schedule
+    7  the user                 flags, or changes of a configuration in Python
+
+So 2 to 4 fill in only what nobody has chosen. They are computed last, because they depend on the choices. A choice that
+contradicts begun work stays, and the run directory refuses it. The settings in the name of a method apply on top, to
+its runs alone (`gblend.methods.own_settings`).
 """
 
 import logging
-from collections.abc import Sequence
-from dataclasses import replace
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
 from typing import Any
 
+from gblend.api.begun_work import started_settings
+from gblend.api.gpus import gpu_settings
+from gblend.api.training_clips import choose_training_clips, has_choice_of_clips
 from gblend.config import ComputeConfig, TrainConfig
-from gblend.config.custom_code import parse_keywords
-from gblend.config.settings import flatten_settings, settings_to_repeat
+from gblend.config.compute_config import GPU_SETTINGS
+from gblend.config.origins import Origin, TracedConfig
+from gblend.config.settings import setting_of, settings_to_repeat
 from gblend.config.train_config import Auto
 from gblend.config.versions import (
     BASE_RECIPE,
     HOLDOUT_LIMIT,
-    RIVALS,
-    VERSION,
     VERSION_KEY,
     former_defaults,
-    upgrade_settings,
 )
-from gblend.data.clip_index import resolve_modalities
+from gblend.data.annotations import read_folds, with_annotations
 from gblend.errors import InputError
-from gblend.methods import method_name, method_of_row
-from gblend.methods.own_settings import TRAIN_ON, join_settings
-from gblend.methods.planning import needing_holdout
+from gblend.methods.own_settings import TRAIN_ON
 from gblend.recipes import (
+    RECIPES,
+    ChangedRecipe,
     Recipe,
-    WithFlags,
     built_in_defaults,
     features,
     for_dataset,
@@ -37,11 +49,10 @@ from gblend.recipes import (
     recipe_to_tune,
 )
 from gblend.schedule import last_estimate, late_changes
-from gblend.schemas.run import CONFIG_FILE
-from gblend.search.trial_config import SEARCH_FILE, TrialConfig, read_schedule
+from gblend.schemas import DatasetInfo
+from gblend.search.trial_config import TrialConfig, read_schedule
 from gblend.storage.dataset_files import read_dataset_info
-from gblend.storage.documents import read_object
-from gblend.storage.files import exists, is_local, list_directory
+from gblend.storage.files import is_local
 from gblend.storage.paths import PathLike, absolute, path_text
 
 logger = logging.getLogger(__name__)
@@ -50,123 +61,134 @@ Schedule = PathLike | TrialConfig
 """``best.json`` of a search, or its contents."""
 
 
-def load_schedule(schedule: Schedule | None) -> TrialConfig | None:
-    """Read a schedule, if it is a file."""
-    if isinstance(schedule, TrialConfig):
-        return schedule
-    return read_schedule(path_text(schedule)) if schedule else None
+ChooseMethods = Callable[[TrainConfig, TrialConfig | None], Sequence[str]]
+"""Returns the names of the methods to train, given the settings so far and the schedule."""
 
 
-def load_tuned_recipe(recipe: Recipe, schedule: TrialConfig | None) -> TrainConfig:
-    """Load a recipe. By name or as a function, it has no changes of the user, so a schedule replaces any setting."""
-    config = load_recipe(recipe)
-    return config if schedule is None or isinstance(recipe, TrainConfig | WithFlags) else schedule.config(config)
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Resolved(TracedConfig):
+    """The settings of a job."""
+
+    preset: TrainConfig
+    """The recipe with the schedule. Unlike the user's settings, theirs need not be read by any method."""
+    schedule: TrialConfig | None
+    methods: tuple[str, ...]
+    folds: tuple[str, ...]
+    """The values of ``fold`` in a cross-validation."""
 
 
-def resolve_config(config: TrainConfig, *, data: str, out: str, schedule: TrialConfig | None = None) -> TrainConfig:
-    """Return the settings for the work in ``out`` on a dataset."""
-    if schedule is not None:
-        recipe = recipe_to_tune(config)
-        config = schedule.config(recipe).with_settings(settings_to_repeat(recipe, config))
+def resolve_settings(
+    recipe: Recipe,
+    *,
+    data: str,
+    out: str,
+    compute: ComputeConfig,
+    schedule: Schedule | None = None,
+    choose_methods: ChooseMethods = lambda *_: (),
+    fold_column: str = "",
+) -> Resolved:
+    """Return the settings for the work in ``out`` on a dataset. ``compute`` comes from `resolve_compute`."""
+    if not isinstance(schedule, TrialConfig):
+        schedule = read_schedule(path_text(schedule), for_gpus=bool(compute.gpus)) if schedule else None
+    traced, preset = _chosen_settings(recipe, schedule, keep=[name for name in compute.keep if name in GPU_SETTINGS])
     info = read_dataset_info(data)
     has_multi_label = any(task.kind == "multi" for task in info.tasks)
-    started = started_settings(out, has_multi_label=has_multi_label)
-    clips = sum(shard.clips for shard in info.shards)
-    if isinstance(config.batch_size, Auto) and "batch_size" in started:
-        config = replace(config, batch_size=started["batch_size"])
-    if started:
-        config = replace(config, base_recipe=started[BASE_RECIPE])
-        config = _with_former_defaults(config, started, has_multi_label=has_multi_label)
-    config = for_dataset(config, clips=clips)
+    if begun := started_settings(out, has_multi_label=has_multi_label):
+        traced = _with_begun_work(traced, begun, compute, has_multi_label=has_multi_label)
+    traced = _with_dataset(traced, info, data)
+    with traced.explain_errors():
+        methods = tuple(choose_methods(traced.config, schedule))
+        folds = _folds(data, info, traced.config, fold_column) if fold_column else ()
+        if (
+            methods
+            and not folds
+            and traced.config.blend.train_on != "rest"
+            and has_choice_of_clips(traced.config, data)
+        ):
+            clips = begun.get(TRAIN_ON, "auto") if begun else choose_training_clips(traced.config, methods, data)
+            traced = traced.set({Origin.BEGUN if begun else Origin.DATASET: {TRAIN_ON: clips}})
+        if compute.gpus and compute.gpus_per_worker and not begun:
+            first = replace(traced.config, fold=folds[0]) if folds else traced.config
+            chosen = gpu_settings([*filter(traced.is_open, GPU_SETTINGS)], first, compute, methods, data=data)
+            traced = traced.fill(chosen, Origin.HARDWARE)
+    _warn_of_unused_width(traced.config)
+    return Resolved(
+        config=traced.config, origins=traced.origins, preset=preset, schedule=schedule, methods=methods, folds=folds
+    )
+
+
+def resolve_config(config: Recipe, *, data: str, out: str) -> TrainConfig:
+    """Return the settings without a schedule, GPUs or methods."""
+    return resolve_settings(config, data=data, out=out, compute=ComputeConfig()).config
+
+
+def _chosen_settings(
+    given: Recipe, schedule: TrialConfig | None, *, keep: Sequence[str]
+) -> tuple[TracedConfig, TrainConfig]:
+    """Return what recipe, schedule and user have chosen, and `Resolved.preset`."""
+    if isinstance(given, TrainConfig):  # `dataclasses.replace` leaves no trace of a change but the value.
+        start, recipe = given, recipe_to_tune(given)
+        changes = settings_to_repeat(recipe, given)
+    elif isinstance(given, ChangedRecipe):
+        start, recipe, changes = given.recipe, given.recipe, dict(given.changes)
+    else:
+        start = recipe = load_recipe(given)
+        changes = {}
+    changes = {name: setting_of(start, name) for name in keep} | changes
+    of_recipe = settings_to_repeat(built_in_defaults(recipe), recipe)
+    origins = dict.fromkeys(of_recipe, Origin.RECIPE) | dict.fromkeys(changes, Origin.USER)
+    scheduled = {} if schedule is None else schedule.settings_for(start)
+    # No method may ignore a setting of a configuration, even if a name of its own opens them all to the schedule.
+    is_all_read = isinstance(given, TrainConfig) and given.name not in RECIPES
+    layers = {
+        Origin.SCHEDULE: {name: value for name, value in scheduled.items() if name not in changes},
+        Origin.USER: {} if isinstance(given, TrainConfig) else changes,  # A configuration has them already.
+    }
+    traced = TracedConfig(config=start, origins=origins).set(layers)
+    return traced, built_in_defaults(recipe) if is_all_read else recipe.with_settings(scheduled)
+
+
+def _with_begun_work(
+    traced: TracedConfig, begun: dict[str, Any], compute: ComputeConfig, *, has_multi_label: bool
+) -> TracedConfig:
+    """Fill in what the dataset, the hardware and the defaults of that time gave when the work began."""
+    names = [*former_defaults(begun[VERSION_KEY], recipe=begun[BASE_RECIPE], has_multi_label=has_multi_label)]
+    # Releases that wrote no version may have continued the work of an earlier one, without a limit on V.
+    names += [HOLDOUT_LIMIT] if begun.get(HOLDOUT_LIMIT) == 0 else []
+    names += GPU_SETTINGS if compute.gpus else ()
+    names = [BASE_RECIPE, *filter(traced.is_open, names)]
+    names += ["batch_size"] if isinstance(traced.config.batch_size, Auto) else []
+    return traced.set({Origin.BEGUN: {name: begun[name] for name in names if name in begun}})
+
+
+def _with_dataset(traced: TracedConfig, info: DatasetInfo, data: str) -> TracedConfig:
+    """Fill in what a recipe leaves to the dataset."""
+    config = traced.config
+    settings = settings_to_repeat(config, for_dataset(config, clips=sum(shard.clips for shard in info.shards)))
     if config.base_recipe == features().base_recipe and not config.modalities:
         if not info.columns:
             raise InputError(
                 f"the recipe features needs feature vectors, which {data} lacks; add some with `gblend embed`"
             )
-        config = replace(config, modalities=tuple(sorted(info.columns)))
-    model = config.model
-    if (
-        model.fusion == "concat"
-        and not model.fused_layers
-        and model.fused_hidden != recipe_of(config).model.fused_hidden
-    ):
+        settings["modalities"] = tuple(sorted(info.columns))
+    return traced.set({Origin.DATASET: settings})
+
+
+def _folds(data: str, info: DatasetInfo, config: TrainConfig, column: str) -> tuple[str, ...]:
+    """Return the folds in a column, and log how many clips they have."""
+    if config.fold:
+        raise InputError("--folds trains once on every fold, with a seed for each; leave --fold out").about("fold")
+    folds = read_folds(data, with_annotations(data, info, config.annotations_file or info.annotations), column)
+    logger.info(f"clips by {column}: {', '.join(f'{name} {count}' for name, count in folds.clips.items())}")
+    if folds.left_out:
+        logger.info(f"clips without {column}, which are left out: {folds.left_out}")
+    return tuple(f"{column}={name}" for name in folds.clips)
+
+
+def _warn_of_unused_width(config: TrainConfig) -> None:
+    is_linear = config.model.fusion == "concat" and not config.model.fused_layers
+    if is_linear and config.model.fused_hidden != recipe_of(config).model.fused_hidden:
         logger.warning("note: --model.fused-hidden changes nothing in a linear head; add --model.fused-layers 2")
-    return config
-
-
-def resolve_training_clips(config: TrainConfig, methods: Sequence[str], *, data: str, out: str) -> TrainConfig:
-    """Let runs without val and without a holdout share train on all clips, if none of their methods needs V.
-
-    All methods of a comparison get the same clips, and work that has started keeps its clips.
-    """
-    info = read_dataset_info(data)
-    if config.blend.holdout_share or config.blend.train_on == "rest" or config.fold or "val" in info.splits:
-        return config
-    if started := started_settings(out, has_multi_label=False):
-        return config.with_settings({TRAIN_ON: started.get(TRAIN_ON, "auto")})
-    if needing := needing_holdout(methods, resolve_modalities(info, config.modalities), config):
-        logger.info(f"holdout clips are needed by {', '.join(needing)}")
-    return config.with_settings({TRAIN_ON: "rest" if needing else "all"})
-
-
-def group_by_training_clips(
-    config: TrainConfig, methods: Sequence[str], *, data: str, out: str
-) -> list[tuple[TrainConfig, list[str]]]:
-    """Return the settings and the methods of each plan.
-
-    Methods that need holdout clips may join a comparison that has begun on all clips. Their names then show that.
-    """
-    info = read_dataset_info(data)
-    if config.blend.train_on != "all" or config.blend.holdout_share or config.fold or "val" in info.splits:
-        return [(config, list(methods))]
-    modalities = resolve_modalities(info, config.modalities)
-    begun = {stored.get("method") for stored in _stored_settings(out)}
-    needing = [name for name in methods if needing_holdout([name], modalities, config, has_begun=name in begun)]
-    renamed = [method_name(join_settings(name, {TRAIN_ON: "rest"})) for name in needing]
-    groups = [
-        (config, [name for name in methods if name not in needing]),
-        (config.with_settings({TRAIN_ON: "rest"}), renamed),
-    ]
-    return [group for group in groups if group[1]]
-
-
-def _with_former_defaults(config: TrainConfig, started: dict[str, Any], *, has_multi_label: bool) -> TrainConfig:
-    """Return the settings with the values that work has started with, in place of defaults that have changed since.
-
-    Settings that the user has chosen stay, so that the run directories reject them.
-    """
-    former = former_defaults(started[VERSION_KEY], recipe=config.base_recipe, has_multi_label=has_multi_label)
-    # Releases that wrote no version may have continued the work of an earlier one, without a limit on V.
-    names = {*former, *([HOLDOUT_LIMIT] if started.get(HOLDOUT_LIMIT) == 0 else [])}
-    unchosen = names - settings_to_repeat(built_in_defaults(config), config).keys()
-    return config.with_settings({name: started[name] for name in unchosen & started.keys()})
-
-
-def started_version(out: str) -> int:
-    """Return the version of the settings that the work in a directory began with; today's if there is none."""
-    return started_settings(out, has_multi_label=False).get(VERSION_KEY, VERSION)
-
-
-def _stored_settings(out: str) -> list[dict[str, Any]]:
-    """Return the stored settings of every run, or of the search, in a directory."""
-    base = out.rstrip("/")
-    folders = (f"{base}/runs", f"{base}/probes")  # A run begins with those that it builds on.
-    runs = (f"{folder}/{name}/{CONFIG_FILE}" for folder in folders for name in list_directory(folder))
-    return [read_object(file) for file in (f"{base}/{CONFIG_FILE}", f"{base}/{SEARCH_FILE}", *runs) if exists(file)]
-
-
-def started_settings(out: str, *, has_multi_label: bool) -> dict[str, Any]:
-    """Return the settings, by dotted name, of the run, comparison or search that has started in a directory, if any."""
-    stored = _stored_settings(out)
-    started = [flatten_settings(upgrade_settings(each, has_multi_label=has_multi_label)) for each in stored]
-    # A later version may have added runs, and a method with arguments may have settings of its own.
-    first = min(started, key=lambda settings: (settings[VERSION_KEY], "(" in settings.get("method", "")), default={})
-    _, has_arguments, arguments = first.get("method", "").partition("(")
-    own = parse_keywords(arguments) if has_arguments else {}
-    # Rivals stay the former ones only beside their own former runs, or in a search.
-    former = [each.get("method") for each in started if each.get(RIVALS) == "former"]
-    has_rival = any(name is None or method_of_row(name).has_former_variant for name in former)
-    return {name: value for name, value in first.items() if name not in own and (name != RIVALS or has_rival)}
 
 
 def resolve_compute(compute: ComputeConfig | None, data: str) -> ComputeConfig:

@@ -7,22 +7,14 @@ from functools import partial
 from numbers import Integral
 from typing import Any, SupportsIndex
 
+from gblend.api.begun_work import started_version
 from gblend.api.comparison import Comparison
-from gblend.api.gpus import with_gpu_resources, with_gpu_settings
+from gblend.api.gpus import with_gpu_resources
 from gblend.api.run import Run
-from gblend.api.settings import (
-    Schedule,
-    group_by_training_clips,
-    load_schedule,
-    load_tuned_recipe,
-    resolve_compute,
-    resolve_config,
-    resolve_training_clips,
-    started_version,
-    warn_of_late_changes,
-)
+from gblend.api.settings import Schedule, resolve_compute, resolve_settings, warn_of_late_changes
+from gblend.api.training_clips import group_by_training_clips
 from gblend.config import ComputeConfig, TrainConfig
-from gblend.data.annotations import read_folds, with_annotations
+from gblend.config.origins import Origin
 from gblend.data.clip_index import resolve_modalities
 from gblend.errors import InputError, JobError
 from gblend.methods import Method, MethodLike, Online, method_name
@@ -36,7 +28,7 @@ from gblend.methods.planning import (
     with_controls,
 )
 from gblend.process.logs import RUN_NOTES
-from gblend.recipes import RECIPES, Recipe, built_in_defaults, defaults_of, recipe_of
+from gblend.recipes import RECIPES, Recipe, built_in_defaults
 from gblend.report.commands import next_commands
 from gblend.report.freshness import import_figures, update_report
 from gblend.results.comparison import compare_runs
@@ -83,29 +75,32 @@ def fit(
             function. Of a `TrainConfig`, it replaces those that equal the built-in recipe.
         compute: Workers and their resources. Default: one process on the CPU.
     """
-    data, out, schedule = absolute(data), absolute(out), load_schedule(schedule)
-    seed = _as_seed(seed, "seed")
+    data, out, seed = absolute(data), absolute(out), _as_seed(seed, "seed")
     compute = resolve_compute(compute, data)
-    recipe, given = defaults_of(config), load_tuned_recipe(config, schedule)
-    config = resolve_config(given, data=data, out=out, schedule=schedule)
-    name = method_name(method) if method else _default_method(data, out, config, schedule)
-    config = resolve_training_clips(config, [name], data=data, out=out)
+
+    def choose(config: TrainConfig, schedule: TrialConfig | None) -> list[str]:
+        return [method_name(method) if method else _default_method(data, out, config, schedule)]
+
     require_no_live_comparison(out)
     with claim_output(out):
-        config = with_gpu_settings(config, compute, [name], data=data, out=out)
-        plan = make_plan(
-            data,
-            config,
-            [name],
-            [seed],
-            compute=compute,
-            recipe=recipe,
-            directory_of=lambda run: out if run.method == name else f"{out}/probes/{run.name}",
+        resolved = resolve_settings(
+            config, data=data, out=out, compute=compute, schedule=schedule, choose_methods=choose
         )
-        if ignored := ignored_by_solver(name, given, recipe_of(given)):
+        config, (name,) = resolved.config, resolved.methods
+        with resolved.explain_errors():
+            plan = make_plan(
+                data,
+                config,
+                [name],
+                [seed],
+                compute=compute,
+                recipe=resolved.preset,
+                directory_of=lambda run: out if run.method == name else f"{out}/probes/{run.name}",
+            )
+        if ignored := ignored_by_solver(name, resolved.names_from(Origin.RECIPE, Origin.SCHEDULE, Origin.USER)):
             logger.warning(f"note: {name} makes no gradient steps, so it does not use {join_words(ignored)}")
         if not exists(f"{out}/{CONFIG_FILE}"):
-            warn_of_late_changes(config, schedule)
+            warn_of_late_changes(config, resolved.schedule)
         _train([plan], compute, out)
         finished = read_run(out, config.predict_by, config.measure_by)
         if not plan.pending:  # Otherwise the workers have logged it.
@@ -195,36 +190,39 @@ def train_comparison(
     # The commands to continue with have the paths as the user gave them.
     as_given = {"data": data, "out": f"{out.rstrip('/')}/best"}
     commands = partial(next_commands, **as_given, compute=compute or ComputeConfig())
-    data, out, schedule, seeds = absolute(data), absolute(out), load_schedule(schedule), tuple(seeds)
+    data, out, seeds = absolute(data), absolute(out), tuple(seeds)
     compute = resolve_compute(compute, data)
-    recipe = defaults_of(config)
-    config = resolve_config(load_tuned_recipe(config, schedule), data=data, out=out, schedule=schedule)
-    if config.blend.refit_splits:
-        raise InputError("a comparison chooses on val, so no run may train on it; use --blend.refit-on with `train`")
-    names = _choose_methods(
-        [methods] if isinstance(methods, str | type | Method) else methods, data, out, config, schedule
-    )
-    config = config if folds else resolve_training_clips(config, names, data=data, out=out)
-    plan_fold = partial(
-        make_plan,
-        data,
-        later_methods=names,
-        compute=compute,
-        recipe=recipe,
-        directory_of=lambda run: f"{out}/runs/{run.name}",
-    )
-    each_fold = _fold_seeds(data, config, folds, seeds) if folds else {config.fold: seeds}
+    if folds and seeds != SEEDS:
+        raise InputError("--folds trains once on every fold, with a seed for each; leave --seeds out")
+    choose = partial(_choose_methods, [methods] if isinstance(methods, str | type | Method) else methods, data, out)
     with claim_output(out):
-        config = with_gpu_settings(config, compute, names, data=data, out=out, fold=next(iter(each_fold)))
-        plans = join_refusals(
-            partial(plan_fold, *group, seeds=its_seeds)
-            for fold, its_seeds in each_fold.items()
-            for group in group_by_training_clips(replace(config, fold=fold), names, data=data, out=out)
+        resolved = resolve_settings(
+            config, data=data, out=out, compute=compute, schedule=schedule, choose_methods=choose, fold_column=folds
         )
+        config, names = resolved.config, resolved.methods
+        if config.blend.refit_splits:
+            raise InputError(
+                "a comparison chooses on val, so no run may train on it; use --blend.refit-on with `train`"
+            )
+        plan_fold = partial(
+            make_plan,
+            data,
+            later_methods=names,
+            compute=compute,
+            recipe=resolved.preset,
+            directory_of=lambda run: f"{out}/runs/{run.name}",
+        )
+        each_fold = {fold: (seed,) for seed, fold in enumerate(resolved.folds)} or {config.fold: seeds}
+        with resolved.explain_errors():
+            plans = join_refusals(
+                partial(plan_fold, *group, seeds=its_seeds)
+                for fold, its_seeds in each_fold.items()
+                for group in group_by_training_clips(replace(config, fold=fold), names, data=data, out=out)
+            )
         if not all(plan.splits for plan in plans):
             raise InputError(f"no clip of val or test in {data} has a label to compare by; `gblend train` needs none")
         if not run_names(out):
-            warn_of_late_changes(config, schedule)
+            warn_of_late_changes(config, resolved.schedule)
         logger.info(f"comparing {_planned(plans, names, seeds=seeds, folds=folds)}")
         _train(plans, compute, out)
         runs = [read_run(run.directory, config.predict_by, config.measure_by) for plan in plans for run in plan.runs]
@@ -256,19 +254,6 @@ def _choose_methods(
     for name, reason in repeated.items():
         logger.info(f"{name} is left out: {reason}")
     return tuple(name for name in dict.fromkeys(names) if name not in repeated)
-
-
-def _fold_seeds(data: str, config: TrainConfig, column: str, seeds: tuple[int, ...]) -> dict[str, tuple[int, ...]]:
-    """Return the seed of every fold, and log how many clips the folds have."""
-    if seeds != SEEDS or config.fold:
-        other = "--fold" if config.fold else "--seeds"
-        raise InputError(f"--folds trains once on every fold, with a seed for each; leave {other} out")
-    info = read_dataset_info(data)
-    folds = read_folds(data, with_annotations(data, info, config.annotations_file or info.annotations), column)
-    logger.info(f"clips by {column}: {', '.join(f'{name} {count}' for name, count in folds.clips.items())}")
-    if folds.left_out:
-        logger.info(f"clips without {column}, which are left out: {folds.left_out}")
-    return {f"{column}={name}": (seed,) for seed, name in enumerate(folds.clips)}
 
 
 def _planned(plans: Sequence[Plan], chosen: Sequence[str], *, seeds: Sequence[int], folds: str) -> str:

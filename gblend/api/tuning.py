@@ -1,25 +1,25 @@
 """`tune` searches hyperparameters with Ray Tune."""
 
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import replace
+from functools import cache, partial
 from typing import Any, Literal, get_args, overload
 
-from gblend.api.gpus import with_gpu_resources, with_gpu_settings
-from gblend.api.search_conclusion import conclude
+from gblend.api.gpus import with_gpu_resources
+from gblend.api.search_conclusion import Conclusion
 from gblend.api.search_result import SearchResult
-from gblend.api.settings import resolve_compute, resolve_config
+from gblend.api.settings import resolve_compute, resolve_config, resolve_settings
 from gblend.config import BlendConfig, ComputeConfig, TrainConfig
 from gblend.config.custom_code import name_of, require_importable
 from gblend.config.settings import flatten_settings
-from gblend.config.train_config import Auto
 from gblend.data.run_data import HOLDOUT_SPLIT, load_run_data, without_test
 from gblend.errors import InputError, JobError
 from gblend.methods import Equal, Online
 from gblend.process.logs import log_engine
 from gblend.process.progress import progress
-from gblend.recipes import Recipe, load_recipe, recipe_to_tune
+from gblend.recipes import ChangedRecipe, Recipe, load_recipe, recipe_to_tune
 from gblend.runs.plan import Plan, make_plan
 from gblend.schemas import Task
 from gblend.schemas.checks import require_one_of
@@ -131,12 +131,11 @@ def tune(  # pyright: ignore[reportInconsistentOverload]
         dry_run: Only check the search and return its cost. Nothing is trained or written.
     """
     data, out, final_seeds = absolute(data), absolute(out), tuple(final_seeds)
-    compute, given = resolve_compute(compute, data), load_recipe(config)
-    unchanged = recipe_to_tune(given) if recipe is None else load_recipe(recipe)
-    plain = resolve_config(unchanged, data=data, out=out)
-    if not isinstance(given.batch_size, Auto):  # That of a begun search is then the user's, which schedules must have.
-        plain = replace(plain, batch_size=unchanged.batch_size)
-    config = resolve_config(given, data=data, out=out)
+    compute = resolve_compute(compute, data)
+    if not isinstance(config, ChangedRecipe):
+        given = load_recipe(config)
+        config = ChangedRecipe.between(recipe_to_tune(given) if recipe is None else load_recipe(recipe), given)
+    plain = resolve_config(config.recipe, data=data, out=out)
     if compute.in_process:
         raise InputError("in_process: the trials of a search need Ray's workers; debug with `fit` or `compare`")
     if compute.workers is None:
@@ -146,19 +145,22 @@ def tune(  # pyright: ignore[reportInconsistentOverload]
     find_space(space)
     require_one_of("search", search, get_args(SearchAlgorithm))
     require_one_of("scheduler", scheduler, get_args(SchedulerName))
-    require_usable_flags(num_samples, max_concurrent, scheduler, search, seed, final_seeds, config, compute)
+    require_usable_flags(num_samples, max_concurrent, scheduler, search, seed, final_seeds, config(), compute)
     require_usable_budget(scheduler, first_cut=first_cut_epoch, time_limit_s=time_limit_s)
     with nullcontext() if dry_run else claim_output(out):
-        is_estimate = dry_run and not is_search(out)  # It needs no GPU.
-        chosen = config if is_estimate else with_gpu_settings(config, compute, data=data, out=out)
-        searched, tasks, plan = open_search(data, out, chosen, compute, space=space, seed=seed, defaults=plain)
+        hardware = ComputeConfig() if dry_run and not is_search(out) else compute  # An estimate needs no GPU.
+        resolved = resolve_settings(config, data=data, out=out, compute=hardware)
+        with resolved.explain_errors():
+            searched, tasks, plan = open_search(
+                data, out, resolved.config, compute, space=space, seed=seed, defaults=plain
+            )
         searched = replace(searched, first_cut=first_cut_epoch or begun_first_cut(out))
         searched = with_rules(replace(searched, rung_fraction=rung_fraction_of(searched)))
         if searched.starts_from_recipe:
             searched = replace(searched, race_seeds=race_seeds(seed, final_seeds, read_race(out)))
         options = search_options(searched, search, scheduler, num_samples)
         points, identity = draw_points(searched, options), identifying_settings(searched, options)
-        require_not_drawn(replace(searched, recipe=config), points, recipe=plain)
+        require_not_drawn(replace(searched, recipe=config()), points, recipe=config.recipe)
         require_same_search(out, identity, searched.checksums)
         begun = load_trials(out)
         outdated = require_same_trials(searched, options, points, begun)
@@ -174,9 +176,11 @@ def tune(  # pyright: ignore[reportInconsistentOverload]
         for trial in outdated:
             discard_trial(trial, shared=f"{out}/{SHARED_DIRECTORY}")
         budget = Budget(out, samples=options.samples, limit_s=time_limit_s)
+        resources = cache(partial(with_gpu_resources, compute, searched.recipe))
         with budget.recorded():
-            trials = run_trials(searched, options, identity, plan, budget, max_concurrent=max_concurrent)
-            return conclude(searched, options, trials, budget, plain=plain, seeds=final_seeds)
+            trials = run_trials(searched, options, identity, plan, budget, resources, max_concurrent=max_concurrent)
+            conclusion = Conclusion(search=searched, budget=budget, settings=resolved, plain=plain, resources=resources)
+            return conclusion.reach(options, trials, seeds=final_seeds)
 
 
 def open_search(
@@ -259,6 +263,7 @@ def run_trials(
     identity: Mapping[str, Any],
     plan: Plan,
     budget: Budget,
+    resources: Callable[[], ComputeConfig],
     *,
     max_concurrent: int | None,
 ) -> list[Trial]:
@@ -268,7 +273,7 @@ def run_trials(
         write_search(search.out, identity, search.checksums)
         return collect_trials(search.out)
     refuse_ray_client("Ray Tune beside the driver")  # The callback holds the queue of this process.
-    search = replace(search, compute=with_gpu_resources(search.compute, search.recipe))
+    search = replace(search, compute=resources())
     with connect():
         require_room(search.compute, spread=False)
         count, why = max_parallel_trials(cluster_nodes(), search.compute, max_concurrent, plan)

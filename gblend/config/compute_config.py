@@ -7,7 +7,7 @@ count the same steps; they would have to agree on the time at every step.
 
 import math
 from dataclasses import dataclass
-from typing import Any, Literal, LiteralString
+from typing import Literal, LiteralString
 
 from gblend.errors import InputError
 from gblend.schemas.checks import require, require_choices, require_one_of
@@ -25,8 +25,7 @@ class ComputeConfig:
     """GPUs of each run. It chooses workers, cores, loader processes, precision, micro-batches and BatchNorm from the
     nodes and the model, except those that you set, and logs the choice as flags."""
     keep: tuple[LiteralString, ...] = ()  # tyro makes no flag of this type.
-    """Settings that ``gpus`` must not choose although they have their default values, such as ``("precision",)``.
-    The command line names all flags that it got."""
+    """Settings that ``gpus`` must not choose although they have their default values, such as ``("precision",)``."""
     workers: int | None = None
     """Number of training processes of each run, which share every batch.
     None: the number that a run in the same directory was started with, otherwise one. Small models train fastest with
@@ -109,10 +108,9 @@ class ComputeConfig:
         if self.cudnn == "benchmark" and self.gpus_per_worker == 0.0 and not self.gpus:
             raise InputError("cudnn benchmark is for GPUs, and gpus_per_worker is 0; set it to 1, or leave cudnn out")
 
-    def leaves_open(self, name: str, config: Any = None) -> bool:
-        """Return whether ``gpus`` may choose one of these fields, or one of a `TrainConfig`."""
-        owner = config or self
-        return name not in self.keep and getattr(owner, name) == owner.__dataclass_fields__[name].default
+    def leaves_open(self, name: str) -> bool:
+        """Return whether ``gpus`` may choose one of `GPU_RESOURCES`."""
+        return name not in self.keep and getattr(self, name) == self.__dataclass_fields__[name].default
 
     @property
     def memory_bytes(self) -> int | None:

@@ -42,7 +42,11 @@ def with_settings(config: Config, settings: Settings, prefix: str = "") -> Confi
             changes[name] = typed_value(type(part), name, _plain(value, setting), setting=setting)
     for name, section_settings in sections.items():
         changes[name] = with_settings(getattr(part, name), section_settings, f"{prefix}{name}.")
-    return replace(part, **changes)
+    try:
+        return replace(part, **changes)
+    except InputError as error:  # If the changes contradict each other, any of them may be the wrong one.
+        error.about(*error.settings or (prefix + name for name in changes))
+        raise
 
 
 def _plain(value: Any, setting: str) -> Any:
@@ -64,7 +68,7 @@ def checked_name(part: Any, name: str, prefix: str = "") -> str:
     if name not in known:
         close = difflib.get_close_matches(name, known, n=1)
         hint = f"; did you mean {prefix}{close[0]}?" if close else ""
-        raise InputError(f"there is no setting {prefix}{name}{hint}")
+        raise InputError(f"there is no setting {prefix}{name}{hint}").about(prefix + name)
     return name
 
 

@@ -239,6 +239,11 @@ class ModelConfig:
                 f"{self.visual_kind} blocks of {self.visual_block}"
             )
 
+    def weight_files(self) -> dict[str, str]:
+        """Return the paths or URLs of the weights that built-in encoders start from, by setting."""
+        files = {"model.visual_weights": self.visual_weights, "model.audio_weights": self.audio_weights}
+        return {name: path for name, path in files.items() if path is not None}
+
     @property
     def visual_kind(self) -> Residual:
         """Type of the residual blocks in the encoders of frames and flow.

@@ -29,7 +29,7 @@ def typed_value(section: type, name: str, value: Any, *, setting: str) -> Any:
     except TypeError:
         raise InputError(
             f"{setting} has the wrong type or value; it must be {_describe(annotation)}, got {value!r}"
-        ) from None
+        ).about(setting) from None
 
 
 def _convert(value: Any, annotation: Any) -> Any:

@@ -243,7 +243,7 @@ def check_later(config: TrainConfig) -> None:
             raise InputError(
                 f"later changes {change.name} after epoch {change.epoch}; in a run of {config.epochs} epochs, the "
                 f"epoch must be from 1 to {config.epochs - 1}"
-            )
+            ).about("later", "epochs")
         try:
             with_settings(config, {change.name: change.value})
         except InputError as error:

@@ -142,7 +142,7 @@ def training_batches(
             f"workers{micro_text}: a forward pass needs {MIN_CLIPS} clips for BatchNorm, and batches stay as near to "
             f"batch_size as their number allows; {hint} {'fewer micro_batches or ' if micro_text else ''}a larger "
             "batch_size"
-        )
+        ).about("batch_size", "micro_batches")
     order = sample_epoch(count, entropy=entropy, weights=weights)
     return [batch[rank::world].tolist() for batch in np.array_split(order, steps)]
 

@@ -1,6 +1,6 @@
 """Before training: which methods to train by default, whether they suit the settings, and which runs they need."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import fields
 
 from gblend.config import BlendConfig, TrainConfig
@@ -132,7 +132,7 @@ def check_methods(
         method, own = find_method(name), with_own_settings(name, config)
         _require_read([name], own, config)
         _require_own_settings_used(name, own, config)
-        if ignored := ignored_by_solver(name, own, config):
+        if ignored := ignored_by_solver(name, settings_to_repeat(config, own)):
             raise InputError(f"method {name} makes no gradient steps, so it does not use {ignored[0]}; leave it out")
         check_later(own)
         for epoch in (0, *change_epochs(own)):
@@ -149,7 +149,9 @@ def check_methods(
 
 def _require_read(methods: Sequence[str], config: TrainConfig, recipe: TrainConfig | None) -> None:
     for name, readers in unread_settings(methods, config, recipe).items():
-        raise InputError(f"{name} is read by {', '.join(readers)} only, not by {', '.join(methods)}; leave it out")
+        raise InputError(
+            f"{name} is read by {', '.join(readers)} only, not by {', '.join(methods)}; leave it out"
+        ).about(name)
 
 
 def _require_own_settings_used(name: str, own: TrainConfig, shared: TrainConfig) -> None:
@@ -197,15 +199,15 @@ def _check_interface(name: str, method: Method, shared: TrainConfig) -> None:
         )
 
 
-def ignored_by_solver(method: str, config: TrainConfig, recipe: TrainConfig) -> list[str]:
-    """Return the user's changes of a recipe that have no effect, because a built-in method makes no gradient steps.
+def ignored_by_solver(method: str, changed: Iterable[str]) -> list[str]:
+    """Return the changed settings that have no effect, because a built-in method makes no gradient steps.
 
     They are no error, so that the flags of a comparison can be given to each of its methods.
     """
     found = find_method(method)
     if is_custom(method) or not found.has_solver:
         return []
-    return [name for name in settings_to_repeat(recipe, config) if not name.startswith(SOLVER_SETTINGS)]
+    return [name for name in changed if not name.startswith(SOLVER_SETTINGS)]
 
 
 def has_fused_head(methods: Sequence[str]) -> bool:

@@ -127,7 +127,7 @@ def make_plan(
         raise InputError(
             f"patience needs clips of the split val to score every epoch on, and {data} has none with a label; hold "
             "some training clips out as val in the manifest, or leave patience out"
-        )
+        ).about("patience")
     modalities = loaded.modalities
     check_methods([*methods, *later_methods], modalities, config, loaded.tasks, recipe=recipe)
     class_weights_by_task(config.loss, loaded.class_counts or {}, loaded.tasks, torch.device("cpu"))
@@ -146,7 +146,7 @@ def make_plan(
             micro_batches=micro_batches,
         )
     unfinished = [run.spec.method for run in runs if not run.is_finished]
-    # New work has holdout clips by now, if it needs them (`gblend.api.settings.resolve_training_clips`).
+    # New work has holdout clips by now, if it needs them (`gblend.api.training_clips`).
     needing = ["a search"] if test == "hidden" else needing_holdout(unfinished, modalities, config, has_begun=True)
     if loaded.trains_on_heldout and needing:
         raise InputError(

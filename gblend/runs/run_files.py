@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from gblend.config import TrainConfig
 from gblend.config.code_checksum import checksum_of_code, checksum_of_imports
-from gblend.config.settings import flatten_settings, setting_differences, with_defaults
+from gblend.config.settings import changed_settings, flatten_settings, setting_differences, with_defaults
 from gblend.config.versions import (
     BASE_RECIPE,
     MULTI_LABEL_LOSS,
@@ -126,6 +126,8 @@ class OtherRun:
     changes: tuple[str, ...]
     hint: str
     """What else can be done than to delete it; may be empty."""
+    settings: tuple[str, ...] = ()
+    """Names of those that differ."""
 
 
 class OtherRunsError(InputError):
@@ -134,8 +136,9 @@ class OtherRunsError(InputError):
     def __init__(self, runs: Sequence[OtherRun]) -> None:
         super().__init__(tuple(runs))  # So that other processes can pass the error on.
         self.runs = tuple(runs)
+        self.about(*dict.fromkeys(name for run in runs for name in run.settings))
 
-    def __str__(self) -> str:
+    def _message(self) -> str:
         within = [run for run in self.runs if any(run.directory.startswith(f"{one.directory}/") for one in self.runs)]
         first, *others = [run for run in self.runs if run not in within]
         what = f"{first.directory} holds {'a finished' if first.is_finished else 'an unfinished'} run"
@@ -193,7 +196,9 @@ def finished_run(
     data_change, hint = describe_data_change(directory, written, settings, checksums or {})
     changes = [*setting_differences(before, now), *data_change]
     if changes:
-        raise OtherRunsError([OtherRun(directory=directory, is_finished=finished, changes=tuple(changes), hint=hint)])
+        names = tuple(changed_settings(before, now))
+        other = OtherRun(directory=directory, is_finished=finished, changes=tuple(changes), hint=hint, settings=names)
+        raise OtherRunsError([other])
     return as_compared(read_result(f"{directory}/{RESULT_FILE}"), settings) if finished else None
 
 

@@ -13,6 +13,7 @@ from functools import cache
 from typing import Any
 
 from gblend.config import BlendConfig, TrainConfig
+from gblend.config.compute_config import GPU_SETTINGS
 from gblend.config.settings import LATER_SETTINGS, with_settings
 from gblend.config.versions import HOLDOUT_LIMIT, RIVALS, VERSION, VERSION_KEY, former_defaults, version_of
 from gblend.errors import InputError
@@ -22,6 +23,7 @@ from gblend.methods.own_settings import split_settings
 from gblend.scoring.head_metrics import MEAN_OF_TASKS
 from gblend.storage.documents import read_object, write_json
 from gblend.storage.files import exists, read_bytes
+from gblend.storage.urls import hide_signature
 
 logger = logging.getLogger(__name__)
 
@@ -29,6 +31,9 @@ SEARCH_FILE, BEST_FILE, CHEAPEST_FILE = "search.json", "best.json", "cheapest.js
 
 FORMAT = 1
 """Version of the format of ``best.json``."""
+
+GPU_CHOICES = "gpu_choices"
+"""Key in ``about`` for what ``--gpus`` chose in the search. That is no part of the schedule, which is for any GPUs."""
 
 CHOICE_OF_CLIPS = ("fold", "annotations_file")
 """Settings that a schedule leaves out, because it is also for other clips than those of its search."""
@@ -49,19 +54,27 @@ class TrialConfig:
         if found.heads not in ("all", "fused") or found.has_solver or isinstance(found, Average):
             raise InputError(f"the method of a schedule must train a multimodal model by epochs, got {name!r}")
         object.__setattr__(self, "method", name)
-        object.__setattr__(self, "settings", {**(settings or {}), **own})
+        given = {key: hide_signature(v) if isinstance(v, str) else v for key, v in (settings or {}).items()}
+        object.__setattr__(self, "settings", given | own)
 
     def config(self, recipe: TrainConfig) -> TrainConfig:
         """Return the recipe's configuration with these settings.
-
-        A method without probes gets the default of ``blend.probes``, because it would refuse any other value.
 
         >>> trial_config = TrialConfig(method="online", settings={"blend.first_epochs": 4})
         >>> trial_config.config(TrainConfig(name="doc")).blend.first_epochs
         4
         """
+        return with_settings(recipe, self.settings_for(recipe))
+
+    def settings_for(self, recipe: TrainConfig) -> dict[str, Any]:
+        """Return the settings that it gives a recipe.
+
+        A method without probes gets the default of ``blend.probes``, because it would refuse any other value. A link
+        to weights keeps the recipe's signature, which no schedule stores.
+        """
+        links = {name: link for name, link in recipe.model.weight_files().items() if self.settings.get(name) == link}
         no_probes = {} if find_method(self.method).reads("probes") else {"blend.probes": BlendConfig().probes}
-        return with_settings(recipe, {**no_probes, **self.settings})
+        return {**no_probes, **self.settings, **links}
 
     def without(self, names: Collection[str]) -> "TrialConfig":
         """Return a copy without some settings."""
@@ -105,8 +118,11 @@ def search_version(directory: str) -> int | None:
     return version_of(read_object(path)) if exists(path) else None
 
 
-def read_schedule(path: str) -> TrialConfig:
-    """Read ``best.json``, with the defaults that have changed since its search. The path may be its directory."""
+def read_schedule(path: str, *, for_gpus: bool = False) -> TrialConfig:
+    """Read ``best.json``, with the defaults that have changed since its search. The path may be its directory.
+
+    ``for_gpus`` leaves out what ``--gpus`` may have chosen in a search that did not record that.
+    """
     if not path.endswith(".json") and is_search(path):
         path = posixpath.join(path, BEST_FILE)
     try:
@@ -128,6 +144,8 @@ def read_schedule(path: str) -> TrialConfig:
         former.pop(HOLDOUT_LIMIT, None)  # The size of V is a choice of clips.
         if not method_of_row(schedule.method).has_former_variant:
             former.pop(RIVALS, None)
+        if for_gpus and values.get(VERSION_KEY) == 4 and "trial" in about and GPU_CHOICES not in about:
+            schedule = schedule.without(GPU_SETTINGS)
         return replace(schedule, settings={**former, **schedule.settings})
     except (KeyError, TypeError, AttributeError) as error:
         raise InputError(

@@ -5,7 +5,7 @@ Every worker has an equal part of a batch, and may land on any node. So the weak
 
 import logging
 import math
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 
 from gblend.config import ComputeConfig, TrainConfig
@@ -56,6 +56,7 @@ def choose_resources(compute: ComputeConfig, nodes: Sequence[Resources]) -> Comp
 
 
 def choose_settings(
+    names: Collection[str],
     config: TrainConfig,
     compute: ComputeConfig,
     gpus: Sequence[Gpu],
@@ -64,18 +65,18 @@ def choose_settings(
     batch_sizes: Sequence[int],
     can_sync: bool,
 ) -> TrainConfig:
-    """Choose those of `GPU_SETTINGS` that nobody has set, for these sizes of the batches of all workers."""
+    """Choose some of `GPU_SETTINGS`, for these sizes of the batches of all workers."""
     gpu_bytes = min(gpu.memory_bytes for gpu in gpus)
     available_bytes = compute.gpus_per_worker * gpu_bytes
     fewest = min(batch_sizes) // compute.world_size
     most = math.ceil(max(batch_sizes) / (compute.min_workers or compute.world_size))
-    if compute.leaves_open("precision", config):
+    if "precision" in names:
         config = replace(config, precision="bf16" if all(gpu.has_bf16 for gpu in gpus) else "fp32")
 
     def peak_bytes(count: int) -> float:
         return memory.peak_bytes(clips=most, micro_batches=count, precision=config.precision, gpu_bytes=gpu_bytes)
 
-    if compute.leaves_open("micro_batches", config):
+    if "micro_batches" in names:
         counts = range(1, max(1, fewest // MIN_CLIPS) + 1)
         fitting = (count for count in counts if peak_bytes(count) <= available_bytes)
         config = replace(config, micro_batches=next(fitting, counts[-1]))
@@ -84,7 +85,7 @@ def choose_settings(
             f"warning: with --micro-batches {config.micro_batches}, a worker may need {needed_bytes / 2**30:.1f} GiB, "
             f"and has {available_bytes / 2**30:.1f}; if it runs out of memory, the error names what to change"
         )
-    if compute.leaves_open("batch_norm", config):
+    if "batch_norm" in names:
         # Rounded, because the batches of a dataset are a clip larger or smaller than ``batch_size``.
         clips = round(min(batch_sizes) / compute.world_size / config.micro_batches)
         needs_sync = can_sync and compute.world_size > 1 and clips < LOCAL_NORM_CLIPS

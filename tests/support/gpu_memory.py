@@ -5,6 +5,8 @@ import functools
 import torch
 
 from gblend.api.settings import resolve_compute
+from gblend.config.compute_config import GPU_SETTINGS
+from gblend.config.settings import settings_to_repeat
 from gblend.networks.model import make_model
 from gblend.recipes import paper_r3d50
 from gblend.runs.memory_count import MEASURED_CLIPS, count_memory
@@ -29,5 +31,6 @@ def counted(modalities, settings=()):
 def chosen(config, compute, gpus, memory):
     """Return precision, micro-batches and BatchNorm. On a real dataset, some batches have one more clip."""
     sizes, compute = [config.batch_size, config.batch_size + 1], resolve_compute(compute, "data")
-    config = choose_settings(config, compute, gpus, memory, batch_sizes=sizes, can_sync=True)
+    names = {*GPU_SETTINGS} - {*compute.keep, *settings_to_repeat(paper_r3d50(), config)}
+    config = choose_settings(names, config, compute, gpus, memory, batch_sizes=sizes, can_sync=True)
     return config.precision, config.micro_batches, config.batch_norm

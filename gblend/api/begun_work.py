@@ -1,0 +1,44 @@
+"""The settings with which the run, comparison or search in a directory has begun."""
+
+from typing import Any
+
+from gblend.config.custom_code import parse_keywords
+from gblend.config.settings import flatten_settings
+from gblend.config.versions import (
+    RIVALS,
+    VERSION,
+    VERSION_KEY,
+    upgrade_settings,
+)
+from gblend.methods import method_of_row
+from gblend.schemas.run import CONFIG_FILE
+from gblend.search.trial_config import SEARCH_FILE
+from gblend.storage.documents import read_object
+from gblend.storage.files import exists, list_directory
+
+
+def started_version(out: str) -> int:
+    """Return the version of the settings that the work in a directory began with; today's if there is none."""
+    return started_settings(out, has_multi_label=False).get(VERSION_KEY, VERSION)
+
+
+def stored_settings(out: str) -> list[dict[str, Any]]:
+    """Return the stored settings of every run, or of the search, in a directory."""
+    base = out.rstrip("/")
+    folders = (f"{base}/runs", f"{base}/probes")  # A run begins with those that it builds on.
+    runs = (f"{folder}/{name}/{CONFIG_FILE}" for folder in folders for name in list_directory(folder))
+    return [read_object(file) for file in (f"{base}/{CONFIG_FILE}", f"{base}/{SEARCH_FILE}", *runs) if exists(file)]
+
+
+def started_settings(out: str, *, has_multi_label: bool) -> dict[str, Any]:
+    """Return the settings, by dotted name, of the run, comparison or search that has started in a directory, if any."""
+    stored = stored_settings(out)
+    started = [flatten_settings(upgrade_settings(each, has_multi_label=has_multi_label)) for each in stored]
+    # A later version may have added runs, and a method with arguments may have settings of its own.
+    first = min(started, key=lambda settings: (settings[VERSION_KEY], "(" in settings.get("method", "")), default={})
+    _, has_arguments, arguments = first.get("method", "").partition("(")
+    own = parse_keywords(arguments) if has_arguments else {}
+    # Rivals stay the former ones only beside their own former runs, or in a search.
+    former = [each.get("method") for each in started if each.get(RIVALS) == "former"]
+    has_rival = any(name is None or method_of_row(name).has_former_variant for name in former)
+    return {name: value for name, value in first.items() if name not in own and (name != RIVALS or has_rival)}
