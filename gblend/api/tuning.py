@@ -21,6 +21,7 @@ from gblend.process.logs import log_engine
 from gblend.process.progress import progress
 from gblend.recipes import ChangedRecipe, Recipe, load_recipe, recipe_to_tune
 from gblend.runs.plan import Plan, make_plan
+from gblend.runs.starting_weights import describe_weights
 from gblend.schemas import Task
 from gblend.schemas.checks import require_one_of
 from gblend.schemas.heads import FUSED, head_names
@@ -241,6 +242,7 @@ def identifying_settings(search: Search, options: SearchOptions) -> dict[str, An
     """Return the settings that tell a search from others, by dotted name."""
     return {
         **flatten_settings(search.recipe.to_json()),
+        **describe_weights(search.recipe),
         "space": search.space,
         "seed": search.seed,
         "data": search.data,

@@ -19,6 +19,7 @@ from gblend.methods.own_settings import is_custom, join_settings, split_settings
 from gblend.methods.umt import Umt
 from gblend.methods.uncertainty import Uncertainty
 from gblend.schemas.features import STORED_MODALITIES
+from gblend.storage.urls import check_url, without_signatures
 
 BUILT_IN: dict[str, Method] = {
     method.name: method
@@ -110,7 +111,7 @@ def misspelling_hint(name: str) -> str:
 def method_name(method: MethodLike) -> str:
     """Return the one name under which runs of a method are stored."""
     if isinstance(method, str):
-        method, settings = split_settings(method)
+        method, settings = split_settings(_without_secret(method))
         found = find_method(method)
         # The fields of a dataclass get one spelling. Any other custom method keeps the name that it was imported by.
         keeps_name = is_custom(method) and not ("(" in method and is_dataclass(found))
@@ -121,7 +122,19 @@ def method_name(method: MethodLike) -> str:
         raise InputError(
             f"a method must be a name, or a subclass of gblend.Method or an instance of one; got {method!r}"
         )
-    return method.name
+    return _without_secret(method.name)
+
+
+def _without_secret(name: str) -> str:
+    """Return a name that has no secret, because it is in logs, tables and files."""
+    for url in re.findall(r"\w+://[^\s'\"]*", name):
+        check_url(url)
+    if without_signatures(name) != name:
+        raise InputError(
+            f"method {without_signatures(name)}: its name is stored, so it cannot have a signed link; download the "
+            "file, give the URL of its bucket, or set the link for all methods with a flag"
+        )
+    return name
 
 
 def method_of_row(row: str) -> Method:

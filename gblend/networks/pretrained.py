@@ -110,13 +110,18 @@ def adapt_channels(weight: Tensor, channels: int) -> Tensor:
     return (weight.sum(dim=1, keepdim=True) / channels).expand(-1, channels, *weight.shape[2:])
 
 
+def readable_path(path: str) -> str:
+    """Return the path or URL from which weights are read: for a link of the web, their copy on this machine."""
+    return cached_download(path, f"{torch.hub.get_dir()}/checkpoints") if path.startswith(WEB) else path
+
+
 def _read(path: str) -> Mapping[str, Tensor]:
-    copy = cached_download(path, f"{torch.hub.get_dir()}/checkpoints") if path.startswith(WEB) else None
-    data = read_bytes(copy or path)
+    copy = readable_path(path)
+    data = read_bytes(copy)
     try:
         state = torch.load(io.BytesIO(data), map_location="cpu", weights_only=True)
     except Exception as error:
-        if copy:  # It may be a login page, and the next download the right file.
+        if copy != path:  # It may be a login page, and the next download the right file.
             delete(copy)
         reason = str(error).strip().partition("\n")[0]
         raise InputError(f"{path} cannot be read as weights ({type(error).__name__}: {reason})") from error

@@ -20,6 +20,7 @@ from gblend.process.invocation import current_invocation
 from gblend.recipes import RECIPES, UNTIL_LEARNED, small_cpu
 from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.run_files import ANNOTATIONS, ANNOTATIONS_FILE, METHOD_CODE, PREDICT_BY
+from gblend.runs.starting_weights import WEIGHT_CHECKSUMS
 from gblend.runs.trained_network import stored_inputs
 from gblend.schedule import late_changes
 from gblend.schemas.features import STORED_MODALITIES
@@ -30,7 +31,17 @@ from gblend.storage.dataset_files import find_dataset_info, read_dataset_info, r
 from gblend.storage.files import Store
 from gblend.storage.paths import absolute
 
-ABOUT_THE_RUN = ("name", "method", "seed", "data", "data_fingerprint", ANNOTATIONS, METHOD_CODE, VERSION_KEY)
+ABOUT_THE_RUN = (
+    "name",
+    "method",
+    "seed",
+    "data",
+    "data_fingerprint",
+    ANNOTATIONS,
+    METHOD_CODE,
+    WEIGHT_CHECKSUMS,
+    VERSION_KEY,
+)
 """Keys of ``config.json`` that are no settings of `TrainConfig`."""
 
 

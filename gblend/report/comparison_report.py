@@ -17,6 +17,7 @@ from gblend.results.comparison import ComparisonResult
 from gblend.runs.dataset_location import find_dataset
 from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.run_files import ANNOTATIONS, ANNOTATIONS_FILE, MEASURE_BY, METHOD_CODE, PREDICT_BY
+from gblend.runs.starting_weights import WEIGHT_CHECKSUMS
 from gblend.schemas.run import OUTPUTS_FILE
 from gblend.storage.files import exists
 
@@ -117,6 +118,7 @@ def _difference_notes(runs: Sequence[FinishedRun]) -> list[str]:
         "blend",
         "fold",
         METHOD_CODE,
+        WEIGHT_CHECKSUMS,
         VERSION_KEY,
         BASE_RECIPE,
         PREDICT_BY,

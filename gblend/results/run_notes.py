@@ -13,13 +13,15 @@ from gblend.errors import InputError
 from gblend.methods import method_of_row
 from gblend.methods.planning import METHOD_SETTINGS
 from gblend.results.text_format import join_words
+from gblend.runs.divergence import TRY_AGAIN, can_try_again
 from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.run_files import ANNOTATIONS, identifying_settings
+from gblend.runs.starting_weights import WEIGHT_CHECKSUMS
 from gblend.schemas.heads import FUSED, branches_of, heads_by_task
 from gblend.schemas.run import RunResult, ScoresBySplit
 from gblend.scoring.compared_by import change_scores
 
-NO_SETTINGS = ("name", "method", "seed", "fold", "data", "data_fingerprint")
+NO_SETTINGS = ("name", "method", "seed", "fold", "data", "data_fingerprint", WEIGHT_CHECKSUMS)
 """Entries of ``config.json`` in which runs of one row may differ."""
 
 
@@ -73,7 +75,8 @@ def was_still_improving(run: FinishedRun) -> bool:
 def require_useful(run: FinishedRun) -> None:
     """Raise `InputError` if a run has diverged, because its model predicts nothing."""
     if has_diverged(run):
-        raise InputError(f"the model in {run.directory} is of no use: {divergence(run)}")
+        again = f"; {TRY_AGAIN}" if can_try_again(run.directory) else ""
+        raise InputError(f"the model in {run.directory} is of no use: {divergence(run)}{again}")
 
 
 def _diverged_heads(run: FinishedRun) -> list[str]:

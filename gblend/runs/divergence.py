@@ -1,6 +1,10 @@
 """A run whose parameters are no longer finite: notice it, and keep what was saved before.
 
 The parameters decide, because a model can recover from an infinite loss of some batches, but never from these.
+
+The cause may be a passing fault. So a run that has ended by divergence has a result for its comparison, but also keeps
+its last finite checkpoint, from which the same command tries again. That is a copy: while some branches are finite,
+the run goes on saving, which deletes older checkpoints.
 """
 
 import logging
@@ -8,11 +12,17 @@ import logging
 from torch import nn
 
 from gblend.networks import distributed
-from gblend.runs.checkpoints import CheckpointManager, save_state
-from gblend.schemas.run import LAST_FINITE_FILE
+from gblend.runs.checkpoints import CheckpointManager, copy_checkpoint, save_state, saved_position
+from gblend.runs.evaluation_files import delete_evaluations
+from gblend.schemas.run import LAST_FINITE_FILE, RESULT_FILE, STATE_DIRECTORY
+from gblend.storage.files import delete
 from gblend.training.train_state import TrainState, are_finite, without_prefix
 
 logger = logging.getLogger(__name__)
+
+FINITE_DIRECTORY = f"{STATE_DIRECTORY}/finite"
+
+TRY_AGAIN = "after a passing fault, the same command continues from the last finite checkpoint"
 
 
 def check_divergence(state: TrainState) -> bool:
@@ -30,9 +40,11 @@ def is_finite(model: nn.Module) -> bool:
 
 
 def keep_last_finite(checkpoints: CheckpointManager, directory: str, *, title: str) -> None:
-    """Write the model of the newest checkpoint as a ``state_dict``, and warn. All workers call it together."""
+    """Keep the newest checkpoint, also as the ``state_dict`` of its model, and warn. All workers call it together."""
     state = checkpoints.newest()
     if state is not None and distributed.rank() == 0:
+        settings = checkpoints.settings
+        copy_checkpoint(f"{directory}/{FINITE_DIRECTORY}", settings, of=checkpoints.directory, their_settings=settings)
         model, path = without_prefix(state, "lesson.0"), f"{directory}/{LAST_FINITE_FILE}"
         save_state(model["parameters"] | model["buffers"], path)
         logger.warning(
@@ -41,9 +53,21 @@ def keep_last_finite(checkpoints: CheckpointManager, directory: str, *, title: s
         )
 
 
+def can_try_again(directory: str) -> bool:
+    """Return whether a run that has a result has diverged, and can continue from before that."""
+    return bool(saved_position(f"{directory}/{FINITE_DIRECTORY}"))
+
+
+def return_to_last_finite(checkpoints: CheckpointManager, directory: str) -> None:
+    """Make a diverged run one that was stopped at its last finite checkpoint. After a kill, this can be repeated."""
+    settings = checkpoints.settings
+    copy_checkpoint(checkpoints.directory, settings, of=f"{directory}/{FINITE_DIRECTORY}", their_settings=settings)
+    delete_evaluations(directory)
+    delete(f"{directory}/{LAST_FINITE_FILE}")
+    delete(f"{directory}/{RESULT_FILE}")
+
+
 def divergence_note(name: str, *, epoch: int, kept_epoch: int | None) -> str:
     """Describe why a run has ended early, and what is left of it."""
-    left = (
-        f"{LAST_FINITE_FILE} has its last finite checkpoint" if kept_epoch is None else f"it keeps epoch {kept_epoch}"
-    )
-    return f"{name} has diverged in epoch {epoch}, and has ended there; {left}."
+    kept = "" if kept_epoch is None else f" with the model of epoch {kept_epoch}"
+    return f"{name} has diverged in epoch {epoch}, and has ended there{kept}; {TRY_AGAIN}."

@@ -12,6 +12,7 @@ from gblend.errors import InputError
 from gblend.schemas.run import HeadScore, read_scores
 from gblend.storage.documents import DAMAGED, read_object
 from gblend.storage.files import list_directory
+from gblend.storage.own_files import delete_own
 
 DIRECTORY = "evaluation"
 
@@ -92,3 +93,8 @@ def read_evaluations(run: str) -> dict[str, SplitScores]:
     """Read the evaluations of a run on val and test of its own dataset, by path."""
     paths = [f"{run}/{DIRECTORY}/{name}" for name in list_directory(f"{run}/{DIRECTORY}") if PLAIN_NAME.fullmatch(name)]
     return {path: read_evaluation(path) for path in paths}
+
+
+def delete_evaluations(run: str) -> None:
+    """Delete the evaluations at their default places, because the run gets another model."""
+    delete_own(f"{run}/{DIRECTORY}", r".+-\d+x(centre|three)(-without-.+)?\.(json|clips\.parquet)")

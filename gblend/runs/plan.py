@@ -26,12 +26,14 @@ from gblend.networks.model import make_model
 from gblend.networks.prepare import prepare_for_training, require_audio_rate
 from gblend.runs.checkpoints import delete_checkpoints, require_workers, saved_by
 from gblend.runs.dataset_location import DatasetLocation, read_location, write_location
+from gblend.runs.divergence import can_try_again
 from gblend.runs.loggers import require_packages
 from gblend.runs.memory_count import MEASURED_CLIPS, empty_inputs
 from gblend.runs.progress import branch_epochs, network_epochs
 from gblend.runs.run_files import finished_run, identifying_settings, join_refusals, run_settings, settings_to_keep
-from gblend.schemas.run import CONFIG_FILE, STATE_DIRECTORY
+from gblend.schemas.run import CONFIG_FILE, RESULT_FILE, STATE_DIRECTORY
 from gblend.storage.documents import read_object
+from gblend.storage.files import delete
 from gblend.training.loss import class_weights_by_task
 
 logger = logging.getLogger(__name__)
@@ -48,6 +50,8 @@ class PlannedRun:
     """Directories of the runs that it builds on, by branch (`gblend.methods.needed_runs`)."""
     is_finished: bool = False
     """Before the plan was made."""
+    is_tried_again: bool = False
+    """Whether it has diverged, and continues from before that."""
     trained_by: int | None = None
     """Number of workers that have trained it so far; None if it has not begun, or trains nothing."""
     branch_epochs: float = 0.0
@@ -133,6 +137,7 @@ def make_plan(
     class_weights_by_task(config.loss, loaded.class_counts or {}, loaded.tasks, torch.device("cpu"))
     specs = with_needed_runs([RunSpec(method=m, seed=seed) for seed in seeds for m in methods], modalities, config)
     runs = join_refusals(partial(_plan_run, spec, data, config, loaded, directory_of) for spec in specs)
+    runs = [_after_divergence(run, [each.directory for each in runs if each.is_tried_again]) for run in runs]
     compute = _with_workers_so_far(compute, runs)
     # Dividing one epoch into batches shows whether there are enough clips for every worker.
     sizes = {(each.batch_size, each.micro_batches) for each in configs.values()}
@@ -177,8 +182,11 @@ def _plan_run(
     directory, config = directory_of(spec), with_own_settings(spec.method, config)
     settings, checkpoints = run_settings(spec, config, loaded, data), f"{directory}/{STATE_DIRECTORY}"
     result = finished_run(directory, settings, loaded.checksums)
+    is_tried_again = result is not None and can_try_again(directory)
     if result is None:
         trained_by = saved_by(checkpoints, identifying_settings(settings_to_keep(directory, settings)))
+    elif is_tried_again:
+        trained_by, result = result.workers, None
     else:
         trained_by = None if find_method(spec.method).is_ensemble else result.workers
         delete_checkpoints(checkpoints)  # A job that was killed after the result was written may have left them.
@@ -196,10 +204,26 @@ def _plan_run(
         directory=directory,
         needed={head: directory_of(other) for head, other in needed_runs(spec, loaded.modalities, config).items()},
         is_finished=result is not None,
+        is_tried_again=is_tried_again,
         trained_by=trained_by,
         branch_epochs=branch_epochs(spec.method, config, **work),
         network_epochs=network_epochs(spec.method, config, **work),
     )
+
+
+def _after_divergence(run: PlannedRun, tried_again: Sequence[str]) -> PlannedRun:
+    """Let an ensemble of diverged runs be joined again. A trained run that builds on them is too costly to discard."""
+    diverged = [directory for directory in run.needed.values() if directory in tried_again]
+    if not (run.is_finished and diverged):
+        return run
+    if find_method(run.spec.method).is_ensemble:
+        delete(f"{run.directory}/{RESULT_FILE}")
+        return replace(run, is_finished=False)
+    logger.warning(
+        f"warning: {run.directory} was built on {diverged[0]}, which had diverged and is tried again; if that "
+        f"succeeds, delete {run.directory}/{RESULT_FILE} to train it again"
+    )
+    return run
 
 
 def _with_workers_so_far(compute: ComputeConfig, runs: Sequence[PlannedRun]) -> ComputeConfig:

@@ -21,6 +21,7 @@ from gblend.data.run_data import RunData
 from gblend.errors import InputError
 from gblend.methods import RunSpec, find_method, is_custom
 from gblend.runs.dataset_location import DatasetLocation, describe_other_dataset, warn_of_replaced_contents
+from gblend.runs.starting_weights import compare_weights, describe_weights
 from gblend.schemas.run import CONFIG_FILE, RESULT_FILE, RunResult, run_result
 from gblend.scoring.compared_by import as_compared
 from gblend.storage.documents import read_object
@@ -63,6 +64,7 @@ def run_settings(spec: RunSpec, config: TrainConfig, data: RunData, data_path: s
         "data_fingerprint": data.fingerprint,
         ANNOTATIONS: data.annotations,
         ANNOTATIONS_FILE: data.annotations_file,
+        **describe_weights(config),
         **({METHOD_CODE: checksum_of_method(spec.method)} if is_custom(spec.method) else {}),
     }
 
@@ -186,15 +188,16 @@ def finished_run(
     before, now = flatten_settings(identifying_settings(stored)), flatten_settings(identifying_settings(settings))
     # If only one of the two runs has patience, only its identity names these settings.
     ignored = () if stored.get("patience") and settings.get("patience") else (PREDICT_BY, MEASURE_BY)
+    weight_changes, compared = compare_weights(before, now)
     for flat in (before, now):
-        for name in ("data", "data_fingerprint", *ignored, *unchosen_settings(written)):
+        for name in ("data", "data_fingerprint", *ignored, *compared, *unchosen_settings(written)):
             flat.pop(name, None)
     if now.get("micro_batches", 0) > before["micro_batches"]:  # So work can continue after a GPU was out of memory.
         now["micro_batches"] = before["micro_batches"]
     if METHOD_CODE in now and before.get(METHOD_CODE) == now[METHOD_CODE].partition("+")[0]:
         before[METHOD_CODE] = now[METHOD_CODE]
     data_change, hint = describe_data_change(directory, written, settings, checksums or {})
-    changes = [*setting_differences(before, now), *data_change]
+    changes = [*setting_differences(before, now), *weight_changes, *data_change]
     if changes:
         names = tuple(changed_settings(before, now))
         other = OtherRun(directory=directory, is_finished=finished, changes=tuple(changes), hint=hint, settings=names)

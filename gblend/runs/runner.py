@@ -30,9 +30,15 @@ from gblend.networks.checkpoint import save_checkpoint
 from gblend.process.durations import Report
 from gblend.process.logs import redirect_log
 from gblend.runs.average_trainer import AverageTrainer, begin_fit
-from gblend.runs.checkpoints import CheckpointManager
+from gblend.runs.checkpoints import CheckpointManager, delete_checkpoints
 from gblend.runs.dataset_location import DatasetLocation, write_location
-from gblend.runs.divergence import divergence_note, keep_last_finite
+from gblend.runs.divergence import (
+    FINITE_DIRECTORY,
+    can_try_again,
+    divergence_note,
+    keep_last_finite,
+    return_to_last_finite,
+)
 from gblend.runs.environment import describe_environments
 from gblend.runs.gpu_memory import using_gpu_memory
 from gblend.runs.loggers import open_log
@@ -141,9 +147,13 @@ class Runner:
             other_sizes="refuse" if self.compute.min_workers is None else "allow",
         )
         # Storage may show a result to one worker before another.
-        if distributed.all_true(finished is not None, device=self.device) and finished is not None:
+        is_final = finished is not None and not can_try_again(directory)
+        if distributed.all_true(is_final, device=self.device) and finished is not None:
             checkpoints.delete()  # The run may have been stopped just before it deleted them itself.
             return finished
+        if finished is not None and not is_final and distributed.rank() == 0:
+            logger.info(f"{spec.name} had diverged, and is tried again")
+            return_to_last_finite(checkpoints, directory)
         missing = [head for head in needed_runs(spec, self.data.modalities, self.config) if head not in needed]
         if missing:
             raise InputError(
@@ -178,6 +188,8 @@ class Runner:
             if trainer is not None and self.config.micro_batches > (first := settings.get("micro_batches", 1)):
                 note = f"{spec.name} began with micro_batches {first}, and continued with {self.config.micro_batches}."
                 result = replace(result, notes=(*result.notes, note))
+            if trainer is not None and not trainer.has_failed:
+                delete_checkpoints(f"{directory}/{FINITE_DIRECTORY}")
             _write_run(directory, self.data, scores, trainer, result)
             text = json.dumps(asdict(result))
         checkpoints.delete()

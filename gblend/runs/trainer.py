@@ -215,6 +215,12 @@ class Trainer:
         return self.train_state.has_diverged and not self.kept_parameters
 
     @property
+    def has_failed(self) -> bool:
+        """Whether a divergence has ended the run, or has left no head with a finite loss."""
+        losses = (score.loss_nats for score in self.history[-1].train.values())
+        return self.train_state.has_diverged or not any(map(math.isfinite, losses))
+
+    @property
     def is_trained(self) -> bool:
         """Whether all epochs are trained, or ``patience`` or a divergence has ended the training."""
         epoch, patience = self.train_state.epoch, self.config.patience

@@ -17,6 +17,7 @@ from typing import Any
 
 import ray
 from ray import tune
+from ray.tune.progress_reporter import TrialProgressCallback
 from ray.tune.search import Searcher
 
 from gblend.config import ComputeConfig
@@ -196,11 +197,18 @@ def _run_tuner(
             storage_path=root,
             storage_filesystem=filesystem,
             failure_config=tune.FailureConfig(max_failures=search.compute.restarts),
-            callbacks=[callback],
+            callbacks=[callback, _SilentProgress()],
             verbose=0,
         ),
     )
     tuner.fit()
+
+
+class _SilentProgress(TrialProgressCallback):
+    """Replaces Tune's own, which calls a trial without a result "completed", even with ``verbose=0``."""
+
+    def on_trial_complete(self, *_: Any, **__: Any) -> None:
+        pass
 
 
 def make_trainable(relay: Any) -> Any:

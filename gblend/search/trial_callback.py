@@ -29,7 +29,7 @@ from gblend.search.trial_files import (
 )
 from gblend.search.trial_relay import DECIDED, EPOCH, OBJECTIVE, EpochResult, epoch_result
 from gblend.search.trial_results import Trial, best_trial, write_trials
-from gblend.search.trial_task import TrialTask, add_trial
+from gblend.search.trial_task import NoObjectiveError, TrialTask, add_trial
 from gblend.workers.restarts import TaskError, failure_kind
 from gblend.workers.run_queue import RunQueue, TimeLimitError
 
@@ -137,9 +137,11 @@ class TrialCallback(tune.Callback):
         return trial
 
     def finish(self, index: int, finished: Any) -> None:
-        """Record that a worker has trained a trial to the end, or until it paused or was stopped."""
+        """Record that a worker has trained a trial to the end, or until it paused, was stopped or diverged."""
         task = self.queue.tasks[index]
-        if isinstance(task, TrialTask):
+        if isinstance(finished, NoObjectiveError):
+            self.fail(index, TaskError(str(finished)))
+        elif isinstance(task, TrialTask):
             if finished:
                 end_trial(task.trial_directory, "finished")
             self._end_training(task.number)

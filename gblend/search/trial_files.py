@@ -39,6 +39,7 @@ from gblend.runs.run_files import (
     identifying_settings,
     unchosen_settings,
 )
+from gblend.runs.starting_weights import WEIGHT_CHECKSUMS, compare_weights
 from gblend.schemas.run import CHECKPOINT_FILE, CONFIG_FILE, RUN_FILES, STATE_DIRECTORY
 from gblend.search.cuts import default_rung_fraction, former_first_cut
 from gblend.search.recipe_spaces import RECIPE_SPACES
@@ -76,12 +77,13 @@ def require_same_search(out: str, settings: Mapping[str, Any], checksums: Mappin
     data_change, hint = describe_data_change(out.rstrip("/"), written, current, checksums or {})
     ignored = ("data", "data_fingerprint", ANNOTATIONS_FILE, f"blend.{HOLDOUT_LIMIT}", VERSION_KEY, BASE_RECIPE)
     ignored += (FROM_RECIPE, SCALED_PAPER)  # No flag sets them.
+    weight_changes, compared = compare_weights(stored, current)
     for settings in (stored, current):
-        for name in (*ignored, *unchosen_settings(written)):
+        for name in (*ignored, *compared, *unchosen_settings(written)):
             settings.pop(name, None)
     if current.get("micro_batches", 0) > stored.get("micro_batches", 1):  # As for a run.
         current["micro_batches"] = stored["micro_batches"]
-    if differences := [*setting_differences(stored, current), *data_change]:
+    if differences := [*setting_differences(stored, current), *weight_changes, *data_change]:
         raise InputError(
             f"{out} holds another search ({'; '.join(differences)}); choose another --out or delete it{hint}"
         )
@@ -98,7 +100,7 @@ def write_search(out: str, settings: Mapping[str, Any], checksums: Mapping[str, 
 def first_settings(out: str) -> dict[str, Any]:
     """Return the settings that the search in this directory began with, of those that may change; none without one."""
     stored = _read(f"{out.rstrip('/')}/{SEARCH_FILE}") or {}
-    return {name: stored[name] for name in ("data", "micro_batches") if stored.get(name)}
+    return {name: stored[name] for name in ("data", "micro_batches", WEIGHT_CHECKSUMS) if stored.get(name)}
 
 
 def begun_workers(out: str) -> int | None:

@@ -76,8 +76,8 @@ class TrialTask:
         """What it reads."""
         return TaskInputs(data=self.data, config=self.config, method=self.run.method)
 
-    def work(self, process: WorkerProcess) -> bool:
-        """Train the run, and return whether it is finished."""
+    def work(self, process: WorkerProcess) -> "bool | NoObjectiveError":
+        """Train the run, and return whether it is finished, or why it has no objective."""
         evaluator = TrialEvaluator(task=self)
         runner = Runner(
             data=without_test(load_run_data(self.data, self.config, process.loader_settings), self.data),
@@ -93,7 +93,13 @@ class TrialTask:
             runner.run(self.run, self.directory, self.needed)
         except PauseError:
             return False
+        except NoObjectiveError as error:  # After an exception, a new group would train it again.
+            return NoObjectiveError(str(error))  # Its traceback would keep the model.
         return True
+
+
+class NoObjectiveError(Exception):
+    """Ends a trial on all its workers at once."""
 
 
 class PauseError(Exception):
@@ -120,13 +126,13 @@ class TrialEvaluator:
         """Evaluate the models after an epoch.
 
         Raises:
-            RuntimeError: The trial has diverged, or its objective is not finite.
+            NoObjectiveError: The trial has diverged, or its objective is not finite.
             PauseError: The trial pauses after this epoch, or Tune has stopped it.
         """
         task, epoch = self.task, trainer.train_state.epoch
         if trainer.train_state.has_diverged:
             rate = trainer.config.optim.learning_rate
-            raise RuntimeError(f"it has diverged in epoch {epoch}, with optim.learning_rate {rate:g}")
+            raise NoObjectiveError(f"it has diverged in epoch {epoch}, with optim.learning_rate {rate:g}")
         (split,) = trainer.data.splits
         score = trainer.score_main_predictor(split)
         if not math.isfinite(score.value):
@@ -136,7 +142,7 @@ class TrialEvaluator:
                 reason = "no head has finite losses"
             else:
                 reason = f"no clip of {split} has a label and all that the main predictor reads; add some"
-            raise RuntimeError(f"after epoch {epoch}, the {metric_text(score.metric)} is not a number: {reason}")
+            raise NoObjectiveError(f"after epoch {epoch}, the {metric_text(score.metric)} is not a number: {reason}")
         ends = itertools.accumulate(trainer.method.super_epochs(trainer.config))
         current = TrialEpoch(
             epoch=epoch,

@@ -6,6 +6,8 @@ prints, stores or compares it is safe without knowing about signatures. Only a r
 
 import os
 import re
+from collections.abc import Iterable
+from hashlib import sha256
 from typing import Any, Self
 
 from gblend.errors import InputError
@@ -20,6 +22,12 @@ SECRET = re.compile(
     r"|[^=]*(sig|key|auth|authorization)=|(sign|hdnts|hdnea|md5|verify)="
 )
 """Matches the parameters of a query that grant access, in the clouds and in content delivery networks."""
+
+KEY = re.compile(r"(?i)((file|object|blob|s3|asset|media|video|item)[-_]?)?key=")
+"""Matches those of them that may choose the file instead, unless the path names one."""
+
+FILE_NAME = re.compile(r"(?i)\.(?!(php|aspx?|ashx|cgi|jsp|do|p[ly])$)([a-z][a-z0-9]{1,4}|3gp|parquet|safetensors)$")
+"""Finds the extension of a file that is no script of a server."""
 
 SIGNING = re.compile(
     r"(?i)(x-(amz|goog|oss)-[^=]*|(aws|oss)accesskeyid|googleaccessid|expires|policy|key-pair-id|keyname"
@@ -73,13 +81,35 @@ def without_signatures(text: str) -> str:
     return QUERY.sub(lambda match: _unsigned(match[0]), text)
 
 
+def without_keys(url: str) -> str:
+    """Return a URL without the parameters of `KEY`, as runs without checksums of their weights have stored it."""
+    address, _, query = url.partition("?")
+    return _joined(address, (each for each in query.split("&") if not KEY.match(each)))
+
+
 def _unsigned(url: str) -> str:
     address, _, query = url.partition("?")
     parameters = query.split("&")
-    if not any(map(SECRET.match, parameters)):
-        return url
-    kept = "&".join(each for each in parameters if not (SECRET.match(each) or SIGNING.match(each)))
-    return f"{address}?{kept}" if kept else address
+    public = [_public_part(each, address) for each in parameters]
+    return url if public == parameters else _joined(address, (each for each in public if not SIGNING.match(each)))
+
+
+def _public_part(parameter: str, address: str) -> str:
+    """Return what may be shown of a parameter. A key that may be a secret, or choose the file, becomes a digest.
+
+    >>> [_public_part(key, "https://host/get") for key in ("key=a.mp4", "key=8f3k", "api_key=8f3k")]
+    ['key=a.mp4', 'key=sha256-...', '']
+    """
+    if not KEY.match(parameter) or FILE_NAME.search(address.partition("//")[2].partition("/")[2]):
+        return "" if SECRET.match(parameter) else parameter
+    name, _, value = parameter.partition("=")
+    is_public = FILE_NAME.search(value) or re.fullmatch("sha256-[0-9a-f]{12}", value)
+    return parameter if is_public else f"{name}=sha256-{sha256(value.encode(errors='replace')).hexdigest()[:12]}"
+
+
+def _joined(address: str, parameters: Iterable[str]) -> str:
+    query = "&".join(filter(None, parameters))
+    return f"{address}?{query}" if query else address
 
 
 def check_url(url: str) -> None:

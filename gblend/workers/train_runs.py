@@ -8,6 +8,7 @@ the same command started again, continues where it was interrupted.
 """
 
 import logging
+import math
 import threading
 from collections.abc import Mapping, Sequence
 from contextlib import nullcontext
@@ -280,6 +281,9 @@ def result_text(result: RunResult) -> str:
     by_split = {split: score for split in result.scores if (score := result.primary_score(split)) is not None}
     if not by_split:
         return f"{run}: not scored, {result.seconds:.0f} s"
+    heads = [score for of_split in result.scores.values() for score in of_split.values() if score.count]
+    if heads and not any(math.isfinite(score.loss_nats) for score in heads):
+        return f"{run}: it has diverged, {result.seconds:.0f} s"
     metric = metric_text(next(iter(by_split.values())).metric)
     others = {split: f" {text}" for split, score in by_split.items() if (text := metric_text(score.metric)) != metric}
     scores = ", ".join(f"{split}{others.get(split, '')} {score.value:.3f}" for split, score in by_split.items())

@@ -1,10 +1,14 @@
 """A run whose parameters are no longer finite ends soon, and keeps what it had."""
 
 import math
-from dataclasses import dataclass
+import os
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, replace
+from functools import partial
 
 import pytest
 import torch
+from torch.optim.optimizer import register_optimizer_step_post_hook
 
 import gblend as gb
 from gblend.runs.step_log import read_steps
@@ -66,6 +70,49 @@ def test_a_run_ends_within_a_record_of_its_divergence_and_keeps_its_last_checkpo
     torch.testing.assert_close(kept, dict(parameters(tmp_path / "short")), rtol=0, atol=0)
 
 
+@contextmanager
+def spoiled_step(number, *, tensors=None):
+    """One optimizer step leaves NaN in some parameters, as a fault of a GPU may. Yields a list of all steps."""
+    steps = []
+
+    def spoil(optimizer, *_):
+        steps.append(optimizer)
+        for parameter in [each for group in optimizer.param_groups for each in group["params"]][:tensors]:
+            parameter.data.mul_(math.nan if len(steps) == number else 1)
+
+    with register_optimizer_step_post_hook(spoil):
+        yield steps
+
+
+@pytest.mark.parametrize(("settings", "tensors"), [({}, None), ({}, 1), ({"patience": 5}, None)])
+def test_after_a_passing_fault_the_same_call_gives_the_undisturbed_run(settings, tensors, data, tmp_path):
+    """With one spoiled tensor, the run saves once more before the fused head has spread NaN to all branches."""
+    fit = partial(
+        gb.fit, data, CONFIG.with_settings({"epochs": 4, **settings}), compute=replace(HERE, checkpoint_every=7)
+    )
+    with spoiled_step(55, tensors=tensors), suppress(gb.InputError):
+        fit(out=tmp_path / "run")
+    assert history_of(tmp_path / "run")[-1].epoch == 3
+    with spoiled_step(None) as steps:
+        fit(out=tmp_path / "run")
+    fit(out=tmp_path / "whole")
+    assert len(steps) == 2 * 24
+    torch.testing.assert_close(parameters(tmp_path / "run"), parameters(tmp_path / "whole"), rtol=0, atol=0)
+    assert history_of(tmp_path / "run") == history_of(tmp_path / "whole")
+    assert {*os.listdir(tmp_path / "run")} == {*os.listdir(tmp_path / "whole")}
+
+
+def test_an_ensemble_follows_its_recovered_run(data, tmp_path, lines):
+    compare = partial(
+        gb.compare, data, CONFIG.with_settings({"epochs": 2}), methods=["ensemble"], seeds=[0], compute=HERE
+    )
+    with spoiled_step(30):
+        compare(out=tmp_path / "out")
+    assert any("uni:a seed 0: it has diverged" in line for line in lines)
+    again, whole = ([run.scores for run in compare(out=tmp_path / name).runs] for name in ("out", "whole"))
+    assert again == whole
+
+
 def test_with_patience_it_keeps_its_best_epoch(data, tmp_path):
     config = CONFIG.with_settings({"patience": 5, "blend.refit_epochs": 1})
     assert gb.fit(data, config, method=Spoiled, out=tmp_path, compute=HERE).scores["test"] > 0.6
@@ -107,7 +154,10 @@ def two_rates(draw, config, heads):
     return gb.TrialConfig(method="equal", settings=TOO_FAST if draw.choice("diverges", (0, 1)) else {})
 
 
-def test_a_search_names_the_cause_and_continues_with_its_other_trials(data, tmp_path, ray_session, lines):
-    gb.tune(data, CONFIG.with_settings({"epochs": 2}), out=tmp_path, space=two_rates, num_samples=2, final_seeds=[1])
+def test_a_search_names_the_cause_and_continues_with_its_other_trials(data, tmp_path, ray_session, lines, capsys):
+    config, compute = CONFIG.with_settings({"epochs": 2}), gb.ComputeConfig(workers=2)
+    gb.tune(data, config, out=tmp_path, space=two_rates, num_samples=2, final_seeds=[1], compute=compute)
+    assert not any("new worker" in line for line in lines)
+    assert "Last result" not in capsys.readouterr().out
     assert any("failed" in line and "diverged in epoch 1, with optim.learning_rate 1e+09" in line for line in lines)
     assert gb.load_run(tmp_path).scores["test"] > 0.6

@@ -72,3 +72,12 @@ def test_a_mount_that_cannot_rename_is_refused_before_the_work(tmp_path):
     jobs = subprocess.run([sys.executable, "-c", WITHOUT_RENAMING, tmp_path], cwd=ROOT, capture_output=True, text=True)
     assert ["cannot rename" in line and "s3://" in line for line in jobs.stderr.splitlines()] == [True, True]
     assert list(tmp_path.iterdir()) == []
+
+
+def test_a_key_tells_files_apart_unless_the_path_does_and_never_shows_a_secret():
+    assert hide_signature("https://host/get.php?key=a%2Fb.mp4&sig=secret") == "https://host/get.php?key=a%2Fb.mp4"
+    assert hide_signature("https://host/a.mp4?key=secret") == "https://host/a.mp4"
+    assert hide_signature("https://host/get?id=7&api_key=secret") == "https://host/get?id=7"
+    first, second = (hide_signature(f"https://host.com?key=secret{number}") for number in (1, 2))
+    assert hide_signature(f"{first}") == first != second
+    assert ("secret" in first, whole_link(first)) == (False, "https://host.com?key=secret1")
