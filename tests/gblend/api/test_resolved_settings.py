@@ -73,7 +73,9 @@ def web(tmp_path, monkeypatch):
 def gpus(monkeypatch):
     """Two GPUs, each with room for a few clips."""
     found = [A10G, A10G]
-    memory = MemoryCount(model_bytes=0, input_bytes=0, training_bytes=7.0 * 2**30, measuring_bytes=0.0, bf16_factor=0.5)
+    memory = MemoryCount(
+        model_bytes=0, input_bytes=10**5, training_bytes=7.0 * 2**30, measuring_bytes=0.0, bf16_factor=0.5
+    )
     monkeypatch.setattr("gblend.workers.gpu_nodes.local_gpus", lambda: found)
     monkeypatch.setattr("gblend.workers.gpu_nodes.this_machine", lambda: {"GPU": 2.0, "CPU": 4.0})
     monkeypatch.setattr("gblend.api.gpus.count_memory", lambda *_, **__: memory)

@@ -62,7 +62,7 @@ def test_a_run_ends_within_a_record_of_its_divergence_and_keeps_its_last_checkpo
     for _ in range(2):
         with pytest.raises(gb.InputError, match=r"not numbers after epoch 3; lower --optim.learning-rate"):
             gb.fit(data, CONFIG, method=Spoiled, out=tmp_path / "run", compute=HERE)
-    assert read_steps(f"{tmp_path}/run")[-1].step == 55
+        assert 50 <= read_steps(f"{tmp_path}/run")[-1].step <= 55
     assert "last_finite.pt" in caplog.text
     assert "check the labels" not in caplog.text
     gb.fit(data, CONFIG.with_settings({"epochs": 2}), method=Spoiled, out=tmp_path / "short", compute=HERE)

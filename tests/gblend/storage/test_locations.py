@@ -9,7 +9,7 @@ import pytest
 
 import gblend
 from gblend.storage.paths import absolute
-from gblend.storage.urls import whole_link
+from gblend.storage.urls import hide_signature, whole_link
 from tests.support.paths import ROOT
 
 
