@@ -19,6 +19,7 @@ import torch
 from torch import nn
 
 from gblend.config import BlendConfig
+from gblend.data.randomness import preserve_random_state, seed_generators, seed_of
 from gblend.errors import InputError
 from gblend.estimation.custom_network import (
     Forward,
@@ -36,7 +37,6 @@ from gblend.schemas.heads import FUSED
 from gblend.schemas.run import EstimateRecord, estimate_record
 from gblend.storage.documents import to_json
 from gblend.training.loss import clip_losses
-from gblend.training.randomness import preserve_random_state, seed_generators, seed_of
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -25,14 +25,14 @@ from torch.utils._pytree import tree_leaves
 from benchmarks.shared.table import table
 from gblend.data.batches import Batch
 from gblend.data.inputs import to_inputs
+from gblend.data.randomness import Randomness
 from gblend.networks.batch_norm import sync_batch_norm
 from gblend.networks.model import BlendModel, make_model
 from gblend.recipes import paper_r3d50
-from gblend.schemas import FeatureSpec
+from gblend.schemas import FeatureSpec, Task
 from gblend.training.hook_arguments import StepPosition
 from gblend.training.loop import make_optimizer
 from gblend.training.measure import measure
-from gblend.training.randomness import Randomness
 from gblend.training.step import ActiveLearner, head_masks, train_step
 from gblend.training.train_state import Learner
 
@@ -134,9 +134,18 @@ def count_step(kind: str) -> Traffic:
     active = ActiveLearner(learner=learner, network=model, randomness=randomness, noise=torch.Generator())
     position = StepPosition(entropy=(0,), number=0, clips=CLIPS * WORKERS)
 
+    tasks = {"": Task(name="label", kind="single", classes=tuple(map(str, range(model.classes[""]))))}
+
     def step() -> None:
         train_step(
-            active, batch, head_masks(learner, stored, META), 0.1, position=position, config=CONFIG, class_weights={}
+            active,
+            batch,
+            head_masks(learner, stored, META),
+            0.1,
+            position=position,
+            config=CONFIG,
+            class_weights={},
+            tasks=tasks,
         )
 
     def plain_step() -> None:

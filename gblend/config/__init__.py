@@ -4,6 +4,7 @@ from gblend.config.blend_config import BlendConfig
 from gblend.config.compute_config import ComputeConfig
 from gblend.config.model_config import EncodersConfig, ModelConfig
 from gblend.config.train_config import InputConfig, LossConfig, OptimConfig, TrainConfig
+from gblend.config.transforms_config import TransformsConfig
 
 __all__ = [
     "BlendConfig",
@@ -14,4 +15,5 @@ __all__ = [
     "ModelConfig",
     "OptimConfig",
     "TrainConfig",
+    "TransformsConfig",
 ]

@@ -11,6 +11,7 @@ import numpy as np
 
 from gblend.config.custom_code import name_of
 from gblend.config.setting_types import typed_value
+from gblend.config.transforms_config import SECTION, name_transforms
 from gblend.errors import InputError
 
 Settings = Mapping[str, Any]
@@ -51,6 +52,8 @@ def with_settings(config: Config, settings: Settings, prefix: str = "") -> Confi
 
 def _plain(value: Any, setting: str) -> Any:
     """Return a value as a configuration holds it: tuples, Python's numbers, paths as text, and code by its name."""
+    if setting.startswith(SECTION):
+        return name_transforms(value, setting)
     if isinstance(value, os.PathLike):
         return os.fspath(value)
     if inspect.isclass(value) or inspect.isfunction(value):

@@ -16,7 +16,8 @@ import json
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from operator import attrgetter
+from functools import reduce
+from operator import attrgetter, getitem
 from typing import Any
 
 from gblend.config.dotted_names import Settings, checked_name, setting_names, with_settings
@@ -77,6 +78,8 @@ LATER_SETTINGS = (
     "blend.ogm_noise",
     "blend.track_since",
     "blend.encoder_rates",
+    "input.transforms",
+    "input.mixup_alpha",
 )
 """Settings that were added after names of directories had been made from hashes of all settings."""
 
@@ -88,9 +91,9 @@ def settings_to_hash(config: TrainConfig) -> dict[str, Any]:
     del settings["loss"]["multi_label"]  # All runs in a directory have the same value, which was "mean" before it.
     del settings["blend"]["rivals"]  # Likewise.
     for name in LATER_SETTINGS:
-        if setting_of(config, name) == setting_of(TrainConfig(name=""), name):
-            section, _, field = name.rpartition(".")
-            del (settings[section] if section else settings)[field]
+        if attrgetter(name)(config) == attrgetter(name)(TrainConfig(name="")):
+            *sections, field = name.split(".")
+            del reduce(getitem, sections, settings)[field]
     return settings
 
 

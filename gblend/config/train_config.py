@@ -19,10 +19,14 @@ from typing import Any, Literal, LiteralString
 from gblend.config.blend_config import BlendConfig
 from gblend.config.dotted_names import with_settings
 from gblend.config.model_config import ModelConfig
+from gblend.config.transforms_config import TransformsConfig
 from gblend.errors import InputError
 from gblend.schemas.checks import require, require_choices, require_one_of
 from gblend.schemas.features import STORED_MODALITIES
 from gblend.schemas.tensor import is_custom_name
+
+AUGMENTATION = ("input.transforms.", "input.mixup_alpha")
+"""Starts of the names of the settings of ``input`` that belong to a training, and not to its model."""
 
 
 class Auto(int):
@@ -63,6 +67,10 @@ class InputConfig:
     """Hide spans of log-mel frames in training windows: the number of spans and their largest width in frames."""
     band_masks: tuple[int, int] = (0, 0)
     """Hide spans of mel bands in training windows: the number of spans and their largest width in bands."""
+    transforms: TransformsConfig = field(default_factory=TransformsConfig)
+    """Your own augmentation of each modality, after the crops, flips and masks."""
+    mixup_alpha: float = 0.0
+    """Mixup: mix every training clip and its labels with another one, by a weight from Beta(alpha, alpha). 0 is off."""
 
     def __post_init__(self) -> None:
         for name in ("frames", "frame_step", "crop_px", "mel_frames"):
@@ -79,6 +87,7 @@ class InputConfig:
             raise InputError(
                 f"input.time_masks ({self.time_masks[1]}) must not be wider than input.mel_frames ({self.mel_frames})"
             )
+        require(0.0 <= self.mixup_alpha < math.inf, "input.mixup_alpha", "at least 0", self.mixup_alpha)
         require_choices(self, "input.")
         if self.frame_sampling == "segments":
             require(self.frame_step == 1, "input.frame_step", "1 with frames from segments", self.frame_step)
@@ -106,6 +115,7 @@ class InputConfig:
         settings: dict[str, Any] = {
             name: tuple(value) if isinstance(value, list) else value for name, value in values.items()
         }
+        settings["transforms"] = TransformsConfig(**values.get("transforms", {}))
         return cls(**settings)
 
 
@@ -293,7 +303,7 @@ class TrainConfig:
         encoders = self.model.encoders
         named = {f"model.encoders.{m}": name for m, name in encoders.paths().items() if m not in encoders.pretrained()}
         named |= {"model.fusion": self.model.fusion, "loss.callable": self.loss.callable or ""}
-        return {setting: name for setting, name in named.items() if ":" in name}
+        return {setting: name for setting, name in named.items() if ":" in name} | self.input.transforms.custom_code()
 
     def to_json(self) -> dict[str, Any]:
         """Return the settings as plain JSON values for ``config.json``."""

@@ -65,6 +65,8 @@ class Window:
     """Position of each frame in its segment of the clip, from 0 to 1. Empty: frames begin at ``start_frame``."""
     boxes: tuple[Box, ...] = ()
     """Resized crop of each frame. Empty: all have the square crop at ``top`` and ``left``."""
+    transform_seed: int | None = None
+    """Seed of the custom transforms. None: they do not apply."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -171,6 +173,7 @@ def choose_window(
         short_side_px=config.jitter_px[int(side * len(config.jitter_px))] if config.jitter_px else None,
         offsets=tuple(rng.random(config.frames).tolist()) if by_segments else (),
         boxes=_draw_boxes(clip, config, rng) if config.crop == "resized" else (),
+        transform_seed=int(rng.integers(2**32)) if config.transforms.names() else None,
         **masks,
     )
 

@@ -4,8 +4,9 @@ Frames stay uint8 and flow stays quantised until they are on the device, so that
 converts whole batches to floats.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Any, Literal, TypeVar
 
 import cv2
@@ -19,12 +20,15 @@ from gblend.data.choose_window import Window, apply_masks, cut_audio, window_fra
 from gblend.data.image_reader import ImageReader
 from gblend.data.resized_crop import Box
 from gblend.data.stored_clip import StoredClip
+from gblend.data.transforms import transform_window
 from gblend.data.windows import mel_window
 from gblend.errors import InputError
 from gblend.schemas import FeatureSpec, TensorSpec
 from gblend.storage.channel_statistics import RGB_MEAN, RGB_STD
 
 Levels = TypeVar("Levels", np.ndarray, Tensor)
+
+Transform = Callable[[np.ndarray], np.ndarray]
 
 
 def cut_window(
@@ -44,15 +48,36 @@ def cut_window(
     """
     arrays: dict[str, np.ndarray] = {}
     for modality in modalities:
+        transform = _transform_of(modality, window, config) if clip.has(modality) else None
         if columns and modality in columns:
-            arrays[modality] = custom_input(clip.columns.get(modality), columns[modality])
-        elif modality == "logmel":
+            arrays[modality] = custom_input(clip.columns.get(modality), columns[modality], transform)
+            continue
+        if modality == "logmel":
             arrays[modality] = _cut_logmel(clip, window, config, spec)
         elif modality == "waveform":
             arrays[modality] = cut_audio(clip, window, config, spec)[None]
         else:
             arrays[modality] = _cut_images(clip, "rgb" if modality == "rgb" else "flow", window, config, spec)
+        if transform is not None:
+            bound_px = window_spec(spec, config).flow.bound_px * enlargement(window, spec, config)
+            arrays[modality] = np.ascontiguousarray(_transformed(arrays[modality], modality, transform, bound_px))
     return arrays
+
+
+def _transform_of(modality: str, window: Window, config: InputConfig) -> Transform | None:
+    if window.transform_seed is None or (name := config.transforms.names().get(modality)) is None:
+        return None
+    return partial(transform_window, modality=modality, name=name, seed=window.transform_seed)
+
+
+def _transformed(values: np.ndarray, modality: str, transform: Transform, flow_bound_px: float) -> np.ndarray:
+    """Apply a transform in the layout that it expects (`gblend.TransformsConfig`)."""
+    if modality == "rgb":
+        return transform(values.transpose(0, 3, 1, 2)).transpose(0, 2, 3, 1)
+    if modality == "flow":
+        pixels = transform(flow_to_pixels(values.astype(np.float32), flow_bound_px))
+        return np.rint((pixels / flow_bound_px + 1) * 127.5).clip(0, 255).astype(np.uint8)
+    return transform(values.T[None])[0].T if modality == "logmel" else transform(values)
 
 
 def require_size(spec: FeatureSpec, config: InputConfig, modalities: Sequence[str]) -> None:
@@ -109,7 +134,9 @@ def stretch(
     return values[before] * (1 - share) + values[np.minimum(before + 1, len(values) - 1)] * share
 
 
-def custom_input(values: Float32[np.ndarray, "*axes"] | None, spec: TensorSpec) -> Float32[np.ndarray, "*moved"]:
+def custom_input(
+    values: Float32[np.ndarray, "*axes"] | None, spec: TensorSpec, transform: Transform | None = None
+) -> Float32[np.ndarray, "*moved"]:
     """Return a custom tensor as its model sees it: every channel standardized, channels first. Without one, zeros.
 
     >>> spec = TensorSpec(shape=(2, 1), mean=(1.0,), sd=(2.0,), sha256="")
@@ -120,6 +147,8 @@ def custom_input(values: Float32[np.ndarray, "*axes"] | None, spec: TensorSpec) 
         return np.zeros((spec.channels, *spec.shape[:-1]), dtype=np.float32)
     if len(values) != spec.shape[0]:
         values = stretch(values, spec.shape[0], average=spec.averaged)
+    if transform is not None:
+        values = np.moveaxis(transform(np.moveaxis(values, -1, 0)), 0, -1)
     return custom_inputs(values[None], spec)[0]
 
 

@@ -76,6 +76,8 @@ class Method:
     """Number of modalities that it needs."""
     encoder_copies: ClassVar[int] = 1
     """How often its model contains every encoder, for the estimate of its memory."""
+    takes_soft_labels: ClassVar[bool] = True
+    """Whether it works with mixup, where all labels are float32 (batch, classes). Default: False with custom hooks."""
     has_former_variant: ClassVar[bool] = False
     """Whether ``blend.rivals`` changes it."""
     _built_in_name: ClassVar[str] = ""
@@ -87,6 +89,8 @@ class Method:
         if "label" not in vars(cls):
             cls.label, cls.has_plural_label = cls.__name__, False
         cls.description = vars(cls).get("description", "")
+        if not cls.__module__.startswith("gblend.") and "step_hooks" in vars(cls):
+            cls.takes_soft_labels = vars(cls).get("takes_soft_labels", False)
 
     @property
     def name(self) -> str:
@@ -118,7 +122,7 @@ class Method:
             load_unimodal(model, runs)
 
     def step_hooks(self, model: BlendModel, config: TrainConfig, runs: Mapping[str, str]) -> Sequence[StepHook]:
-        """Return new hooks for the training steps of a run. The model is on its device."""
+        """Return new hooks for the training steps of a run. The model is on its device. Probes have no hooks."""
         return ()
 
     def super_epochs(self, config: TrainConfig) -> Sequence[int]:

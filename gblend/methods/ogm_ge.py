@@ -26,6 +26,7 @@ class OgmGeMethod(Method, name="ogm-ge"):
     heads = "fused"
     settings = ("ogm_alpha", "ogm_last_epoch", "ogm_noise")
     has_former_variant = True
+    takes_soft_labels = False
 
     def check(self, config: TrainConfig, modalities: Sequence[str], tasks: Mapping[str, Task]) -> None:
         """Reject multi-label tasks, which have no probability of the label."""

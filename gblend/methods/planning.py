@@ -7,6 +7,7 @@ from gblend.config import BlendConfig, TrainConfig
 from gblend.config.blend_config import ROBUST
 from gblend.config.overrides import callback, check_overrides, overrides
 from gblend.config.settings import change_epochs, changes_of, check_later, config_at, settings_to_repeat
+from gblend.config.train_config import AUGMENTATION
 from gblend.config.versions import VERSION
 from gblend.errors import InputError
 from gblend.methods.base import Method, Unimodal, declares_holdout, fits_predictor, unimodal_methods
@@ -135,6 +136,7 @@ def check_methods(
         if ignored := ignored_by_solver(name, settings_to_repeat(config, own)):
             raise InputError(f"method {name} makes no gradient steps, so it does not use {ignored[0]}; leave it out")
         check_later(own)
+        _check_mixup(name, own, tasks)
         for epoch in (0, *change_epochs(own)):
             config_at(own, epoch).blend.check_heads(len(modalities) + 1)
         check_overrides(method, Method)
@@ -145,6 +147,17 @@ def check_methods(
                 raise
             raise InputError(f"method {name}: {error}") from error
         _check_interface(name, method, own)
+
+
+def _check_mixup(name: str, config: TrainConfig, tasks: Mapping[str, Task]) -> None:
+    if not config.input.mixup_alpha:
+        return
+    mixes = f"needs hard labels, and --input.mixup-alpha {config.input.mixup_alpha:g} mixes them; leave one out"
+    if not find_method(name).takes_soft_labels:
+        own = ", or set takes_soft_labels = True in its class" if is_custom(name) else ""
+        raise InputError(f"method {name} {mixes}{own}").about("input.mixup_alpha")
+    if config.loss.callable and any(task.kind == "single" for task in tasks.values()):
+        raise InputError(f"loss.callable of a single-label task {mixes}").about("input.mixup_alpha")
 
 
 def _require_read(methods: Sequence[str], config: TrainConfig, recipe: TrainConfig | None) -> None:
@@ -207,7 +220,7 @@ def ignored_by_solver(method: str, changed: Iterable[str]) -> list[str]:
     found = find_method(method)
     if is_custom(method) or not found.has_solver:
         return []
-    return [name for name in changed if not name.startswith(SOLVER_SETTINGS)]
+    return [name for name in changed if name.startswith(AUGMENTATION) or not name.startswith(SOLVER_SETTINGS)]
 
 
 def has_fused_head(methods: Sequence[str]) -> bool:

@@ -19,7 +19,7 @@ from gblend.methods.planning import METHOD_SETTINGS, has_fused_head, unread_sett
 from gblend.process.invocation import current_invocation
 from gblend.recipes import RECIPES, UNTIL_LEARNED, small_cpu
 from gblend.runs.finished_runs import FinishedRun
-from gblend.runs.run_files import ANNOTATIONS, ANNOTATIONS_FILE, METHOD_CODE, PREDICT_BY
+from gblend.runs.run_files import ANNOTATIONS, ANNOTATIONS_FILE, METHOD_CODE, PREDICT_BY, TRANSFORM_CODE
 from gblend.runs.starting_weights import WEIGHT_CHECKSUMS
 from gblend.runs.trained_network import stored_inputs
 from gblend.schedule import late_changes
@@ -39,6 +39,7 @@ ABOUT_THE_RUN = (
     "data_fingerprint",
     ANNOTATIONS,
     METHOD_CODE,
+    TRANSFORM_CODE,
     WEIGHT_CHECKSUMS,
     VERSION_KEY,
 )
@@ -81,7 +82,7 @@ def changed_flags(config: Mapping[str, Any], methods: Sequence[str] = ()) -> lis
     changed = {name: value for name, value in changed.items() if name not in ABOUT_THE_RUN}
     if config[BASE_RECIPE] == "features":  # Its batch size depends on the number of clips.
         changed["batch_size"] = with_defaults(config)["batch_size"]
-    if any(name.startswith("model.encoders.other.") for name in changed):
+    if any(name.startswith(("model.encoders.other.", "input.transforms.other.")) for name in changed):
         return None
     return to_flags(_read_by(methods, changed, with_defaults(config)) if methods else changed)
 
@@ -165,7 +166,8 @@ def final_settings(run: FinishedRun, data: str) -> dict[str, Any]:
         later = [change for change in settings["later"] if parse_change(change).epoch < epochs]
         settings |= {"patience": 0, "epochs": epochs, "later": later}
     alone, method = modality_of_row(name_in_row(run.result.method)), method_of_row(run.result.method)
-    if alone and settings["model"].get("encoders", {}) == TrainConfig(name="").to_json()["model"]["encoders"]:
+    plain, by_modality = TrainConfig(name="").to_json(), (("model", "encoders"), ("input", "transforms"))
+    if alone and all(settings[section][name] == plain[section][name] for section, name in by_modality):
         settings["modalities"] = [alone]  # So clips that lack another one count, too.
     if method.estimates_weights or method.keeps_best_epoch:
         return settings

@@ -10,6 +10,7 @@ from functools import cached_property
 import torch
 
 from gblend.config import ComputeConfig, TrainConfig
+from gblend.data.randomness import ALL_RANKS, seed_of
 from gblend.data.run_data import RunData, join_clips, with_training_clips
 from gblend.data.stored_clip_dataset import WindowDataset
 from gblend.methods.average import join_members, network_learner
@@ -19,7 +20,6 @@ from gblend.networks.prepare import prepare_for_training
 from gblend.runs.progress import Refit
 from gblend.runs.trainer import Trainer
 from gblend.training.loop import RUN_STREAM, EpochRange, train_networks
-from gblend.training.randomness import ALL_RANKS, seed_of
 from gblend.training.train_state import State, TrainState
 
 

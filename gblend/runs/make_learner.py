@@ -1,23 +1,27 @@
 """What a run starts from: the model that its method trains, its optimizer, and what the method changes in a step."""
 
 import copy
+import logging
 from collections.abc import Mapping
 
 import torch
 from torch import Tensor, nn
 
 from gblend.config import ComputeConfig, TrainConfig
+from gblend.data.randomness import ALL_RANKS, preserve_random_state, seed_generators, seed_of
 from gblend.data.run_data import RunData
 from gblend.errors import InputError
 from gblend.methods import Method
+from gblend.networks import distributed
 from gblend.networks.model import make_model
 from gblend.networks.prepare import prepare_for_training, require_audio_rate
 from gblend.schemas.heads import FUSED
 from gblend.training.feature_pass import fit_pooling, start_at_class_frequencies
 from gblend.training.loop import make_optimizer
-from gblend.training.randomness import ALL_RANKS, preserve_random_state, seed_generators, seed_of
 from gblend.training.step_hooks import StepHook, check_hook
 from gblend.training.train_state import Learner
+
+logger = logging.getLogger(__name__)
 
 
 def make_learner(
@@ -50,6 +54,11 @@ def make_learner(
         if not isinstance(hook, StepHook):
             raise InputError(f"method {method.name}: step_hooks must return instances of gblend.StepHook, got {hook!r}")
         check_hook(hook)
+    if hooks and method.estimates_weights and (method.probe_epochs(config) or needed) and distributed.rank() == 0:
+        logger.warning(
+            f"note: the probes of {method.name} train without its hooks; augment with --input.transforms or "
+            "--input.mixup-alpha, which probes get too"
+        )
     modules = nn.ModuleList(hook for hook in hooks if isinstance(hook, nn.Module)).to(device)
     prepare_for_training(model, config, compute)
     is_weighted = method.reads("encoder_rates") and config.blend.encoder_rates == "weighted"

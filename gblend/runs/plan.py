@@ -151,6 +151,8 @@ def make_plan(
             micro_batches=micro_batches,
         )
     unfinished = [run.spec.method for run in runs if not run.is_finished]
+    if unfinished:
+        _check_transforms(loaded, config)
     # New work has holdout clips by now, if it needs them (`gblend.api.training_clips`).
     needing = ["a search"] if test == "hidden" else needing_holdout(unfinished, modalities, config, has_begun=True)
     if loaded.trains_on_heldout and needing:
@@ -240,6 +242,18 @@ def _with_workers_so_far(compute: ComputeConfig, runs: Sequence[PlannedRun]) -> 
         for directory, workers in stopped.items():
             require_workers(f"{directory}/{STATE_DIRECTORY}", workers, compute.world_size)
     return compute
+
+
+def _check_transforms(loaded: RunData, config: TrainConfig) -> None:
+    """Transform one window of each modality, so that a wrong transform fails before a worker starts."""
+    for modality in config.input.transforms.names():
+        if modality not in loaded.modalities:
+            raise InputError(
+                f"input.transforms has a transform for {modality}, and the run's modalities are "
+                f"{', '.join(loaded.modalities)}; leave it out, or add the modality"
+            )
+        if isinstance(clips := loaded.train.select_modalities((modality,)), StoredClipDataset):
+            clips.samples([(int(clips.index.present[modality].argmax()), (0,))])
 
 
 def _check_network(loaded: RunData, config: TrainConfig, compute: ComputeConfig, methods: Sequence[str]) -> int:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any, TypeVar
 
 from gblend.config import TrainConfig
-from gblend.config.code_checksum import checksum_of_code, checksum_of_imports
+from gblend.config.code_checksum import checksum_of_code, checksum_of_imports, checksum_on_disk, parts_of
 from gblend.config.settings import changed_settings, flatten_settings, setting_differences, with_defaults
 from gblend.config.versions import (
     BASE_RECIPE,
@@ -49,12 +49,16 @@ METHOD_CODE = "method_code"
 """Checksum of the code of a custom method. After an edit, a comparison must not show the runs of the former code.
 After a ``+`` comes that of its imports, which release 0.2.0 and earlier ones did not store."""
 
+TRANSFORM_CODE = "transform_code"
+"""The same for custom transforms."""
+
 HOLDOUT_LIMIT = "holdout_max_clips"
 """Setting of ``blend`` that does not identify a run: where it changes V, it also changes ``data_fingerprint``."""
 
 
 def run_settings(spec: RunSpec, config: TrainConfig, data: RunData, data_path: str) -> dict[str, Any]:
     """Return the contents of ``config.json``: everything that decides the run."""
+    transforms = {part for name in config.input.transforms.custom_code().values() for part in parts_of(name)}
     return {
         **config.to_json(),
         VERSION_KEY: VERSION,
@@ -65,6 +69,7 @@ def run_settings(spec: RunSpec, config: TrainConfig, data: RunData, data_path: s
         ANNOTATIONS: data.annotations,
         ANNOTATIONS_FILE: data.annotations_file,
         **describe_weights(config),
+        **({TRANSFORM_CODE: checksum_on_disk(transforms)[:12]} if transforms else {}),
         **({METHOD_CODE: checksum_of_method(spec.method)} if is_custom(spec.method) else {}),
     }
 

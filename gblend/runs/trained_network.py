@@ -176,6 +176,7 @@ def network_config(settings: Mapping[str, Any]) -> TrainConfig:
     'zero'
     """
     kept = {name: settings[name] for name in ("name", "modalities", "missing", "input", "model")}
+    kept["input"] = {**kept["input"], "transforms": {}}  # Using a model must not need their code.
     kept["modality_dropout"] = settings.get("modality_dropout", 0.0)  # Earlier versions had none.
     kept["blend.refit_on"] = settings.get("blend", {}).get("refit_on", "none")  # It tells which clips the model knows.
     no_weights = {"model.visual_weights": None, "model.audio_weights": None}

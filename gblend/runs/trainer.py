@@ -20,6 +20,7 @@ from torch import Tensor
 
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.settings import config_at, next_change
+from gblend.data.randomness import ALL_RANKS, preserve_random_state, seed_generators, seed_of
 from gblend.data.run_data import RunData
 from gblend.errors import InputError
 from gblend.estimation.probes import SubmitProbes
@@ -41,7 +42,6 @@ from gblend.schedule import super_epoch_at
 from gblend.schemas.run import EpochRecord, EstimateRecord, HeadScore, epoch_record
 from gblend.storage.documents import field_values
 from gblend.training.loop import RUN_STREAM, EpochRange, begin_refit, continue_refit, train_networks
-from gblend.training.randomness import ALL_RANKS, preserve_random_state, seed_generators, seed_of
 from gblend.training.snapshots import LossSnapshot
 from gblend.training.train_state import APPENDED, State, TrainState, with_prefix, without_prefix
 

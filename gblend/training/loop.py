@@ -13,6 +13,7 @@ short, but goes through the whole learning-rate schedule of the run.
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 
 import numpy as np
 import torch
@@ -21,6 +22,7 @@ from torch import Tensor
 from gblend.config import TrainConfig
 from gblend.data.batches import MIN_CLIPS, Batch, batch_sizes, passes_per_epoch, training_batches, training_loader
 from gblend.data.inputs import to_inputs
+from gblend.data.randomness import ALL_RANKS, preserve_random_state, seed_generators, seed_of
 from gblend.data.run_data import RunData
 from gblend.data.sampler import ClipWeights
 from gblend.errors import InputError
@@ -32,8 +34,8 @@ from gblend.schedule import learning_rate_at
 from gblend.schemas.heads import FUSED
 from gblend.training.hook_arguments import Epoch, StepPosition
 from gblend.training.loss import class_weights_by_task
+from gblend.training.mixup import draw_mixup
 from gblend.training.pooled_inputs import pool_inputs
-from gblend.training.randomness import ALL_RANKS, preserve_random_state, seed_generators, seed_of
 from gblend.training.step import ActiveLearner, head_masks, parameters_outside, repeat_first_pass, train_step
 from gblend.training.step_hooks import overriding
 from gblend.training.step_trace import StepTrace, mark, with_marks
@@ -41,6 +43,9 @@ from gblend.training.train_state import MODALITY, RATE_FACTOR, Learner, TrainSta
 
 RUN_STREAM = 0
 """Random stream of runs. All probes from epoch e of a run have the stream ``1 + e``."""
+
+MIXUP_DRAWS = 2
+"""Ends the entropy of mixup, which keeps its draws apart from all others."""
 
 SGD_MOMENTUM = 0.9
 """Momentum of SGD if the configuration has none."""
@@ -121,6 +126,7 @@ def train_networks(
             raise InputError(f"weights for {sorted(learner.weights)}, but the model's heads are {sorted(heads)}")
     device = next(learners[0].model.parameters()).device
     class_weights = class_weights_by_task(config.loss, data.class_counts or {}, data.tasks, device)
+    step = partial(train_step, config=config, class_weights=class_weights, tasks=data.tasks)
     networks = [_share_gradients(learner, config) for learner in learners]
     modalities = tuple(m for m in data.modalities if any(m in learner.model.modalities for learner in learners))
     pooled = pool_inputs(learners, data.train.select_modalities(modalities), config, device)
@@ -143,7 +149,7 @@ def train_networks(
         passes = [entropy, *((*entropy, repeat) for repeat in range(1, passes_per_epoch(len(data.train), config)))]
         batches = [batch for each in passes for batch in _choose_batches(positions, count, config, each, weights)]
         sizes = batch_sizes(count, config.batch_size) * len(passes)
-        epochs = [train_state.epoch + step / len(batches) for step in range(len(batches))]
+        epochs = [train_state.epoch + number / len(batches) for number in range(len(batches))]
         rates = [learning_rate_at(config.optim, epoch * epoch_range.stretch, config.epochs) for epoch in epochs]
         # Within an epoch, generators are seeded anew only if another number of workers or kind of device resumes.
         seeds = (*entropy, train_state.step) if train_state.step else entropy
@@ -159,20 +165,20 @@ def train_networks(
                 repeat_first_pass(active, batch, config)
         is_resumed = False
 
-        first_step = None if weights is None else train_state.step
+        # A clip that comes several times in an epoch must not get the same transform each time.
+        repeats_transform = len(passes) > 1 and bool(config.input.transforms.names())
+        first_step = train_state.step if weights is not None or repeats_transform else None
         loader = (
             () if train_state.has_diverged else training_loader(clips, batches[train_state.step :], entropy, first_step)
         )
         for batch, requested, arrived in with_marks(map(pooled.add_to, loader), device):
             masks = [head_masks(learner, batch, device) for learner in learners]
-            batch = _to_network_inputs(batch, data, device)
+            batch = _to_training_inputs(batch, data, config, device, (*entropy, train_state.step))
             rate, outcomes = rates[train_state.step], []
             at = StepPosition(entropy=entropy, number=train_state.step, clips=sizes[train_state.step])
             for active, mask in zip(active_learners, masks, strict=True):
                 with active.randomness.in_use():
-                    outcomes.append(
-                        train_step(active, batch, mask, rate, position=at, config=config, class_weights=class_weights)
-                    )
+                    outcomes.append(step(active, batch, mask, rate, position=at))
             train_state.step += 1
             train_state.last_step = StepTrace(
                 outcomes=outcomes,
@@ -249,6 +255,17 @@ def _to_network_inputs(batch: Batch, data: RunData, device: torch.device) -> Bat
     """Move a batch to the device and convert its arrays to the inputs of the models."""
     moved = batch if device.type == "cpu" else batch.to(device)
     return replace(moved, arrays=to_inputs(moved.arrays, data.spec, enlarged=moved.enlarged))
+
+
+def _to_training_inputs(
+    batch: Batch, data: RunData, config: TrainConfig, device: torch.device, entropy: tuple[int, ...]
+) -> Batch:
+    """Return `_to_network_inputs`, with mixup if the settings have it."""
+    inputs = _to_network_inputs(batch, data, device)
+    if not config.input.mixup_alpha:
+        return inputs
+    rng = np.random.default_rng((*entropy, distributed.rank(), MIXUP_DRAWS))
+    return draw_mixup(batch, data.train, alpha=config.input.mixup_alpha, rng=rng).apply(inputs, data.tasks)
 
 
 def _share_gradients(learner: Learner, config: TrainConfig) -> torch.nn.Module:

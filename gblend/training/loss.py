@@ -1,7 +1,8 @@
 """The blended loss (Eq. 7) and its parts: the loss of every clip, and class weights.
 
-The loss is cross-entropy, or binary cross-entropy for multi-label tasks. The label tensor shows the type of the task:
-int64 (batch), or float32 (batch, classes) of 0 and 1 for a multi-label task. A clip without a label has -1.
+The loss is cross-entropy, or binary cross-entropy for multi-label tasks. Labels are int64 (batch), or float32 (batch,
+classes) for a multi-label task. A clip without a label has -1. Mixup and hooks may turn the labels of a single-label
+task into class probabilities, so in training the task decides the loss, and not the shape of its labels.
 
 Training sums binary cross-entropy over the classes. The gradient of every logit is then probability minus label, as
 with softmax, so one learning rate and weight decay suit both kinds of task. With the mean over AudioSet's 527 classes,
@@ -75,6 +76,7 @@ def blended_loss(
         as_vector([counts[name] for name in heads], device),
         loss=loss,
         class_weights=class_weights,
+        kinds={},
     )
     return terms.sum()
 
@@ -101,10 +103,11 @@ def weighted_losses(
     *,
     loss: LossConfig,
     class_weights: Mapping[str, Tensor | None],
+    kinds: Mapping[str, str],
 ) -> Tensor:
     """Return the terms w_i L_i of `blended_loss`, float32 (heads), for the heads in ``logits``.
 
-    ``masks`` are (heads, batch), ``weights`` and ``counts`` (heads).
+    ``masks`` are (heads, batch), ``weights`` and ``counts`` (heads). ``kinds`` are those of the tasks, by key.
     """
     losses = [
         clip_losses(
@@ -114,6 +117,7 @@ def weighted_losses(
             label_smoothing=loss.label_smoothing,
             class_weights=class_weights.get(task_key_of(name)),
             multi_label=loss.multi_label,
+            kind=kinds.get(task_key_of(name)),
         )
         for name, values in logits.items()
     ]
@@ -128,6 +132,7 @@ def clip_losses(
     label_smoothing: float = 0.0,
     class_weights: Tensor | None = None,
     multi_label: Literal["sum", "mean"] = "mean",
+    kind: str | None = None,
 ) -> Tensor:
     """Compute the loss of every clip, float32 (batch): cross-entropy, binary cross-entropy or a custom loss.
 
@@ -135,7 +140,7 @@ def clip_losses(
     the parameters that have one. ``label_smoothing`` is the share s of the target that is spread evenly over the
     classes; in a multi-label task, the target y becomes y (1 - s) + s / 2. ``class_weights`` are those of the clips of
     each class, or of each class of a multi-label task, over whose classes ``multi_label`` is the reduction. A custom
-    loss (``module:callable``) ignores all three.
+    loss (``module:callable``) ignores all three. Without the ``kind`` of the task, the labels must be hard ones.
 
     >>> clip_losses(torch.zeros(2, 4), torch.tensor([0, 1]))
     tensor([1.3863, 1.3863])
@@ -153,6 +158,15 @@ def clip_losses(
             ignore_index=-1,
             reduction="none",
         )
+    if kind == "single":  # Unlabelled clips get zeros, and label smoothing alone would give them a loss.
+        losses = F.cross_entropy(
+            logits.float(),
+            label.float().clamp(min=0),
+            weight=class_weights,
+            label_smoothing=label_smoothing,
+            reduction="none",
+        )
+        return torch.where(labelled(label), losses, 0.0)
     target = label * (1.0 - label_smoothing) + 0.5 * label_smoothing
     losses = F.binary_cross_entropy_with_logits(logits.float(), target, weight=class_weights, reduction="none")
     return torch.where(labelled(label), losses.sum(dim=1) if multi_label == "sum" else losses.mean(dim=1), 0.0)

@@ -1,6 +1,6 @@
 """Sequences of embeddings that are pooled once, before the steps of a training.
 
-`TemporalPooling` has no parameters, and no augmentation changes its input. Yet on a CPU, copying and pooling the
+`TemporalPooling` has no parameters, and only augmentation changes its input. Yet on a CPU, copying and pooling the
 sequences of a batch takes as long as the rest of a step.
 """
 
@@ -51,7 +51,8 @@ def pool_inputs(
 ) -> PooledInputs:
     """Pool the modalities for which that changes no bit of the training. Hooks may read the sequences of a batch."""
     pooled = PooledInputs(values={}, present={}, detailed={})
-    if device.type != "cpu" or not isinstance(clips, StoredClipDataset) or any(each.hooks for each in learners):
+    needs_sequences = config.input.mixup_alpha > 0 or any(each.hooks for each in learners)
+    if device.type != "cpu" or not isinstance(clips, StoredClipDataset) or needs_sequences:
         return pooled
     # `add_to` computes segment means in float32 for the whole batch. Other shapes or kernels would round differently.
     is_compiled = any(model.compiled for model in _models(learners))

@@ -13,16 +13,17 @@ from torch import Tensor
 
 from gblend.config import TrainConfig
 from gblend.data.batches import Batch
+from gblend.data.randomness import ALL_RANKS, Randomness, seed_of
 from gblend.networks import distributed
 from gblend.networks.model import BeforeFusion
 from gblend.schedule import encoder_rate_factors
+from gblend.schemas import Task
 from gblend.schemas.heads import FUSED, task_key_of
 from gblend.scoring.combine_heads import head_mask
 from gblend.training.hook_arguments import ForwardPass, Step, StepPosition
 from gblend.training.hook_calls import FusionHooks, HookLosses
 from gblend.training.loss import as_vector, labelled, trained_heads, weighted_losses
 from gblend.training.mixed_precision import bf16_autocast
-from gblend.training.randomness import ALL_RANKS, Randomness, seed_of
 from gblend.training.step_hooks import overriding
 from gblend.training.step_trace import LossTerms, StepOutcome
 from gblend.training.train_state import MODALITY, RATE_FACTOR, Learner
@@ -81,10 +82,11 @@ def train_step(
     position: StepPosition,
     config: TrainConfig,
     class_weights: Mapping[str, Tensor | None],
+    tasks: Mapping[str, Task],
 ) -> StepOutcome:
     """Train a model on this worker's part of a batch, which is on its device. ``masks`` come from `head_masks`."""
     learner, terms, clipped_by = active.learner, list[LossTerms](), None
-    counts = _loss_counts(learner.possible_heads, masks, batch.labels, class_weights)
+    counts = _loss_counts(learner.possible_heads, masks, batch.labels, class_weights, tasks)
     for update in range(max((hook.updates_per_batch for hook in learner.hooks), default=1)):
         for group in learner.optimizer.param_groups:
             group["lr"] = rate * group.get(RATE_FACTOR, 1.0)
@@ -107,8 +109,10 @@ def train_step(
             if overriding([hook], "before_step"):
                 hook.before_step(step)
             hook.before_forward(learner.model, batch)
-        terms += _accumulate_gradients(active, step, masks, counts, config=config, class_weights=class_weights)
-        clipped_by = _update(active, batch, config)
+        terms += _accumulate_gradients(
+            active, step, masks, counts, config=config, class_weights=class_weights, tasks=tasks
+        )
+        clipped_by = _update(active, batch, max_gradient_norm(config, tasks))
     return StepOutcome(terms=terms, clipped_by=clipped_by)
 
 
@@ -120,6 +124,7 @@ def _accumulate_gradients(
     *,
     config: TrainConfig,
     class_weights: Mapping[str, Tensor | None],
+    tasks: Mapping[str, Task],
 ) -> list[LossTerms]:
     """Do the forward and backward pass of every micro-batch. Workers average the gradients in the last one."""
     learner, first, terms = active.learner, 0, []
@@ -143,6 +148,7 @@ def _accumulate_gradients(
                 torch.where(counted > 0, counted, 1.0),
                 loss=config.loss,
                 class_weights=class_weights,
+                kinds={key: task.kind for key, task in tasks.items()},
             )
             terms.append(LossTerms(heads=tuple(heads), values=(losses.detach(), vector.detach(), counted)))
             loss = losses.sum()  # The sum of w_i L_i (Eq. 7).
@@ -158,14 +164,14 @@ def _accumulate_gradients(
     return terms
 
 
-def _update(active: ActiveLearner, batch: Batch, config: TrainConfig) -> Tensor | None:
+def _update(active: ActiveLearner, batch: Batch, limit: float | None) -> Tensor | None:
     """Let hooks change the gradients, clip them, and update the parameters. Return `StepOutcome.clipped_by`."""
     learner, clipped_by = active.learner, None
     for hook in learner.hooks:
         if isinstance(hook, torch.nn.Module) and distributed.world_size() > 1:
             distributed.average_gradients(parameters_outside(hook, learner.model))
         hook.after_backward(learner.model, batch, active.noise)
-    if (limit := max_gradient_norm(config, batch.labels)) is not None:
+    if limit is not None:
         trained = [parameter for group in learner.optimizer.param_groups for parameter in group["params"]]
         clipped_by = torch.nn.utils.clip_grad_norm_(trained, limit) / limit
     learner.optimizer.step()
@@ -178,7 +184,7 @@ def parameters_outside(hooks: torch.nn.Module, model: torch.nn.Module) -> list[t
     return [parameter for parameter in hooks.parameters() if parameter not in of_model]
 
 
-def max_gradient_norm(config: TrainConfig, labels: Mapping[str, Tensor]) -> float | None:
+def max_gradient_norm(config: TrainConfig, tasks: Mapping[str, Task]) -> float | None:
     """Return the norm to which gradients are clipped; None if they are not.
 
     The gradient of softmax cross-entropy by the logits is shorter than 2. That of summed binary cross-entropy has no
@@ -186,7 +192,7 @@ def max_gradient_norm(config: TrainConfig, labels: Mapping[str, Tensor]) -> floa
     of most ReLUs. SGD needs a limit against this, while adaptive optimizers limit their steps themselves.
     """
     is_summed = config.loss.multi_label == "sum" and config.loss.callable is None
-    is_unbounded = is_summed and config.optim.name == "sgd" and any(label.dim() == 2 for label in labels.values())
+    is_unbounded = is_summed and config.optim.name == "sgd" and any(task.kind == "multi" for task in tasks.values())
     return config.optim.clip_norm or (MULTI_LABEL_CLIP_NORM if is_unbounded else None)
 
 
@@ -257,7 +263,11 @@ def drop_modalities(present: Mapping[str, Tensor], share: float) -> dict[str, Te
 
 
 def _loss_counts(
-    heads: Sequence[str], masks: Tensor, labels: Mapping[str, Tensor], class_weights: Mapping[str, Tensor | None]
+    heads: Sequence[str],
+    masks: Tensor,
+    labels: Mapping[str, Tensor],
+    class_weights: Mapping[str, Tensor | None],
+    tasks: Mapping[str, Task],
 ) -> Tensor:
     """Return the number by which the summed loss of each head is divided on every worker, float32 (heads).
 
@@ -268,6 +278,6 @@ def _loss_counts(
     counted = masks.float()
     for row, name in enumerate(heads):
         label, weights = labels[task_key_of(name)], class_weights.get(task_key_of(name))
-        if weights is not None and label.dim() == 1:
-            counted[row] *= weights[label.clamp(min=0)]
+        if weights is not None and tasks[task_key_of(name)].kind == "single":
+            counted[row] *= label @ weights if label.is_floating_point() else weights[label.clamp(min=0)]
     return distributed.all_reduce_sum(counted.sum(dim=1)) / distributed.world_size()

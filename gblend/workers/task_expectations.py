@@ -50,7 +50,9 @@ def _expect_start(config: TrainConfig) -> list[Expectation]:
     """Expect all that a new model is made of."""
     encoders = config.model.encoders
     pretrained = [encoders.paths()[modality] for modality in encoders.pretrained()]
-    expectations = expect_models([*config.custom_code().values(), *pretrained])
+    expectations = expect_models(
+        [*config.custom_code().values(), *pretrained, *config.input.transforms.names().values()]
+    )
     for path in (config.model.visual_weights, config.model.audio_weights):
         expectations += expect_file(path, role="the weights")
     for name in pretrained:

@@ -1,0 +1,112 @@
+"""Custom transforms of training windows, by name. `gblend.data.transforms` applies them."""
+
+import ast
+import inspect
+import sys
+from collections.abc import Callable
+from dataclasses import dataclass, field, is_dataclass
+from typing import Any
+
+from gblend.config.custom_code import (
+    MOVE_TO_MODULE,
+    format_call,
+    import_callable,
+    is_user_file,
+    name_of,
+    parse_keywords,
+)
+from gblend.errors import InputError
+from gblend.schemas.checks import require
+from gblend.schemas.features import STORED_MODALITIES
+
+SECTION = "input.transforms"
+
+LIBRARIES = ("torch.", "torchvision.", "torchaudio.")
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class TransformsConfig:
+    """Transforms of training windows, as ``module:name`` or ``module:Class(argument=value)``; in Python also objects.
+
+    Each gets one window before its standardization, and returns a tensor of the same shape and type.
+    """
+
+    rgb: str | None = None
+    """Gets uint8 (time, 3, height, width), such as ``torchvision.transforms.v2:RandAugment``."""
+    flow: str | None = None
+    """Gets float32 (time, 2, height, width), in pixels, and the same random numbers as the transform of rgb."""
+    logmel: str | None = None
+    """Gets float32 (1, mel, time), such as ``torchaudio.transforms:TimeMasking(time_mask_param=20)``."""
+    waveform: str | None = None
+    """Gets float32 (1, samples)."""
+    other: dict[str, str] = field(default_factory=dict, hash=False)
+    """The name of an added modality, then its transform, which gets float32 (channels, ...)."""
+
+    def __post_init__(self) -> None:
+        for name in (*STORED_MODALITIES, "other"):
+            object.__setattr__(self, name, name_transforms(getattr(self, name), f"{SECTION}.{name}"))
+        for modality, name in self.names().items():
+            require(":" in name, f"{SECTION}.{modality}", "module:name or module:Class(argument=value)", repr(name))
+
+    def names(self) -> dict[str, str]:
+        """Return the transform of each modality that has one."""
+        known = {modality: getattr(self, modality) for modality in STORED_MODALITIES}
+        return {modality: name for modality, name in (known | self.other).items() if name is not None}
+
+    def custom_code(self) -> dict[str, str]:
+        """Return those that are the user's own code, by setting and without their arguments."""
+        own = {modality: name for modality, name in self.names().items() if not name.startswith(LIBRARIES)}
+        return {f"{SECTION}.{modality}": name.partition("(")[0] for modality, name in own.items()}
+
+
+def import_transform(setting: str, name: str) -> Callable[..., Any]:
+    """Import a transform. A class is instantiated."""
+    path, parenthesis, arguments = name.partition("(")
+    transform = import_callable(setting, path, purpose="a tensor")
+    if not (parenthesis or inspect.isclass(transform)):
+        return transform
+    try:
+        return transform(**parse_keywords(arguments or ")"))
+    except (SyntaxError, TypeError, ValueError) as error:
+        raise InputError(f"{setting}: cannot create {name}: {error}; the form is module:Class(field=0.5)") from error
+
+
+def name_transforms(value: Any, setting: str) -> Any:
+    """Replace a transform, or each one in a dictionary, by a name from which any process can make it again."""
+    if isinstance(value, dict):
+        return {key: name_transforms(each, setting) for key, each in value.items()}
+    if not callable(value):
+        return value
+    if inspect.isclass(value) or inspect.isfunction(value) or is_dataclass(value):
+        return name_of(value, setting=setting)
+    if name := _constructor_call(value, setting) or _variable_of(value):
+        return name
+    raise InputError(f"{setting}: workers cannot recreate this {type(value).__name__}; {MOVE_TO_MODULE}")
+
+
+def _constructor_call(transform: object, setting: str) -> str:
+    """Return a call with the attributes of an object as arguments; empty unless it gives the same attributes again."""
+    kind, attributes = type(transform), getattr(transform, "__dict__", {})
+    # Libraries move their private modules between versions.
+    module = kind.__module__.partition("._")[0] if kind.__module__.startswith(LIBRARIES) else kind.__module__
+    try:
+        arguments = {
+            name: ast.literal_eval(repr(attributes[name]))
+            for name, parameter in inspect.signature(kind).parameters.items()
+            if name in attributes and repr(attributes[name]) != repr(parameter.default)
+        }
+        name = format_call(f"{module}:{kind.__qualname__}", arguments)
+        return name if repr(vars(import_transform(setting, name))) == repr(attributes) else ""
+    except (SyntaxError, TypeError, ValueError):
+        return ""
+
+
+def _variable_of(transform: object) -> str:
+    """Return a global variable of the user that holds an object, if possible not one of the running script."""
+    names = [
+        f"{name}:{variable}"
+        for name, module in list(sys.modules.items())
+        for variable, value in list(getattr(module, "__dict__", {}).items())
+        if value is transform and is_user_file(vars(module).get("__file__") or "")
+    ]
+    return min(names, key=lambda name: (name.startswith("__"), name), default="")

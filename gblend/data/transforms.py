@@ -1,0 +1,43 @@
+"""Apply a custom transform to a training window, in the layout of torchvision or torchaudio.
+
+Those libraries draw from PyTorch's global generator. It is seeded for every window, so that a batch does not depend on
+the process that makes it.
+"""
+
+import zlib
+from contextlib import nullcontext
+from functools import cache
+
+import numpy as np
+import torch
+
+from gblend.config.transforms_config import SECTION, import_transform
+from gblend.data.randomness import preserve_random_state, seed_generators, seed_of
+from gblend.errors import InputError
+from gblend.process.global_state import compute_threads
+
+_imported = cache(import_transform)
+
+
+def transform_window(values: np.ndarray, modality: str, name: str, *, seed: int) -> np.ndarray:
+    """Return a transformed copy of an array, which has the layout that the transform gets."""
+    setting, window = f"{SECTION}.{modality}", torch.from_numpy(values.copy())
+    # The rounding of a sum depends on the number of threads, and loader processes have one.
+    one_thread = compute_threads(torch_threads=1) if torch.get_num_threads() > 1 else nullcontext()
+    with preserve_random_state(), one_thread, torch.no_grad():
+        transform = _imported(setting, name)
+        seed_generators(seed_of((seed, zlib.crc32(("rgb" if modality == "flow" else modality).encode()))))
+        try:
+            result = transform(window)
+        except Exception as error:
+            raise InputError(f"{setting}: {name} failed on {_describe(window)}: {error!r}") from error
+    if _describe(result) != _describe(window):
+        raise InputError(
+            f"{setting}: {name} must return {_describe(window)}, as it got, and returned {_describe(result)}; gblend "
+            "resizes, converts and standardizes windows itself"
+        )
+    return result.numpy()
+
+
+def _describe(values: object) -> str:
+    return f"{values.dtype} {tuple(values.shape)}" if isinstance(values, torch.Tensor) else type(values).__name__
