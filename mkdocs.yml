@@ -42,6 +42,8 @@ nav:
       - Pre-trained encoders: encoders.md
   - Train and compare:
       - Training: training.md
+      - Fine-tuning a run: fine-tuning.md
+      - Augmentation: augmentation.md
       - Methods: method.md
       - Results: results.md
       - Using a model: serving.md

@@ -6,6 +6,7 @@ from typing import Literal, get_args, get_origin
 
 _TRAINING = {
     "--modalities NAME...": "modalities to train on; default: all",
+    "--init DIR": "finished run to start from",
     "--epochs N": "epochs of each run",
     "--batch-size N": "clips per step, over all workers",
     "--optim.learning-rate RATE": "peak learning rate",
@@ -72,7 +73,7 @@ COMMON_FLAGS = {
 
 
 METAVARS = {
-    **dict.fromkeys(("data", "run", "runs", "videos", "cache_dir"), "DIR"),
+    **dict.fromkeys(("data", "init", "run", "runs", "videos", "cache_dir"), "DIR"),
     **dict.fromkeys(("files", "manifest", "annotations", "schedule", "page", "values", "contact_sheet"), "FILE"),
     **dict.fromkeys(("annotations_file", "visual_weights", "audio_weights", "raft_weights"), "FILE"),
     **dict.fromkeys(("rgb", "flow", "logmel", "waveform"), "ENCODER"),

@@ -56,13 +56,19 @@ def digit_dataset(folder: Path, *, out: Path) -> gb.Dataset:
     """Write gray frames and log-mel of the clips in ``manifest.csv``."""
     if (out / "dataset.json").exists():
         return gb.Dataset(out)
+    features, rows = digit_arrays(folder)
+    labels, splits = ([row[name] for row in rows] for name in ("label", "split"))
+    return gb.Dataset.from_arrays(features, labels, splits=splits, out=out)
+
+
+def digit_arrays(folder: Path) -> tuple[dict[str, Tensor], list[dict[str, str]]]:
+    """Return these features, and the rows of ``manifest.csv``."""
     with (folder / "manifest.csv").open() as file:
         rows = list(csv.DictReader(file))
     frames, audio = map(torch.stack, zip(*(_decode(folder / row["path"]) for row in rows), strict=True))
     mel = torchaudio.transforms.MelSpectrogram(RATE_HZ, 512, hop_length=160, f_min=100, f_max=4000, n_mels=BANDS)
     log_mel = F.adaptive_avg_pool1d(mel(audio), STEPS).add(1e-6).log().flatten(1)
-    labels, splits = ([row[name] for row in rows] for name in ("label", "split"))
-    return gb.Dataset.from_arrays({"video": frames[..., None], "speech": log_mel}, labels, splits=splits, out=out)
+    return {"video": frames[..., None], "speech": log_mel}, rows
 
 
 def _decode(path: Path) -> tuple[Tensor, Tensor]:

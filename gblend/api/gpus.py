@@ -16,8 +16,8 @@ from gblend.data.run_data import load_run_data
 from gblend.methods import find_method
 from gblend.methods.own_settings import split_settings
 from gblend.networks.batch_norm import can_sync_batch_norm
-from gblend.networks.model import make_model
 from gblend.runs.memory_count import count_memory, empty_inputs
+from gblend.runs.source_run import start_model
 from gblend.workers.gpu_choice import choose_resources, choose_settings
 from gblend.workers.gpu_nodes import find_gpus, gpu_nodes
 
@@ -35,7 +35,7 @@ def gpu_settings(
 
     def choose(own: Settings) -> dict[str, Any]:
         variant, left = config.with_settings(own), [name for name in names if name not in own]
-        model = make_model(loaded.modalities, loaded.classes, variant.model, seed=0, shapes=loaded.shapes)
+        model = start_model(loaded, variant, seed=0).model
         memory = count_memory(model, empty_inputs(loaded, variant), variant, copies=copies)
         parts = filter(None, (loaded.train, loaded.probe_part))
         sizes = [size for clips in parts for size in batch_sizes(len(clips), variant.batch_size)]

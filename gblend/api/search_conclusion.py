@@ -119,9 +119,11 @@ class Conclusion:
     def _schedule_of(self, trial: Trial) -> TrialConfig:
         """Return the settings of a trial with the user's changes, because it was chosen among runs with them."""
         config = trial.trial_config.config(self.search.recipe)
-        names = [name for name in settings_to_repeat(self.plain, config) if name not in self._gpu_choices]
-        # Even if these equal the recipe's, another dataset or other GPUs would change them.
-        names += [name for name in ("batch_size", *GPU_SETTINGS) if self.settings.origin(name) is Origin.USER]
+        derived = {*self._gpu_choices, *self.settings.names_from(Origin.SOURCE)}
+        names = [name for name in settings_to_repeat(self.plain, config) if name not in derived]
+        # Even if these equal the recipe's, another dataset, other GPUs or the source run would change them.
+        chosen = self.settings.names_from(Origin.USER)
+        names += [name for name in chosen if config.init or name in ("batch_size", *GPU_SETTINGS)]
         changes = {name: setting_of(config, name) for name in names}
         return replace(trial.trial_config, settings={**changes, **trial.trial_config.settings})
 

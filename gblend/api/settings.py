@@ -6,11 +6,12 @@ A setting has the value of the last of these origins that gives it one:
     2  the dataset              batch size and modalities of ``features``, and whether all clips train
     3  the hardware             precision, micro-batches and BatchNorm, with ``gpus``
     4  work that has begun      what 1 to 3 gave when it began
-    5  a custom recipe
-    6  the schedule
-    7  the user                 flags, or changes of a configuration in Python
+    5  the source run           architecture and inputs, with ``init``
+    6  a custom recipe
+    7  the schedule
+    8  the user                 flags, or changes of a configuration in Python
 
-So 2 to 4 fill in only what nobody has chosen. They are computed last, because they depend on the choices. A choice that
+So 2 to 5 fill in only what nobody has chosen. They are computed last, because they depend on the choices. A choice that
 contradicts begun work stays, and the run directory refuses it. The settings in the name of a method apply on top, to
 its runs alone (`gblend.methods.own_settings`).
 """
@@ -22,6 +23,7 @@ from typing import Any
 
 from gblend.api.begun_work import started_settings
 from gblend.api.gpus import gpu_settings
+from gblend.api.source_settings import APPLIES_TO, with_source_run, with_weight_files
 from gblend.api.training_clips import choose_training_clips, has_choice_of_clips
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.compute_config import GPU_SETTINGS
@@ -84,6 +86,7 @@ def resolve_settings(
     out: str,
     compute: ComputeConfig,
     schedule: Schedule | None = None,
+    init: PathLike | None = None,
     choose_methods: ChooseMethods = lambda *_: (),
     fold_column: str = "",
 ) -> Resolved:
@@ -93,7 +96,13 @@ def resolve_settings(
     traced, preset = _chosen_settings(recipe, schedule, keep=[name for name in compute.keep if name in GPU_SETTINGS])
     info = read_dataset_info(data)
     has_multi_label = any(task.kind == "multi" for task in info.tasks)
-    if begun := started_settings(out, has_multi_label=has_multi_label):
+    begun = started_settings(out, has_multi_label=has_multi_label)
+    traced = traced.set({Origin.USER: {"init": path_text(init)}}) if init else traced
+    if traced.config.init:
+        traced = with_source_run(traced, begun, info, data, has_folds=bool(fold_column))
+    elif not begun or begun.get(APPLIES_TO) == "loaded":
+        traced = with_weight_files(traced)
+    if begun:
         traced = _with_begun_work(traced, begun, compute, has_multi_label=has_multi_label)
     traced = _with_dataset(traced, info, data)
     with traced.explain_errors():
@@ -111,7 +120,8 @@ def resolve_settings(
             first = replace(traced.config, fold=folds[0]) if folds else traced.config
             chosen = gpu_settings([*filter(traced.is_open, GPU_SETTINGS)], first, compute, methods, data=data)
             traced = traced.fill(chosen, Origin.HARDWARE)
-    _warn_of_unused_width(traced.config)
+    if traced.origin("model.fused_hidden") is not Origin.SOURCE:
+        _warn_of_unused_width(traced.config)
     return Resolved(
         config=traced.config, origins=traced.origins, preset=preset, schedule=schedule, methods=methods, folds=folds
     )

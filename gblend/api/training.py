@@ -60,6 +60,7 @@ def fit(
     method: MethodLike | None = None,
     seed: SupportsIndex = 0,
     schedule: Schedule | None = None,
+    init: PathLike | None = None,
     compute: ComputeConfig | None = None,
 ) -> Run:
     """Train one model and write its run directory. The same call resumes a stopped run, and reads a finished one.
@@ -73,6 +74,7 @@ def fit(
         seed: Seed of the initialization, batches, windows and dropout.
         schedule: ``best.json`` of a search. It replaces the settings of a recipe that is given by name or as a
             function. Of a `TrainConfig`, it replaces those that equal the built-in recipe.
+        init: A `Run` or `SearchResult` to start from, or its directory (`TrainConfig.init`).
         compute: Workers and their resources. Default: one process on the CPU.
     """
     data, out, seed = absolute(data), absolute(out), _as_seed(seed, "seed")
@@ -84,7 +86,7 @@ def fit(
     require_no_live_comparison(out)
     with claim_output(out):
         resolved = resolve_settings(
-            config, data=data, out=out, compute=compute, schedule=schedule, choose_methods=choose
+            config, data=data, out=out, compute=compute, schedule=schedule, init=init, choose_methods=choose
         )
         config, (name,) = resolved.config, resolved.methods
         with resolved.explain_errors():
@@ -151,6 +153,7 @@ def compare(
     seeds: Iterable[SupportsIndex] = SEEDS,
     folds: str = "",
     schedule: Schedule | None = None,
+    init: PathLike | None = None,
     compute: ComputeConfig | None = None,
 ) -> Comparison:
     """Train every method with every seed, and compare them. The same call keeps finished runs and resumes the others.
@@ -167,10 +170,13 @@ def compare(
             once; the next fold is val, and the others train.
         schedule: ``best.json`` of a search. It replaces the settings of a recipe that is given by name or as a
             function. Of a `TrainConfig`, it replaces those that equal the built-in recipe.
+        init: A `Run` or `SearchResult` to start from, or its directory (`TrainConfig.init`).
         compute: Workers and their resources. Default: one process on the CPU for each run, on all cores.
     """
     data, out, seeds = path_text(data), path_text(out), _as_seeds(seeds)
-    chosen = partial(train_comparison, methods=methods, seeds=seeds, folds=folds, schedule=schedule, compute=compute)
+    chosen = partial(
+        train_comparison, methods=methods, seeds=seeds, folds=folds, schedule=schedule, init=init, compute=compute
+    )
     return chosen(data, config, out=out, save=Comparison.save)
 
 
@@ -184,6 +190,7 @@ def train_comparison(
     methods: Sequence[MethodLike] = (),
     folds: str = "",
     schedule: Schedule | None = None,
+    init: PathLike | None = None,
     compute: ComputeConfig | None = None,
 ) -> Comparison:
     """Do the work of `compare`. ``save`` writes the result; `auto` has a report of its own."""
@@ -197,7 +204,14 @@ def train_comparison(
     choose = partial(_choose_methods, [methods] if isinstance(methods, str | type | Method) else methods, data, out)
     with claim_output(out):
         resolved = resolve_settings(
-            config, data=data, out=out, compute=compute, schedule=schedule, choose_methods=choose, fold_column=folds
+            config,
+            data=data,
+            out=out,
+            compute=compute,
+            schedule=schedule,
+            init=init,
+            choose_methods=choose,
+            fold_column=folds,
         )
         config, names = resolved.config, resolved.methods
         if config.blend.refit_splits:

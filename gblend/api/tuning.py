@@ -74,7 +74,7 @@ from gblend.storage.outputs import claim_output
 from gblend.storage.paths import PathLike, absolute
 from gblend.workers.resources import cluster_nodes, require_room
 from gblend.workers.session import connect, refuse_ray_client
-from gblend.workers.train_runs import ray_engine
+from gblend.workers.train_runs import log_notes, ray_engine
 
 logger = logging.getLogger(__name__)
 
@@ -98,6 +98,7 @@ def tune(  # pyright: ignore[reportInconsistentOverload]
     seed: int = 0,
     final_seeds: Sequence[int] = (1, 2, 3),
     compute: ComputeConfig | None = None,
+    init: PathLike | None = None,
     recipe: Recipe | None = None,
     first_cut_epoch: int | None = None,
     time_limit_s: float | None = None,
@@ -124,6 +125,7 @@ def tune(  # pyright: ignore[reportInconsistentOverload]
         seed: Seed of the search and of every trial.
         final_seeds: Seeds of the final runs. They must differ from ``seed``.
         compute: Workers of each trial and their resources.
+        init: A `Run` or `SearchResult` to start from, or its directory (`TrainConfig.init`).
         recipe: What ``config`` was made from. ``best.json`` has the differences to it, and a custom space must draw
             none of them, which it would ignore. Default: the built-in recipe with the name of ``config``.
         first_cut_epoch: First epoch after which ``asha`` or ``median`` may stop a trial. Default: half of the trial's
@@ -136,7 +138,7 @@ def tune(  # pyright: ignore[reportInconsistentOverload]
     if not isinstance(config, ChangedRecipe):
         given = load_recipe(config)
         config = ChangedRecipe.between(recipe_to_tune(given) if recipe is None else load_recipe(recipe), given)
-    plain = resolve_config(config.recipe, data=data, out=out)
+    plain = resolve_config(replace(config.recipe, init=""), data=data, out=out)
     if compute.in_process:
         raise InputError("in_process: the trials of a search need Ray's workers; debug with `fit` or `compare`")
     if compute.workers is None:
@@ -150,7 +152,7 @@ def tune(  # pyright: ignore[reportInconsistentOverload]
     require_usable_budget(scheduler, first_cut=first_cut_epoch, time_limit_s=time_limit_s)
     with nullcontext() if dry_run else claim_output(out):
         hardware = ComputeConfig() if dry_run and not is_search(out) else compute  # An estimate needs no GPU.
-        resolved = resolve_settings(config, data=data, out=out, compute=hardware)
+        resolved = resolve_settings(config, data=data, out=out, compute=hardware, init=init)
         with resolved.explain_errors():
             searched, tasks, plan = open_search(
                 data, out, resolved.config, compute, space=space, seed=seed, defaults=plain
@@ -282,6 +284,7 @@ def run_trials(
         write_search(search.out, identity, search.checksums)  # not before it is known that this one can run
         log_engine("tune", f"Ray Tune, and {ray_engine(search.compute)}")
         logger.info(why)
+        log_notes([plan])
         options = replace(options, max_concurrent=count)
         with progress("tune", "epochs", total=options.samples * search.recipe.epochs) as bar:
             try:

@@ -8,6 +8,7 @@ reached an accuracy of 0.21 to 0.24 with global pooling (chance is 0.17) and 0.3
 """
 
 import math
+from collections.abc import Iterable
 from dataclasses import dataclass, field, fields
 from typing import Literal, get_args
 
@@ -29,6 +30,9 @@ Fusion = Literal["concat", "mid", "se-gate", "nl-gate", "lmf", "tokens"]
 
 Trained = Literal["none", "norms", "last-blocks", "all"]
 """What is trained of a pre-trained model."""
+
+FINE_TUNING = ("trained", "last_blocks", "learning_rate_factor")
+"""Fields of `EncodersConfig` on how pre-trained encoders are trained."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -61,6 +65,9 @@ class EncodersConfig:
     """Number of residual or transformer blocks that ``last-blocks`` trains, with the layers after them."""
     learning_rate_factor: float = 0.1
     """Learning rate of pre-trained models, relative to that of everything else."""
+    applies_to: Literal["named", "loaded"] = "named"
+    """Encoders that these three settings apply to: pre-trained models by name, or all that have ``loaded`` parameters.
+    It is ``loaded`` with ``init``, and if you set one of the three and name no pre-trained model."""
     size_px: int | None = None
     """Height and width of the frames that pre-trained models read. None is the size they were trained with.
     A smaller size is faster. Some models take one size only."""
@@ -136,7 +143,7 @@ class ModelConfig:
     """Average the last features over a grid of N x N cells. 1 is global average pooling, as in the paper.
     A finer grid keeps positions, which helps with small frames."""
     visual_weights: str | None = None
-    """Pre-trained weights of the encoders of frames and flow: path or URL of a state dict with torchvision's names."""
+    """Pre-trained weights of the encoders of frames and flow: a run, or a state dict with torchvision's names."""
     r2plus1d_middle: Literal["convolution", "block"] = "convolution"
     """Number of inner channels in the second (2+1)D convolution of a basic block.
     ``convolution`` computes it for that convolution, as published.
@@ -153,7 +160,7 @@ class ModelConfig:
     audio_width: int = 8
     """Channels of the first stage. Each stage doubles them. Published models have 64."""
     audio_weights: str | None = None
-    """Pre-trained weights of the encoder of log-mel: path or URL of a state dict with torchvision's names."""
+    """Pre-trained weights of the encoder of log-mel: a run, or a state dict with torchvision's names."""
     encoders: EncodersConfig = field(default_factory=EncodersConfig)
     """Encoders instead of the built-in ones."""
     tensor_encoder: Literal["conv", "mlp", "none"] = "conv"
@@ -243,6 +250,17 @@ class ModelConfig:
         """Return the paths or URLs of the weights that built-in encoders start from, by setting."""
         files = {"model.visual_weights": self.visual_weights, "model.audio_weights": self.audio_weights}
         return {name: path for name, path in files.items() if path is not None}
+
+    def with_weight_file(self, modalities: Iterable[str]) -> list[str]:
+        """Return those modalities whose encoder starts from one of these files."""
+        files = {"rgb": self.visual_weights, "flow": self.visual_weights, "logmel": self.audio_weights}
+        return [name for name in modalities if files.get(name) and name not in self.encoders.paths()]
+
+    @property
+    def fine_tunes_loaded(self) -> bool:
+        """Whether `FINE_TUNING` applies to encoders that start from such a file or from a run."""
+        is_set = any(getattr(self.encoders, name) != getattr(EncodersConfig(), name) for name in FINE_TUNING)
+        return self.encoders.applies_to == "loaded" or (is_set and not self.encoders.pretrained())
 
     @property
     def visual_kind(self) -> Residual:

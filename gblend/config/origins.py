@@ -16,6 +16,7 @@ class Origin(Enum):
     DEFAULT = "the built-in recipe"
     RECIPE = "your recipe"
     DATASET = "the dataset"
+    SOURCE = "--init"
     SCHEDULE = "--schedule"
     HARDWARE = "--gpus"
     USER = "your settings"

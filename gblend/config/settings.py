@@ -80,6 +80,8 @@ LATER_SETTINGS = (
     "blend.encoder_rates",
     "input.transforms",
     "input.mixup_alpha",
+    "init",
+    "model.encoders.applies_to",
 )
 """Settings that were added after names of directories had been made from hashes of all settings."""
 

@@ -24,6 +24,7 @@ from gblend.errors import InputError
 from gblend.schemas.checks import require, require_choices, require_one_of
 from gblend.schemas.features import STORED_MODALITIES
 from gblend.schemas.tensor import is_custom_name
+from gblend.storage.paths import path_text
 
 AUGMENTATION = ("input.transforms.", "input.mixup_alpha")
 """Starts of the names of the settings of ``input`` that belong to a training, and not to its model."""
@@ -210,6 +211,9 @@ class TrainConfig:
     """A label for these settings."""
     base_recipe: LiteralString = ""  # tyro makes no flag of this type.
     """The built-in recipe that they were made from, if any. It tells which of them the user has changed."""
+    init: str = ""
+    """A finished run or search to start from. It brings its architecture, its input settings, and all parameters that
+    fit. ``model.encoders.trained`` says how much of its encoders is trained."""
     modalities: tuple[str, ...] = ()
     """Modalities of the model: rgb, flow, logmel, waveform or your own columns.
     Empty uses all modalities of the dataset but waveform, which needs ``model.encoders.waveform``."""
@@ -269,6 +273,7 @@ class TrainConfig:
     ``auto`` is ``accuracy``, or ``balanced-accuracy`` with ``loss.class_weights`` or balanced ``sampling``."""
 
     def __post_init__(self) -> None:
+        object.__setattr__(self, "init", self.init and path_text(self.init))
         for name in ("epochs", "batch_size", "micro_batches"):
             require(getattr(self, name) >= 1, name, "at least 1", getattr(self, name))
         for name in ("patience", "min_epoch_steps"):

@@ -46,6 +46,8 @@ class ProbeTask:
     """Parameters and buffers of the joint model, on the CPU."""
     workers: int
     """Number of workers of the run, and of every group that trains a probe."""
+    pretrained: tuple[str, ...] = ()
+    """Modalities whose encoders are fine-tuned."""
 
     @property
     def name(self) -> str:
@@ -195,6 +197,7 @@ class Probes:
             epoch_range=self.epoch_range,
             checkpoint={name: values.detach().cpu() for name, values in self.model.state_dict().items()},
             workers=distributed.world_size(),
+            pretrained=self.model.pretrained_modalities,
         )
 
     def _collect_spread_probes(self, after_epoch: Callable[[], object] | None) -> None:
@@ -260,6 +263,7 @@ def run_probe(task: ProbeTask, branch: str, data: RunData, *, device: torch.devi
         data.modalities, data.classes, config.model, seed=task.seed, shapes=data.shapes, stored=task.checkpoint
     )
     model.load_state_dict(task.checkpoint)
+    model.fine_tune(task.pretrained, config.model.encoders)
     alone = model.branch(branch).to(device)
     prepare_for_training(alone, config, compute)
     probes = Probes(model=alone, data=data, config=config, epoch_range=task.epoch_range, seed=task.seed)

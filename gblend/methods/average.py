@@ -46,6 +46,8 @@ class Average(Method, name="linear+equal"):
                 f"method {self.name} needs feature vectors and --model.tensor-encoder mlp, and has "
                 f"{', '.join(modalities)} and {config.model.tensor_encoder}; use the recipe features"
             )
+        if config.init:
+            raise InputError(f"method {self.name} fits its members from scratch; leave --init out, or use equal")
 
     def configure(self, config: TrainConfig) -> TrainConfig:
         """Let ``patience`` follow the fused head of the network, which is the one that is averaged."""

@@ -85,6 +85,7 @@ class Linear(Method, name="linear"):
         """Replace the model by a linear one. Of the loss, only class weights apply."""
         return replace(
             config,
+            init="",
             model=ModelConfig(tensor_encoder="none", fused_layers=0),
             loss=LossConfig(class_weights=config.loss.class_weights),
             epochs=1,

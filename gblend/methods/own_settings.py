@@ -19,6 +19,7 @@ DATA_SETTINGS = (*CLIP_SETTINGS, "sampling", "modality_dropout", "blend.probe_fr
 SHARED_SETTINGS = (
     *DATA_SETTINGS,
     "name",
+    "init",
     "base_recipe",
     "predict_by",
     "measure_by",

@@ -20,17 +20,15 @@ from torch import Tensor, nn
 from torch._functorch import config as aot_autograd_config
 
 from gblend.config import EncodersConfig, ModelConfig
+from gblend.config.model_config import FINE_TUNING
 from gblend.errors import InputError
-from gblend.networks.backbones.encoder import PretrainedEncoder
+from gblend.networks.backbones.encoder import FINE_TUNED, PretrainedEncoder, freeze, is_pretrained
 from gblend.networks.batch_norm import must_call
 from gblend.networks.encoders import DIMS, make_encoder
 from gblend.networks.fusion import LATE_FUSIONS, Concat, MidConcat, fused_head, make_late_fusion
 from gblend.networks.resnet import Trunk
 from gblend.networks.resnet3d import last_stages
 from gblend.schemas.heads import FUSED, head_name, head_names
-
-PRETRAINED_SETTINGS = ("trained", "last_blocks", "learning_rate_factor", "size_px")
-"""Settings in ``model.encoders`` that only pre-trained models use."""
 
 RECOMPILE_LIMIT = 64
 """How often PyTorch may compile the same code before it gives up. The trunks of all modalities share their code, and
@@ -175,6 +173,27 @@ class BlendModel(nn.Module):
         kept = [features[name] if name in modalities else torch.zeros_like(features[name]) for name in self.encoders]
         with torch.no_grad(), eager(self), eval_mode(self):
             return self.heads[FUSED](self.fusion(kept))
+
+    def whole_encoder(self, modality: str) -> nn.Module:
+        """Return the layers of an encoder and of its end, named as if the fusion ``mid`` had not divided them."""
+        if modality not in self.ends:
+            return self.encoders[modality]
+        start, end = cast(Trunk, self.encoders[modality]), cast(Trunk, self.ends[modality])
+        return nn.ModuleDict({"stem": start.stem, "stages": nn.Sequential(*start.stages, *end.stages)})
+
+    def fine_tune(self, modalities: Collection[str], config: EncodersConfig) -> None:
+        """Treat some encoders as pre-trained: freeze what is not trained, and give the rest its own learning rate."""
+        for name in modalities:
+            if not is_pretrained(self.encoders[name]):
+                freeze(self.whole_encoder(name), config.trained, last_blocks=config.last_blocks, name=name)
+                for parts in (self.encoders, self.ends):
+                    if name in parts:
+                        setattr(parts[name], FINE_TUNED, True)
+
+    @property
+    def pretrained_modalities(self) -> tuple[str, ...]:
+        """Modalities whose encoders are treated so."""
+        return tuple(name for name, encoder in self.encoders.items() if is_pretrained(encoder))
 
     def parameters_of(self, branch: str) -> set[nn.Parameter]:
         """Return the parameters of a branch above its encoders."""
@@ -333,6 +352,7 @@ def make_model(
     seed: int,
     shapes: Mapping[str, tuple[int, ...]] | None = None,
     stored: Mapping[str, Tensor] | None = None,
+    architectures: Mapping[str, Tensor] | None = None,
 ) -> BlendModel:
     """Create the joint model. The seed and pre-trained weights alone decide its parameters (phi^0 in the paper).
 
@@ -344,6 +364,7 @@ def make_model(
         shapes: Per custom modality, the shape of one clip's input, channels first.
         stored: State of a model with the same settings, which the caller loads afterwards. Pre-trained encoders are
             then made without their weights, so nothing is downloaded.
+        architectures: The same for the pre-trained encoders of some modalities: the extra state of each.
 
     Raises:
         InputError: There is no modality, one comes twice or has no encoder, weights do not fit, or the fusion is not
@@ -367,7 +388,7 @@ def make_model(
                 name,
                 config,
                 shape=custom_shapes.get(name),
-                architecture=None if stored is None else stored.get(f"encoders.{name}._extra_state"),
+                architecture=(stored or {}).get(f"encoders.{name}._extra_state", (architectures or {}).get(name)),
             )
             for name in modalities
         }
@@ -387,7 +408,10 @@ def make_model(
             starts, ends = encoders, {}
             fusion = make_late_fusion([encoder.output_dim for encoder in encoders.values()], config)
         heads[FUSED] = fused_head(cast(int, fusion.output_dim), outputs, config)
-    return BlendModel(encoders=starts, heads=heads, classes=per_task, fusion=fusion, ends=ends)
+    model = BlendModel(encoders=starts, heads=heads, classes=per_task, fusion=fusion, ends=ends)
+    if config.fine_tunes_loaded:
+        model.fine_tune(config.with_weight_file(modalities), config.encoders)
+    return model
 
 
 def _require_used_settings(encoders: Mapping[str, nn.Module], config: ModelConfig) -> None:
@@ -398,15 +422,15 @@ def _require_used_settings(encoders: Mapping[str, nn.Module], config: ModelConfi
             f"model.encoders has a model for {', '.join(unused)}, and the run's modalities are "
             f"{', '.join(encoders)}; leave it out, or add the modality"
         )
-    changed = [
-        name for name in PRETRAINED_SETTINGS if getattr(config.encoders, name) != getattr(EncodersConfig(), name)
-    ]
-    if changed and not config.encoders.pretrained():
+    changed = [name for name in FINE_TUNING if getattr(config.encoders, name) != getattr(EncodersConfig(), name)]
+    if changed and not (
+        config.encoders.pretrained() or config.weight_files() or config.encoders.applies_to == "loaded"
+    ):
         raise InputError(
             f"model.encoders.{changed[0]} is for pre-trained encoders, and the run has none; leave it out, or name one "
-            "with --model.encoders.rgb"
+            "with --model.encoders.rgb or --init"
         )
-    if config.encoders.size_px is not None and config.encoders.pretrained() == ("waveform",):
+    if config.encoders.size_px is not None and config.encoders.pretrained() in ((), ("waveform",)):
         raise InputError(
             "model.encoders.size_px is for pre-trained encoders of frames, and the run has none; leave it out"
         )

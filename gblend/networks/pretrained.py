@@ -5,7 +5,7 @@ r2plus1d_18, and with the stem ``imagenet`` to resnet18 to resnet152. The author
 to these names, can be loaded too. They were trained with a BatchNorm eps of 1e-3; ours is 1e-5. Classifiers (``fc``)
 are ignored. Any other name or shape that does not fit is an error. Only tensors are unpickled.
 
-A file can also be the ``checkpoint.pt`` of a run. Then the trunk starts from the encoder of its modality.
+The weights can also be a run, or its ``checkpoint.pt``. Then the trunk starts from the encoder of its modality.
 """
 
 import io
@@ -17,7 +17,8 @@ from torch import Tensor
 
 from gblend.errors import InputError
 from gblend.networks.resnet import Trunk
-from gblend.storage.files import delete, read_bytes
+from gblend.schemas.run import CHECKPOINT_FILE
+from gblend.storage.files import Store, delete, read_bytes
 from gblend.storage.urls import WEB, hide_signature
 from gblend.storage.web_cache import cached_download
 
@@ -70,7 +71,8 @@ def load_pretrained(trunk: Trunk, path: str, *, modality: str = "rgb") -> None:
         description = "; ".join(f"{problem}: {_first_names(names)}" for problem, names in problems.items() if names)
         raise InputError(
             f"the weights in {path} are of another model ({description}); model.visual_block, r2plus1d_middle, "
-            "visual_ or audio_ depth, layers and width, and audio_stem must be those it was trained with"
+            "visual_ or audio_ depth, layers and width, and audio_stem must be those it was trained with, which "
+            "--init takes from a run"
         )
     trunk.load_state_dict({**expected, **weights})
 
@@ -112,7 +114,9 @@ def adapt_channels(weight: Tensor, channels: int) -> Tensor:
 
 def readable_path(path: str) -> str:
     """Return the path or URL from which weights are read: for a link of the web, their copy on this machine."""
-    return cached_download(path, f"{torch.hub.get_dir()}/checkpoints") if path.startswith(WEB) else path
+    if path.startswith(WEB):
+        return cached_download(path, f"{torch.hub.get_dir()}/checkpoints")
+    return f"{path.rstrip('/')}/{CHECKPOINT_FILE}" if Store(path).is_directory() else path
 
 
 def _read(path: str) -> Mapping[str, Tensor]:
@@ -121,7 +125,7 @@ def _read(path: str) -> Mapping[str, Tensor]:
     try:
         state = torch.load(io.BytesIO(data), map_location="cpu", weights_only=True)
     except Exception as error:
-        if copy != path:  # It may be a login page, and the next download the right file.
+        if path.startswith(WEB):  # It may be a login page, and the next download the right file.
             delete(copy)
         reason = str(error).strip().partition("\n")[0]
         raise InputError(f"{path} cannot be read as weights ({type(error).__name__}: {reason})") from error

@@ -139,11 +139,13 @@ def next_commands(run: FinishedRun, *, data: str, out: str, compute: ComputeConf
 def _average_flags(run: FinishedRun, data: str) -> list[str]:
     """Return the flags for `Average` on train and val, which on features is better than the best run of a comparison.
 
-    There are none if that run has a custom method or a single modality, which the average would not keep.
+    There are none if that run has a custom method, a source run or a single modality, which the average lacks.
     """
     method, settings = name_in_row(run.result.method), with_defaults(run.config)
     modalities = settings["modalities"]
     if settings[BASE_RECIPE] != "features" or settings["model"]["tensor_encoder"] != "mlp" or is_custom(method):
+        return []
+    if settings["init"]:
         return []
     if any(name in STORED_MODALITIES for name in modalities) or (modality_of_row(method) and len(modalities) > 1):
         return []
@@ -169,7 +171,7 @@ def final_settings(run: FinishedRun, data: str) -> dict[str, Any]:
     plain, by_modality = TrainConfig(name="").to_json(), (("model", "encoders"), ("input", "transforms"))
     if alone and all(settings[section][name] == plain[section][name] for section, name in by_modality):
         settings["modalities"] = [alone]  # So clips that lack another one count, too.
-    if method.estimates_weights or method.keeps_best_epoch:
+    if method.estimates_weights or method.keeps_best_epoch or settings["init"]:  # The source may know other clips.
         return settings
     has_val = info is not None and "val" in info.splits and "val" in run.result.scores
     is_short = settings["epochs"] == small_cpu().epochs and not settings["patience"] and not settings["later"]

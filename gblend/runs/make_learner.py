@@ -11,12 +11,13 @@ from gblend.config import ComputeConfig, TrainConfig
 from gblend.data.randomness import ALL_RANKS, preserve_random_state, seed_generators, seed_of
 from gblend.data.run_data import RunData
 from gblend.errors import InputError
-from gblend.methods import Method
+from gblend.methods import Method, find_method
 from gblend.networks import distributed
-from gblend.networks.model import make_model
 from gblend.networks.prepare import prepare_for_training, require_audio_rate
+from gblend.networks.transfer import copy_fitting
+from gblend.runs.source_run import start_model
 from gblend.schemas.heads import FUSED
-from gblend.training.feature_pass import fit_pooling, start_at_class_frequencies
+from gblend.training.feature_pass import fit_pooling
 from gblend.training.loop import make_optimizer
 from gblend.training.step_hooks import StepHook, check_hook
 from gblend.training.train_state import Learner
@@ -38,15 +39,19 @@ def make_learner(
 
     ``needed`` are the directories of the finished runs that the method builds on, by branch.
     """
-    joint = make_model(data.modalities, data.classes, config.model, seed=seed, shapes=data.shapes)
+    start = start_model(data, config, seed=seed)
+    joint = start.model
     require_audio_rate(joint, data.spec)
-    start_at_class_frequencies(joint, data, config.loss)
     fresh_head = copy.deepcopy(joint.heads[FUSED].state_dict())
     # Custom code may draw random numbers, which must be the same in every process that trains the run.
     with preserve_random_state():
         seed_generators(seed_of((seed, ALL_RANKS)))
         model = method.build_model(joint)
-        fit_pooling(model, data)
+        fit_pooling(model, data, fitted=start.loaded.encoders)
+        source = start.source
+        is_continued = source and FUSED in start.loaded.heads and source.inputs.by_key == data.tasks
+        if source and is_continued and type(find_method(source.result.method)) is type(method):
+            copy_fitting(model, source.model)  # The method may have added parts.
         method.initialize(model, config, needed)
         model = model.to(device)
         hooks = list(method.step_hooks(model, config, needed))

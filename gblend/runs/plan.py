@@ -22,7 +22,6 @@ from gblend.errors import InputError
 from gblend.methods import RunSpec, check_methods, find_method, needed_runs, with_needed_runs
 from gblend.methods.own_settings import with_own_settings
 from gblend.methods.planning import needing_holdout
-from gblend.networks.model import make_model
 from gblend.networks.prepare import prepare_for_training, require_audio_rate
 from gblend.runs.checkpoints import delete_checkpoints, require_workers, saved_by
 from gblend.runs.dataset_location import DatasetLocation, read_location, write_location
@@ -31,6 +30,8 @@ from gblend.runs.loggers import require_packages
 from gblend.runs.memory_count import MEASURED_CLIPS, empty_inputs
 from gblend.runs.progress import branch_epochs, network_epochs
 from gblend.runs.run_files import finished_run, identifying_settings, join_refusals, run_settings, settings_to_keep
+from gblend.runs.source_clips import leak_notes
+from gblend.runs.source_run import describe_start, start_model
 from gblend.schemas.run import CONFIG_FILE, RESULT_FILE, STATE_DIRECTORY
 from gblend.storage.documents import read_object
 from gblend.storage.files import delete
@@ -81,6 +82,8 @@ class Plan:
     """Splits that the runs can be scored on."""
     notes: tuple[str, ...] = ()
     """What users should know about the clips (`gblend.data.run_data.RunData.notes`)."""
+    start: str = ""
+    """A line on what its runs take from ``config.init``."""
     label: str = ""
     """Tells its runs from those of other plans with the same methods and seeds, in messages and log services."""
 
@@ -163,6 +166,7 @@ def make_plan(
     if config.blend.rivals == "former" and any(find_method(name).has_former_variant for name in unfinished):
         logger.warning("note: ogm-ge and mmpareto continue as 0.3.0 had them; the published ones need another --out")
     variants = {repr(own): own for own in (with_own_settings(name, config) for name in unfinished)}
+    start, leaks = _describe_source(loaded, config, data) if config.init and unfinished else ("", [])
     return Plan(
         data=data,
         # Labels may be corrected while the runs are trained, and all of them need the same ones.
@@ -173,7 +177,8 @@ def make_plan(
         clips_bytes=loaded.train.memory_bytes() if isinstance(loaded.train, StoredClipDataset) else 0,
         test=test,
         splits=tuple(loaded.splits),
-        notes=loaded.notes,
+        notes=(*loaded.notes, *leaks),
+        start=start,
     )
 
 
@@ -244,6 +249,14 @@ def _with_workers_so_far(compute: ComputeConfig, runs: Sequence[PlannedRun]) -> 
     return compute
 
 
+def _describe_source(loaded: RunData, config: TrainConfig, data: str) -> tuple[str, list[str]]:
+    """Return `Plan.start`, and notes on the clips that the source run has trained on."""
+    start = start_model(loaded, config, seed=0)
+    assert start.source is not None
+    assert loaded.inputs is not None
+    return describe_start(start, config, loaded.inputs.with_encoders(data)), leak_notes(start.source, loaded, data)
+
+
 def _check_transforms(loaded: RunData, config: TrainConfig) -> None:
     """Transform one window of each modality, so that a wrong transform fails before a worker starts."""
     for modality in config.input.transforms.names():
@@ -258,7 +271,7 @@ def _check_transforms(loaded: RunData, config: TrainConfig) -> None:
 
 def _check_network(loaded: RunData, config: TrainConfig, compute: ComputeConfig, methods: Sequence[str]) -> int:
     """Make the model once, so that an invalid one fails before a worker starts. Return `Plan.memory_bytes`."""
-    network = make_model(loaded.modalities, loaded.classes, config.model, seed=0, shapes=loaded.shapes)
+    network = start_model(loaded, config, seed=0).model
     require_audio_rate(network, loaded.spec)
     memory_bytes = 0
     if compute.gpus_per_worker == 0.0:

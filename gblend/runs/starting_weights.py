@@ -20,7 +20,7 @@ WEIGHT_CHECKSUMS = "weight_checksums"
 
 MODEL_FILES = (".safetensors", ".bin", ".pt", ".pth")
 
-FILE_SETTINGS = ("model.visual_weights", "model.audio_weights")
+FILE_SETTINGS = ("model.visual_weights", "model.audio_weights", "init")
 
 
 def describe_weights(config: TrainConfig) -> dict[str, Any]:
@@ -28,6 +28,10 @@ def describe_weights(config: TrainConfig) -> dict[str, Any]:
     files = {setting: [path] for setting, path in config.model.weight_files().items()}
     encoders = config.model.encoders
     files |= {f"model.encoders.{name}": _model_files(encoders.paths()[name]) for name in encoders.pretrained()}
+    if config.init:  # It has the encoders that it names, which may be neither here nor unchanged.
+        files = {setting: paths for setting, paths in files.items() if setting in FILE_SETTINGS} | {
+            "init": [config.init]
+        }
     checksums = []
     for setting, paths in files.items():
         try:

@@ -36,9 +36,11 @@ def mean_features(clips: StoredClipDataset) -> np.ndarray:
     return features.sub_(features.mean(dim=0)).div_(features.std(dim=0).clamp(min=1e-6)).numpy()
 
 
-def fit_pooling(model: BlendModel, data: RunData) -> None:
+def fit_pooling(model: BlendModel, data: RunData, *, fitted: Sequence[str] = ()) -> None:
     """Let every `TemporalPooling` of a model on the CPU standardize by training clips that have its modality."""
     for name, encoder in model.encoders.items():
+        if name in fitted:
+            continue
         for pooling in (part for part in encoder.modules() if isinstance(part, TemporalPooling) and part.needs_fit):
             positions = range(0, len(data.train), -(-len(data.train) // STATISTICS_CLIPS))
             batches = read_features(data.train, positions, [name])

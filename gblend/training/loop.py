@@ -27,7 +27,7 @@ from gblend.data.run_data import RunData
 from gblend.data.sampler import ClipWeights
 from gblend.errors import InputError
 from gblend.networks import distributed
-from gblend.networks.backbones.encoder import PretrainedEncoder
+from gblend.networks.backbones.encoder import PretrainedEncoder, is_pretrained
 from gblend.networks.encoders import CustomEncoder
 from gblend.networks.model import BlendModel
 from gblend.schedule import learning_rate_at
@@ -293,7 +293,7 @@ def make_optimizer(
     """
     optim = config.optim
     trained = [parameter for parameter in model.parameters() if parameter.requires_grad]
-    encoders = [module for module in model.modules() if isinstance(module, PretrainedEncoder)]
+    encoders = [module for module in model.modules() if is_pretrained(module)]
     pretrained = {parameter for encoder in encoders for parameter in encoder.parameters()}
     groups: list[dict] = [{"params": [parameter for parameter in trained if parameter not in pretrained]}]
     if any(parameter in pretrained for parameter in trained):

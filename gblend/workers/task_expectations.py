@@ -15,14 +15,17 @@ from gblend.embedding.extractor import LIBRARIES
 from gblend.errors import InputError
 from gblend.methods import is_custom
 from gblend.networks.backbones.hub import cached_revision
+from gblend.networks.pretrained import readable_path
 from gblend.pipelines.node_expectations import ACCESS, COPY, PACKAGES, expect_file, expect_media_store, expect_packages
 from gblend.process.node_check import Expectation, expect
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas.features import fingerprint_of
 from gblend.schemas.layout import CLIPS_FILE, DATASET_FILE, feature_file
-from gblend.schemas.run import CHECKPOINT_FILE
+from gblend.schemas.run import CHECKPOINT_FILE, CONFIG_FILE
 from gblend.storage.dataset_files import read_dataset_info, read_done
+from gblend.storage.documents import read_object
 from gblend.storage.files import Store
+from gblend.storage.urls import WEB
 from gblend.workers.task_inputs import TaskInputs
 
 SAMPLED_SHARDS = 128
@@ -50,11 +53,15 @@ def _expect_start(config: TrainConfig) -> list[Expectation]:
     """Expect all that a new model is made of."""
     encoders = config.model.encoders
     pretrained = [encoders.paths()[modality] for modality in encoders.pretrained()]
-    expectations = expect_models(
+    expectations = expect_packages(name.partition(":")[0] for name in pretrained)
+    if config.init:  # Its checkpoint has the pre-trained models that it names.
+        of_source = read_object(f"{config.init}/{CONFIG_FILE}")["model"].get("encoders", {}).values()
+        pretrained = [name for name in pretrained if name not in of_source]
+    expectations += expect_models(
         [*config.custom_code().values(), *pretrained, *config.input.transforms.names().values()]
     )
-    for path in (config.model.visual_weights, config.model.audio_weights):
-        expectations += expect_file(path, role="the weights")
+    for path in filter(None, (*config.model.weight_files().values(), config.init)):
+        expectations += expect_file(path if path.startswith(WEB) else readable_path(path), role="the weights")
     for name in pretrained:
         if revision := cached_revision(name):
             remedy = "copy the driver's cache (HF_HOME) to that node, or let it download NAME@REVISION"

@@ -65,8 +65,7 @@ def train_plans(
     if not plans:
         return
     require_unix("training with gblend's workers")
-    for note in dict.fromkeys(note for plan in plans for note in plan.notes):
-        logging.getLogger(RUN_NOTES).warning(note)
+    log_notes(plans)
     pending = sum(each.pending for each in plans)
     runs = "1 run" if pending == 1 else f"{pending} runs"
     cost = sum(each.branch_epochs for each in plans)
@@ -84,6 +83,14 @@ def train_plans(
                     train_on_cluster(plans, compute, storage=storage, report=bar.report, deadline_s=deadline_s)
         except RuntimeError as error:
             raise JobError(f"training failed: {error}") from error
+
+
+def log_notes(plans: Sequence[Plan]) -> None:
+    """Log what the runs start from, and what users should know about their clips."""
+    for line in dict.fromkeys(plan.start for plan in plans if plan.start):
+        logger.info(line)
+    for note in dict.fromkeys(note for plan in plans for note in plan.notes):
+        logging.getLogger(RUN_NOTES).warning(note)
 
 
 def train_in_process(plans: Sequence[Plan], compute: ComputeConfig) -> None:

@@ -129,3 +129,13 @@ def test_by_patch(monkeypatch): monkeypatch.setattr("gblend.api.resolve", None)
 def test_kept(): fit("gblend.json")
 """
     assert only_documented(source, {"fit"}) == "from gblend.api import fit\n\ndef test_kept():\n    fit('gblend.json')"
+
+
+def test_a_finished_run_is_a_source_for_init(release):
+    recipe = read("finished/config.json")["name"]
+    assert main(f"train {recipe} --data data --init finished --out next --epochs 1 --in-process".split()) == 0
+    first, last = (
+        json.loads(Path(run, "history.jsonl").read_text().splitlines()[at])
+        for run, at in (("next", 0), ("finished", -1))
+    )
+    assert first["heldout"]["fused"]["loss_nats"] == pytest.approx(last["heldout"]["fused"]["loss_nats"], abs=1e-3)

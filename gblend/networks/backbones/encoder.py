@@ -39,8 +39,16 @@ LISTS = (nn.Sequential, nn.ModuleList)
 EXTRA_STATE = "_extra_state"
 """PyTorch's name for the result of ``get_extra_state``."""
 
+FINE_TUNED = "_is_fine_tuned"
+"""Attribute that marks any other encoder as pre-trained. Copies of branches keep it."""
+
 PUBLISHED_NAMES = "published_names"
 """Key in a stored architecture (`gblend.networks.backbones.parameter_names`)."""
+
+
+def is_pretrained(module: nn.Module) -> bool:
+    """Return whether ``model.encoders.learning_rate_factor`` applies to a module."""
+    return isinstance(module, PretrainedEncoder) or hasattr(module, FINE_TUNED)
 
 
 def freeze(network: nn.Module, trained: Trained, *, last_blocks: int, name: str) -> None:
@@ -54,7 +62,7 @@ def freeze(network: nn.Module, trained: Trained, *, last_blocks: int, name: str)
                 for parameter in module.parameters(recurse=False):
                     parameter.requires_grad_(True)
     elif trained == "last-blocks":
-        blocks = blocks_of(network)
+        blocks = blocks_of(network) or [[name for name, _ in network.named_parameters()]]
         if last_blocks > len(blocks):
             raise InputError(
                 f"model.encoders.last_blocks is {last_blocks}, and {name} has {len(blocks)} blocks; choose fewer, or "

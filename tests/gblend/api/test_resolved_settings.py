@@ -106,6 +106,12 @@ def plan(data, web, gpus, monkeypatch):
     return compare
 
 
+@pytest.fixture(scope="module")
+def source(data):
+    config = gb.recipes.demo().with_settings({**SMALL, "model.fused_hidden": 24})
+    return gb.fit(data, config, out=f"{data}-source", compute=gb.ComputeConfig(in_process=True))
+
+
 def schedule(settings, **about):
     write_schedule("best.json", gb.TrialConfig(method="online", settings=settings), about=about)
 
@@ -120,15 +126,16 @@ FEATURES = {
         f"--model.audio-weights WEB/weights.pt?sig={SECRET}",
         lambda config: SECRET in whole_link(config.model.audio_weights),
     ),
+    "init": ("--init DATA-source", lambda config: config.model.fused_hidden == 24),
     "resuming": ("", lambda config: True),
 }
 
 
 @pytest.mark.parametrize(("first", "second"), list(combinations(FEATURES, 2)))
-def test_both_features_of_a_pair_take_effect(first, second, plan, web, gpus, capsys):
+def test_both_features_of_a_pair_take_effect(first, second, data, source, plan, web, gpus, capsys):
     unsigned = {"model.audio_weights": f"{web}/weights.pt"}  # As a search with the signed link has stored it.
     schedule({"epochs": 7, "optim.learning_rate": 0.02, "blend.probe_epochs": 1, **unsigned})
-    flags = f"{FEATURES[first][0]} {FEATURES[second][0]}".replace("WEB", web)
+    flags = f"{FEATURES[first][0]} {FEATURES[second][0]}".replace("WEB", web).replace("DATA", data)
     configs = plan(flags)
     if second == "resuming":  # On other GPUs, and with a renewed link.
         gpus[:] = [T4]

@@ -79,6 +79,7 @@ def test_a_split_without_a_label_of_a_task_is_refused(tmp_path):
         load_run_data(data, CONFIG)
 
 
+@pytest.mark.guarantee("chain")
 def test_without_labels_in_test_a_network_is_trained_and_not_scored(tmp_path):
     run = load_run_data(stored(tmp_path / "data", PAIRS, test={"action": None, "event": None}), CONFIG)
     assert (run.splits, len(run.train) + len(run.heldout)) == ({}, 21)

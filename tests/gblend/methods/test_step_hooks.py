@@ -61,6 +61,7 @@ def test_two_parameters_of_an_encoder_share_one_direction():
 
 
 @pytest.mark.parametrize("micro_batches", [1, 2])
+@pytest.mark.guarantee("published-methods")
 def test_encoders_get_the_gradient_of_mmpareto_and_heads_their_own(micro_batches):
     config = replace(CONFIG, micro_batches=micro_batches)
     model = network()

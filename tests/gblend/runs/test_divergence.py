@@ -161,3 +161,16 @@ def test_a_search_names_the_cause_and_continues_with_its_other_trials(data, tmp_
     assert "Last result" not in capsys.readouterr().out
     assert any("failed" in line and "diverged in epoch 1, with optim.learning_rate 1e+09" in line for line in lines)
     assert gb.load_run(tmp_path).scores["test"] > 0.6
+
+
+@pytest.mark.guarantee("own-files")
+def test_files_of_the_user_outlast_a_recovery_and_the_end_of_the_run(data, tmp_path):
+    fit = partial(gb.fit, data, CONFIG.with_settings({"epochs": 2}), out=tmp_path, compute=HERE)
+    with spoiled_step(30), pytest.raises(gb.InputError, match="the same command continues"):
+        fit()
+    (tmp_path / "evaluation").mkdir()
+    own = {tmp_path / folder / "notes.json" for folder in ("state", "state/finite", "evaluation")}
+    for file in (*own, tmp_path / "evaluation/test-10xcentre.json"):
+        file.touch()
+    assert fit().scores["test"] > 0.6
+    assert {*tmp_path.glob("*/**/*.*")} == own

@@ -52,6 +52,7 @@ def test_fewer_final_seeds_do_not_reopen_a_race():
         pytest.param((0.90, 0.92, 0.0), id="diverged once"),
     ],
 )
+@pytest.mark.guarantee("search-control")
 def test_without_a_lead_the_recipe_stays_and_the_verdict_says_so(scores):
     chosen = selection({2: scores})
     assert chosen.winner.number == 0

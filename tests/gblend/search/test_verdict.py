@@ -45,6 +45,7 @@ def final(tmp_path, rows, *, rgb=0.0, stack=0.0):
         (UNSTABLE, LOW, "does not clearly"),
     ],
 )
+@pytest.mark.guarantee("search-control")
 def test_the_verdict_is_about_no_search_first(tmp_path, found, unsearched, start):
     assert final(tmp_path, {"found": found, "unsearched": unsearched}).headline.startswith(f"The search {start}")
 

@@ -25,6 +25,7 @@ from tests.support.paths import ROOT
         ("id=3&dl=1", "?id=3&dl=1"),
     ],
 )
+@pytest.mark.guarantee("own-files")
 def test_a_link_shows_no_signature_and_reaches_a_worker_whole(query, shown):
     url = pickle.loads(pickle.dumps(absolute(f"https://host/a.mp4?{query}")))
     assert (url, whole_link(url)) == (f"https://host/a.mp4{shown}", f"https://host/a.mp4?{query}")

@@ -17,6 +17,7 @@ def out(request, tmp_path):
     return str(tmp_path / "out") if request.param == "disk" else f"s3://{request.getfixturevalue('s3_bucket')}/out"
 
 
+@pytest.mark.guarantee("same-nodes")
 def test_a_replaced_attempt_changes_nothing(out):
     store = Store(out)
     changes = [

@@ -22,6 +22,7 @@ from gblend.training.loop import make_optimizer
 from gblend.training.mixed_precision import bf16_autocast, is_right_in_bf16, slow_bf16_warning
 from gblend.training.step import ActiveLearner, head_masks, train_step
 from gblend.training.train_state import Learner
+from tests.support.noisy_dataset import ACTION
 
 CPU = torch.device("cpu")
 ROUNDING = torch.finfo(torch.bfloat16).eps / 2
@@ -92,7 +93,14 @@ def wrong_layers(kernels) -> tuple[list[str], set[torch.dtype]]:
     with kernels:
         at = StepPosition(entropy=(0,), number=0, clips=len(batch.position))
         train_step(
-            active, batch, head_masks(learner, batch, CPU), 0.0, position=at, config=config, class_weights={"": None}
+            active,
+            batch,
+            head_masks(learner, batch, CPU),
+            0.0,
+            position=at,
+            config=config,
+            class_weights={"": None},
+            tasks={"": ACTION},
         )
     for hook in hooks:
         hook.remove()

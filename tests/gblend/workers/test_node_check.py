@@ -39,6 +39,7 @@ def write_data(root, *, seed=0):
         (lambda root: (root / "on_node.py").unlink(), "does not find the code"),
     ],
 )
+@pytest.mark.guarantee("same-nodes")
 def test_a_node_must_have_what_a_run_reads(change, expected, tmp_path, monkeypatch):
     monkeypatch.setattr("gblend.process.node_check._met", set())  # As in a new worker.
     write_data(tmp_path)

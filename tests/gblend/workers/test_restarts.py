@@ -28,6 +28,7 @@ from gblend.workers.worker_log import task_error
         ([1, 2], "error", 2, 1),
     ],
 )
+@pytest.mark.guarantee("chain")
 def test_only_losses_without_progress_end_a_task(tmp_path, saved_steps, kind, restarts, attempts):
     checkpoints, left = CheckpointManager(directory=f"{tmp_path}/state", settings={}), list(saved_steps)
 

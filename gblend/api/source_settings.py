@@ -1,0 +1,79 @@
+"""The settings that a run takes from the one that it starts from (``init``)."""
+
+from typing import Any
+
+from gblend.config import TrainConfig
+from gblend.config.model_config import FINE_TUNING
+from gblend.config.origins import Origin, TracedConfig
+from gblend.config.settings import flatten_settings, nest_settings, setting_names, setting_of, with_defaults
+from gblend.config.train_config import AUGMENTATION
+from gblend.data.clip_index import resolve_modalities
+from gblend.errors import InputError
+from gblend.methods import find_method
+from gblend.recipes import features
+from gblend.results.run_notes import require_useful
+from gblend.runs.finished_runs import read_run
+from gblend.runs.source_clips import HOLDOUT_SETTINGS, is_dataset_of
+from gblend.runs.starting_weights import FILE_SETTINGS
+from gblend.runs.trained_network import network_config
+from gblend.schemas import DatasetInfo
+from gblend.schemas.features import STORED_MODALITIES
+from gblend.search.trial_config import is_search
+from gblend.search.winner import winner_directory
+from gblend.storage.paths import absolute
+
+APPLIES_TO, OTHER_ENCODERS = "model.encoders.applies_to", "model.encoders.other"
+
+OF_TRAINING = (*FILE_SETTINGS, *AUGMENTATION, APPLIES_TO, *(f"model.encoders.{name}" for name in FINE_TUNING))
+
+INHERITED = [
+    name
+    for name in setting_names(TrainConfig(name=""))
+    if name.startswith(("model.", "input.")) and not name.startswith(OF_TRAINING)
+]
+"""The architecture and the input settings."""
+
+
+def with_source_run(
+    traced: TracedConfig, begun: dict[str, Any], info: DatasetInfo, data: str, *, has_folds: bool
+) -> TracedConfig:
+    """Fill in the architecture and the inputs of the source run, and on its dataset what keeps its holdout set."""
+    path = absolute(traced.config.init)
+    try:
+        run = read_run(winner_directory(path) if is_search(path) else path)
+    except (InputError, FileNotFoundError):
+        if not f"{begun.get('init')}/".startswith(f"{path}/"):
+            raise
+        # Finished work outlives its source.
+        path, stored, keeps_holdout = begun["init"], with_defaults(nest_settings(begun)), True
+        source = network_config(stored)
+    else:
+        require_useful(run)
+        path = run.directory
+        stored, keeps_holdout = with_defaults(run.config), is_dataset_of(path, run.config, data)
+        source = find_method(run.result.method).configure(network_config(stored))
+    settings = {name: setting_of(source, name) for name in INHERITED} | {APPLIES_TO: "loaded"}
+    if keeps_holdout:
+        settings |= {
+            name: flatten_settings(stored)[name] for name in HOLDOUT_SETTINGS if name != "fold" or not has_folds
+        }
+    elif "waveform" in source.modalities:  # No run reads it by default.
+        settings["modalities"] = [name for name in source.modalities if name in info.stored_modalities]
+    usual = tuple(info.columns) if traced.config.base_recipe == features().base_recipe else ()
+    modalities = resolve_modalities(info, traced.config.modalities or tuple(settings.get("modalities") or usual))
+    settings |= {f"model.encoders.{name}": None for name in STORED_MODALITIES if name not in modalities}
+    settings[OTHER_ENCODERS] = {name: code for name, code in settings[OTHER_ENCODERS].items() if name in modalities}
+    if not {"rgb", "flow"} & {*modalities} & {*source.model.encoders.pretrained()}:
+        del settings["model.encoders.size_px"]
+    return traced.set({traced.origin("init"): {"init": path}}).fill(settings, Origin.SOURCE)
+
+
+def with_weight_files(traced: TracedConfig) -> TracedConfig:
+    """Let a flag for fine-tuning apply to the encoders with files of weights, even if it repeats its default."""
+    model = traced.config.model
+    if model.encoders.applies_to == "loaded" and not model.weight_files():
+        raise InputError(f"{APPLIES_TO} loaded needs --init or a file of weights; leave it out").about(APPLIES_TO)
+    is_asked = any(traced.origin(f"model.encoders.{name}") is Origin.USER for name in FINE_TUNING)
+    if is_asked and model.weight_files() and not model.encoders.pretrained():
+        return traced.fill({APPLIES_TO: "loaded"}, Origin.USER)
+    return traced

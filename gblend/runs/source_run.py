@@ -1,0 +1,109 @@
+"""The run that another one starts from (``init``): the new model, and what users must know about it."""
+
+from dataclasses import dataclass, replace
+
+from gblend.config import TrainConfig
+from gblend.config.settings import setting_differences
+from gblend.data.run_data import RunData
+from gblend.data.run_dataset_info import RunDatasetInfo
+from gblend.errors import InputError
+from gblend.networks.backbones.encoder import PretrainedEncoder
+from gblend.networks.model import BlendModel, make_model
+from gblend.networks.transfer import Transfer, class_rows, transfer
+from gblend.runs.dataset_location import find_dataset
+from gblend.runs.finished_runs import read_run
+from gblend.runs.trained_network import TrainedNetwork, load_trained, stored_inputs
+from gblend.schemas.features import STORED_MODALITIES
+from gblend.schemas.heads import FUSED
+from gblend.storage.dataset_files import read_dataset_info
+from gblend.training.feature_pass import start_at_class_frequencies
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Start:
+    """The joint model before the first step."""
+
+    model: BlendModel
+    source: TrainedNetwork | None = None
+    loaded: Transfer = Transfer(encoders=(), partial_encoders=(), heads=())  # noqa: RUF009 - It is frozen.
+
+
+def load_source(run: str) -> TrainedNetwork:
+    """Load a run. One without ``inputs.json`` needs its dataset for the names of its classes."""
+    if stored_inputs(run) is not None:
+        return load_trained(run)
+    return load_trained(run, info=read_dataset_info(find_dataset(run, read_run(run).config)))
+
+
+def start_model(data: RunData, config: TrainConfig, *, seed: int) -> Start:
+    """Make the joint model, with all parameters of ``config.init`` that fit. The seed decides the others."""
+    source = load_source(config.init) if config.init else None
+    shared = [] if source is None else _shared_modalities(source, data, config)
+    architectures = {
+        name: encoder.get_extra_state()
+        for name in shared
+        if source and isinstance(encoder := source.model.encoders[name], PretrainedEncoder)
+        if source.config.model.encoders.size_px == config.model.encoders.size_px
+    }
+    model = make_model(
+        data.modalities, data.classes, config.model, seed=seed, shapes=data.shapes, architectures=architectures
+    )
+    start_at_class_frequencies(model, data, config.loss)
+    if source is None:
+        return Start(model=model)
+    loaded = transfer(model, source.model, modalities=shared, rows=class_rows(data.tasks.values(), source.inputs.tasks))
+    if not (loaded.encoders or loaded.partial_encoders):
+        raise InputError(
+            f"--init {config.init}: none of its encoders ({', '.join(source.model.modalities)}) fits one of this run "
+            f"({', '.join(data.modalities)}); use its modalities, and leave out flags that change the model"
+        )
+    if config.model.fine_tunes_loaded:
+        model.fine_tune(loaded.encoders, config.model.encoders)
+    return Start(model=model, source=source, loaded=loaded)
+
+
+def _shared_modalities(source: TrainedNetwork, data: RunData, config: TrainConfig) -> list[str]:
+    """Return the modalities of both for which the user has named neither another pre-trained model nor weights."""
+    new, old = config.model.encoders, source.config.model.encoders
+    replaced = [name for name in new.pretrained() if new.paths()[name] != old.paths().get(name)]
+    replaced += config.model.with_weight_file(data.modalities)
+    return [name for name in data.modalities if name in source.model.modalities and name not in replaced]
+
+
+def describe_start(start: Start, config: TrainConfig, inputs: RunDatasetInfo) -> str:
+    """Return one line: what comes from the source run, what is new, what trains, and which features differ."""
+    assert start.source is not None
+    model, loaded, encoders = start.model, start.loaded, config.model.encoders
+    known, classes = len(class_rows(inputs.tasks, start.source.inputs.tasks)), sum(model.classes.values())
+    taken = [*loaded.encoders, *loaded.partial_encoders]
+    branches = model.branches if len(model.modalities) > 1 else model.modalities
+    heads = [name for name in loaded.heads if known or (name == FUSED and config.model.fused_layers)]
+    old = {
+        "encoders": [*loaded.encoders, *(f"{name} (some layers)" for name in loaded.partial_encoders)],
+        "heads": heads,
+    }
+    new = {
+        "encoders": [name for name in model.modalities if name not in taken],
+        "heads": [name for name in branches if name not in heads],
+        "classes": [f"{classes - known} of {classes}"] * (known < classes),
+    }
+
+    def listed(parts: dict[str, list[str]]) -> str:
+        return " and ".join(f"{kind} ({', '.join(names)})" for kind, names in parts.items() if names) or "nothing"
+
+    parts = [f"loaded {listed(old)}", f"new: {listed(new)}"]
+    if model.pretrained_modalities:
+        rate = f", at {encoders.learning_rate_factor:g} of the learning rate" * (encoders.trained != "none")
+        parts.append(f"--model.encoders.trained {encoders.trained}{rate}")
+    differences = [each for name in taken for each in feature_differences(name, start.source.inputs, inputs)]
+    parts += [f"features differ ({'; '.join(dict.fromkeys(differences))})"] * bool(differences)
+    return f"init from {config.init}: {'; '.join(parts)}"
+
+
+def feature_differences(modality: str, source: RunDatasetInfo, inputs: RunDatasetInfo) -> list[str]:
+    """Describe how a modality was computed otherwise for the source run."""
+    if modality in STORED_MODALITIES:
+        before = replace(source.features, format_version=inputs.features.format_version)
+        return setting_differences(before.describe(modality), inputs.features.describe(modality))
+    old, new = source.encoders.get(modality), inputs.encoders.get(modality)
+    return [f"{modality}: {old.text} there, {new.text} now"] if old and new and not old.is_same(new) else []
