@@ -71,7 +71,9 @@ def main() -> None:
         best = max(RATES, key=lambda rate, runs=runs: fmean(accuracy(run, "val") for run in runs[rate]))
         scores[title], rates[title] = [accuracy(run, "test") for run in runs[best]], f"{best:g}"
     scores["the source run, not fine-tuned"] = [
-        gb.load_run(source).evaluate(f"{out}/{seed}/new", views=1, compute=gb.ComputeConfig(in_process=True)).score
+        gb.load_run(source)
+        .evaluate(f"{out}/{seed}/new", views=1, compute=gb.ComputeConfig(in_process=True))
+        .scores["fused"]
         for seed, source in zip(SEEDS, sources, strict=True)
     ]
     rows = [

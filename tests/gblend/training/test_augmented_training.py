@@ -204,8 +204,8 @@ def test_the_estimated_weights_give_the_same_run_without_probes(data, whole, tmp
 def test_stops_within_epochs_change_nothing(data, whole, tmp_path):
     compute = gb.ComputeConfig(checkpoint_every=1)
     fit = partial(gb.fit, data, PLAIN.with_settings(AUGMENTED), method="online", out=tmp_path, compute=compute)
-    for steps in (2, 6):  # In the probes, and in the run.
-        stop_before(fit, "step", times=steps)
+    for stage in ("weights", "epochs"):
+        stop_before(fit, f"{stage}: step", times=5)
     assert_same_parameters(Path(fit()), whole)
 
 
