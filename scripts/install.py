@@ -10,7 +10,7 @@ those that the jobs import are compiled. Python would do that by itself, but not
 many containers: there, each of Ray's processes would compile PyTorch again.
 """
 
-import ast
+import json
 import os
 import subprocess
 import sys
@@ -66,6 +66,16 @@ for folder in (*parts, *PIL.__path__, "gblend", "jobs", "pipelines"):
 )
 """They run side by side, import what jobs import at their start, and compile the packages that load parts later."""
 
+LIST_SETTINGS = """
+import json
+from pip._internal.commands import create_command
+parser = create_command("install").parser
+parser.config.load()
+print(json.dumps(dict(parser._get_ordered_configuration_items())))
+"""
+"""pip has no public way to tell which of its files wins: ``config list`` of 25.3 sorts them by path, and ``config get``
+reads only those of one kind. If this fails with a later version, pip installs."""
+
 
 class UnknownSettingError(Exception):
     """pip has a setting that uv would ignore."""
@@ -73,15 +83,7 @@ class UnknownSettingError(Exception):
 
 def pip_settings() -> dict[str, str]:
     """Return the settings of ``pip install``, from its files and from the environment."""
-    # With the setting `quiet`, pip would list nothing.
-    listed = subprocess.check_output([*PIP, "config", "list"], text=True, env={**os.environ, "PIP_QUIET": "0"})
-    pairs = [line.partition("=")[::2] for line in listed.splitlines()]
-    return {
-        name.removeprefix(section): value
-        for section in ("global.", "install.", ":env:.")  # Later ones replace earlier ones.
-        for name, text in pairs
-        if name.startswith(section) and (value := ast.literal_eval(text))
-    }
+    return json.loads(subprocess.check_output([sys.executable, "-c", LIST_SETTINGS]))
 
 
 def translate(settings: Mapping[str, str]) -> tuple[list[str], dict[str, str]]:
@@ -121,7 +123,7 @@ def install_packages(project: str) -> None:
     except UnknownSettingError as setting:
         reason = f"uv would ignore pip's setting {setting}"
     except subprocess.CalledProcessError:
-        reason = "uv has failed"
+        reason = "uv cannot be set up, or has failed"
     print(f"{reason}; installing with pip, which takes some minutes", flush=True)
     install([*PIP, "install", "--no-compile"], project, {})
 

@@ -28,6 +28,15 @@ def test_settings_have_the_precedence_that_pip_gives_them(pip_config, monkeypatc
     assert variables == {"SSL_CERT_FILE": "my certificates.pem", "UV_INDEX_URL": "b"}
 
 
+def test_of_two_files_the_one_that_pip_prefers_names_the_index(pip_config, tmp_path, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / ".config"))
+    for folder, index in ((".pip", "legacy"), (".config/pip", "current")):
+        (tmp_path / folder).mkdir(parents=True)
+        (tmp_path / folder / "pip.conf").write_text(f"[global]\nindex-url = {index}\n")
+    assert install.pip_settings()["index-url"] == "current"
+
+
 def test_uv_takes_the_best_version_of_all_indexes_that_a_constraint_allows(pip_config, tmp_path):
     pytest.importorskip("uv")
     for version in (1, 2, 3):
