@@ -30,7 +30,7 @@ from gblend.errors import InputError, StoreError
 from gblend.process.system import sync
 from gblend.storage.clients import REQUESTS_IN_FLIGHT as REQUESTS_IN_FLIGHT, Client, open_fs
 from gblend.storage.scratch import process_scratch
-from gblend.storage.store_errors import DeniedError, error_text, is_object_store, retry
+from gblend.storage.store_errors import AZURE, DeniedError, error_text, is_object_store, retry
 from gblend.storage.urls import WEB, SignedUrl, hide_signature, whole_link
 
 Response = TypeVar("Response")
@@ -408,5 +408,12 @@ def _remove(fs: Any, path: str) -> None:
     if not is_object_store(fs):
         fs.rm(path, recursive=True)
         return
-    for name in fs.find(path):  # One by one: s3fs does not report which objects of a bulk deletion were refused.
+    files = fs.find(path)
+    for name in files:  # One by one: s3fs does not report which objects of a bulk deletion were refused.
         fs.rm_file(name)
+    if files != [path] and not AZURE.isdisjoint(fs.protocol):
+        # With a hierarchical namespace, a folder outlives its files, and must be empty when it is deleted.
+        folders = {name.rstrip("/") for name in (path, *fs.find(path, withdirs=True))}
+        for name in sorted((name for name in folders if "/" in name), reverse=True):  # The container stays.
+            with suppress(FileNotFoundError):
+                fs.rm_file(name)
