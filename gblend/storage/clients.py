@@ -8,6 +8,7 @@
 
 import logging
 import os
+import string
 import tarfile
 import threading
 import zipfile
@@ -16,6 +17,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from functools import cache
 from typing import Any, TypeVar
+from urllib.parse import quote
 
 import fsspec
 import fsspec.config
@@ -78,10 +80,11 @@ def _fs_options(url: str) -> dict[str, Any]:
     By default, s3fs transfers ten parts of 50 MiB at once, and every worker of a node would need that memory. It would
     also ask for the size of every object before reading it, have only ten connections, and upload parts of different
     sizes, which Cloudflare R2 refuses. aiohttp would end every download after five minutes, ignore ``https_proxy``, and
-    change the escapes of a link, which may be signed as it is.
+    change the escapes of a link or a redirect, which may be signed as it is.
     """
     scheme, settings = url.partition("://")[0], fsspec.config.conf
     if "://" in url and scheme in S3:
+        _check_s3_endpoint()
         config = {"max_pool_connections": REQUESTS_IN_FLIGHT, **settings.get("s3", {}).get("config_kwargs", {})}
         return {"max_concurrency": 1, "fixed_upload_size": True, "config_kwargs": config}
     if url.startswith(WEB):
@@ -90,8 +93,23 @@ def _fs_options(url: str) -> dict[str, Any]:
         of_user = {**settings.get("http", {}), **settings.get("https", {})}.get("client_kwargs", {})
         timeout, link = ClientTimeout(sock_connect=SILENCE_S, sock_read=SILENCE_S), whole_link(url)
         as_it_is = {"encoded": True} if "?" in link and link.isascii() and " " not in link else {}
-        return {"client_kwargs": {"timeout": timeout, "trust_env": True, **of_user}, **as_it_is}
+        session = {"timeout": timeout, "trust_env": True, "requote_redirect_url": False, "middlewares": (_escape_url,)}
+        return {"client_kwargs": session | of_user, **as_it_is}
     return {}
+
+
+async def _escape_url(request: Any, send: Callable[[Any], Any]) -> Any:
+    """Escape only what no request may contain. Some servers redirect to names with spaces or accents."""
+    escaped = quote(str(request.url), safe=string.punctuation, errors="surrogateescape")
+    request.url = type(request.url)(escaped, encoded=True)
+    return await send(request)
+
+
+def _check_s3_endpoint() -> None:
+    """Refuse an endpoint without a scheme. botocore raises a plain `ValueError`, which would count as an outage."""
+    name = next(filter(os.environ.get, ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL")), "")
+    if name and not os.environ[name].strip().lower().startswith(WEB):
+        raise StoreError(f"{name} must begin with https:// or http://, got {os.environ[name]!r}; correct or unset it")
 
 
 @cache

@@ -55,6 +55,13 @@ RESTORE = "restore from cold storage first (aws s3api restore-object, az storage
 PASSING_STATUSES = frozenset({408, 409, 410, 412, 425, 429, 499})
 """HTTP statuses below 500 after which another attempt may succeed. 410 ends an upload to Google Cloud."""
 
+WRONG_REGION = frozenset(
+    {"NoRegionError", "InvalidRegionError", "InvalidRegionName", "AuthorizationHeaderMalformed", "PermanentRedirect"}
+)
+
+ROLE_PROVIDERS = ("container-role", "EcsContainer", "Ec2InstanceMetadata")
+"""Sources of credentials that botocore asks over the network, and that may have an outage."""
+
 HINTS = {
     **dict.fromkeys(ARCHIVED, f"the file is archived; {RESTORE}"),
     "KeyTooLongError": "the store takes no name of this length",
@@ -77,6 +84,25 @@ HINTS = {
     "ParamValidationError": "the store takes no such name; correct the URL",
     "InvalidBucketName": "a bucket cannot have this name; correct the URL",
     "PartialCredentialsError": "there are only half the credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+    "ProfileNotFound": "there are no credentials for this AWS_PROFILE; choose one of `aws configure list-profiles` or "
+    "unset it, on Ray's nodes too",
+    **dict.fromkeys(
+        ("SSOTokenLoadError", "UnauthorizedSSOTokenError", "TokenRetrievalError"),
+        "the credentials need a login; run `aws sso login`, on Ray's nodes too, and run again",
+    ),
+    **dict.fromkeys(
+        ("LoginTokenLoadError", "LoginRefreshRequired", "LoginInsufficientPermissions"),
+        "the credentials need a login; run `aws login`, on Ray's nodes too, and run again",
+    ),
+    **dict.fromkeys(
+        ("ConfigParseError", "InvalidConfigError", "InfiniteLoopConfigError", "InvalidRetryModeError"),
+        "the profile with the credentials is malformed or incomplete; correct ~/.aws/config and ~/.aws/credentials",
+    ),
+    "CredentialRetrievalError": "the source of the credentials gives none; check credential_process or "
+    "credential_source in ~/.aws/config",
+    **dict.fromkeys(
+        WRONG_REGION, "the region is missing or wrong; set AWS_DEFAULT_REGION to the bucket's, on Ray's nodes too"
+    ),
     "DefaultCredentialsError": "there are no credentials; set GOOGLE_APPLICATION_CREDENTIALS or use a role, on Ray's "
     "nodes too",
     "RefreshError": "Google does not renew the credentials; log in again or check GOOGLE_APPLICATION_CREDENTIALS, on "
@@ -86,7 +112,7 @@ HINTS = {
 }
 """Explanations and hints by error code or exception class. Another attempt does not help against these errors."""
 
-WRONG_URL = frozenset({"NoSuchBucket", "ContainerNotFound", "ParamValidationError", "InvalidBucketName"})
+WRONG_URL = frozenset({"NoSuchBucket", "ContainerNotFound", "ParamValidationError", "InvalidBucketName", *WRONG_REGION})
 """Those of them that are about the URL."""
 
 WITHOUT_BODY = frozenset({"400", "403"})
@@ -206,6 +232,8 @@ def _with_causes(error: BaseException | None) -> Iterator[BaseException]:
 def _error_code(error: BaseException) -> str:
     """Return the store's error code if there is one, otherwise the name of the exception class."""
     for each in _with_causes(error):
+        if (provider := getattr(each, "kwargs", {}).get("provider")) in ROLE_PROVIDERS:
+            return provider
         of_azure, response = getattr(each, "error_code", None), getattr(each, "response", None)
         for code in (getattr(of_azure, "value", of_azure), type(each).__name__):
             if code in HINTS:
@@ -252,6 +280,11 @@ def http_status(error: BaseException) -> int | None:
     if any(type(each).__module__ == "aiohttp.http_exceptions" for each in _with_causes(error)):
         return None  # aiohttp gives a reply that breaks off the code 400, which no server has sent.
     for each in _with_causes(error):
+        response = getattr(each, "response", None)
+        of_s3 = response.get("ResponseMetadata", {}).get("HTTPStatusCode") if isinstance(response, dict) else None
+        # With other statuses, S3's code decides: a timeout has 400. s3fs knows the refusals of AWS, but not of others.
+        if of_s3 in (401, 403) and not isinstance(error, PermissionError):
+            return of_s3
         for name in ("status_code", "status", "code"):
             value = getattr(each, name, None)
             if isinstance(value, int) or (isinstance(value, str) and value.isdigit()):
@@ -310,6 +343,8 @@ def error_text(error: BaseException) -> str:
         return HINTS[code]
     if isinstance(error, FileNotFoundError):  # Callers handle missing files, and gcsfs drops the reason of a 404.
         return "there is no such bucket or container; make it or correct the URL"
+    if http_status(error) == 401:
+        return "access is denied (HTTP 401): the store does not know the credentials; check them, on Ray's nodes too"
     if _is_denied(error):
         return (
             f"access is denied ({_error_name(error)}); the credentials must be allowed to "
