@@ -62,7 +62,7 @@ def _describe_file(path: str) -> str | None:
     store = Store(path)
     if store.is_local:
         folder, name = os.path.split(store.root)
-        digest = digest_media(folder, [name], follow_links=True).get(name)
+        digest = digest_media(folder, [name], follow_links=True, only_samples=True).get(name)
         return digest and f"checksum {digest}"
     try:
         size = store.size("")

@@ -18,7 +18,7 @@ import pyarrow as pa
 from gblend.inference.prediction_directory import PredictionDirectory, write_part
 from gblend.inference.sources import Source
 from gblend.pipelines.annotations.files import is_media
-from gblend.pipelines.shards.media_digests import media_versions
+from gblend.pipelines.shards.media_digests import media_versions, of_samples
 from gblend.schemas.tables import REASONS
 from gblend.storage.documents import read_object, write_json
 from gblend.storage.files import REQUESTS_IN_FLIGHT, exists, is_local
@@ -40,6 +40,11 @@ class Clip:
     versions: list[str | None]
     """Of its files (`Source.files`); None for one that is missing, or whose store tells none."""
     key: str
+
+    @property
+    def sampled_versions(self) -> list[str | None]:
+        """The versions as releases up to 0.5.0 knew them, which hashed no file whole."""
+        return [version and of_samples(version) for version in self.versions]
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -69,10 +74,15 @@ def identify_clips(sources: Sequence[Source], *, with_text: bool) -> list[Clip]:
     clips = []
     for source, of_source in zip(located, files, strict=True):
         versions = [by_file[root].get(uri) for root, uri in of_source]
-        paths, replaces = [_identity(*file) for file in of_source], source.audio and source.audio.replaces_track
-        decisive = json.dumps([paths, versions, replaces, source.start_s, source.end_s, source.text])
-        clips.append(Clip(source=source, versions=versions, key=sha256(decisive.encode()).hexdigest()[:16]))
+        clips.append(Clip(source=source, versions=versions, key=_key(source, versions)))
     return clips
+
+
+def _key(source: Source, versions: Sequence[str | None]) -> str:
+    paths = [_identity(*file) for file in source.files(with_text=True)[: len(versions)]]  # Texts come last.
+    replaces = source.audio and source.audio.replaces_track
+    decisive = json.dumps([paths, versions, replaces, source.start_s, source.end_s, source.text])
+    return sha256(decisive.encode()).hexdigest()[:16]
 
 
 def local_digests(clips: Iterable[Clip]) -> dict[str, dict[str, str]]:
@@ -107,12 +117,13 @@ def match_parts(directory: PredictionDirectory, clips: Sequence[Clip], *, limits
             zip(directory.parts, pool.map(lambda n: directory.read(n, columns), directory.parts), strict=True)
         )
     former, parts = _former_keys(directory, tables, clips), []
+    upgraded = {_key(clip.source, clip.sampled_versions): clip.key for clip in clips} if tables else {}
     for name, table in tables.items():
         rows, metadata = table.to_pylist(), table.schema.metadata
         keys = metadata.get(INPUTS_KEY, b"").decode().split() or former.get(name) or [""] * len(rows)
         positions, failed, is_current = list[int](), Counter[str](), True
         for row, key in zip(rows, keys, strict=True):
-            same = waiting.get(key)
+            same = waiting.get(upgraded.get(key, key))
             if not same or _may_succeed(row["reason"], clips[same[-1]], same_limits=metadata.get(LIMITS_KEY) == limits):
                 positions.append(-1)
                 is_current = False
@@ -172,7 +183,7 @@ def _former_text(row: Mapping[str, Any], clip: Clip) -> str:
     """Return what release 0.3.0 hashed of a clip: the ``repr`` of its classes at that time."""
     each, paired = clip.source, clip.source.audio
     audio = paired and f"AudioFile(uri={paired.uri!r}, replaces_track={paired.replaces_track}, root={paired.root!r})"
-    versions = clip.versions if is_local(each.root) else [None] * len(clip.versions)
+    versions = clip.sampled_versions if is_local(each.root) else [None] * len(clip.versions)
     return (
         f"({row['row']}, Source(name={each.name!r}, root={each.root!r}, uri={each.uri!r}, audio={audio}, "
         f"follow_links={each.follow_links}, contents=None, clip_id={row['clip_id']!r}, start_s={each.start_s}, "

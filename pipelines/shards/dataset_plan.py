@@ -206,7 +206,7 @@ def _changed_media(
     digests |= {uri: file.digest for uri, file in listed.items()}
     differs = {uri: is_replaced(stored[uri], now) for uri, now in digests.items() if stored.get(uri, now) != now}
     replaced = {uri for uri, is_other in differs.items() if is_other}
-    if finished and (moved := len(differs) - len(replaced)):
+    if finished and (moved := sum(is_other is None for is_other in differs.values())):
         logger.warning(
             f"note: {moved} files were in another kind of store when {config.out} was made, so their contents are not "
             "compared; if they are other files, write to another directory"

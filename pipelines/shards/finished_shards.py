@@ -39,7 +39,7 @@ from gblend.schemas.task import decode_tasks
 from gblend.storage.dataset_files import read_shard_table
 from gblend.storage.files import Store
 from gblend.storage.shard_files import ShardFiles
-from gblend.storage.store_errors import ObjectError
+from gblend.storage.store_errors import ObjectError, is_object_store
 
 THREADS = 16
 """Number of shards that are read at a time."""
@@ -270,14 +270,21 @@ def changed_files(
     table of features, this is the file of all clips.
     """
     media = Store(videos)
-    if not (uris and media.is_local and store.is_local):
+    if not (uris and media.is_local and (store.is_local or is_object_store(store.fs))):
         return np.zeros(len(uris), dtype=bool)
-    # The ledger is written only with the clips.
-    made_s = os.stat(store.path(f"{shard}/{SHARD_LEDGER_FILE}")).st_mtime
+    made_s = _made_s(store, shard)
     if is_table(videos):
         return np.full(len(uris), _changed_s(media.path(""), contents) > made_s)
     changed = {uri: _changed_s(media.path(uri), contents) > made_s for uri in dict.fromkeys(uris)}
     return np.array([changed[uri] for uri in uris], dtype=bool)
+
+
+def _made_s(store: Store, shard: str) -> float:
+    """Return when a shard was made, in seconds since 1970. Its ledger is written only with the clips."""
+    ledger = f"{shard}/{SHARD_LEDGER_FILE}"
+    if store.is_local:
+        return os.stat(store.path(ledger)).st_mtime
+    return store.request(ledger, lambda fs, path: fs.modified(path)).timestamp() + 1  # Stores round down to seconds.
 
 
 def _changed_s(path: str, contents: bool) -> float:

@@ -1,16 +1,20 @@
 """Notices media files that were replaced by others with the same name and an old time, as in another folder.
 
-``media.parquet`` has a digest of every local file that the clips of a dataset come from: of its size, and of three
-samples of its bytes. Reading whole files would take as long as decoding them. For a remote file, it has the size and
-the ETag or checksum that the store lists.
+``media.parquet`` has a digest of every local file that the clips of a dataset come from: ``SAMPLES`` or
+``SAMPLES+WHOLE``. The first part covers the size and three samples of the bytes. That is enough for large files with a
+variable bit rate, whose size changes with an edit, and which take as long to read as to decode. All others are also
+hashed whole. Stored digests may lack the second part, so two are compared by the parts that both have.
+
+For a remote file, it has the size and the ETag or checksum that the store lists.
 """
 
 import logging
 import os
+import re
 from collections.abc import Collection, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from hashlib import blake2b
+from hashlib import blake2b, file_digest
 from typing import Any
 
 import pyarrow as pa
@@ -37,6 +41,19 @@ MAX_LISTED_FOLDERS = 1000
 
 SAMPLE_BYTES, THREADS, FILES_PER_TASK = 16 << 10, 16, 256
 
+SMALL_BYTES = 1 << 20
+"""Reading so much takes about as long as seeking to the samples."""
+
+VARIABLE_RATE = (
+    *(".mp4", ".m4v", ".mov", ".mkv", ".webm", ".m4a", ".flac", ".ogg", ".opus"),
+    *(".jpg", ".jpeg", ".png", ".webp", ".heic", ".heif", ".hif", ".avif"),
+)
+
+UNCOMPRESSED_TRACK = re.compile(rb"A_PCM/|V_UNCOMPRESSED|(?:sowt|twos|[lif]pcm|in24|in32|fl32|raw |2vuy|v210)\0{6}")
+"""Matches the names of such codecs in the headers of Matroska and MP4."""
+
+WHOLE_PART = re.compile(r"(?<=^[0-9a-f]{16})\+[0-9a-f]+")
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ListedFile:
@@ -60,6 +77,11 @@ class ListedFile:
         return f"{self.size} {self.stamp_name} {self.stamp}"
 
 
+def of_samples(digest: str) -> str:
+    """Return a digest, or a result of `media_versions`, without the part that covers the whole file."""
+    return WHOLE_PART.sub("", digest)
+
+
 def is_replaced(before: str, now: str) -> bool | None:
     """Whether two digests are of different files. None if that is unknown, because they are of different stores.
 
@@ -68,11 +90,11 @@ def is_replaced(before: str, now: str) -> bool | None:
     """
     old, new = before.split(" "), now.split(" ")
     if old[1:2] == new[1:2]:
-        return before != now
+        return before != now and before != of_samples(now) and of_samples(before) != now
     return True if len(old) > 1 and len(new) > 1 and old[0] != new[0] else None
 
 
-def digest_media(videos: str, uris: Iterable[str], *, follow_links: bool) -> dict[str, str]:
+def digest_media(videos: str, uris: Iterable[str], *, follow_links: bool, only_samples: bool = False) -> dict[str, str]:
     """Return the digests of those files below a local root that can be read."""
     media = Store(videos)
     if not media.is_local or is_table(videos):
@@ -84,20 +106,30 @@ def digest_media(videos: str, uris: Iterable[str], *, follow_links: bool) -> dic
             path = os.path.realpath(os.path.join(root, uri))
             if not os.path.isfile(path) or not (follow_links or os.path.commonpath([root, path]) == root):
                 return ""
-            with open(path, "rb") as file:
-                size = os.fstat(file.fileno()).st_size
-                samples = b""
-                for start in sorted({0, size // 2, max(0, size - SAMPLE_BYTES)}):
-                    file.seek(start)
-                    samples += file.read(SAMPLE_BYTES)
+            return _digest_file(path, uri, only_samples=only_samples)
         except (OSError, ValueError):  # Decoding reports why. A path with a null byte is a ValueError.
             return ""
-        return blake2b(size.to_bytes(8) + samples, digest_size=8).hexdigest()
 
     parts = [names[start : start + FILES_PER_TASK] for start in range(0, len(names), FILES_PER_TASK)]
     with ThreadPoolExecutor(THREADS) as pool:
         digests = [each for part in pool.map(lambda part: [*map(digest, part)], parts) for each in part]
     return {uri: each for uri, each in zip(names, digests, strict=True) if each}
+
+
+def _digest_file(path: str, uri: str, *, only_samples: bool) -> str:
+    with open(path, "rb") as file:
+        size, samples = os.fstat(file.fileno()).st_size, b""
+        for start in sorted({0, size // 2, max(0, size - SAMPLE_BYTES)}):
+            file.seek(start)
+            samples += file.read(SAMPLE_BYTES)
+        digest = blake2b(size.to_bytes(8) + samples, digest_size=8).hexdigest()
+        is_enough = (
+            size > SMALL_BYTES and uri.lower().endswith(VARIABLE_RATE) and not UNCOMPRESSED_TRACK.search(samples)
+        )
+        if only_samples or is_enough or size <= 2 * SAMPLE_BYTES:  # The samples cover such a tiny file.
+            return digest
+        file.seek(0)
+        return f"{digest}+{file_digest(file, 'sha256').hexdigest()[:16]}"
 
 
 def media_versions(videos: str, uris: Iterable[str], *, follow_links: bool) -> dict[str, str]:

@@ -1,7 +1,9 @@
 """`write_predictions`: a row for every input, and the same call continues."""
 
 import json
+import os
 import shutil
+from functools import partial
 from hashlib import sha256
 
 import numpy as np
@@ -313,3 +315,18 @@ def test_multi_label_rows_of_release_0_3_0_get_the_labels_of_new_rows(tmp_path, 
         table = run.write_predictions([media / "0.png", media / "1.png"], out=out).to_arrow()
     assert table["label"].to_pylist() == table["probability"].to_pylist() == [None, None]
     assert predicted == ["0.png", "1.png"]
+
+
+def test_rows_keyed_by_samples_stay_and_new_ones_follow_every_byte(run, tmp_path, predicted, monkeypatch):
+    Image.new("RGB", (300, 300), "red").save(path := tmp_path / "a.bmp")
+    with monkeypatch.context() as patch:
+        patch.setattr("gblend.pipelines.shards.media_digests.digest_media", partial(digest_media, only_samples=True))
+        run.write_predictions(path, out=tmp_path / "former")
+    for out in ("former", "new"):
+        run.write_predictions(path, out=tmp_path / out)
+    assert len(predicted) == 2
+    time_ns, contents = path.stat().st_mtime_ns, path.read_bytes()
+    path.write_bytes(contents[:50_000] + bytes(9) + contents[50_009:])
+    os.utime(path, ns=(time_ns, time_ns))
+    run.write_predictions(path, out=tmp_path / "new")
+    assert len(predicted) == 3

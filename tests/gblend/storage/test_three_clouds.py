@@ -1,8 +1,10 @@
 """The same operations and faults on S3, Google Cloud Storage and Azure, with their real clients."""
 
 import multiprocessing
+import os
 import pickle
 import random
+import time
 import uuid
 from contextlib import nullcontext
 from pathlib import Path
@@ -25,7 +27,7 @@ from gblend.storage.open_file import open_file
 from gblend.storage.outputs import claim_output, require_writable_file
 from gblend.workers.ray_storage import ray_storage
 from tests.support.cloud_servers import azure_connection, clients_of, serve
-from tests.support.media import ordinary_clip
+from tests.support.media import ordinary_clip, tone, write_media
 
 pytestmark = pytest.mark.slow
 
@@ -198,3 +200,13 @@ def test_a_public_container_is_read_with_the_key_of_another_account(store, cloud
     for request in (Store(store.url).find_files, lambda: Store(store.url).read("a.mp4")):
         with pytest.raises(StoreError, match="credentials"):
             request()
+
+
+def test_a_local_file_that_is_newer_than_its_shard_in_a_bucket_is_decoded_again(store, tmp_path):
+    path = write_media(tmp_path / "a.wav", waveform=tone(440, seconds=0.2))
+    manifest = gblend.Manifest.from_table([{"path": "a.wav", "label": "a", "split": "train"}], videos=tmp_path)
+    for kept in (0, 1, 0):
+        made = gblend.preprocess(manifest, out=store.url, modalities=["waveform"], on_change="redo")
+        assert made.counts["kept_shards"] == kept
+        if kept:
+            os.utime(path, (0, time.time() + 5))
