@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 
 from gblend.data.annotations import read_annotations, with_annotations
 from gblend.data.split import open_split
-from gblend.pipelines.shards.media_digests import is_replaced, read_digests
+from gblend.pipelines.shards.media_digests import is_replaced, of_samples, read_digests
 from gblend.runs.dataset_location import find_dataset
 from gblend.runs.finished_runs import read_run
 from gblend.runs.run_files import ANNOTATIONS_FILE
@@ -50,7 +50,7 @@ def known_files(files: Mapping[str, str], trained_on: Mapping[str, str]) -> tupl
     """Return the files with the contents of a training file, and those for which that cannot be decided.
 
     These have the path of a training file whose contents are unknown, or a digest that several training files share.
-    A digest covers only samples of a file, which are all equal in WAV files that are padded with silence.
+    A digest may cover only samples of a file, which are all equal in WAV files that are padded with silence.
 
     >>> known_files({"copy": "1", "other": "2", "old": "3"}, {"a": "1", "other": "4", "old": ""})
     ({'copy'}, {'old'})
@@ -58,8 +58,9 @@ def known_files(files: Mapping[str, str], trained_on: Mapping[str, str]) -> tupl
     (set(), {'new.wav'})
     """
     digests = Counter(filter(None, trained_on.values()))
-    same = {uri for uri, now in files.items() if digests[now] == 1}
-    ambiguous = {uri for uri, now in files.items() if digests[now] > 1}
+    matches = {uri: digests[of_samples(now)] for uri, now in files.items()}
+    same = {uri for uri, now in files.items() if matches[uri] == 1 or (now in digests and now != of_samples(now))}
+    ambiguous = {uri for uri in files if matches[uri] > 1} - same
     named = (files.keys() & trained_on.keys()) - same
     return same, ambiguous | {
         uri for uri in named if not (files[uri] and trained_on[uri] and is_replaced(trained_on[uri], files[uri]))
