@@ -29,6 +29,7 @@ from typing import Any
 import av
 import numpy as np
 from av.error import FFmpegError
+from av.video.frame import PictureType
 
 from gblend.pipelines.decoding.clip_builder import SEEK_MARGIN_S, AudioRequest, ClipBuilder, DecodedClip
 from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest, ClipResult, DecodeLimits, Medium
@@ -43,6 +44,9 @@ from gblend.schemas.features import FORMAT_VERSION, RgbSpec
 
 MAX_GAP_S = 3.0
 """Longest gap between clips that is decoded. A seek costs as much, because it lands at a keyframe before the clip."""
+
+BACK_OFF = 8
+"""After a seek has landed too late, the next one aims so many times as far before the clip."""
 
 
 def decode_clips(
@@ -83,16 +87,17 @@ def decode_clips(
     ) as file:
         if file.video is not None:
             check_size(file.video.codec_context.width, file.video.codec_context.height, limits)
-        for group in _groups(builders, max_gap_s=MAX_GAP_S if file.seekable else np.inf):
-            yield from _decode_group(file, group, limits)
+        groups = deque(_groups(builders))
+        while groups:
+            yield from _decode_next_group(file, groups, limits)
 
 
-def _groups(builders: list[ClipBuilder], *, max_gap_s: float) -> Iterator[list[ClipBuilder]]:
+def _groups(builders: list[ClipBuilder]) -> Iterator[list[ClipBuilder]]:
     """Yield groups of clips that are decoded in one pass, in order of their starts."""
     group: list[ClipBuilder] = []
     group_end_s = -np.inf
     for builder in sorted(builders, key=BY_TIME):
-        if group and builder.start_s > group_end_s + max_gap_s:
+        if group and builder.start_s > group_end_s + MAX_GAP_S:
             yield group
             group = []
         group.append(builder)
@@ -100,15 +105,19 @@ def _groups(builders: list[ClipBuilder], *, max_gap_s: float) -> Iterator[list[C
     yield group
 
 
-def _decode_group(file: MediaFile, group: list[ClipBuilder], limits: DecodeLimits) -> Iterator[ClipResult[DecodedClip]]:
-    """Decode a group of clips. One pass is nearly always enough."""
-    scaler, sought_too_far = Scaler(format_version=file.format_version), False
+def _decode_next_group(
+    file: MediaFile, groups: deque[list[ClipBuilder]], limits: DecodeLimits
+) -> Iterator[ClipResult[DecodedClip]]:
+    """Take and decode the first group, or all if the file allows no seeking. One pass is nearly always enough."""
+    scaler, group, margin_s = Scaler(format_version=file.format_version), groups.popleft(), SEEK_MARGIN_S
     while group:
-        from_start = sought_too_far or not file.seekable or group[0].start_s <= SEEK_MARGIN_S
+        while groups and not file.seekable:
+            group += groups.popleft()
+        from_start = not file.seekable or group[0].start_s <= margin_s
         if from_start:
             file.rewind()
         else:
-            file.seek(group[0].start_s - SEEK_MARGIN_S)
+            file.seek(group[0].start_s - margin_s)
         for builder in group:
             builder.restart(file, scaler)
         decode_pass = DecodePass(file, group, limits=limits)
@@ -121,7 +130,8 @@ def _decode_group(file: MediaFile, group: list[ClipBuilder], limits: DecodeLimit
         except CannotSkipError:
             file.may_skip = False
             file.rewind()  # For a new decoder, which has seen nothing of the file.
-        group, sought_too_far = [*unfinished.values()], decode_pass.sought_too_far
+        group = [*unfinished.values()]
+        margin_s *= BACK_OFF if decode_pass.has_bad_start else 1
         if decode_pass.is_out_of_order:
             file.find_wrong_times()
 
@@ -138,14 +148,17 @@ class DecodePass:
 
     Clips without a result need another pass, for one of four reasons:
 
-    - Seeking landed after the start of the first clip (``sought_too_far``).
+    - Seeking landed after the start of the first clip, or at a frame that depends on others (``has_bad_start``).
     - A frame came too late, so the time stamps may be wrong (``is_out_of_order``).
     - A decoder was flushed to end an earlier clip, and a flushed decoder gives no more frames.
     - An earlier clip took too long.
     """
 
     def __init__(self, file: MediaFile, builders: list[ClipBuilder], *, limits: DecodeLimits) -> None:
-        self.sought_too_far = self.is_out_of_order = False
+        self.has_bad_start = self.is_out_of_order = False
+        self._start_s = builders[0].start_s
+        self._is_landing = False  # A seek has given no frame yet.
+        self._has_hidden_frames = False  # An edit has cut away some, perhaps with the key frame.
         self._file, self._limits = file, limits
         self._waiting, self._active = deque(builders), list[ClipBuilder]()
         self._results: list[ClipResult[DecodedClip]] = []  # Complete, but not yielded yet.
@@ -176,14 +189,15 @@ class DecodePass:
         """Decode until no clip needs more frames. ``after_seek`` says whether the pass may begin too late."""
         if self._file.may_skip and all(builder.is_sparse for builder in self._waiting):
             self._lazy = LazyDecoder(self._file, may_need=self._may_need, next_needed_s=self._next_needed_s)
+        self._is_landing = after_seek and self._file.video is not None
         try:
-            yield from self._run(after_seek=after_seek)
+            yield from self._run()
         finally:
             if self._lazy is not None:
                 self._lazy.close()
             self._lazy = self._last_frame = None
 
-    def _run(self, *, after_seek: bool) -> Iterator[ClipResult[DecodedClip]]:
+    def _run(self) -> Iterator[ClipResult[DecodedClip]]:
         flushed: set[Medium] = set()
         deadline_s = time.monotonic() + self._limits.max_decode_s
         for packet, on_screen in self._packets():
@@ -201,9 +215,7 @@ class DecodePass:
             if medium == "video" and self._lazy is None:
                 self._skip(on_screen)
             self._decode(packet, medium)
-            if after_seek and not self.is_out_of_order:
-                self.sought_too_far = any(b.video is not None and b.video.starts_late for b in self._active)
-            if self.is_out_of_order or self.sought_too_far:
+            if self.is_out_of_order or self.has_bad_start:
                 yield from self._results
                 return
             if self._first_end_s < np.inf:
@@ -212,12 +224,18 @@ class DecodePass:
                 if cutoff_s > self._first_end_s and any(cutoff_s > b.end_s and b.needs(medium) for b in self._active):
                     flushed.add(medium)
                     self._flush(packet.stream, medium, cutoff_s)
+                    if medium == "video" and self._is_landing:
+                        self.has_bad_start = True
+                        return
             if self._results:
                 yield from self._results
                 self._results = []
                 deadline_s = time.monotonic() + self._limits.max_decode_s
             if not self._active and not self._waiting:
                 return
+        if self._is_landing:
+            self.has_bad_start = True
+            return
         self._activate(np.inf)
         yield from self._results
         for builder in self._active:
@@ -264,6 +282,8 @@ class DecodePass:
                 if builder.needs(medium) and near:
                     builder.damaged_packets[medium] += 1
             return
+        if self._is_landing and medium == "video":
+            self._has_hidden_frames |= packet.is_discard
         frame: Any
         for frame in frames:
             if medium == "audio" and self._file.mono_mixer is not None:
@@ -277,6 +297,10 @@ class DecodePass:
                     for builder in self._active:
                         builder.late_frames += builder.needs(medium)
                 continue
+            if self._is_landing and medium == "video":
+                self._land(frame, shown_s)
+                if self.has_bad_start:
+                    return
             if self._waiting:
                 self._activate(shown_s + (0.0 if medium == "video" else frame.samples / frame.sample_rate))
             for builder in tuple(self._active):
@@ -284,6 +308,13 @@ class DecodePass:
                     self._push(builder, medium, frame, shown_s)
             if medium == "video":
                 self._last_frame, self._last_frame_s = frame, shown_s
+
+    def _land(self, frame: Any, shown_s: float) -> None:
+        """Check the first frame after a seek, before any clip gets it. `LazyDecoder` checks its own key frames."""
+        is_whole = self._lazy is not None or (frame.key_frame and frame.pict_type != PictureType.P)
+        # Errors outlive a period of intra refresh if motion carries them along, so no earlier seek would be safe.
+        self._file.has_false_keys |= not (is_whole or self._has_hidden_frames)
+        self._is_landing = self.has_bad_start = shown_s > self._start_s or not is_whole
 
     def _push(self, builder: ClipBuilder, medium: Medium, frame: Any, time_s: float) -> None:
         collector = builder.collector(medium)

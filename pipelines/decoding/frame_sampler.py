@@ -99,8 +99,7 @@ class FrameSampler:
         selection: Selection | None = None,
     ) -> None:
         self.done = False  # The clip needs no more frames.
-        self.starts_late = False  # The first frame came after the start of the clip.
-        self.late_s = 0.0  # By how much.
+        self.late_s = 0.0  # How long after the start of the clip the first frame came.
         self.is_reshaped = False  # Whether frames have another aspect ratio than the first.
         self.no_video = "no-frames"  # The reason if `finish` returns None.
         self.duration_s = 0.0  # Known after `finish`.
@@ -158,7 +157,7 @@ class FrameSampler:
             check_size(frame.width, frame.height, self._limits)
         shown_s = time_s - self._start_s
         if self._on_screen is None:
-            self.starts_late, self.late_s = shown_s > 0, max(0.0, shown_s)
+            self.late_s = max(0.0, shown_s)
             if shown_s >= self._span_s:
                 self.done = True
                 return

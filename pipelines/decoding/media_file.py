@@ -94,6 +94,7 @@ class MediaFile:
         self._tracks: dict[Medium, int | None] = {"video": None, "audio": None}
         self._first_dts_s = np.inf  # Known if the frames have wrong time stamps, and so perhaps a wrong start.
         self._is_joined = False  # An earlier pass has found a jump in the time stamps.
+        self.has_false_keys = False  # A seek has found a key frame that depends on others, as with intra refresh.
         self._for_keys: Any = None  # A second container, which finds key frames while the first one is read.
         self._open()
         notes: list[ClipNote] = []
@@ -202,7 +203,7 @@ class MediaFile:
     def seekable(self) -> bool:
         """Whether decoding can begin in the middle of the file."""
         is_indexed = not self.untimed and self._container.format.name not in UNINDEXED_FORMATS
-        if not is_indexed or self._is_joined or self._clock.jumps_s:
+        if not is_indexed or self._is_joined or self.has_false_keys or self._clock.jumps_s:
             return False
         return self.format_version == 3 or self._videos is None or self._videos.count == 1
 

@@ -72,3 +72,31 @@ def write_colors(path, rgb, *, transfer):
         codec.color_primaries = codec.colorspace = 1 if transfer == 1 else 9
         file.mux([*video.encode(frame), *video.encode()])
     return path
+
+
+def passing_object(seed):
+    """Return the frames of a fixed camera by time, from 0 to 1. A red or blue disc passes, on nearly the same path."""
+    rng = np.random.default_rng(seed)
+    scene = cv2.resize(np.random.default_rng(0).integers(60, 160, (6, 8, 3), np.uint8), (160, 112))
+    x, y, radius = np.array([10, 56, 14]) + rng.uniform(-1, 1, 3) * [4, 4, 1.5]
+
+    def frame(time):
+        center, color = (round(16 * (x + 140 * time)), round(16 * y)), (230, 60, 40)[:: 1 if seed % 2 else -1]
+        image = cv2.circle(scene.copy(), center, round(16 * radius), color, -1, cv2.LINE_AA, shift=4)
+        return (image + rng.integers(-3, 4, image.shape)).astype(np.uint8)
+
+    return frame
+
+
+def write_frames(path, frames, *, fps=10, x264=""):
+    """Write RGB frames as H.264, given by their time stamps."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    with av.open(str(path), "w") as file:
+        video = file.add_stream("libx264", rate=fps, options={"x264-params": x264, "preset": "veryfast"})
+        (video.height, video.width, _), video.thread_count = frames[0].shape, 1
+        for stamp, pixels in frames.items():
+            frame = av.VideoFrame.from_ndarray(np.ascontiguousarray(pixels), format="rgb24")
+            frame.pts = stamp
+            file.mux(video.encode(frame))
+        file.mux(video.encode())
+    return path
