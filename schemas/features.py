@@ -25,18 +25,19 @@ StoredModality = Literal["rgb", "flow", "logmel", "waveform"]
 STORED_MODALITIES: tuple[StoredModality, ...] = get_args(StoredModality)
 """All modalities that can be computed from a media file. The waveform is for pre-trained encoders of audio."""
 
-FORMAT_VERSION = 8
+FORMAT_VERSION = 9
 """Format of new datasets. Increase it when the code stores other values or another layout for the same spec.
 
     3    release 0.1.0
     4    other time stamps, tracks, orientation and colors for files that format 3 misread
     5    other time stamps for copied videos, and other shapes for television, where format 4 misread them
     8    HDR video is converted to SDR; `RgbSpec.max_frames` and `WaveformSpec.max_duration_s`
+    9    highlights of HDR roll off, and HDR images are converted too
 
 The format belongs to the dataset: whatever is added to a dataset is decoded in its format.
 """
 
-READABLE_FORMATS = (3, 4, 5, 8)
+READABLE_FORMATS = (3, 4, 5, 8, 9)
 """Formats that can be read and completed."""
 
 KEPT_FORMAT = 5
@@ -50,6 +51,12 @@ It changes how images are stored, not how media files are decoded. So its featur
 
 PAIRS_FORMAT = 7
 """The same for a directory with `FlowSpec.pairs`, whose flow does not follow its frames."""
+
+SPARSE_FORMAT = 8
+"""The same for a directory with bursts or excerpts."""
+
+ToneMapping = Literal["none", "clip", "bt2390"]
+"""How HDR becomes SDR (`gblend.pipelines.decoding.hdr`)."""
 
 H264: dict[str, Any] = {"key_frame_interval": 16, "preset": "veryfast", "pixel_format": "yuv420p", "matrix": "bt601"}
 """Parameters of the codec ``h264``. Every key frame has the stream's headers, and there are no B-frames."""
@@ -67,6 +74,13 @@ SPEC_KEY = b"gblend.feature"
 def fingerprint_of(values: Any) -> str:
     """Return the SHA-256 of JSON values."""
     return hashlib.sha256(json.dumps(values, sort_keys=True).encode()).hexdigest()
+
+
+def tone_mapping(format_version: int, *, is_image: bool = False) -> ToneMapping:
+    """Return how the datasets of a format, and their models, convert HDR."""
+    if format_version >= 9:
+        return "bt2390"
+    return "clip" if format_version == 8 and not is_image else "none"
 
 
 def key_frame_before(frame: int) -> int:
@@ -226,10 +240,10 @@ class FeatureSpec:
         """The oldest format of a dataset directory that can hold these features.
 
         >>> FeatureSpec().directory_format, FeatureSpec(flow=FlowSpec(downscale=4), format_version=5).directory_format
-        (8, 6)
+        (9, 6)
         """
-        if self.format_version == FORMAT_VERSION or self.is_sparse:
-            return FORMAT_VERSION
+        if self.format_version >= SPARSE_FORMAT or self.is_sparse:
+            return max(self.format_version, SPARSE_FORMAT)
         if self.flow.pairs:
             return PAIRS_FORMAT
         return COMPACT_FORMAT if self.rgb.codec == "h264" or self.flow.downscale > 1 else self.format_version

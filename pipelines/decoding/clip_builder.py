@@ -10,6 +10,7 @@ from av.error import FFmpegError
 from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest, ClipResult, DecodeLimits, Medium
 from gblend.pipelines.decoding.errors import BadSpanError, DecodeError, TooLongError, at_stage
 from gblend.pipelines.decoding.frame_sampler import MAX_STILL_S, DecodedVideo, FrameSampler, Selection
+from gblend.pipelines.decoding.hdr import NOT_CONVERTED
 from gblend.pipelines.decoding.media_file import MediaFile
 from gblend.pipelines.decoding.mono_audio import AudioJoiner, DecodedAudio
 from gblend.pipelines.decoding.pair_sampler import SAMPLE_RATE_HZ, PairRequest
@@ -274,7 +275,7 @@ class ClipBuilder:
         if self.video is not None and self.video.is_reshaped:
             yield ClipNote(what="frames squeezed, because their shape changes within the clip")
         if self.video is not None and self.video.keeps_hdr:
-            yield ClipNote(what="HDR colors stored without tone mapping")
+            yield ClipNote(what=NOT_CONVERTED)
         if MAX_LOST_AUDIO_S < (cut_s := self.span_s - duration_s) < np.inf and self._stored_duration_s is None:
             yield ClipNote(kind="cut-at-end", what="clip cut, because the file ends before it", amount=cut_s, unit="s")
         if self._file is not None:

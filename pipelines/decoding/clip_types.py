@@ -28,8 +28,8 @@ from gblend.schemas.tables import Stage
 class DecodeLimits:
     """What one clip may cost."""
 
-    max_pixels: int = 40_000_000
-    """Pixels of a source frame; 8K UHD has 33 million."""
+    max_pixels: int = 250_000_000
+    """Pixels of a source frame or an image. The largest photos of phones have 200 million."""
     max_stored_side_px: int = 32_000
     """Longer side of a stored frame. JPEG allows 65,500, and a flow image is twice as high as its frame. Without this
     limit a file of 3 KB that declares frames of 16000 x 16 px would take gigabytes after scaling."""
@@ -68,7 +68,7 @@ SILENT_PEAK = 1e-4
 
 IMAGE_EXTENSIONS = (
     *(".jpg", ".jpeg", ".jpe", ".jfif", ".png", ".apng", ".webp", ".bmp", ".tif", ".tiff"),
-    *(".avif", ".heic", ".heif", ".jp2", ".ppm", ".pgm"),
+    *(".avif", ".heic", ".heif", ".hif", ".jp2", ".ppm", ".pgm"),
 )
 """Extensions of images, in lower case. An image is a video with one frame."""
 
@@ -177,6 +177,8 @@ class EncodedClip:
     """One row for each modality computed. If the clip lacks a modality, all values but ``clip_id`` are null."""
     notes: Notes = ()
     """Damage and missing streams, for the ledger."""
+    dense_rgb: pa.RecordBatch | None = None
+    """Beside bursts, the row with all frames at ``rgb.fps``, for a prediction whose encoders read both."""
 
     @property
     def note(self) -> str | None:

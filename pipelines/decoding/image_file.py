@@ -6,9 +6,11 @@ the colors of print. Transparent parts are white, as on a page.
 Names tell images from videos. Only for GIF, which can be either, the number of frames does.
 """
 
+import re
 import warnings
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
@@ -30,13 +32,17 @@ from gblend.pipelines.decoding.clip_types import (
 from gblend.pipelines.decoding.errors import BadSpanError, TooLargeError, UnreadableError
 from gblend.pipelines.decoding.file_contents import A_DAMAGED_VIDEO, AN_IMAGE, describe_file
 from gblend.pipelines.decoding.frame_sampler import DecodedVideo, check_size, check_stored_size
+from gblend.pipelines.decoding.hdr import HDR_TRANSFERS, NOT_CONVERTED
 from gblend.pipelines.decoding.scaler import Scaler
 from gblend.pipelines.decoding.stored_shape import scaled_size
 from gblend.schemas.clip_notes import ClipNote
-from gblend.schemas.features import FORMAT_VERSION, RgbSpec
+from gblend.schemas.features import FORMAT_VERSION, RgbSpec, tone_mapping
 
 # libheif turns an image upright, and removes the orientation from its Exif.
 register_heif_opener(thumbnails=False, depth_images=False, aux_images=False, decode_threads=1)
+
+if Image.MAX_IMAGE_PIXELS is not None:  # Pillow's own limit is below what some phones write.
+    Image.MAX_IMAGE_PIXELS = max(Image.MAX_IMAGE_PIXELS, DecodeLimits().max_pixels)
 
 FORMATS = ("JPEG", "PNG", "WEBP", "GIF", "BMP", "TIFF", "AVIF", "HEIF", "JPEG2000", "PPM")
 """Formats that are read, by Pillow's names. Others start programs, or are too rare to be worth the risk."""
@@ -62,6 +68,18 @@ SPARE = 4
 """A JPEG is decoded at a smaller size if its sides are still so many times as long as stored. On a photo of 10
 megapixels, that changes the stored values by 1 of 256 on average and takes a fifteenth of the time."""
 
+LARGE_PIXELS, REDUCIBLE_MODES = 40_000_000, ("RGB", "RGBA", "L", "LA", "CMYK")
+"""A larger image is reduced right after decoding, because every further step copies it."""
+
+HEADER_BYTES = 1 << 16
+
+COLOR_TAGS = {
+    "AVIF": re.compile(rb"colr(?:nclx\0(.)\0(.)|prof|rICC)", re.DOTALL),
+    "PNG": re.compile(rb"\0\0\0\x04cICP(.)(.)|IDAT", re.DOTALL),
+}
+"""The first match has the primaries and the transfer function, which Pillow does not tell, or shows that there are
+none. Later ones are those of a gain map."""
+
 UNREADABLE = {
     AN_IMAGE: "an image that is damaged at its start; download it again",
     A_DAMAGED_VIDEO: "a video, not an image; end its name as that of one, such as .mp4",
@@ -71,6 +89,17 @@ UNREADABLE = {
 
 Pixels = UInt8[np.ndarray, "height width 3"]
 """Channels are red, green, blue."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class UprightImage:
+    """A decoded image without transparency."""
+
+    pixels: Pixels
+    notes: tuple[str, ...]
+    """For the ledger."""
+    hdr_colors: tuple[int, int] | None
+    """FFmpeg's values for the primaries and the transfer function; None for SDR."""
 
 
 def is_image(path: str, uri: str, *, format_version: int = FORMAT_VERSION) -> bool:
@@ -95,22 +124,27 @@ def measure_image(path: str) -> VideoLength:
 
 
 def decode_image(
-    path: str, clips: Sequence[ClipRequest], *, rgb: RgbSpec, limits: DecodeLimits
+    path: str, clips: Sequence[ClipRequest], *, rgb: RgbSpec, limits: DecodeLimits, format_version: int = FORMAT_VERSION
 ) -> Iterator[ClipResult[DecodedClip]]:
     """Yield the clips of an image, as `gblend.pipelines.decoding.decode_frames.decode_clips` does those of a video.
 
     A clip lasts as long as one stored frame.
     """
-    pixels, notes = read_image(path, limits, side_px=SPARE * max(rgb.fixed_size_px or (rgb.short_side_px,)))
+    image = read_image(path, limits, side_px=SPARE * max(rgb.fixed_size_px or (rgb.short_side_px,)))
     height, width = scaled_size(
-        height=pixels.shape[0],
-        width=pixels.shape[1],
+        height=image.pixels.shape[0],
+        width=image.pixels.shape[1],
         pixel_aspect=1.0,
         short_side_px=rgb.short_side_px,
         fixed_size_px=rgb.fixed_size_px,
     )
     check_stored_size(1, height, width, limits)
-    frame = Scaler().scaled(VideoFrame.from_ndarray(pixels, format="rgb24"), (height, width))
+    source, notes = VideoFrame.from_ndarray(image.pixels, format="rgb24"), image.notes
+    if image.hdr_colors is not None and tone_mapping(format_version, is_image=True) == "none":
+        notes += (NOT_CONVERTED,)
+    elif image.hdr_colors is not None:
+        source.color_primaries, source.color_trc = image.hdr_colors
+    frame = Scaler(format_version=format_version).scaled(source, (height, width))
     clip = DecodedClip(
         duration_s=1 / rgb.fps,
         video=DecodedVideo(frames=(frame,), pts_s=np.zeros(1)),
@@ -123,8 +157,8 @@ def decode_image(
         yield ClipResult(index=index, outcome=late if request.start_s else clip)
 
 
-def read_image(path: str, limits: DecodeLimits, *, side_px: int) -> tuple[Pixels, tuple[str, ...]]:
-    """Return an image upright and without transparency, and notes for the ledger. The size is checked first.
+def read_image(path: str, limits: DecodeLimits, *, side_px: int) -> UprightImage:
+    """Decode an image. The size is checked first.
 
     A JPEG may be decoded at a half, a quarter or an eighth of its size, which is much faster. Its sides are then still
     at least ``side_px`` long.
@@ -135,7 +169,9 @@ def read_image(path: str, limits: DecodeLimits, *, side_px: int) -> tuple[Pixels
             image.draft(None, (side_px, side_px))
             # Phones store a second image, such as one of the depth, in what is a JPEG to everyone else.
             is_series = image.format != "MPO" and getattr(image, "is_animated", False)
-            pixels, notes = _to_rgb(image)
+            hdr_colors = _hdr_colors(image, path)
+            is_large = image.width * image.height > LARGE_PIXELS and image.mode in REDUCIBLE_MODES
+            pixels, notes = _to_rgb(image.reduce(max(1, min(image.size) // side_px)) if is_large else image)
             turn = TURNS.get(_orientation(image))
     except Image.DecompressionBombError as error:
         raise TooLargeError(f"Pillow reads no image with so many pixels ({error})") from error
@@ -146,7 +182,18 @@ def read_image(path: str, limits: DecodeLimits, *, side_px: int) -> tuple[Pixels
         raise UnreadableError(f"the image is damaged, or of a rare kind: {error}") from error
     if turn is not None:
         pixels = np.asarray(Image.fromarray(pixels).transpose(turn))
-    return pixels, (*notes, *(["only the first image of several in a file stored"] if is_series else []))
+    notes += ("only the first image of several in a file stored",) if is_series else ()
+    return UprightImage(pixels=pixels, notes=notes, hdr_colors=hdr_colors)
+
+
+def _hdr_colors(image: Any, path: str) -> tuple[int, int] | None:
+    profile = image.info.get("nclx_profile", {}) if image.format == "HEIF" else {}
+    primaries, transfer = profile.get("color_primaries", 0), profile.get("transfer_characteristics", 0)
+    if image.format in COLOR_TAGS:
+        with open(path, "rb") as file:
+            if (tag := COLOR_TAGS[image.format].search(file.read(HEADER_BYTES))) and tag[1]:
+                primaries, transfer = ord(tag[1]), ord(tag[2])
+    return (primaries, transfer) if transfer in HDR_TRANSFERS else None
 
 
 def _orientation(image: Any) -> int:

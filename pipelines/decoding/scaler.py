@@ -1,14 +1,16 @@
 """Scale decoded frames, turn them upright, and convert their colors."""
 
+from fractions import Fraction
 from typing import Any
 
 import numpy as np
+from av.filter import Graph
 from av.sidedata.sidedata import Type as SideDataType
 from av.video.reformatter import Colorspace, Interpolation, VideoReformatter
 from jaxtyping import UInt8
 
 from gblend.pipelines.decoding.hdr import HDR_TRANSFERS, to_sdr
-from gblend.schemas.features import FORMAT_VERSION
+from gblend.schemas.features import FORMAT_VERSION, tone_mapping
 
 Frame = UInt8[np.ndarray, "height width 3"]
 """Channels are blue, green, red: OpenCV expects this order, and FFmpeg scales to it in half the time."""
@@ -20,6 +22,9 @@ HD_WIDTH_PX, SD_HEIGHT_PX = 1280, 576
 """Frames at least this wide, or higher than this, are HD. Players then assume the colors of HD television (BT.709), as
 FFmpeg does not."""
 
+SIDE_DATA_TYPES = 64
+"""FFmpeg 8 has about half as many."""
+
 
 class Scaler:
     """Scales and rotates frames. All clips of a file share one scaler, because a new reformatter is expensive."""
@@ -27,7 +32,8 @@ class Scaler:
     def __init__(self, *, format_version: int = FORMAT_VERSION) -> None:
         """Create a scaler. In datasets of format 3, mirrored videos stay so, and HD has the colors of SD."""
         self._format_version = format_version
-        self.converts_hdr = format_version >= 8
+        self.converts_hdr = tone_mapping(format_version) != "none"
+        self._rolls_off = tone_mapping(format_version) == "bt2390"
         self._reformatters = {name: VideoReformatter() for name in ("bgr24", "rgb48le", "gray")}
         self._source: Any = None
         self._size = (0, 0)
@@ -40,7 +46,8 @@ class Scaler:
         if frame is not self._source or size != self._size:
             if self.converts_hdr and frame.color_trc in HDR_TRANSFERS:
                 hdr = self._upright(frame, size, "rgb48le")
-                self._scaled = to_sdr(hdr, transfer=frame.color_trc, primaries=frame.color_primaries)[..., ::-1].copy()
+                sdr = to_sdr(hdr, transfer=frame.color_trc, primaries=frame.color_primaries, rolls_off=self._rolls_off)
+                self._scaled = sdr[..., ::-1].copy()
             else:
                 self._scaled = self._upright(frame, size, "bgr24")
             self._source, self._size = frame, size
@@ -74,7 +81,7 @@ class Scaler:
         """Tell whether a frame is stored mirrored. The matrix is read again only if the rotation has changed."""
         if frame.rotation != self._rotation:
             self._rotation = frame.rotation
-            data = frame.side_data.get(SideDataType.DISPLAYMATRIX)
+            data = _side_data(frame).get(SideDataType.DISPLAYMATRIX)
             self._mirrored = data is not None and is_mirrored(np.frombuffer(data, np.int32))
         return self._mirrored
 
@@ -93,6 +100,19 @@ class PixelShape:
         if self._may_change and frame.key_frame and self._codec.sample_aspect_ratio != self._coded:
             self._coded = self._codec.sample_aspect_ratio
             self.aspect = float(self._coded or 1) or 1.0
+
+
+def _side_data(frame: Any) -> Any:
+    """Return the side data of a frame. PyAV 18 raises for a type that it has no name for, such as Exif or a view id."""
+    try:
+        return frame.side_data
+    except ValueError:
+        graph, unnamed = Graph(), set(range(SIDE_DATA_TYPES)) - {each.value for each in SideDataType}
+        source = graph.add_buffer(width=frame.width, height=frame.height, format=frame.format, time_base=Fraction(1))
+        filters = [graph.add("sidedata", f"mode=delete:type={number}") for number in sorted(unnamed)]
+        graph.link_nodes(source, *filters, graph.add("buffersink")).configure()
+        graph.push(frame)
+        return graph.pull().side_data
 
 
 def _to_array(plane: Any, pixel_format: str) -> np.ndarray:

@@ -56,7 +56,9 @@ def make_clips(request: SourceRequest, job: DecodeJob) -> Iterator[ClipResult[En
         file = local_media(job.videos, request.uri, max_bytes=limits.max_file_bytes, follow_links=job.follow_links)
         with file as path, at_stage("video"):
             if is_image(path, request.uri, format_version=features.format_version):
-                decoded = decode_image(path, request.clips, rgb=features.rgb, limits=limits)
+                decoded = decode_image(
+                    path, request.clips, rgb=features.rgb, limits=limits, format_version=features.format_version
+                )
             else:
                 decoded = decode_clips(
                     path,

@@ -96,7 +96,7 @@ def test_one_worker_that_adds_modalities_one_by_one_writes_the_same_bytes(folder
     for features in (*steps, FeatureSpec(modalities=("logmel",), rgb=RGB)):
         run(config(folder / "videos", tmp_path, NAMES, features=features, clips_per_shard=1))
     assert contents(tmp_path / "data") == contents(folder / "data")
-    assert json.loads((tmp_path / "data/dataset.json").read_text())["format_version"] == 8
+    assert json.loads((tmp_path / "data/dataset.json").read_text())["format_version"] == 9
 
 
 def test_the_bytes_do_not_depend_on_the_instruction_set(monkeypatch):

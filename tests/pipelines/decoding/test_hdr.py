@@ -1,4 +1,4 @@
-"""HDR copies of a scene give the frames of the scene in SDR."""
+"""HDR copies of a scene keep its shadows, its colors and the detail of its highlights."""
 
 import cv2
 import numpy as np
@@ -20,9 +20,9 @@ def decode(path, **settings):
 
 
 @pytest.mark.parametrize("transfer", [16, 18])
-def test_hdr_is_converted_only_in_new_datasets(tmp_path, transfer):
+def test_hdr_keeps_its_conversion_in_datasets_of_earlier_formats(tmp_path, transfer):
     sdr, hdr = (write_colors(tmp_path / f"{each}.mp4", COLORS, transfer=each) for each in (1, transfer))
-    new, old = decode(hdr), decode(hdr, format_version=5)
+    new, old = decode(hdr, format_version=8), decode(hdr, format_version=5)
     assert cv2.PSNR(new.video.frames[0], decode(sdr).video.frames[0]) > 35
     assert cv2.PSNR(old.video.frames[0], decode(sdr).video.frames[0]) < 25
     assert (note_texts(new), note_texts(old)) == ((), ("HDR colors stored without tone mapping",))
@@ -33,4 +33,26 @@ def test_hdr_is_converted_only_in_new_datasets(tmp_path, transfer):
 @pytest.mark.parametrize("transfer", [16, 18])
 def test_highlights_keep_their_color(tmp_path, transfer):
     sky = write_colors(tmp_path / "sky.mp4", np.full((360, 640, 3), (240, 320, 400)), transfer=transfer)
-    assert decode(sky).video.frames[0][9, 9, ::-1].tolist() == pytest.approx([153, 204, 255], abs=3)
+    pixel = decode(sky).video.frames[0][9, 9, ::-1]
+    assert pixel / pixel.max() == pytest.approx([0.6, 0.8, 1], abs=0.015)
+
+
+def eetf_level(nits):
+    """The gray of SDR, by the formulas as BT.2390 prints them."""
+    power = (np.array([nits, 203]) / 10_000) ** (2610 / 16384)
+    signal, peak = ((3424 / 4096 + 2413 / 128 * power) / (1 + 2392 / 128 * power)) ** (2523 / 32)
+    knee = 1.5 * peak - 0.5
+    if (t := (signal - knee) / (1 - knee)) > 0:
+        signal = (2 * t**3 - 3 * t**2 + 1) * knee + (t**3 - 2 * t**2 + t) * (1 - knee) + (3 * t**2 - 2 * t**3) * peak
+    root = signal ** (32 / 2523)
+    return 255 * (10_000 / 203 * ((root - 3424 / 4096) / (2413 / 128 - 2392 / 128 * root)) ** (16384 / 2610)) ** (
+        1 / 2.4
+    )
+
+
+@pytest.mark.parametrize("transfer", [16, 18])
+def test_highlights_roll_off_as_in_bt2390(tmp_path, transfer):
+    nits = np.array([2, 20, 100, 203, 300, 450, 650, 1000])
+    bars = np.broadcast_to((255 * (nits / 203) ** (1 / 2.4)).repeat(32)[:, None], (128, 256, 3))
+    levels = decode(write_colors(tmp_path / "bars.mp4", bars, transfer=transfer)).video.frames[0][64, 16::32, 1]
+    assert levels.tolist() == pytest.approx([*map(eetf_level, nits)], abs=1.5)

@@ -3,11 +3,14 @@
 import io
 import struct
 import zlib
+from fractions import Fraction
 from typing import Any
 
+import av
 import numpy as np
 import pytest
-from PIL import Image
+from PIL import Image, ImageOps
+from PIL.PngImagePlugin import PngInfo
 
 from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest, DecodeJob, DecodeLimits, SourceRequest
 from gblend.pipelines.decoding.errors import TooLargeError
@@ -119,7 +122,7 @@ def jpeg():
     ("name", "data", "reason", "message"),
     [
         ("bomb.png", png(60_000, 60_000), "too-large", "so many pixels"),
-        ("large.png", png(13_000, 7_500), "too-large", "frames of 13000 x 7500 exceed"),
+        ("large.png", png(20_000, 15_000), "too-large", "frames of 20000 x 15000 exceed"),
         ("thin.png", png(1, 3_000_000), "too-large", "exceed 32000 pixels a side"),
         ("cut.jpg", jpeg()[:400], "unreadable", "damaged"),
         ("empty.jpg", b"", "unreadable", "empty"),
@@ -148,3 +151,49 @@ def test_heic_has_the_limits_of_other_images(tmp_path):
         read_image(str(path), DecodeLimits(max_pixels=4000), side_px=16)
     path.write_bytes(path.read_bytes()[:-30])
     assert decode(tmp_path, path.name).reason == "unreadable"
+
+
+@pytest.mark.parametrize(("name", "size"), [("a.jpg", (16_320, 12_240)), ("a.tif", (8064, 6048))])
+def test_the_largest_photos_of_phones_are_read(tmp_path, name, size):
+    IMAGE.getchannel("R").resize(size, Image.Resampling.NEAREST).save(tmp_path / name, exif=exif(3))
+    (frame,) = frames(decode(tmp_path, name))
+    assert frame[8, [2, -2], 0].tolist() == pytest.approx([0, 220], abs=3)
+
+
+def write_gray(path, level, *, transfer):
+    image, tags = Image.new("RGB", (64, 64), (level,) * 3), PngInfo()
+    if path.suffix == ".png":
+        tags.add(b"cICP", bytes([9, transfer, 0, 1]))
+        image.save(path, pnginfo=tags)
+    elif path.suffix == ".avif":
+        image.save(path, quality=100)
+        start, tag, rest = path.read_bytes().partition(b"colrnclx")
+        path.write_bytes(start + tag + bytes([0, 9, 0, transfer]) + rest[4:])
+    else:
+        image.save(path, "HEIF", quality=95, color_primaries=9, transfer_characteristics=transfer)
+
+
+@pytest.mark.parametrize("name", ["a.heic", "a.HIF", "a.avif", "a.png"])
+@pytest.mark.parametrize(("transfer", "level", "converted"), [(16, 148, 198), (18, 148, 157), (13, 148, 148)])
+def test_hdr_photos_are_converted_in_new_datasets_and_noted_in_others(tmp_path, name, transfer, level, converted):
+    write_gray(tmp_path / name, level, transfer=transfer)
+    new, old = (decode(tmp_path, name, version=version) for version in (9, 8))
+    assert [frames(each)[0].mean() for each in (new, old)] == pytest.approx([converted, level], abs=3)
+    assert ["HDR" in each.note for each in (new, old)] == [False, transfer != 13]
+
+
+@pytest.mark.parametrize("orientation", [1, 2, 5, 6])
+def test_photos_with_exif_in_a_video_are_upright(tmp_path, orientation):
+    (tags := exif(orientation))[271] = "Maker"
+    IMAGE.save(photo := io.BytesIO(), "JPEG", exif=tags)
+    with av.open(str(tmp_path / "lapse.avi"), "w") as file:
+        stream = file.add_stream("mjpeg", rate=5, width=80, height=60, pix_fmt="yuvj420p")
+        for number in range(3):
+            packet = av.Packet(photo.getvalue())
+            packet.stream, packet.time_base, packet.pts, packet.dts = stream, Fraction(1, 5), number, number
+            file.mux(packet)
+    frame = frames(decode(tmp_path, "lapse.avi"))[0]
+    assert (
+        np.abs(np.asarray(ImageOps.exif_transpose(Image.open(photo)).resize(frame.shape[1::-1]), int) - frame).mean()
+        < 12
+    )

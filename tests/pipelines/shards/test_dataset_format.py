@@ -82,7 +82,7 @@ def test_redo_does_not_decode_a_dataset_of_format_5_again(manifest, tmp_path):
 def test_a_dataset_that_was_replaced_only_in_part_is_refused(manifest, tmp_path):
     write(manifest, config(tmp_path, OLD))
     write(manifest, config(tmp_path, NEW), shards=[0])
-    with pytest.raises(ChangedDatasetError, match=r"train/00001: format_version: 3 there, 8 now; .*--on-change redo"):
+    with pytest.raises(ChangedDatasetError, match=r"train/00001: format_version: 3 there, 9 now; .*--on-change redo"):
         scan(manifest, config(tmp_path, NEW))
 
 
