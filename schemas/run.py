@@ -39,6 +39,9 @@ CHECKPOINT_FILE, REFIT_FILE, OUTPUTS_FILE = "checkpoint.pt", "refit.pt", "predic
 STATE_DIRECTORY, LAST_FINITE_FILE = "state", "last_finite.pt"
 LOSSES_FILE, REPORT_FILE = "losses.npz", "report.html"
 
+AUTO_DATA = "data"
+"""The dataset in the directory of `auto`."""
+
 RUN_FILES = frozenset(
     {CONFIG_FILE, RESULT_FILE, HOLDOUT_FILE, INPUTS_FILE, DATA_FILE, HISTORY_FILE, WEIGHTS_FILE, STEPS_FILE}
     | {CHECKPOINT_FILE, REFIT_FILE, OUTPUTS_FILE, LOSSES_FILE, LAST_FINITE_FILE, STATE_DIRECTORY, REPORT_FILE}

@@ -11,7 +11,7 @@ from typing import Any, Literal, Self
 
 from gblend.data.embedding_options import DEFAULT_OPTIONS, EmbeddingOptions
 from gblend.schemas import DatasetInfo
-from gblend.schemas.features import StoredModality
+from gblend.schemas.features import FeatureSpec, StoredModality
 from gblend.storage.dataset_files import read_done
 from gblend.storage.files import Store
 
@@ -96,6 +96,8 @@ class EmbeddingSource(SpeechSource):
     """The modality that it reads, if that is not the usual one of its library (`modality_read_by`)."""
     options: EmbeddingOptions = DEFAULT_OPTIONS
     """How it is applied."""
+    dense_frames: bool = False
+    """Whether it has read all frames at ``rgb.fps`` from the videos, in place of the bursts of its dataset."""
 
     @classmethod
     def from_json(cls, values: Mapping[str, Any]) -> Self:
@@ -128,6 +130,10 @@ class EmbeddingSource(SpeechSource):
         if self.recogniser:
             return "waveform"
         return "text" if self.column else self.extracts_from or self.modality or modality_read_by(self.encoder)
+
+    def features_read(self, stored: FeatureSpec) -> FeatureSpec:
+        """Return how clips are decoded for the encoder, given the features of its dataset."""
+        return stored.as_dense() if self.dense_frames else stored
 
     def embed_command(self, *, data: str, name: str) -> str:
         """Return the command that makes the same modality for all clips of a dataset."""

@@ -85,8 +85,7 @@ def load_clip_encoder(
     if is_extractor(name):
         options.require_only((), encoder=f"{name}, an extractor")
         return _load_extractor(name, features, device)
-    library, _, model = name.partition(":")
-    if modality_read_by(name) == "rgb" or (library == "transformers" and reads_images(model)):
+    if reads_frames(name):
         _require(features, "rgb", name, "")
         images = load_encoder(name, device=torch.device(device), options=options)
 
@@ -133,6 +132,14 @@ def load_clip_encoder(
         identity=audio.identity,
         recipe={"piece_s": audio.chunk_s},
     )
+
+
+def reads_frames(name: str) -> bool:
+    """Tell whether an encoder or an extractor reads ``rgb``, without loading its weights."""
+    if is_extractor(name):
+        return import_extractor(name).reads == "rgb"
+    library, _, model = name.partition(":")
+    return modality_read_by(name) == "rgb" or (library == "transformers" and reads_images(model))
 
 
 def _load_extractor(name: str, features: FeatureSpec, device: str) -> ClipEncoder:

@@ -17,12 +17,14 @@ from gblend.data.embedding_source import UNKNOWN, EmbeddingSource, modality_read
 from gblend.data.shard_reader import ClipReader
 from gblend.data.stored_clip import StoredClip
 from gblend.embedding.clip_encoder import load_clip_encoder, load_clip_text_encoder
+from gblend.embedding.dense_frames import DenseShards, lacks_frames, videos_of_auto
 from gblend.embedding.finished_dataset import EmbedShards, FinishedDataset, ShardColumn, embed_here
 from gblend.errors import InputError
 from gblend.pipelines.shards.tensors import TensorStatistics, join_tensor_specs, tensor_table
 from gblend.pipelines.tensor_files import TensorColumn
 from gblend.process.durations import Step
 from gblend.process.system import expect_large_tensors
+from gblend.schemas.bursts import FRAME_INTERVAL_S
 from gblend.schemas.checks import require
 from gblend.schemas.layout import ShardDone, feature_file
 from gblend.schemas.tensor import TensorForm, require_custom_name, tensor_schema
@@ -57,6 +59,8 @@ class EmbedConfig:
     """Threads that decode and scale frames while the encoder works."""
     on_change: Literal["refuse", "redo"] = "refuse"
     """Whether to refuse or replace a modality of this name that another encoder made."""
+    videos: str = ""
+    """Root of the videos, if frames are decoded from them (`gblend.embedding.dense_frames`)."""
 
     def __post_init__(self) -> None:
         check_url(self.data)
@@ -77,12 +81,13 @@ class ShardEmbedder:
         self.config = config
         self.info = read_dataset_info(config.data)
         self._texts = ClipTexts(config.data, self.info, config.text) if config.text else None
+        self.dense = DenseShards(config.data, config.videos) if config.videos else None
         if config.text:
             self._encoder = load_clip_text_encoder(config.encoder, device=config.device, batch_size=config.batch_size)
             return
         self._encoder = load_clip_encoder(
             config.encoder,
-            self.info.features,
+            self.info.features.as_dense() if config.videos else self.info.features,
             device=config.device,
             fps=config.fps,
             options=config.options,
@@ -103,7 +108,11 @@ class ShardEmbedder:
         config, identity = self.config, self._encoder.identity
         if self._encoder.extract is not None and self._encoder.reads != "text":
             return EmbeddingSource(
-                encoder=config.encoder, weights_sha256=identity.sha256, fps=0.0, extracts_from=self._encoder.reads
+                encoder=config.encoder,
+                weights_sha256=identity.sha256,
+                fps=0.0,
+                extracts_from=self._encoder.reads,
+                dense_frames=bool(config.videos),
             )
         fps = 0.0 if config.text else config.fps
         speech = {} if self._texts is None or self._texts.speech is None else asdict(self._texts.speech)
@@ -117,6 +126,7 @@ class ShardEmbedder:
             column=config.text,
             modality=None if reads == "text" or reads == modality_read_by(config.encoder) else reads,
             options=replace(config.options, frames=self._encoder.frames or config.options.frames),
+            dense_frames=bool(config.videos),
             **speech,
         )
 
@@ -143,6 +153,8 @@ class ShardEmbedder:
     def make(self, shard: str, clips: Iterable[StoredClip], clip_ids: Any) -> ShardColumn:
         """Return the features of one shard."""
         texts = None if self._texts is None else self._texts.of(shard)
+        if self.dense is not None:  # Reading the stored clips lets the caller stop between two.
+            clips = (dense for _, dense in zip(clips, self.dense.clips(shard), strict=True))
         tensors: list[np.ndarray | None] = []
         try:
             tensors.extend(self._encoder.encode(clips if texts is None else texts))
@@ -195,6 +207,7 @@ def embed_dataset(config: EmbedConfig, *, step: Step, embed_shards: EmbedShards 
     """Write ``<name>.arrow`` into every shard, in this process or by ``embed_shards``, then update ``dataset.json``."""
     dataset, name = FinishedDataset(config.data), config.name
     dataset.require_no_text(name)
+    config = _with_videos(config, dataset)
     embedder, done = ShardEmbedder(config), dataset.done
     counts = [of_split.get(embedder.reads) for of_split in dataset.info.present.values()]
     if not config.text and counts and not any(count is None or count for count in counts):
@@ -202,6 +215,8 @@ def embed_dataset(config: EmbedConfig, *, step: Step, embed_shards: EmbedShards 
     if embedder.crops_frames:
         logger.info(f"{config.encoder} reads the centre of each frame; --no-crop reads whole frames")
     kept = {shard for shard, document in done.items() if embedder.is_done(shard, document)}
+    if embedder.dense is not None:
+        embedder.dense.require_videos(done.keys() - kept)
     _remove_other(dataset, embedder.source, config, kept=kept)
     dataset.complete(embedder, embed_shards, kept=kept, step=step)
     of_name = {shard: replace(document, specs={name: document.specs[name]}) for shard, document in done.items()}
@@ -216,6 +231,30 @@ def embed_dataset(config: EmbedConfig, *, step: Step, embed_shards: EmbedShards 
     )
 
 
+def _with_videos(config: EmbedConfig, dataset: FinishedDataset) -> EmbedConfig:
+    """Name the videos if the encoder needs them. A modality that has begun keeps its frames, unless it is redone."""
+    begun = next(filter(None, (_source(done, config.name) for done in dataset.done.values())), None)
+    kept = begun if config.on_change == "refuse" else None
+    is_dense = kept is not None and kept.dense_frames
+    if config.text or not (is_dense or lacks_frames(dataset, config.encoder, fps=config.fps, options=config.options)):
+        return config
+    videos, rgb = config.videos or videos_of_auto(config.data), dataset.info.features.rgb
+    if videos and (kept is None or is_dense):
+        logger.info(f"the dataset stores fewer frames than {config.encoder} reads, so they are decoded from {videos}")
+        return replace(config, videos=videos)
+    if is_dense:
+        raise InputError(
+            f"{config.name!r} was made from videos that only the directory of `gblend auto` knows; move {config.data} "
+            "back into it, or choose another --name"
+        )
+    remedy = "add --on-change redo" if videos else "preprocess the videos without --rgb.max-frames"
+    logger.warning(
+        f"{config.name!r} is made of the stored frames, one for every {FRAME_INTERVAL_S:g} s and at most "
+        f"{rgb.max_frames}, which are fewer than {config.encoder} asks for; to get all, {remedy}"
+    )
+    return config
+
+
 def _source(done: ShardDone, name: str) -> EmbeddingSource | None:
     """Return how the features of a shard were made; None if it has none."""
     source = done.specs.get(name, {}).get("source") if feature_file(name) in done.sizes else None
@@ -224,7 +263,7 @@ def _source(done: ShardDone, name: str) -> EmbeddingSource | None:
 
 def _is_same(source: EmbeddingSource, other: EmbeddingSource) -> bool:
     """Whether both make the same modality. Another column of text makes another one."""
-    return source.is_same(other) and source.column == other.column
+    return source.is_same(other) and (source.column, source.dense_frames) == (other.column, other.dense_frames)
 
 
 def _remove_other(

@@ -90,6 +90,15 @@ def embed_here(work: ShardWork, shards: Sequence[str]) -> Iterator[tuple[str, Sh
     return ((shard, write_column(work, shard)) for shard in shards)
 
 
+def used_clips(data: str, info: DatasetInfo) -> dict[tuple[str, int], str]:
+    """Return `FinishedDataset.used_clips`, for workers, which must not clean the directory up."""
+    clips = {}
+    for split in info.splits:
+        index = open_split(data, info, split, (), missing="keep", unlabelled="keep").stored
+        clips |= dict.fromkeys(zip(index.shards, index.rows.tolist(), strict=True), split)
+    return clips
+
+
 class FinishedDataset:
     """A finished dataset, given as path or URL. An unfinished one is an `InputError`."""
 
@@ -104,11 +113,7 @@ class FinishedDataset:
 
     def used_clips(self) -> dict[tuple[str, int], str]:
         """Return the split of every clip that is in use, by its shard and row."""
-        clips = {}
-        for split in self.info.splits:
-            index = open_split(self._data, self.info, split, (), missing="keep", unlabelled="keep").stored
-            clips |= dict.fromkeys(zip(index.shards, index.rows.tolist(), strict=True), split)
-        return clips
+        return used_clips(self._data, self.info)
 
     def complete(
         self,

@@ -28,7 +28,9 @@ def load_stored_encoder(source: EmbeddingSource, features: FeatureSpec, *, modal
     def load(name: str) -> ClipEncoder:
         if source.column:
             return load_clip_text_encoder(name, device=device, stored=source.checksums)
-        return load_clip_encoder(name, features, device=device, fps=source.fps, options=source.options)
+        return load_clip_encoder(
+            name, source.features_read(features), device=device, fps=source.fps, options=source.options
+        )
 
     encoder, is_same = _load_revision(load, source.encoder, source.revision, source.checksums)
     if not is_same:

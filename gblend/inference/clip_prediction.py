@@ -97,17 +97,8 @@ def load_encoders(trained: TrainedNetwork, *, device: str) -> dict[str, ClipEnco
     return encoders
 
 
-def clip_from_rows(
-    rows: Mapping[str, pa.RecordBatch],
-    trained: TrainedNetwork,
-    *,
-    frames: int,
-    encoders: Mapping[str, ClipEncoder] | None = None,
-    text: str | None = None,
-) -> StoredClip:
+def clip_from_rows(rows: Mapping[str, pa.RecordBatch], trained: TrainedNetwork, *, frames: int) -> StoredClip:
     """Return the clip that preprocessing made from a video, given a row for each of `required_modalities`.
-
-    ``text`` is for encoders of text that the user has written.
 
     Windows must lie where all modalities of the run have frames, even those that this model does not read. Of those,
     only the number of images is known, from ``frames``, the number of frames at the stored rate.
@@ -120,8 +111,7 @@ def clip_from_rows(
         count = trained.inputs.features.count_images(name, frames)
         if name in trained.inputs.modalities and name not in read and count > 0:
             unread[name] = [b""] * count
-    columns = embed_clip(decode_clip_rows(rows, {}), text, encoders) if encoders else {}
-    return replace(clip, columns=columns, **unread)
+    return replace(clip, **unread)
 
 
 def embed_clip(

@@ -114,8 +114,16 @@ def embed_windows(
     at_ends = [{name: each.at_crop(end) for name, each in encoders.items() if each.at_crop} for end in ENDS]
     at_ends = [cropping for cropping in at_ends if cropping and has_ends]
     if inputs.features.is_sparse or (cut := cut_file(duration_s, trained, views)) is None:
-        clip = clip_from_rows(rows, trained, frames=decoded.presence["frames"], encoders=encoders, text=text)
-        sides = [_with_columns(clip, embed_clip(whole, None, cropping)) for cropping in at_ends]
+        dense = whole if decoded.dense_rgb is None else decode_clip_rows({"rgb": decoded.dense_rgb}, {})
+
+        def embedded(clip: StoredClip, some: Mapping[str, ClipEncoder]) -> StoredClip:
+            for name, encoder in some.items():
+                read = dense if inputs.encoders[name].dense_frames else whole
+                clip = _with_columns(clip, embed_clip(read, text, {name: encoder}))
+            return clip
+
+        clip = embedded(clip_from_rows(rows, trained, frames=decoded.presence["frames"]), encoders)
+        sides = [embedded(clip, cropping) for cropping in at_ends]
         note = f"{LONG_CLIP}, and read in part; a run that is trained again cuts it into windows"
         is_long = duration_s > MUCH_LONGER * inputs.clip_lengths_s(trained.model.modalities)[1]
         return ClipWindows(clips=[clip, *sides], views=views, spec=inputs.features, note=note if is_long else "")

@@ -16,6 +16,7 @@ from gblend.pipelines.decoding.pair_sampler import HELD_S, SAMPLE_RATE_HZ, SAMPL
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas import FeatureSpec, bursts
 from gblend.schemas.bursts import FRAME_INTERVAL_S
+from gblend.schemas.features import tone_mapping
 from gblend.schemas.flow import PAIR_RATE_HZ
 
 logger = logging.getLogger(__name__)
@@ -29,7 +30,7 @@ def describe_encoders(trained: TrainedNetwork) -> dict[str, dict[str, Any]]:
     for name in (name for name in trained.model.modalities if name in inputs.encoders):
         source, shape = inputs.encoders[name], inputs.columns[name].shape
         recipe = _recipe(source, inputs.features, name)
-        steps = _steps(source, inputs.features, recipe, _window_steps(trained), inputs.clip_s)
+        steps = _steps(source, source.features_read(inputs.features), recipe, _window_steps(trained), inputs.clip_s)
         if len(shape) > 1:
             mean = f"; but if n is larger, step i is the mean of the vectors from floor(i n / {shape[0]}) to the next's"
             how = f"interpolate linearly with aligned ends{mean if inputs.columns[name].averaged else ''}"
@@ -93,9 +94,12 @@ def _decoding_steps(features: FeatureSpec) -> list[str]:
     times = f"i / {rgb.fps:.10g} s, for i = 0, 1, ... before the end of the file"
     if rgb.max_frames:
         times = "1 ms after the start of the bursts floor((2 i + 1) b / 2 f), for i from 0 to f - 1"
+    curve = tone_mapping(features.format_version)
+    roll_off = "scale each pixel so that max(R, G, B) follows the EETF of BT.2390 from 0-10000 to 0-203 nits, "
     hdr = (
         "HLG and PQ are scaled to rgb48 instead. Convert those to display light (BT.2100; HLG at 1000 nits) in units "
-        "of 203 nits and to the primaries of BT.709, divide each pixel by max(1, R, G, B), and apply the power 1 / 2.4."
+        f"of 203 nits and to the primaries of BT.709, {roll_off * (curve == 'bt2390')}divide each pixel by "
+        "max(1, R, G, B), and apply the power 1 / 2.4."
     )
     return [
         *_burst_steps(features),
@@ -103,7 +107,7 @@ def _decoding_steps(features: FeatureSpec) -> list[str]:
         "space is BT.709.",
         f"Scale them to {_stored_size(features)}. Use FFmpeg's scaler with area interpolation, from the decoded frame "
         "to bgr24 in one pass, and then order the channels as RGB.",
-        *[hdr] * (features.format_version >= 8),
+        *[hdr] * (curve != "none"),
         *compression[rgb.codec],
     ]
 

@@ -51,7 +51,7 @@ class FileDecoder:
             request = SourceRequest(uri=file.uri, clips=(), modalities=job.features.modalities, audio=file.audio)
 
             def decode(some: Sequence[ClipRequest]) -> Iterator[EncodedClip | ClipFailure]:
-                return (each.outcome for each in in_order(decoder.clips(replace(request, clips=tuple(some)), job)))
+                return self._request(replace(request, clips=tuple(some)), job, decoder)
 
             if len(clips) > 1 and not any(map(self._may_have_own_windows, clips)):
                 yield from decode(clips)  # Segments share their pass.
@@ -60,6 +60,22 @@ class FileDecoder:
                 stated_s = min(stated.length_s or 0.0, clip.end_s or math.inf) - (clip.start_s or 0.0)
                 stated_s = stated_s if 0 < stated_s <= job.limits.max_duration_s else 0.0
                 yield (self._in_windows if job.features.is_sparse else self._in_frames)(clip, stated_s, decode)
+
+    def _request(
+        self, request: SourceRequest, job: DecodeJob, decoder: DecoderClient
+    ) -> Iterator[EncodedClip | ClipFailure]:
+        """Yield the clips in order, with a second pass for encoders that read more frames than the bursts."""
+        outcomes = (each.outcome for each in in_order(decoder.clips(request, job)))
+        sources = self.trained.inputs.encoders
+        if not any(sources[name].dense_frames for name in self.trained.model.modalities if name in sources):
+            yield from outcomes
+            return
+        clips, job = [*outcomes], replace(job, features=job.features.as_dense())
+        for clip, dense in zip(clips, in_order(decoder.clips(replace(request, modalities=("rgb",)), job)), strict=True):
+            if isinstance(clip, EncodedClip) and isinstance(dense.outcome, EncodedClip):
+                yield replace(clip, dense_rgb=dense.outcome.batches["rgb"])
+            else:
+                yield clip if isinstance(clip, ClipFailure) else dense.outcome
 
     def _may_have_own_windows(self, clip: ClipRequest) -> bool:
         longest_s = self.trained.inputs.longest_uncut_s(self.trained.model.modalities)

@@ -248,6 +248,7 @@ def cut_windows(
     decoded = decode_once(clip, modalities, trained.config.input, features)
     windows = [cut_window(decoded, start_s, length_s, features) for start_s in starts_s]
     for name, encoder in encoders.items():
+        features = trained.inputs.encoders[name].features_read(trained.inputs.features)
         if encoder.reads in ("waveform", "logmel"):
             vectors = list(encoder.encode(windows))
         elif encoder.reads == "flow" and features.flow.pairs:

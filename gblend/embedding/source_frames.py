@@ -1,0 +1,32 @@
+"""Frames that a dataset of bursts does not store, from the videos that it was made of."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+from gblend.data.stored_clip import StoredClip, decode_clip_rows
+from gblend.pipelines.decoding.clip_types import SPARSE_LIMITS, ClipFailure, ClipRequest, DecodeJob, SourceRequest
+from gblend.pipelines.decoding.decoder_pool import DecoderPool
+from gblend.pipelines.decoding.subprocess_client import in_order
+from gblend.process.machine_limits import count_cores
+from gblend.schemas import FeatureSpec
+
+
+class SourceFrames:
+    """Decodes stored clips again, with all frames at ``rgb.fps``. Threads may share it."""
+
+    def __init__(self, videos: str, features: FeatureSpec, *, follow_links: bool) -> None:
+        self.features = replace(features.as_dense(), modalities=("rgb",))
+        self._job = DecodeJob(videos=videos, features=self.features, limits=SPARSE_LIMITS, follow_links=follow_links)
+        self._decoders = DecoderPool(count_cores())
+
+    def decode(
+        self, rows: Sequence[Mapping[str, Any]], *, only_frames: Sequence[int] | None = None
+    ) -> Iterator[StoredClip | ClipFailure]:
+        """Yield the clips of some rows of ``clips.arrow`` that have the same file."""
+        names = ("clip_id", "start_s", "end_s", "duration_s")
+        clips = tuple(ClipRequest(**{name: row[name] for name in names}, only_frames=only_frames) for row in rows)
+        request = SourceRequest(uri=rows[0]["uri"], clips=clips, modalities=("rgb",))
+        with self._decoders.borrow(wait=False) as decoder:
+            for clip in (each.outcome for each in in_order(decoder.clips(request, self._job))):
+                yield clip if isinstance(clip, ClipFailure) else decode_clip_rows({"rgb": clip.batches["rgb"]}, {})
