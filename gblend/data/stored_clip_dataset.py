@@ -292,6 +292,9 @@ class StoredClipDataset(Dataset):
         _, clip, decoded = self._last
         window = self._window(clip, window_index)
         spec = self._spec if decoded is clip else self._raw_spec
+        if masked := [name for name, has in self.index.present.items() if name in clip.columns and not has[number]]:
+            columns = {name: values for name, values in clip.columns.items() if name not in masked}
+            clip, decoded = replace(clip, columns=columns), replace(decoded, columns=columns)
         return {
             "arrays": cut_window(decoded, window, self._config, spec, modalities, columns=self.columns),
             # The file decides, not the index: a clip of one frame has a frame, but no flow.
