@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from typing import Literal
 
 from gblend.data.choose_window import Views
+from gblend.data.clip_contents import MutedClips, muted_ids, read_contents
 from gblend.data.clip_memory import ClipMemory
 from gblend.data.inputs import require_size
 from gblend.data.run_dataset_info import MUCH_LONGER, require_compatible
@@ -85,6 +86,10 @@ def open_evaluation(
     stored = open_split(
         files, info, split, inputs.modalities, missing="zero", unlabelled="keep", fold=fold, tasks=inputs.by_key
     )
+    muted = muted_ids(read_contents(data, stored.clips)) if inputs.masks_silence else frozenset[str]()
+    if muted:
+        audio = tuple(name for name, by in inputs.encoders.items() if by.reads in ("waveform", "logmel"))
+        stored = replace(stored, clips=MutedClips(clip_ids=muted, modalities=audio).masked(stored.clips))
     policy = config.missing if missing == "auto" else missing
     opened = choose_clips(stored.clips, missing=policy, unlabelled="keep")
     opened = replace(opened, stored=stored.stored, left_out=(*stored.left_out, *opened.left_out))
@@ -99,6 +104,8 @@ def open_evaluation(
         notes = (
             f"Every clip of {split} lacks {' or '.join(lacking)}; each head is scored on those that it can predict.",
         )
+    if muted:
+        notes += (f"{len(muted)} {split} clips are muted videos, which count as videos without audio.",)
     if unlabelled := int((~opened.clips.labelled()).sum()):
         notes += (f"{unlabelled} of {len(opened.clips)} {split} clips have no label: they are predicted, not scored.",)
     if split != "train" and (leak := trained.leak_note(data, info, opened.clips.clip_ids)):

@@ -14,7 +14,7 @@ import torch
 from jaxtyping import Bool, Float
 
 from gblend.config import ComputeConfig, TrainConfig
-from gblend.data.clip_index import ClipIndex
+from gblend.data.clip_contents import MutedClips
 from gblend.data.folds import group_folds
 from gblend.data.run_data import RunData, join_clips, load_run_data, with_training_clips
 from gblend.data.split import strata
@@ -46,20 +46,6 @@ NICENESS = 3
 def all_clips(data: RunData) -> StoredClipDataset:
     """Return the labelled clips of all splits."""
     return join_clips([data.train, data.heldout, *data.splits.values()])
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class MutedClips:
-    """Muted videos, which the model predicts without their stored embeddings of audio."""
-
-    clip_ids: frozenset[str] = frozenset()
-    modalities: tuple[str, ...] = ()
-
-    def masked(self, index: ClipIndex) -> ClipIndex:
-        """Return the index in which they lack these modalities."""
-        is_muted = np.array([clip_id in self.clip_ids for clip_id in index.clip_ids], bool)
-        present = {name: has & ~is_muted if name in self.modalities else has for name, has in index.present.items()}
-        return replace(index, present=present)
 
 
 @torch.no_grad()
