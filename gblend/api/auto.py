@@ -10,6 +10,7 @@ from typing import Any, Literal, get_args
 import torch
 
 from gblend.api.auto_checks import ClipChecks, check_clips
+from gblend.api.auto_corrections import check_corrections
 from gblend.api.auto_dataset import (
     DATA,
     MAX_ERROR_RATE,
@@ -28,11 +29,11 @@ from gblend.api.auto_directory import (
     compared_seeds,
     discard_outdated,
     is_sparse_directory,
+    is_table_edited,
     read_settings,
     retire_model,
     started_encoders,
     update_settings,
-    warn_of_unused_corrections,
     with_former_scores,
     write_model,
 )
@@ -45,6 +46,7 @@ from gblend.api.run import Run
 from gblend.api.settings import resolve_config
 from gblend.api.training import fit, train_comparison
 from gblend.config import TrainConfig
+from gblend.data.clip_contents import MutedClips
 from gblend.data.run_data import RunData, load_run_data
 from gblend.embedding.presets import PRESETS, Preset, choose_encoders, with_options
 from gblend.embedding.video_models import usual_frames
@@ -66,7 +68,7 @@ from gblend.schemas.run import REPORT_FILE
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.outputs import claim_output
 from gblend.storage.paths import PathLike, absolute
-from gblend.workers.cross_validation import MutedClips, all_clips
+from gblend.workers.cross_validation import all_clips
 
 logger = logging.getLogger(__name__)
 
@@ -163,9 +165,11 @@ def auto(
     with claim_output(absolute(out)), muted(RUN_NOTES):
         if isinstance(source, Dataset):
             dataset, data, manifest = source, source.path, None
+            unread = f"The labels are the Dataset's, so corrections in {HELD_OUT_FILE} count only if it has them."
+            notes = [unread] if is_table_edited(absolute(out)) else []
         else:
             manifest = list_clips(source, videos, groups=groups, out=out, follow_links=follow_links)
-            warn_of_unused_corrections(absolute(out), source)
+            notes = check_corrections(absolute(out), source, manifest, follow_links=follow_links)
             fork_server()
             is_sparse = is_sparse_directory(absolute(out))
             update_settings(out, encoders={name: by.to_json() for name, by in encoders.items()}, sparse=is_sparse)
@@ -183,8 +187,8 @@ def auto(
         used = {name: by for name, by in encoders.items() if name in dataset.modalities and dataset is not source}
         training = _prepare(dataset, data=data, out=out, measure_by=measure_by, encoders=used)
         root = "" if manifest is None else manifest.videos
-        checks = check_clips(training.clips, data=dataset.path, videos=root)
-        notes = [*([] if manifest is None else notes_on_files(manifest, dataset)), *checks.notes]
+        checks = check_clips(training.clips, data=dataset.path, videos=root, follow_links=follow_links)
+        notes += [*([] if manifest is None else notes_on_files(manifest, dataset)), *checks.notes]
         model, scores, parts = _train(dataset, training, checks, notes)
         command = use_command(read_run(model.path), directory=f"{out}/{MODEL}", data=dataset.path)
         shown: dict[str, Any] = {"encoders": used, "notes": notes, "command": command, "flags": repeated}
@@ -260,7 +264,7 @@ def _train(
         unseen = cross_validate(clips, resolved, train_run=train_run, on_val=given == "val", **of_folds)
     scores = model_scores(unseen, final, clips.tasks, checks)
     files = files_of_splits(dataset.path, read_dataset_info(dataset.path), final.blend.refit_splits)
-    retire_model(root)
+    retire_model(root, masks_silence=masks_silence)
     scores = with_former_scores(root, scores)
     model = write_model(root, unseen, scores, files=files, masks_silence=masks_silence)
     logger.info("\n".join([f"The model is ready: {training.out}/{MODEL}", *(score.headline for score in scores)]))

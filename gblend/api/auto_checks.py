@@ -4,17 +4,18 @@ import math
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
-from itertools import compress
 
 import numpy as np
 import pyarrow as pa
 
+from gblend.data.clip_contents import muted_ids, read_contents
 from gblend.data.clip_index import ClipIndex
 from gblend.data.embedding_source import EmbeddingSource, read_embedding_sources
 from gblend.data.folds import group_folds, strata_codes
 from gblend.data.run_data import RunData
 from gblend.data.split import label_values, open_split, strata
-from gblend.inspection.file_properties import are_portrait, file_properties, length_property, read_contents
+from gblend.embedding.source_frames import SourceFrames
+from gblend.inspection.file_properties import are_portrait, file_properties, length_property
 from gblend.inspection.near_duplicates import find_near_duplicates
 from gblend.results.model_score import ScoreWarning
 from gblend.results.score_warnings import FileProperty, class_masks, shortcut_warnings
@@ -44,6 +45,8 @@ class ClipChecks:
     index: ClipIndex
     duplicates: np.ndarray
     """A number for each clip, which near-duplicates share."""
+    similar: np.ndarray | None = None
+    """The same for videos that may be copies. They change no fold."""
     shortcuts: Mapping[str, list[ScoreWarning]] = field(default_factory=dict)
     """By task key."""
     notes: tuple[str, ...] = ()
@@ -53,7 +56,7 @@ class ClipChecks:
     """Ids of the videos with silent audio."""
 
 
-def check_clips(run_data: RunData, *, data: str, videos: str) -> ClipChecks:
+def check_clips(run_data: RunData, *, data: str, videos: str, follow_links: bool) -> ClipChecks:
     """Check the clips of a dataset of media files. ``videos`` is their root; empty if it is unknown."""
     clips, info = all_clips(run_data), read_dataset_info(data)
     if not info.features.modalities:  # Features have no files, and no known scale on which two are nearly the same.
@@ -65,14 +68,16 @@ def check_clips(run_data: RunData, *, data: str, videos: str) -> ClipChecks:
 
     with ThreadPoolExecutor(max_workers=1) as pool:  # It mostly waits for the process that opens the files.
         shortcuts = pool.submit(_shortcuts, clips.index, contents, run_data.tasks, measure)
-        duplicates = find_near_duplicates(clips.index, mean_features(clips), data=data, info=info)
+        source = SourceFrames(videos, info.features, follow_links=follow_links) if videos else None
+        alike = find_near_duplicates(clips.index, mean_features(clips), contents, data=data, info=info, source=source)
     flag = "an encoder of images with " * bool(info.features.rgb.min_frames) + "embed " * (not videos) + "--max-frames"
     return ClipChecks(
         index=clips.index,
-        duplicates=duplicates,
+        duplicates=alike.duplicates,
+        similar=alike.similar,
         shortcuts=shortcuts.result(),
         is_silence_a_class=is_silence_a_class(contents["silent"].to_numpy(), strata_codes(strata(clips.index))),
-        muted=frozenset(compress(clips.index.clip_ids, contents["silent"].to_numpy() & contents["has_rgb"].to_numpy())),
+        muted=muted_ids(contents),
         notes=(
             *_skipped_frames(contents, sources, flag=flag),
             *_skipped_audio(contents, info.features.waveform.max_duration_s),

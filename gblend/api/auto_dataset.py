@@ -28,7 +28,7 @@ from gblend.pipelines.settings import TENSOR_EXTENSIONS, is_table
 from gblend.pipelines.shards.media_digests import digest_media, read_digests
 from gblend.process.logs import muted
 from gblend.schemas.features import FeatureSpec, FlowSpec
-from gblend.schemas.run import AUTO_FILE
+from gblend.schemas.run import AUTO_DATA, AUTO_FILE
 from gblend.storage.dataset_files import find_dataset_info, read_dataset_info, read_ledger
 from gblend.storage.documents import read_object
 from gblend.storage.files import Store, exists, is_directory, is_local
@@ -36,7 +36,7 @@ from gblend.storage.paths import PathLike, absolute, path_text
 
 logger = logging.getLogger(__name__)
 
-MANIFEST_FILE, DATA = "clips.parquet", "data"
+MANIFEST_FILE, DATA = "clips.parquet", AUTO_DATA
 
 MAX_ERROR_RATE = 0.05
 """As in `preprocess`."""
@@ -209,7 +209,10 @@ def embedded_dataset(
         if is_complete and name in sources and _is_made_by(sources[name], by):
             continue  # Loading the encoder would take longer than all else that a corrected label needs here.
         on_change = "redo" if is_changed else "refuse"
-        dataset.embed(by.encoder, name=name, fps=FPS, device=device, on_change=on_change, **asdict(by.options))
+        embedded = dataset.embed(
+            by.encoder, name=name, fps=FPS, device=device, on_change=on_change, **asdict(by.options)
+        )
+        present[name] = embedded.counts["present"]
     return dataset
 
 

@@ -2,7 +2,6 @@
 
 import json
 import logging
-import os
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
@@ -28,7 +27,6 @@ from gblend.runs.training_files import TRAINING_FILES
 from gblend.schemas.run import (
     AUTO_FILE,
     CHECKPOINT_FILE,
-    CONFIG_FILE,
     INPUTS_FILE,
     REPORT_FILE,
     RESULT_FILE,
@@ -111,16 +109,6 @@ def set_aside(root: str, name: str) -> str:
     return f"{root}/{target}"
 
 
-def warn_of_unused_corrections(root: str, source: object) -> None:
-    """Warn if the labels come from a folder, after the user has corrected them in a table."""
-    edited = former_versions(root, HELD_OUT_FILE)
-    if edited and isinstance(source, str | os.PathLike) and is_directory(absolute(source)):
-        logger.warning(
-            f"the labels now come from the folders, without your corrections in {edited[max(edited)]}; move the "
-            "corrected files into the folders of their classes, or give that table to `auto`"
-        )
-
-
 def _files_of_user(directory: str) -> list[str]:
     return [
         name
@@ -179,12 +167,18 @@ def again_if_changed(root: str, train: Callable[[], Trained]) -> Trained:
         return train()
 
 
-def retire_model(root: str) -> None:
-    """Keep the model under another name if the final run is another one by now."""
+def _model_inputs(root: str, *, masks_silence: bool) -> dict[str, Any]:
+    return read_object(f"{root}/{FINAL}/{INPUTS_FILE}") | ({"masks_silence": True} if masks_silence else {})
+
+
+def retire_model(root: str, *, masks_silence: bool) -> None:
+    """Keep the model under another name if the final run has other weights, inputs or classes by now."""
     final, model = Store(f"{root}/{FINAL}"), Store(f"{root}/{MODEL}")
     if model.size(RESULT_FILE) is None and not _files_of_user(model.url):
         return  # There is none, or its copying was stopped.
-    if any(model.read(name) != final.read(name) for name in (CHECKPOINT_FILE, CONFIG_FILE)):
+    inputs = model.size(INPUTS_FILE) and read_object(f"{model.url}/{INPUTS_FILE}")
+    has_same_inputs = inputs == _model_inputs(root, masks_silence=masks_silence)
+    if not has_same_inputs or model.read(CHECKPOINT_FILE) != final.read(CHECKPOINT_FILE):
         own, path = _files_of_user(model.url), set_aside(root, MODEL)
         with_own = f", with your files: {shorten(own)}" if own else ""
         logger.log(
@@ -207,31 +201,36 @@ def with_former_scores(root: str, scores: Sequence[ModelScore]) -> tuple[ModelSc
 def write_model(
     root: str, unseen: UnseenClips, scores: Sequence[ModelScore], *, files: Mapping[str, str], masks_silence: bool
 ) -> Run:
-    """Copy the final run, with its score and its training ``files``. What is there already stays untouched."""
+    """Copy the final run, with its score and its training ``files``. Files that are the same stay untouched."""
     run, directory = f"{root}/{FINAL}", f"{root}/{MODEL}"
     result, heads = read_object(f"{run}/{RESULT_FILE}"), {key: main_head(each) for key, each in unseen.outputs.items()}
     result["scores"] = {"test": {head: to_json(score) for head, score in score_heads(heads).items()}}
     result["notes"] = [*map(str, scores)]  # The run's own are about its first fit, on a drawn split.
-    inputs = read_object(f"{run}/{INPUTS_FILE}") | ({"masks_silence": True} if masks_silence else {})
+    if exists(f"{directory}/{RESULT_FILE}"):  # It has the same weights, and open runs know it by this number.
+        result["seconds"] = read_object(f"{directory}/{RESULT_FILE}")["seconds"]
     documents = {
         TRAINING_FILES: dict(files),
-        INPUTS_FILE: inputs,
+        INPUTS_FILE: _model_inputs(root, masks_silence=masks_silence),
         RESULT_FILE: result,
     }  # The last marks a finished run.
-    if not exists(f"{directory}/{RESULT_FILE}"):
-        for name, kind in list_directory(run).items():
-            if kind == "file" and name in RUN_FILES - {*documents, REPORT_FILE}:
-                Store(directory).write(name, Store(run).read(name) or b"")
+    for name, kind in list_directory(run).items():
+        if kind == "file" and name in RUN_FILES - {*documents, REPORT_FILE}:
+            Store(directory).write(name, Store(run).read(name) or b"")
     for name, values in documents.items():
         if not exists(f"{directory}/{name}") or read_object(f"{directory}/{name}") != values:
             write_json(f"{directory}/{name}", values)
     return load_run(directory)
 
 
+def is_table_edited(root: str) -> bool:
+    """Tell whether the table of predictions is no longer as `auto` wrote it."""
+    contents = Store(root).read(HELD_OUT_FILE)
+    return contents is not None and sha256(contents).hexdigest() != read_settings(root).get("held_out")
+
+
 def write_held_out(root: str, contents: bytes) -> None:
     """Write the table of predictions. One that the user has edited is kept under another name."""
-    before = Store(root).read(HELD_OUT_FILE)
-    if before not in (None, contents) and sha256(before or b"").hexdigest() != read_settings(root).get("held_out"):
+    if is_table_edited(root) and Store(root).read(HELD_OUT_FILE) != contents:
         logger.info(f"your edited {HELD_OUT_FILE} is now {set_aside(root, HELD_OUT_FILE)}")
     Store(root).write(HELD_OUT_FILE, contents)
     update_settings(root, held_out=sha256(contents).hexdigest())

@@ -10,6 +10,7 @@ import torch
 from gblend.api.auto_checks import FOLDS
 from gblend.config import TrainConfig
 from gblend.data.batches import MIN_CLIPS
+from gblend.data.clip_contents import MutedClips
 from gblend.data.clip_index import ClipIndex
 from gblend.data.folds import CLIPS_PER_CLUSTER, group_folds, join_sets, similar_clusters, strata_codes
 from gblend.data.run_data import RunData
@@ -27,7 +28,7 @@ from gblend.schemas.run import CHECKPOINT_FILE
 from gblend.scoring.combine_heads import log_probs_of
 from gblend.scoring.head_outputs import HeadOutputs
 from gblend.training.feature_pass import mean_features
-from gblend.workers.cross_validation import Fold, MutedClips, all_clips, logits_by_modality, predict_folds
+from gblend.workers.cross_validation import Fold, all_clips, logits_by_modality, predict_folds
 
 ONE_SPLIT_CLIPS = 20_000
 """From this size on, only one fold is predicted. Its interval is then about as narrow as 0.01."""

@@ -19,7 +19,13 @@ from gblend.results.model_score import (
     bootstrap_variance,
     interval,
 )
-from gblend.results.score_warnings import class_masks, duplicate_warnings, one_group_warning, prediction_warnings
+from gblend.results.score_warnings import (
+    class_masks,
+    duplicate_warnings,
+    one_group_warning,
+    prediction_warnings,
+    similar_warnings,
+)
 from gblend.schemas import Task
 from gblend.scoring.compared_by import chosen_metric, measured_by
 from gblend.scoring.guessing import guess
@@ -75,9 +81,11 @@ def _duplicate_warnings(unseen: UnseenClips, checks: ClipChecks) -> list[ScoreWa
     sides = is_scored if split else groups
     joined = with_duplicates(groups, checks.duplicates, strata_codes(strata(checks.index)))
     are_joined = np.array_equal(joined, join_sets(groups, checks.duplicates))
-    return [
-        *duplicate_warnings(checks.duplicates, checks.index.clip_ids, sides=sides, split=split, are_joined=are_joined)
-    ]
+    names = checks.index.clip_ids
+    found = [*duplicate_warnings(checks.duplicates, names, sides=sides, split=split, are_joined=are_joined)]
+    if checks.similar is not None:
+        found += similar_warnings(checks.similar, names, sides=is_scored if split else joined, split=split)
+    return found
 
 
 def _with_unlike(first: ModelScore, unlike: UnseenClips, metric: Metric, variance: float, by: str) -> ModelScore:

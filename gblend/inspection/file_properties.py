@@ -13,24 +13,11 @@ from gblend.pipelines.decoding.clip_types import VideoLength
 from gblend.pipelines.decoding.subprocess_client import DecoderClient
 from gblend.results.score_warnings import FileProperty
 from gblend.schemas import DatasetInfo
-from gblend.schemas.layout import CLIPS_FILE
-from gblend.schemas.tables import AUDIO_URI, PRESENCE_COLUMNS
-from gblend.storage.dataset_files import read_shard_table
+from gblend.schemas.tables import AUDIO_URI
 from gblend.storage.files import Store
 
 WIDTH_UNIT = 100_000
 """A resolution is one number: the width in this unit, plus the height."""
-
-
-def read_contents(data: str, clips: ClipIndex) -> pa.Table:
-    """Return `PRESENCE_COLUMNS` of some clips, and their audio files."""
-    names, store = list(clips.shards.counts()), Store(data)
-    tables = [read_shard_table(store, name, CLIPS_FILE) for name in names]
-    starts = dict(zip(names, np.cumsum([0, *map(len, tables)]), strict=False))
-    wanted = [AUDIO_URI, *(column.name for column in PRESENCE_COLUMNS)]
-    tables = [table.select([name for name in wanted if name in table.column_names]) for table in tables]
-    rows = clips.rows + [starts[name] for name in clips.shards]
-    return pa.concat_tables(tables, promote_options="default").take(rows)
 
 
 def are_portrait(data: str, info: DatasetInfo, clips: ClipIndex) -> list[bool]:

@@ -6,7 +6,14 @@ from functools import cached_property
 import cv2
 import numpy as np
 
-THUMBNAIL_PX = 24
+THUMBNAIL_PX, DETAIL_PX = 24, 16
+
+PARTS = 4
+
+MAX_DIFFERENCE = 0.08
+"""Limit on `Signature.difference` for a copy."""
+
+SAME_TIME_S, SAME_LENGTH_S = 0.02, 0.1
 
 EXCERPT_SAMPLES = 1 << 15
 """Two seconds at 16 kHz."""
@@ -30,9 +37,13 @@ class Signature:
         """``times_s`` are those of the frames, if they depend on the key frames of the file, and then the end."""
         self.scene = self.change = None
         self._times_s, self._contrast_levels = times_s, 0.0
+        self.frames = _scaled(frames, DETAIL_PX).astype(np.uint8) if len(frames) > 1 else None
+        """Those of a video, in a small size."""
         if frames:
-            size = THUMBNAIL_PX, THUMBNAIL_PX
-            small = np.array([cv2.resize(each, size, interpolation=cv2.INTER_AREA) for each in frames], np.float32)
+            # Means over parts of the clip, because an event in front of a fixed camera may fall between single frames.
+            parts = np.array_split(np.linspace(0, len(frames) - 1, max(len(frames), PARTS)).astype(int), PARTS)
+            thumbnails = _scaled(frames, THUMBNAIL_PX)
+            small = np.array([thumbnails[part].mean(axis=0) for part in parts])
             mean = small.mean(axis=0)
             self.scene = _unit(mean - mean.mean(axis=(0, 1)), MIN_CHANGE_LEVELS)
             self._contrast_levels = float(np.linalg.norm(mean - mean.mean(axis=(0, 1))))
@@ -56,19 +67,31 @@ class Signature:
         """
         images = [(self.scene, other.scene), (self.change, other.change)]
         found = [1 - _correlation(one, two) for one, two in images if one is not None or two is not None]
-        if self._has_other_times(other) and found and found[0] < SAME_SCENE and self._both_have_audio(other):
+        if self.has_other_times(other) and self.has_same_scene(other) and self.both_have_audio(other):
             found = []  # A copy with other key frames shows other moments, so only its audio can match.
-        if max(found, default=0.0) < enough and self.spectrum is not None and other.spectrum is not None:
-            found.append(1 - float(np.abs(np.fft.irfft(self.spectrum * other.spectrum.conj())).max()))
+        if max(found, default=0.0) < enough and self.both_have_audio(other):
+            found.append(self.audio_difference(other))
         return max(found, default=1.0)
 
-    def _has_other_times(self, other: "Signature") -> bool:
-        if not self._times_s or len(self._times_s) != len(other._times_s):
-            return False
-        *of_frames, of_end = np.isclose(self._times_s, other._times_s, atol=0.1)
-        return bool(of_end) and not all(of_frames)
+    def audio_difference(self, other: "Signature") -> float:
+        """Return the same for the audio alone; 0 unless both have some."""
+        if self.spectrum is None or other.spectrum is None:
+            return 0.0
+        return 1 - float(np.abs(np.fft.irfft(self.spectrum * other.spectrum.conj())).max())
 
-    def _both_have_audio(self, other: "Signature") -> bool:
+    def has_same_scene(self, other: "Signature") -> bool:
+        """Tell whether both have the same background."""
+        return 1 - _correlation(self.scene, other.scene) < SAME_SCENE
+
+    def has_other_times(self, other: "Signature") -> bool:
+        """Tell whether both are equally long, and have frames of other moments."""
+        one, two = self._times_s, other._times_s
+        if not one or not two or abs(one[-1] - two[-1]) > SAME_LENGTH_S:
+            return False
+        return len(one) != len(two) or not np.allclose(one[:-1], two[:-1], atol=SAME_TIME_S)
+
+    def both_have_audio(self, other: "Signature") -> bool:
+        """Tell whether neither is silent."""
         return self.spectrum is not None and other.spectrum is not None
 
     def has_other_foreground(self, other: "Signature", neighbors: Sequence["Signature"]) -> bool:
@@ -76,7 +99,7 @@ class Signature:
 
         What remains of copies is either the same, or noise all over the image.
         """
-        if self.scene is None or other.scene is None or self.change is not None or self._both_have_audio(other):
+        if self.scene is None or other.scene is None or self.change is not None or self.both_have_audio(other):
             return False
         scenes = [_aligned(each.scene, self.scene) for each in (self, *neighbors) if each.scene is not None]
         scenes = [each for each in scenes if 1 - np.vdot(each, self.scene) < SAME_SCENE]
@@ -87,6 +110,11 @@ class Signature:
         background = np.median(scenes, axis=0)
         one, two = _without(one, background), _without(two, background)
         return bool(np.vdot(one, two) <= SAME_OBJECT * np.linalg.norm(one) * np.linalg.norm(two))
+
+
+def _scaled(frames: Sequence[np.ndarray], side_px: int) -> np.ndarray:
+    size = side_px, side_px
+    return np.array([cv2.resize(each.astype(np.float32), size, interpolation=cv2.INTER_AREA) for each in frames])
 
 
 def _aligned(scene: np.ndarray, like: np.ndarray) -> np.ndarray:

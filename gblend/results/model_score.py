@@ -64,6 +64,7 @@ class ScoreWarning:
         "classes-not-found",
         "shortcut",
         "near-duplicates",
+        "similar",
         "one-group",
         "trained-on",
         "unknown-classes",

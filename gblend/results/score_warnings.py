@@ -99,12 +99,9 @@ def duplicate_warnings(
     sets: Int[np.ndarray, " clips"], names: Sequence[str], *, sides: np.ndarray, split: str, are_joined: bool
 ) -> Iterator[ScoreWarning]:
     """Name the near-duplicates that lie on several ``sides``: in and outside of the user's ``split``, or in groups."""
-    members = np.split(np.argsort(sets, kind="stable"), np.cumsum(np.bincount(sets))[:-1])
-    divided = [clips for clips in members if len(clips) > 1 and (sides[clips] != sides[clips[0]]).any()]
+    divided, examples = _divided_sets(sets, names, sides)
     if not divided:
         return
-    pairs = ((clips[sides[clips].argmax()], clips[sides[clips].argmin()]) for clips in divided[:3])
-    examples = "; ".join(f"{names[int(one)]} and {names[int(other)]}" for one, other in pairs)
     if split:
         count = sum(int(sides[clips].sum()) for clips in divided)
         text = (
@@ -118,3 +115,25 @@ def duplicate_warnings(
             else "With their groups, some are most of a class and cannot stay in one fold, which may raise the score."
         )
     yield ScoreWarning(kind="near-duplicates", text=text)
+
+
+def similar_warnings(
+    sets: Int[np.ndarray, " clips"], names: Sequence[str], *, sides: np.ndarray, split: str
+) -> Iterator[ScoreWarning]:
+    """Name in the same way the videos that may be copies."""
+    divided, examples = _divided_sets(sets, names, sides)
+    if divided:
+        part = "split" if split else "group"
+        text = (
+            f"{sum(map(len, divided))} clips are similar to clips of another {part}, such as {examples}. That is usual "
+            f"for a fixed camera, so they count as different clips. If some are copies, move them into one {part}."
+        )
+        yield ScoreWarning(kind="similar", text=text)
+
+
+def _divided_sets(sets: np.ndarray, names: Sequence[str], sides: np.ndarray) -> tuple[list[np.ndarray], str]:
+    """Return the clips of each set that lies on several sides, and some pairs in words."""
+    members = np.split(np.argsort(sets, kind="stable"), np.cumsum(np.bincount(sets))[:-1])
+    divided = [clips for clips in members if len(clips) > 1 and (sides[clips] != sides[clips[0]]).any()]
+    pairs = ((clips[sides[clips].argmax()], clips[sides[clips].argmin()]) for clips in divided[:3])
+    return divided, "; ".join(f"{names[int(one)]} and {names[int(other)]}" for one, other in pairs)

@@ -99,6 +99,7 @@ def test_new_files_are_scored_and_muted_ones_predicted_without_audio(capsys):
     muted, trackless = made.model.predict(files)
     assert (muted.label, muted.note_kinds) == ("class1", ("silent-audio", "without-audio"))
     assert (trackless.top(), trackless.note_kinds) == (muted.top(), ("without-audio",))
+    assert made.dataset.counts["present"] == dict.fromkeys(made.dataset.modalities, 32)
     assert made.model.evaluate("my clips").expected[0].clips == 12
     (warning,) = (of_one_class := made.model.evaluate("new")).expected[0].warnings
     assert "All scored clips have the class 'class1'" in warning.text
@@ -227,6 +228,13 @@ def test_the_preset_accurate_scores_muted_videos_as_it_predicts_them(tmp_path, m
         (prediction,) = made.model.predict(f"my clips/{name}")
         # The encoders may compute in bfloat16, which has 8 bits, and `predict` has other batches.
         assert prediction.probability == pytest.approx(float(rows[name]["probability"]), abs=8 * 2**-8)
+    for fits_memory in (True, False):
+        with monkeypatch.context() as patch:
+            if not fits_memory:
+                patch.setattr("gblend.data.clip_memory.ClipMemory.inputs", lambda *_: None)
+            stored = made.model.evaluate(made.dataset, compute=gblend.ComputeConfig(in_process=True)).to_json()
+        (of_auto,) = json.loads(Path("made/model/result.json").read_text())["scores"]["test"].values()
+        assert stored["heads"]["fused"]["loss_nats"] == pytest.approx(of_auto["loss_nats"], rel=1e-3)
     masks = describe(made.model.load_model())["inputs"]
     assert [name for name, text in masks.items() if "-80 dBFS" in text] == ["has_acoustic", "has_sounds"]
 

@@ -4,8 +4,9 @@ import cv2
 import numpy as np
 import pytest
 
-from gblend.inspection.near_duplicates import duplicate_sets
+from gblend.inspection.near_duplicates import alike_sets
 from gblend.inspection.signatures import Signature
+from tests.support.camera_videos import passing_object
 
 COPIES = {
     "jpeg": lambda image: cv2.imdecode(cv2.imencode(".jpg", image, [cv2.IMWRITE_JPEG_QUALITY, 40])[1], 1),
@@ -28,9 +29,9 @@ def test_photos_of_fixed_cameras_are_copies_only_with_the_same_animal(copy):
             visit = cv2.circle(scene.copy(), (x, int(rng.integers(20, 90))), 8, (200, 90, 30), -1)
             photos.append((visit * rng.uniform(0.8, 1.1) + rng.normal(0, 2, visit.shape)).astype(np.uint8))
     signatures = [Signature([np.float32(each)], lambda: None) for each in (*photos, COPIES[copy](photos[7]))]
-    sets = duplicate_sets(
+    sets = alike_sets(
         np.stack([cv2.resize(each, (8, 8)).ravel() / 255 for each in (*photos, photos[7])]), signatures.__getitem__
-    )
+    ).duplicates
     assert (len(set(sets)), sets[-1]) == (len(photos), sets[7])
 
 
@@ -46,3 +47,33 @@ def test_a_copy_with_other_key_frames_is_known_by_its_audio():
     assert original.difference(clip(moved, audio)) < 0.01
     assert original.difference(clip(moved, other_audio)) > 0.5
     assert original.difference(clip([1, 3, 5, 7], audio, speed=20)) > 0.5
+
+
+def take(seed, start=0.2):
+    return [*map(passing_object(seed), start + np.arange(4) / 5)]
+
+
+def compare(videos, audio_of=lambda _: None):
+    features = np.stack([cv2.resize(each[1], (16, 16), interpolation=cv2.INTER_AREA).ravel() / 255 for each in videos])
+    return alike_sets(features, lambda at: Signature(videos[at], lambda: audio_of(at)))
+
+
+@pytest.mark.parametrize("count", [6, 12, 30])
+@pytest.mark.parametrize("hum", [None, np.sin(np.arange(40_000) / 9)])
+def test_takes_of_a_fixed_camera_are_only_similar(count, hum):
+    found = compare([*map(take, range(count))], lambda _: hum)
+    assert len(set(found.similar)) < len(set(found.duplicates)) == count
+
+
+@pytest.mark.parametrize("copy", COPIES)
+def test_copies_are_found_among_other_events_in_front_of_their_camera(copy):
+    videos = [take(0), take(1), take(2, start=0.3), take(3, start=0.1)]
+    videos += [[COPIES[name](each).clip(0, 255) for each in videos[0]] for name in (copy, "smaller")]
+    sets = compare(videos).duplicates
+    assert (len(set(sets)), sets[4], sets[5]) == (4, sets[0], sets[0])
+
+
+def test_among_like_takes_a_copy_is_known_by_its_audio():
+    videos = [*map(take, range(12)), [*map(COPIES["jpeg"], take(0))]]
+    sets = compare(videos, lambda at: np.random.default_rng(at % 12).normal(0, 0.1, 40_000)).duplicates
+    assert (len(set(sets)), sets[12]) == (12, sets[0])

@@ -7,8 +7,9 @@ from PIL import ExifTags, Image
 
 import gblend as gb
 from gblend.api.auto_checks import length_to_loop_s
+from gblend.data.clip_contents import read_contents
 from gblend.data.clip_index import read_index
-from gblend.inspection.file_properties import are_portrait, file_properties, read_contents
+from gblend.inspection.file_properties import are_portrait, file_properties
 from gblend.results.score_warnings import duplicate_warnings, prediction_warnings
 from gblend.results.shortcuts import find_shortcuts
 from gblend.scoring.guessing import guess

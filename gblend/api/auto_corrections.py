@@ -1,0 +1,151 @@
+"""The user's corrections of the table that `auto` writes, and whether a later source has them.
+
+The source always decides what is trained on. So that no correction is dropped unnoticed, ``corrections.json`` keeps the
+cells in which an edited table has differed from the dataset.
+"""
+
+import os
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import Any
+
+import pyarrow as pa
+
+from gblend.api.auto_dataset import DATA, read_source
+from gblend.api.auto_directory import HELD_OUT_FILE, former_versions, is_table_edited, read_settings, update_settings
+from gblend.api.manifest import Manifest
+from gblend.data.annotations import drawn_splits
+from gblend.errors import InputError
+from gblend.pipelines.annotations.labels import LABEL_SEPARATOR, NO_CLASS
+from gblend.pipelines.annotations.spreadsheet_values import is_converted
+from gblend.pipelines.annotations.text_files import shorten
+from gblend.pipelines.manifest import DrawnSplits
+from gblend.pipelines.shards.dataset_plan import stored_annotations
+from gblend.schemas import Task
+from gblend.schemas.run import AUTO_FILE
+from gblend.schemas.tables import make_clip_id
+from gblend.schemas.task import class_names
+from gblend.storage.dataset_files import find_dataset_info
+from gblend.storage.documents import read_object, write_json
+from gblend.storage.files import Store, exists
+from gblend.storage.paths import absolute
+
+CORRECTIONS_FILE = "corrections.json"
+
+Cells = dict[str, dict[str, str]]
+"""By clip and column. A clip is named by its file and span, because a spreadsheet may change its id."""
+
+REMOVED = {"row": "removed"}
+
+
+def check_corrections(root: str, source: Any, manifest: Manifest, *, follow_links: bool) -> list[str]:
+    """Record new corrections, and return notes on those that a manifest lacks, before it changes the dataset."""
+    if not exists(f"{root}/{AUTO_FILE}"):
+        return []
+    before, classes = _stored_clips(f"{root}/{DATA}")
+    now, table, notes = _cells_of(manifest, {}), f"{root}/{HELD_OUT_FILE}", list[str]()
+    path = absolute(source) if isinstance(source, str | os.PathLike) else ""
+
+    def corrections_in(unused: str, since: Cells) -> Cells:
+        try:
+            edited, _ = read_source(unused, manifest.videos, groups="", follow_links=follow_links)
+        except InputError as error:
+            notes.append(f"Your corrections in {unused} are not used, and cannot be compared with the source: {error}.")
+            return {}
+        return _changes(since, _cells_of(edited, _converted_classes(classes, _classes(edited.tasks))))
+
+    file, versions = f"{root}/{CORRECTIONS_FILE}", former_versions(root, HELD_OUT_FILE)
+    changes: list[Cells] = [read_object(file)] if exists(file) else []
+    if versions and not read_settings(root).get("records_corrections"):
+        changes.append(corrections_in(versions[max(versions)], {}))  # Any of its cells may be a correction.
+    if path != table and is_table_edited(root):
+        changes.append(corrections_in(table, before))
+    if path == table or any(name.rpartition("/")[2] == "mistake" for name in manifest.table.column_names):
+        _require_unconverted(classes, _classes(manifest.tasks), path or "the table")
+        notes += _renamed_classes(classes, _classes(manifest.tasks))
+        changes.append(_changes(before, now))
+    corrections: Cells = {}
+    for clip, cells in (item for each in changes for item in each.items()):
+        corrections[clip] = corrections.get(clip, {}) | cells
+    if corrections:
+        write_json(file, corrections)
+    update_settings(root, records_corrections=True)
+    return [*notes, *_dropped_corrections(corrections, now, root)]
+
+
+def _stored_clips(data: str) -> tuple[Cells, set[str]]:
+    """Return the cells and the classes of a dataset; none if it is unfinished or deleted."""
+    if (info := find_dataset_info(data)) is None:
+        return {}, set()
+    return _cells(stored_annotations(Store(data), info), info.tasks, drawn_splits(data, info), {}), _classes(info.tasks)
+
+
+def _cells_of(manifest: Manifest, true_names: Mapping[str, str]) -> Cells:
+    return _cells(manifest.table, manifest.tasks, DrawnSplits.of(manifest.table.schema).splits, true_names)
+
+
+def _cells(table: pa.Table, tasks: Sequence[Task], drawn: Collection[str], true_names: Mapping[str, str]) -> Cells:
+    """Return what users can correct, with other names for some classes."""
+    columns = {"row": ["present"] * len(table)}
+    for task in tasks:
+        labels = class_names(table[task.column].combine_chunks(), task).to_pylist()
+        lists = ([each or ""] if each is None or task.kind == "single" else each or [NO_CLASS] for each in labels)
+        columns[task.name] = [LABEL_SEPARATOR.join(sorted(true_names.get(n, n) for n in names)) for names in lists]
+    columns["group"] = table["group"].to_pylist()
+    columns["split"] = ["train" if split in drawn else split for split in table["split"].to_pylist()]
+    clips = map(make_clip_id, *(table[name].to_pylist() for name in ("uri", "start_s", "end_s")))
+    return {clip: {name: cells[at] for name, cells in columns.items()} for at, clip in enumerate(clips)}
+
+
+def _changes(before: Cells, now: Cells) -> Cells:
+    is_other_table = before.keys().isdisjoint(now)
+    changes = {clip: REMOVED for clip in before if clip not in now and not is_other_table}
+    for clip, cells in now.items():
+        if changed := {name: cell for name, cell in cells.items() if cell != before.get(clip, {}).get(name)}:
+            changes[clip] = changed
+    return changes
+
+
+def _dropped_corrections(corrections: Cells, now: Cells, root: str) -> Iterator[str]:
+    """A clip that the source lacks is no loss, because its file may have moved to the folder of its true class."""
+    dropped = {
+        clip: f"{clip} ({name}: {now[clip][name]!r} instead of {cell!r})"
+        for clip, cells in corrections.items()
+        for name, cell in cells.items()
+        if now.get(clip, {}).get(name, cell) != cell
+    }
+    if dropped:
+        yield (
+            f"The model was trained without your corrections of {len(dropped)} of the clips, such as "
+            f"{min(dropped.values())}. Make them in the source too, or give `auto` the corrected table; an edited "
+            f"{HELD_OUT_FILE} is kept as former-held-out-N.csv. {root}/{CORRECTIONS_FILE} lists all; delete it to give "
+            "them up."
+        )
+
+
+def _classes(tasks: Sequence[Task]) -> set[str]:
+    return {name for task in tasks for name in task.classes}
+
+
+def _converted_classes(old: set[str], new: set[str]) -> dict[str, str]:
+    """Return the former names of the classes that a spreadsheet has converted, by their new names."""
+    pairs = ((before, after) for before in sorted(old) for after in (new - old if before in new else new))
+    return {after: before for before, after in pairs if is_converted(before, after)}
+
+
+def _require_unconverted(old: set[str], new: set[str], table: str) -> None:
+    if converted := _converted_classes(old, new):
+        names = shorten([f"{before!r} to {after!r}" for after, before in converted.items()])
+        raise InputError(
+            f"{table} has classes that a spreadsheet has converted: {names}; put the names back, and import the labels "
+            "as text from now on; if you want the new names, choose another --out"
+        )
+
+
+def _renamed_classes(old: set[str], new: set[str]) -> Iterator[str]:
+    """Name the classes with digits that have other such names now. Spreadsheets write dates in many languages."""
+    gone, added = ([repr(n) for n in sorted(names) if any(map(str.isdigit, n))] for names in (old - new, new - old))
+    if gone and added:
+        yield (
+            f"The classes {shorten(gone)} are gone, and {shorten(added)} are new. If a spreadsheet has converted them, "
+            "put the names back, and import the labels as text."
+        )
