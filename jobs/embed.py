@@ -21,6 +21,7 @@ def embed(
     data: str,
     encoder: str,
     name: str,
+    modality: str = "",
     text: str = "",
     fps: float = 2.0,
     layers: tuple[int, ...] = (),
@@ -48,8 +49,9 @@ def embed(
             transformers:NAME, such as transformers:microsoft/xclip-base-patch32; for audio transformers:NAME, such as
             transformers:facebook/wav2vec2-base-960h, or torchaudio:BUNDLE, such as torchaudio:WAVLM_BASE; for text
             transformers:NAME, such as transformers:sentence-transformers/all-MiniLM-L6-v2, or your own
-            module:callable. Or your own gblend.Extractor as module:Class.
+            module:callable. Or your own gblend.Extractor as module:Class, or the directory of a finished run.
         name: Name of the modality, used in `--modalities` and `uni:NAME`: letters, digits and underscores.
+        modality: For a run with several encoders: the one to use, such as rgb.
         text: Column of text to encode, instead of frames or audio: one of your table, such as titles or utterances, or
             one that `gblend transcribe` has written.
         fps: Feature vectors per second. Encoders of text and of videos have one vector per clip.
@@ -72,6 +74,7 @@ def embed(
     dataset = gblend.Dataset(data).embed(
         encoder,
         name=name,
+        modality=modality,
         text=text,
         fps=fps,
         layers=layers,

@@ -119,6 +119,7 @@ class Dataset:
         encoder: Any,
         *,
         name: str,
+        modality: str = "",
         text: str = "",
         fps: float = 2.0,
         layers: Sequence[int] = (),
@@ -138,7 +139,9 @@ class Dataset:
 
         Args:
             encoder: ``transformers:NAME`` for frames, audio or text, ``timm:NAME`` or ``torchvision:NAME`` for frames,
-                ``torchaudio:BUNDLE`` for audio; or a custom callable, or its name as ``module:callable``.
+                ``torchaudio:BUNDLE`` for audio; a `Run` or its directory; or a custom callable, or its name as
+                ``module:callable``.
+            modality: For a run with several encoders: the one to use, such as rgb.
             name: Name of the modality: letters, digits and underscores.
             text: Column of text to encode, instead of frames or audio.
             fps: Feature vectors per second.
@@ -156,12 +159,12 @@ class Dataset:
             device: ``auto`` takes all GPUs of this machine or of the cluster.
             on_change: What to do if the dataset has a modality of this name from another encoder.
         """
-        from gblend.api.embedding import embed
+        from gblend.api.embedding import embed, name_encoder
         from gblend.embedding.embed_dataset import EmbedConfig
 
         config = EmbedConfig(
             data=self.path,
-            encoder=name_of(encoder, setting="encoder"),
+            encoder=name_encoder(encoder, modality, data=self.path, text=text),
             name=name,
             text=text,
             fps=fps,

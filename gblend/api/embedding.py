@@ -9,6 +9,8 @@ from typing import Any, Literal, TypeVar, get_args
 
 import torch
 
+import gblend
+from gblend.config.custom_code import name_of
 from gblend.data.clip_texts import have_texts_changed
 from gblend.data.embedding_source import read_embedding_sources
 from gblend.embedding.embed_dataset import EmbedConfig, embed_dataset
@@ -20,10 +22,13 @@ from gblend.process.global_state import compute_threads
 from gblend.process.logs import log_engine
 from gblend.process.machine_limits import count_cores, count_threads, is_on_cluster
 from gblend.process.progress import progress
+from gblend.runs.run_encoder import name_run_encoder
 from gblend.schemas.checks import require_one_of
+from gblend.schemas.run import RESULT_FILE
+from gblend.search.trial_config import SEARCH_FILE
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.outputs import claim_output
-from gblend.storage.paths import absolute
+from gblend.storage.paths import absolute, path_text
 from gblend.workers.session import connect
 
 logger = logging.getLogger(__name__)
@@ -58,6 +63,23 @@ def transcribe(config: TranscribeConfig, device: Device) -> dict[str, Any]:
             logger.info(f"clips with a new {name} lack {modality}: run `{command}`")
     counts = asdict(summary)
     return {"text": name, "with_sound": counts.pop("with_audio"), **counts}  # The key of earlier releases.
+
+
+def name_encoder(encoder: Any, modality: str, *, data: str, text: str) -> str:
+    """Return the name of an encoder. A path or URL is a run; other names have the form ``library:MODEL``."""
+    name = os.fspath(encoder) if isinstance(encoder, os.PathLike) else name_of(encoder, setting="encoder")
+    is_url = name.partition(":")[2].startswith("//")
+    if (
+        is_url
+        or any(os.path.isfile(f"{name}/{file}") for file in (RESULT_FILE, SEARCH_FILE))
+        or (modality and ":" not in name)
+    ):
+        if text:
+            raise InputError(f"the run {path_text(name)} encodes no text; leave --text out")
+        return name_run_encoder(gblend.load_run(name).path, modality, read_dataset_info(data))
+    if modality:
+        raise InputError(f"--modality chooses an encoder of a run, which {name} is not; leave it out")
+    return name
 
 
 def with_absolute_folder(model: str) -> str:

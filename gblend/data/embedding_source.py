@@ -92,6 +92,8 @@ class EmbeddingSource(SpeechSource):
     """The column of text that it reads; empty if it reads video or audio."""
     extracts_from: StoredModality | None = None
     """The modality that it reads, if it is a custom `gblend.Extractor`."""
+    timed_by: StoredModality | None = None
+    """Of a run's encoder of audio: the modality whose number of images places its window."""
     modality: StoredModality | None = None
     """The modality that it reads, if that is not the usual one of its library (`modality_read_by`)."""
     options: EmbeddingOptions = DEFAULT_OPTIONS

@@ -75,8 +75,7 @@ def _transformed(values: np.ndarray, modality: str, transform: Transform, flow_b
     if modality == "rgb":
         return transform(values.transpose(0, 3, 1, 2)).transpose(0, 2, 3, 1)
     if modality == "flow":
-        pixels = transform(flow_to_pixels(values.astype(np.float32), flow_bound_px))
-        return np.rint((pixels / flow_bound_px + 1) * 127.5).clip(0, 255).astype(np.uint8)
+        return flow_to_levels(transform(flow_to_pixels(values.astype(np.float32), flow_bound_px)), flow_bound_px)
     return transform(values.T[None])[0].T if modality == "logmel" else transform(values)
 
 
@@ -233,6 +232,11 @@ def flow_to_pixels(levels: Levels, bound_px: float, *, enlarged: Any = 1.0) -> L
     [-20.0, 0.0, 20.0]
     """
     return levels * (enlarged * (2.0 * bound_px / 255.0)) - enlarged * bound_px
+
+
+def flow_to_levels(pixels: np.ndarray, bound_px: float) -> np.ndarray:
+    """Invert `flow_to_pixels`."""
+    return np.rint((pixels / bound_px + 1) * 127.5).clip(0, 255).astype(np.uint8)
 
 
 def _cut_logmel(clip: StoredClip, window: Window, config: InputConfig, spec: FeatureSpec) -> np.ndarray:

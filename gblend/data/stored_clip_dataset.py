@@ -209,7 +209,8 @@ class StoredClipDataset(Dataset):
         """Return the inputs of the custom modalities that are in memory (`gblend.data.clip_memory`)."""
         for name in self.modalities:
             if name not in self._inputs:
-                memory = self._memory if name in self.columns else None
+                is_fixed = name in self.columns and name not in self._config.transforms.other
+                memory = self._memory if is_fixed else None
                 self._inputs[name] = None if memory is None else memory.inputs(name, self.columns[name])
         return {name: inputs for name in self.modalities if (inputs := self._inputs[name]) is not None}
 

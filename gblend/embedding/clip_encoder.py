@@ -1,5 +1,6 @@
 """Encoders of stored clips: of their frames, their audio or their text."""
 
+from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -11,13 +12,14 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from gblend.config.custom_code import import_instance
 from gblend.data.decoded_clip import Clip, decode_clip
 from gblend.data.embedding_options import DEFAULT_OPTIONS, EmbeddingOptions
 from gblend.data.embedding_source import modality_read_by
 from gblend.data.image_reader import ImageReader
 from gblend.data.stored_clip import StoredClip
 from gblend.embedding.audio_encoder import AudioEncoder, load_audio_encoder
-from gblend.embedding.extractor import checksum_of_extractor, extract, import_extractor, is_extractor
+from gblend.embedding.extractor import checksum_of_extractor, extract, import_extractor, is_extractor, run_of
 from gblend.embedding.image_encoder import ImageEncoder, load_encoder
 from gblend.embedding.text_encoder import load_text_encoder
 from gblend.embedding.video_models import video_frames
@@ -66,6 +68,18 @@ class ClipEncoder:
     """Of an encoder of transcripts: the features of a clip in which nobody speaks."""
     frames: int | None = None
     """Of an encoder of videos: the number of frames that give the one vector of a clip."""
+    timed_by: StoredModality | None = None
+    """Of a run's encoder of audio: the modality whose number of images places its window."""
+
+
+class WindowExtractor(ABC):
+    """An encoder that cuts a window of a clip itself. It is found by its name, because runs import this package."""
+
+    reads: StoredModality
+
+    @abstractmethod
+    def load(self, features: FeatureSpec, *, device: str, threads: int) -> ClipEncoder:
+        """Load it for clips with these features."""
 
 
 def load_clip_encoder(
@@ -82,6 +96,11 @@ def load_clip_encoder(
 
     It returns ``fps`` feature vectors per second. Threads decode frames while it works on batches of them.
     """
+    if run := run_of(name):
+        options.require_only((), encoder=f"the run {run['run']}")
+        of_run = import_instance("encoder", name, WindowExtractor)
+        _require(features, of_run.reads, run["run"], "")
+        return of_run.load(features, device=device, threads=threads)
     if is_extractor(name):
         options.require_only((), encoder=f"{name}, an extractor")
         return _load_extractor(name, features, device)
@@ -136,6 +155,8 @@ def load_clip_encoder(
 
 def reads_frames(name: str) -> bool:
     """Tell whether an encoder or an extractor reads ``rgb``, without loading its weights."""
+    if run := run_of(name):
+        return run["reads"] == "rgb"
     if is_extractor(name):
         return import_extractor(name).reads == "rgb"
     library, _, model = name.partition(":")

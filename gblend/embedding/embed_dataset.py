@@ -26,6 +26,7 @@ from gblend.process.durations import Step
 from gblend.process.system import expect_large_tensors
 from gblend.schemas.bursts import FRAME_INTERVAL_S
 from gblend.schemas.checks import require
+from gblend.schemas.features import StoredModality
 from gblend.schemas.layout import ShardDone, feature_file
 from gblend.schemas.tensor import TensorForm, require_custom_name, tensor_schema
 from gblend.storage.dataset_files import read_dataset_info
@@ -112,6 +113,7 @@ class ShardEmbedder:
                 weights_sha256=identity.sha256,
                 fps=0.0,
                 extracts_from=self._encoder.reads,
+                timed_by=self.timed_by,
                 dense_frames=bool(config.videos),
             )
         fps = 0.0 if config.text else config.fps
@@ -144,6 +146,11 @@ class ShardEmbedder:
     def reads(self) -> str:
         """The stored modality that the encoder reads."""
         return self._encoder.reads
+
+    @property
+    def timed_by(self) -> StoredModality | None:
+        """Another modality that the encoder needs the length of."""
+        return self._encoder.timed_by
 
     @property
     def crops_frames(self) -> bool:

@@ -8,7 +8,7 @@ import numpy as np
 import torch
 
 from gblend.config.code_checksum import checksum_of_code
-from gblend.config.custom_code import import_instance, import_object, require_importable
+from gblend.config.custom_code import import_instance, import_object, parse_keywords, require_importable
 from gblend.data.decoded_clip import Clip
 from gblend.errors import InputError
 from gblend.schemas.checks import require_one_of
@@ -19,6 +19,9 @@ LIBRARIES = ("timm", "torchvision", "transformers", "torchaudio")
 
 MOTION = "gblend.embedding.motion:Motion"
 """The built-in extractor."""
+
+RUN_ENCODER = "gblend.runs.run_encoder:RunEncoder("
+"""Start of the name of the encoder of a run (`gblend.embedding.clip_encoder.WindowExtractor`)."""
 
 
 class Extractor(ABC):
@@ -37,6 +40,11 @@ class Extractor(ABC):
     @abstractmethod
     def __call__(self, clip: Clip) -> Any:
         """Return an array or a tensor: (channels), or (time, channels) with any length. None: the clip lacks it."""
+
+
+def run_of(name: str) -> dict[str, str]:
+    """Return the ``run`` that an encoder is from, and what it ``reads``; nothing for any other encoder."""
+    return parse_keywords(name.removeprefix(RUN_ENCODER)) if name.startswith(RUN_ENCODER) else {}
 
 
 def is_extractor(name: str) -> bool:

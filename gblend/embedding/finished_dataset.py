@@ -67,7 +67,8 @@ def write_column(work: ShardWork, shard: str, *, before_clip: Callable[[], None]
     done = require_done(store, shard)
     if work.is_done(shard, done):
         return done
-    reader = ClipReader(ShardFiles.by_checked_ranges(work.config.data), work.info, (work.reads,))
+    modalities = tuple(filter(None, (work.reads, getattr(work, "timed_by", None))))
+    reader = ClipReader(ShardFiles.by_checked_ranges(work.config.data), work.info, modalities)
 
     def clips() -> Iterator[StoredClip]:
         for clip in reader.files.map(partial(reader.read, shard), range(done.clips)):

@@ -74,7 +74,8 @@ def require_media_modalities(trained: TrainedNetwork) -> None:
 def required_modalities(trained: TrainedNetwork) -> tuple[StoredModality, ...]:
     """Return the modalities that must be computed from a video for this model and its encoders."""
     needed = {_computed_from(name, trained) for name in trained.model.modalities}
-    return tuple(name for name in STORED_MODALITIES if name in needed)
+    timing = {source.timed_by for name, source in trained.inputs.encoders.items() if name in trained.model.modalities}
+    return tuple(name for name in STORED_MODALITIES if name in needed | timing)
 
 
 def _computed_from(name: str, trained: TrainedNetwork) -> str:

@@ -8,7 +8,7 @@ from typing import Any
 from gblend.data.choose_window import Views
 from gblend.data.embedding_source import EmbeddingSource
 from gblend.embedding import motion
-from gblend.embedding.extractor import MOTION
+from gblend.embedding.extractor import MOTION, run_of
 from gblend.embedding.stored_encoder import load_stored_encoder
 from gblend.errors import InputError
 from gblend.inference.video_parts import count_frames
@@ -67,6 +67,8 @@ def _steps(
         has_pairs = source.extracts_from == "flow" and features.flow.pairs
         stored = f"the {source.extracts_from} that 'features' describes"
         own = [f"Call the custom extractor {source.encoder} with {stored}."]
+        if run := run_of(source.encoder):
+            own = [f"Apply the encoder of the run {run['run']} to the central window of {stored}."]
         return [
             *(_decoding_steps(features) if source.extracts_from == "rgb" else ()),
             *(_pair_steps(features, clip_s) if has_pairs else ()),

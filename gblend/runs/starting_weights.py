@@ -35,7 +35,7 @@ def describe_weights(config: TrainConfig) -> dict[str, Any]:
     checksums = []
     for setting, paths in files.items():
         try:
-            checksums += [[setting, fingerprint_of([*map(_checksum, paths)])[:16]]] if paths else []
+            checksums += [[setting, fingerprint_of([*map(checksum_of_weights, paths)])[:16]]] if paths else []
         except OSError as error:  # A finished run does not need them, and making a model reports the error.
             logger.debug(f"{setting} is not compared by its contents: {error}")
     return {WEIGHT_CHECKSUMS: checksums} if checksums else {}
@@ -48,7 +48,8 @@ def _model_files(name: str) -> list[str]:
     return next(filter(None, ([file for file in files if file.endswith(suffix)] for suffix in MODEL_FILES)), [])
 
 
-def _checksum(path: str) -> str:
+def checksum_of_weights(path: str) -> str:
+    """Return the SHA-256 of a file, or of the checkpoint of a run."""
     path = readable_path(path)
     return _checksum_of_version(path, repr(Store(path).info()))  # It has the times or the ETag.
 

@@ -11,7 +11,7 @@ from importlib import import_module
 
 from gblend.config import TrainConfig
 from gblend.config.code_checksum import CodePart, checksum_on_disk, parts_of
-from gblend.embedding.extractor import LIBRARIES
+from gblend.embedding.extractor import LIBRARIES, run_of
 from gblend.errors import InputError
 from gblend.methods import is_custom
 from gblend.networks.backbones.hub import cached_revision
@@ -87,7 +87,9 @@ def expect_models(names: Iterable[str]) -> list[Expectation]:
     expectations: list[Expectation] = []
     for name in names:
         module, _, model = name.partition(":")
-        if module in LIBRARIES:
+        if run := run_of(name):
+            expectations += expect_file(f"{run['run']}/{CHECKPOINT_FILE}", role="the model")
+        elif module in LIBRARIES:
             expectations += expect_packages([module])
             for file in sorted(os.listdir(model)) if os.path.isdir(model) else ():
                 if file.endswith(MODEL_FILES):
