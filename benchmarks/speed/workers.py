@@ -35,7 +35,7 @@ from gblend.config import OptimConfig, TrainConfig
 from gblend.data.run_data import load_run_data
 from gblend.methods import RunSpec
 from gblend.recipes import small_cpu
-from gblend.runs import make_learner
+from gblend.runs import source_run
 from gblend.runs.finished_runs import read_run
 from gblend.runs.runner import Runner
 from gblend.training import loop, measure
@@ -76,8 +76,8 @@ def set_precision(dtype: torch.dtype) -> None:
     def cast(inputs: Callable[..., dict[str, Tensor]]) -> Callable[..., dict[str, Tensor]]:
         return lambda *args, **options: {name: values.to(dtype) for name, values in inputs(*args, **options).items()}
 
-    make_model = make_learner.make_model
-    make_learner.make_model = lambda *args, **options: make_model(*args, **options).to(dtype)
+    make_model = source_run.make_model
+    source_run.make_model = lambda *args, **options: make_model(*args, **options).to(dtype)
     loop.to_inputs = cast(loop.to_inputs)
     measure.to_inputs = cast(measure.to_inputs)
 

@@ -26,7 +26,7 @@ SCRATCH, LOADED = "from scratch", {"model.encoders.applies_to": "loaded"}
 ROWS = {
     SCRATCH: {"init": ""},
     "--init": LOADED,
-    "--init, whole encoders at the full rate": {},
+    "--init, whole encoders at the full rate": {"model.encoders.applies_to": "named"},
     "--init, frozen encoders": {**LOADED, "model.encoders.trained": "none"},
 }
 

@@ -23,7 +23,7 @@ from typing import Any
 
 from gblend.api.begun_work import started_settings
 from gblend.api.gpus import gpu_settings
-from gblend.api.source_settings import APPLIES_TO, with_source_run, with_weight_files
+from gblend.api.source_settings import with_source_run, with_weight_files
 from gblend.api.training_clips import choose_training_clips, has_choice_of_clips
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.compute_config import GPU_SETTINGS
@@ -50,6 +50,7 @@ from gblend.recipes import (
     recipe_of,
     recipe_to_tune,
 )
+from gblend.runs.source_run import APPLIES_TO
 from gblend.schedule import last_estimate, late_changes
 from gblend.schemas import DatasetInfo
 from gblend.search.trial_config import TrialConfig, read_schedule
@@ -100,7 +101,7 @@ def resolve_settings(
     traced = traced.set({Origin.USER: {"init": path_text(init)}}) if init else traced
     if traced.config.init:
         traced = with_source_run(traced, begun, info, data, has_folds=bool(fold_column))
-    elif not begun or begun.get(APPLIES_TO) == "loaded":
+    elif not begun or APPLIES_TO in begun:  # Work without this setting trains such encoders whole.
         traced = with_weight_files(traced)
     if begun:
         traced = _with_begun_work(traced, begun, compute, has_multi_label=has_multi_label)

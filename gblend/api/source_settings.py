@@ -2,19 +2,18 @@
 
 from typing import Any
 
-from gblend.config import TrainConfig
 from gblend.config.model_config import FINE_TUNING
 from gblend.config.origins import Origin, TracedConfig
-from gblend.config.settings import flatten_settings, nest_settings, setting_names, setting_of, with_defaults
-from gblend.config.train_config import AUGMENTATION
+from gblend.config.settings import flatten_settings, nest_settings, setting_of, with_defaults
 from gblend.data.clip_index import resolve_modalities
 from gblend.errors import InputError
 from gblend.methods import find_method
+from gblend.methods.own_settings import TRAIN_ON
 from gblend.recipes import features
 from gblend.results.run_notes import require_useful
 from gblend.runs.finished_runs import read_run
 from gblend.runs.source_clips import HOLDOUT_SETTINGS, is_dataset_of
-from gblend.runs.starting_weights import FILE_SETTINGS
+from gblend.runs.source_run import APPLIES_TO, INHERITED
 from gblend.runs.trained_network import network_config
 from gblend.schemas import DatasetInfo
 from gblend.schemas.features import STORED_MODALITIES
@@ -22,16 +21,7 @@ from gblend.search.trial_config import is_search
 from gblend.search.winner import winner_directory
 from gblend.storage.paths import absolute
 
-APPLIES_TO, OTHER_ENCODERS = "model.encoders.applies_to", "model.encoders.other"
-
-OF_TRAINING = (*FILE_SETTINGS, *AUGMENTATION, APPLIES_TO, *(f"model.encoders.{name}" for name in FINE_TUNING))
-
-INHERITED = [
-    name
-    for name in setting_names(TrainConfig(name=""))
-    if name.startswith(("model.", "input.")) and not name.startswith(OF_TRAINING)
-]
-"""The architecture and the input settings."""
+OTHER_ENCODERS = "model.encoders.other"
 
 
 def with_source_run(
@@ -52,11 +42,14 @@ def with_source_run(
         path = run.directory
         stored, keeps_holdout = with_defaults(run.config), is_dataset_of(path, run.config, data)
         source = find_method(run.result.method).configure(network_config(stored))
-    settings = {name: setting_of(source, name) for name in INHERITED} | {APPLIES_TO: "loaded"}
+    settings = {name: setting_of(source, name) for name in INHERITED}
+    if traced.config.model.encoders.applies_to == "auto":
+        traced = traced.set({Origin.SOURCE: {APPLIES_TO: "loaded"}})
     if keeps_holdout:
         settings |= {
             name: flatten_settings(stored)[name] for name in HOLDOUT_SETTINGS if name != "fold" or not has_folds
         }
+        settings |= {TRAIN_ON: "rest"} if stored["blend"]["train_on"] == "rest" else {}
     elif "waveform" in source.modalities:  # No run reads it by default.
         settings["modalities"] = [name for name in source.modalities if name in info.stored_modalities]
     usual = tuple(info.columns) if traced.config.base_recipe == features().base_recipe else ()

@@ -65,9 +65,9 @@ class EncodersConfig:
     """Number of residual or transformer blocks that ``last-blocks`` trains, with the layers after them."""
     learning_rate_factor: float = 0.1
     """Learning rate of pre-trained models, relative to that of everything else."""
-    applies_to: Literal["named", "loaded"] = "named"
+    applies_to: Literal["auto", "named", "loaded"] = "auto"
     """Encoders that these three settings apply to: pre-trained models by name, or all that have ``loaded`` parameters.
-    It is ``loaded`` with ``init``, and if you set one of the three and name no pre-trained model."""
+    ``auto`` is ``loaded`` with ``init``, and if you set one of the three and name no pre-trained model."""
     size_px: int | None = None
     """Height and width of the frames that pre-trained models read. None is the size they were trained with.
     A smaller size is faster. Some models take one size only."""
@@ -259,8 +259,10 @@ class ModelConfig:
     @property
     def fine_tunes_loaded(self) -> bool:
         """Whether `FINE_TUNING` applies to encoders that start from such a file or from a run."""
+        if self.encoders.applies_to != "auto":
+            return self.encoders.applies_to == "loaded"
         is_set = any(getattr(self.encoders, name) != getattr(EncodersConfig(), name) for name in FINE_TUNING)
-        return self.encoders.applies_to == "loaded" or (is_set and not self.encoders.pretrained())
+        return is_set and bool(self.weight_files()) and not self.encoders.pretrained()
 
     @property
     def visual_kind(self) -> Residual:

@@ -5,6 +5,7 @@ import inspect
 import sys
 from collections.abc import Callable
 from dataclasses import dataclass, field, is_dataclass
+from functools import cache
 from typing import Any
 
 from gblend.config.custom_code import (
@@ -66,9 +67,14 @@ def import_transform(setting: str, name: str) -> Callable[..., Any]:
     if not (parenthesis or inspect.isclass(transform)):
         return transform
     try:
-        return transform(**parse_keywords(arguments or ")"))
+        return _instance(transform, arguments or ")")
     except (SyntaxError, TypeError, ValueError) as error:
         raise InputError(f"{setting}: cannot create {name}: {error}; the form is module:Class(field=0.5)") from error
+
+
+@cache
+def _instance(kind: Any, arguments: str) -> Any:
+    return kind(**parse_keywords(arguments))
 
 
 def name_transforms(value: Any, setting: str) -> Any:

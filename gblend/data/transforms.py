@@ -6,7 +6,6 @@ the process that makes it.
 
 import zlib
 from contextlib import nullcontext
-from functools import cache
 
 import numpy as np
 import torch
@@ -16,8 +15,6 @@ from gblend.data.randomness import preserve_random_state, seed_generators, seed_
 from gblend.errors import InputError
 from gblend.process.global_state import compute_threads
 
-_imported = cache(import_transform)
-
 
 def transform_window(values: np.ndarray, modality: str, name: str, *, seed: int) -> np.ndarray:
     """Return a transformed copy of an array, which has the layout that the transform gets."""
@@ -25,7 +22,7 @@ def transform_window(values: np.ndarray, modality: str, name: str, *, seed: int)
     # The rounding of a sum depends on the number of threads, and loader processes have one.
     one_thread = compute_threads(torch_threads=1) if torch.get_num_threads() > 1 else nullcontext()
     with preserve_random_state(), one_thread, torch.no_grad():
-        transform = _imported(setting, name)
+        transform = import_transform(setting, name)
         seed_generators(seed_of((seed, zlib.crc32(("rgb" if modality == "flow" else modality).encode()))))
         try:
             result = transform(window)

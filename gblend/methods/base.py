@@ -80,6 +80,8 @@ class Method:
     """Whether it works with mixup, where all labels are float32 (batch, classes). Default: False with custom hooks."""
     has_former_variant: ClassVar[bool] = False
     """Whether ``blend.rivals`` changes it."""
+    changes_only_encoders: ClassVar[bool] = False
+    """Whether it does nothing if all encoders are frozen."""
     _built_in_name: ClassVar[str] = ""
 
     def __init_subclass__(cls, name: str = "", **options: Any) -> None:
@@ -89,8 +91,9 @@ class Method:
         if "label" not in vars(cls):
             cls.label, cls.has_plural_label = cls.__name__, False
         cls.description = vars(cls).get("description", "")
-        if not cls.__module__.startswith("gblend.") and "step_hooks" in vars(cls):
-            cls.takes_soft_labels = vars(cls).get("takes_soft_labels", False)
+        custom = [vars(each) for each in cls.__mro__ if not each.__module__.startswith("gblend.")]
+        if any("step_hooks" in each for each in custom) and not any("takes_soft_labels" in each for each in custom):
+            cls.takes_soft_labels = False
 
     @property
     def name(self) -> str:

@@ -19,6 +19,7 @@ class MMParetoMethod(Method, name="mmpareto"):
     """Train the sum of the losses of all heads, and join the two gradients of every encoder by `MMPareto`."""
 
     label = "MMPareto"
+    changes_only_encoders = True
     description = f"{JOINT}, and learns in directions that help both the joint prediction and that of each modality"
     settings = ("pareto_gain",)
     has_former_variant = True

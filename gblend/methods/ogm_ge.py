@@ -22,6 +22,7 @@ class OgmGeMethod(Method, name="ogm-ge"):
     """Train the fused head, and slow down the encoder that is ahead (`OgmGe`)."""
 
     label = "OGM-GE"
+    changes_only_encoders = True
     description = f"{JOINT}, and training slows down the modality that is ahead"
     heads = "fused"
     settings = ("ogm_alpha", "ogm_last_epoch", "ogm_noise")

@@ -18,6 +18,7 @@ class Umt(Method, name="umt"):
     """Train the fused head, and let the features follow those of the unimodal runs (`Teachers`)."""
 
     label = "UMT"
+    changes_only_encoders = True
     description = f"{JOINT}, and its encoders also learn from the unimodal models"
     heads = "fused"
     settings = ("teacher_strength",)

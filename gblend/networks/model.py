@@ -423,9 +423,7 @@ def _require_used_settings(encoders: Mapping[str, nn.Module], config: ModelConfi
             f"{', '.join(encoders)}; leave it out, or add the modality"
         )
     changed = [name for name in FINE_TUNING if getattr(config.encoders, name) != getattr(EncodersConfig(), name)]
-    if changed and not (
-        config.encoders.pretrained() or config.weight_files() or config.encoders.applies_to == "loaded"
-    ):
+    if changed and not (config.encoders.pretrained() or config.fine_tunes_loaded):
         raise InputError(
             f"model.encoders.{changed[0]} is for pre-trained encoders, and the run has none; leave it out, or name one "
             "with --model.encoders.rgb or --init"

@@ -20,15 +20,19 @@ from gblend.process.invocation import current_invocation
 from gblend.recipes import RECIPES, UNTIL_LEARNED, small_cpu
 from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.run_files import ANNOTATIONS, ANNOTATIONS_FILE, METHOD_CODE, PREDICT_BY, TRANSFORM_CODE
+from gblend.runs.source_clips import HOLDOUT_SETTINGS
+from gblend.runs.source_run import INHERITED
 from gblend.runs.starting_weights import WEIGHT_CHECKSUMS
 from gblend.runs.trained_network import stored_inputs
 from gblend.schedule import late_changes
 from gblend.schemas.features import STORED_MODALITIES
 from gblend.schemas.heads import FUSED
 from gblend.schemas.layout import CLIPS_FILE
+from gblend.schemas.run import CONFIG_FILE
 from gblend.schemas.task import NO_EVENT
 from gblend.storage.dataset_files import find_dataset_info, read_dataset_info, read_shard_table
-from gblend.storage.files import Store
+from gblend.storage.documents import read_object
+from gblend.storage.files import Store, exists
 from gblend.storage.paths import absolute
 
 ABOUT_THE_RUN = (
@@ -82,6 +86,9 @@ def changed_flags(config: Mapping[str, Any], methods: Sequence[str] = ()) -> lis
     changed = {name: value for name, value in changed.items() if name not in ABOUT_THE_RUN}
     if config[BASE_RECIPE] == "features":  # Its batch size depends on the number of clips.
         changed["batch_size"] = with_defaults(config)["batch_size"]
+    if config.get("init") and exists(source := f"{config['init']}/{CONFIG_FILE}"):  # It fills in what has no flag.
+        overridden = changed_settings(with_defaults(read_object(source)), with_defaults(config))
+        changed |= {name: value for name, value in overridden.items() if name in (*INHERITED, *HOLDOUT_SETTINGS)}
     if any(name.startswith(("model.encoders.other.", "input.transforms.other.")) for name in changed):
         return None
     return to_flags(_read_by(methods, changed, with_defaults(config)) if methods else changed)

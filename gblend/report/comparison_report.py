@@ -118,7 +118,7 @@ def _difference_notes(runs: Sequence[FinishedRun]) -> list[str]:
         "blend",
         "fold",
         METHOD_CODE,
-        WEIGHT_CHECKSUMS,
+        *([] if all(WEIGHT_CHECKSUMS in run.config for run in runs) else [WEIGHT_CHECKSUMS]),
         VERSION_KEY,
         BASE_RECIPE,
         PREDICT_BY,

@@ -11,6 +11,7 @@ import logging
 
 from torch import nn
 
+from gblend.config.settings import Settings
 from gblend.networks import distributed
 from gblend.runs.checkpoints import CheckpointManager, copy_checkpoint, save_state, saved_position
 from gblend.runs.evaluation_files import delete_evaluations
@@ -54,14 +55,15 @@ def keep_last_finite(checkpoints: CheckpointManager, directory: str, *, title: s
 
 
 def can_try_again(directory: str) -> bool:
-    """Return whether a run that has a result has diverged, and can continue from before that."""
+    """Return whether a run that has ended has diverged, and can continue from before that."""
     return bool(saved_position(f"{directory}/{FINITE_DIRECTORY}"))
 
 
-def return_to_last_finite(checkpoints: CheckpointManager, directory: str) -> None:
+def return_to_last_finite(directory: str, settings: Settings) -> None:
     """Make a diverged run one that was stopped at its last finite checkpoint. After a kill, this can be repeated."""
-    settings = checkpoints.settings
-    copy_checkpoint(checkpoints.directory, settings, of=f"{directory}/{FINITE_DIRECTORY}", their_settings=settings)
+    copy_checkpoint(
+        f"{directory}/{STATE_DIRECTORY}", settings, of=f"{directory}/{FINITE_DIRECTORY}", their_settings=settings
+    )
     delete_evaluations(directory)
     delete(f"{directory}/{LAST_FINITE_FILE}")
     delete(f"{directory}/{RESULT_FILE}")

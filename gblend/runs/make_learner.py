@@ -15,7 +15,7 @@ from gblend.methods import Method, find_method
 from gblend.networks import distributed
 from gblend.networks.prepare import prepare_for_training, require_audio_rate
 from gblend.networks.transfer import copy_fitting
-from gblend.runs.source_run import start_model
+from gblend.runs.source_run import Start, start_model
 from gblend.schemas.heads import FUSED
 from gblend.training.feature_pass import fit_pooling
 from gblend.training.loop import make_optimizer
@@ -48,11 +48,9 @@ def make_learner(
         seed_generators(seed_of((seed, ALL_RANKS)))
         model = method.build_model(joint)
         fit_pooling(model, data, fitted=start.loaded.encoders)
-        source = start.source
-        is_continued = source and FUSED in start.loaded.heads and source.inputs.by_key == data.tasks
-        if source and is_continued and type(find_method(source.result.method)) is type(method):
-            copy_fitting(model, source.model)  # The method may have added parts.
         method.initialize(model, config, needed)
+        if (source := start.source) and _is_continued(start, method, data) and not method.starts_from_unimodal(config):
+            copy_fitting(model, source.model)  # The method may have added parts.
         model = model.to(device)
         hooks = list(method.step_hooks(model, config, needed))
     for hook in hooks:
@@ -70,3 +68,10 @@ def make_learner(
     encoders = dict(model.encoders.items()) if is_weighted else None
     optimizer = make_optimizer(model, config, modules, weighted_encoders=encoders)
     return Learner(model=model, weights={}, optimizer=optimizer, hooks=hooks), fresh_head
+
+
+def _is_continued(start: Start, method: Method, data: RunData) -> bool:
+    """Whether the source run has the same method, model and classes."""
+    if start.source is None or FUSED not in start.loaded.heads or start.source.inputs.by_key != data.tasks:
+        return False
+    return type(find_method(start.source.result.method)) is type(method)

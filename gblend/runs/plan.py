@@ -273,6 +273,10 @@ def _check_network(loaded: RunData, config: TrainConfig, compute: ComputeConfig,
     """Make the model once, so that an invalid one fails before a worker starts. Return `Plan.memory_bytes`."""
     network = start_model(loaded, config, seed=0).model
     require_audio_rate(network, loaded.spec)
+    is_frozen = config.model.fine_tunes_loaded and not any(each.requires_grad for each in network.encoders.parameters())
+    for name in methods if is_frozen else ():
+        if find_method(name).changes_only_encoders and with_own_settings(name, config) == config:
+            raise InputError(f"method {name} acts on the encoders, which are frozen; use --model.encoders.trained all")
     memory_bytes = 0
     if compute.gpus_per_worker == 0.0:
         memory_bytes = estimate_memory_bytes(network, loaded, config, workers=compute.world_size)

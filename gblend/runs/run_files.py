@@ -6,7 +6,8 @@ from dataclasses import dataclass
 from typing import Any, TypeVar
 
 from gblend.config import TrainConfig
-from gblend.config.code_checksum import checksum_of_code, checksum_of_imports, checksum_on_disk, parts_of
+from gblend.config.code_checksum import checksum_of_code, checksum_of_imports
+from gblend.config.custom_code import import_object
 from gblend.config.settings import changed_settings, flatten_settings, setting_differences, with_defaults
 from gblend.config.versions import (
     BASE_RECIPE,
@@ -58,7 +59,7 @@ HOLDOUT_LIMIT = "holdout_max_clips"
 
 def run_settings(spec: RunSpec, config: TrainConfig, data: RunData, data_path: str) -> dict[str, Any]:
     """Return the contents of ``config.json``: everything that decides the run."""
-    transforms = {part for name in config.input.transforms.custom_code().values() for part in parts_of(name)}
+    transforms = [_checksum_of_transform(*each) for each in config.input.transforms.custom_code().items()]
     return {
         **config.to_json(),
         VERSION_KEY: VERSION,
@@ -69,9 +70,14 @@ def run_settings(spec: RunSpec, config: TrainConfig, data: RunData, data_path: s
         ANNOTATIONS: data.annotations,
         ANNOTATIONS_FILE: data.annotations_file,
         **describe_weights(config),
-        **({TRANSFORM_CODE: checksum_on_disk(transforms)[:12]} if transforms else {}),
+        **({TRANSFORM_CODE: "+".join(transforms)} if transforms else {}),
         **({METHOD_CODE: checksum_of_method(spec.method)} if is_custom(spec.method) else {}),
     }
+
+
+def _checksum_of_transform(setting: str, name: str) -> str:
+    import_object(setting, name)
+    return checksum_of_code(name)[:12] + checksum_of_imports(name)[:12]
 
 
 def checksum_of_method(name: str) -> str:

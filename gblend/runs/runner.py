@@ -139,7 +139,10 @@ class Runner:
     def _run(self, spec: RunSpec, directory: str, needed: Mapping[str, str]) -> RunResult:
         settings = run_settings(spec, self.config, self.data, self.data_path)
         finished = finished_run(directory, settings, self.data.checksums)
-        settings = settings_to_keep(directory, settings)
+        # Another node may not have downloaded the weights yet, and so lack their checksum.
+        settings = json.loads(
+            distributed.broadcast_object(json.dumps(settings_to_keep(directory, settings)), device=self.device)
+        )
         checkpoints = CheckpointManager(
             directory=f"{directory}/{STATE_DIRECTORY}",
             settings=identifying_settings(settings),
@@ -153,7 +156,7 @@ class Runner:
             return finished
         if finished is not None and not is_final and distributed.rank() == 0:
             logger.info(f"{spec.name} had diverged, and is tried again")
-            return_to_last_finite(checkpoints, directory)
+            return_to_last_finite(directory, checkpoints.settings)
         missing = [head for head in needed_runs(spec, self.data.modalities, self.config) if head not in needed]
         if missing:
             raise InputError(

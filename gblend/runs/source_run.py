@@ -3,20 +3,35 @@
 from dataclasses import dataclass, replace
 
 from gblend.config import TrainConfig
-from gblend.config.settings import setting_differences
+from gblend.config.model_config import FINE_TUNING
+from gblend.config.settings import setting_differences, setting_names
+from gblend.config.train_config import AUGMENTATION
 from gblend.data.run_data import RunData
 from gblend.data.run_dataset_info import RunDatasetInfo
 from gblend.errors import InputError
+from gblend.networks.average import BothLogits
 from gblend.networks.backbones.encoder import PretrainedEncoder
 from gblend.networks.model import BlendModel, make_model
 from gblend.networks.transfer import Transfer, class_rows, transfer
 from gblend.runs.dataset_location import find_dataset
 from gblend.runs.finished_runs import read_run
+from gblend.runs.starting_weights import FILE_SETTINGS
 from gblend.runs.trained_network import TrainedNetwork, load_trained, stored_inputs
 from gblend.schemas.features import STORED_MODALITIES
 from gblend.schemas.heads import FUSED
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.training.feature_pass import start_at_class_frequencies
+
+APPLIES_TO = "model.encoders.applies_to"
+
+OF_TRAINING = (*FILE_SETTINGS, *AUGMENTATION, APPLIES_TO, *(f"model.encoders.{name}" for name in FINE_TUNING))
+
+INHERITED = [
+    name
+    for name in setting_names(TrainConfig(name=""))
+    if name.startswith(("model.", "input.")) and not name.startswith(OF_TRAINING)
+]
+"""The settings that a source run brings: its architecture and its inputs."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -92,6 +107,10 @@ def describe_start(start: Start, config: TrainConfig, inputs: RunDatasetInfo) ->
         return " and ".join(f"{kind} ({', '.join(names)})" for kind, names in parts.items() if names) or "nothing"
 
     parts = [f"loaded {listed(old)}", f"new: {listed(new)}"]
+    if isinstance(start.source.model.fusion, BothLogits):
+        parts.append("its regression and its temperature are left out")
+    if start.source.model.experts:
+        parts.append("only its own method keeps its unimodal models")
     if model.pretrained_modalities:
         rate = f", at {encoders.learning_rate_factor:g} of the learning rate" * (encoders.trained != "none")
         parts.append(f"--model.encoders.trained {encoders.trained}{rate}")

@@ -145,7 +145,9 @@ def read_schedule(path: str, *, for_gpus: bool = False) -> TrialConfig:
         if not method_of_row(schedule.method).has_former_variant:
             former.pop(RIVALS, None)
         if for_gpus and values.get(VERSION_KEY) == 4 and "trial" in about and GPU_CHOICES not in about:
-            schedule = schedule.without(GPU_SETTINGS)
+            if dropped := [name for name in GPU_SETTINGS if name in schedule.settings]:
+                logger.info(f"--gpus chooses {', '.join(dropped)} again; to keep the values of {path}, give flags")
+            schedule = schedule.without(dropped)
         return replace(schedule, settings={**former, **schedule.settings})
     except (KeyError, TypeError, AttributeError) as error:
         raise InputError(

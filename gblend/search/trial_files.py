@@ -27,6 +27,7 @@ from gblend.config.versions import BASE_RECIPE, VERSION, VERSION_KEY
 from gblend.errors import InputError
 from gblend.runs.checkpoints import copy_checkpoint
 from gblend.runs.dataset_location import DatasetLocation, write_location
+from gblend.runs.divergence import can_try_again, return_to_last_finite
 from gblend.runs.evaluation_files import DIRECTORY as EVALUATION_DIRECTORY
 from gblend.runs.loggers import LOGS_FILE, TENSORBOARD_DIRECTORY
 from gblend.runs.run_files import (
@@ -78,6 +79,8 @@ def require_same_search(out: str, settings: Mapping[str, Any], checksums: Mappin
     ignored = ("data", "data_fingerprint", ANNOTATIONS_FILE, f"blend.{HOLDOUT_LIMIT}", VERSION_KEY, BASE_RECIPE)
     ignored += (FROM_RECIPE, SCALED_PAPER)  # No flag sets them.
     weight_changes, compared = compare_weights(stored, current)
+    if WEIGHT_CHECKSUMS in stored:  # Weights may not move, because their paths are in the hashes that name directories.
+        compared = [WEIGHT_CHECKSUMS]
     for settings in (stored, current):
         for name in (*ignored, *compared, *unchosen_settings(written)):
             settings.pop(name, None)
@@ -228,7 +231,9 @@ def end_trial(
 
 
 def retry_trial(directory: str) -> None:
-    """Let a failed trial continue from its last checkpoint."""
+    """Let a failed trial continue from its last finite checkpoint."""
+    if can_try_again(run := f"{directory}/{RUN_DIRECTORY}"):
+        return_to_last_finite(run, identifying_settings(read_object(f"{run}/{CONFIG_FILE}")))
     delete(f"{directory}/{END_FILE}")
 
 

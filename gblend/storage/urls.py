@@ -23,11 +23,14 @@ SECRET = re.compile(
 )
 """Matches the parameters of a query that grant access, in the clouds and in content delivery networks."""
 
-KEY = re.compile(r"(?i)((file|object|blob|s3|asset|media|video|item)[-_]?)?key=")
+KEY = re.compile(r"(?i)(?![^=]*(api|app|access|auth|secret|sig|token|private|subscription|pass))[^=]*key=")
 """Matches those of them that may choose the file instead, unless the path names one."""
 
-FILE_NAME = re.compile(r"(?i)\.(?!(php|aspx?|ashx|cgi|jsp|do|p[ly])$)([a-z][a-z0-9]{1,4}|3gp|parquet|safetensors)$")
-"""Finds the extension of a file that is no script of a server."""
+FILE_NAME = re.compile(
+    r"(?i)\.(mp[34g]|m4[av]|mov|mkv|web[mp]|avif?|m?ts|3gp|wav|flac|og[gv]|opus|aac|jpe?g|png|gif|hei[cf]"
+    r"|[ct]sv|parquet|pth?|ckpt|bin|safetensors)$"
+)
+"""Finds the extension of a media file, a table or weights."""
 
 SIGNING = re.compile(
     r"(?i)(x-(amz|goog|oss)-[^=]*|(aws|oss)accesskeyid|googleaccessid|expires|policy|key-pair-id|keyname"

@@ -13,6 +13,8 @@ import gblend as gb
 from benchmarks.shared.media import write_two_classes
 from gblend.data.run_data import load_run_data
 from gblend.jobs.cli import main
+from gblend.report.commands import train_commands
+from gblend.runs.finished_runs import read_run
 from gblend.schemas import LogmelSpec, RgbSpec
 from tests.support.feature_tables import CLASSES, SPLITS, noisy_vectors
 from tests.support.image_models import write_dinov2
@@ -108,6 +110,18 @@ def test_loaded_encoders_have_their_own_learning_rate(data, source):
     assert moved == pytest.approx([3e-4, 3e-3], rel=0.01)
 
 
+def test_a_printed_command_keeps_what_overrides_the_source(data, source):
+    flags = "--model.visual-width 8 --model.encoders.applies-to named"
+    assert main(f"train demo --data {data} --out run --epochs 1 --init {source.path} {flags}".split()) == 0
+    (command,) = train_commands([read_run("run")])
+    assert all(flag.strip() in command for flag in flags.split("--"))
+
+
+def test_a_method_for_encoders_refuses_frozen_ones(data, source):
+    with pytest.raises(gb.InputError, match="which are frozen"):
+        gb.fit(data, PLAIN.with_settings({"model.encoders.trained": "none"}), init=source, method="mmpareto", out="run")
+
+
 def test_another_fusion_keeps_the_encoders_and_their_heads(data, source, lines):
     gb.fit(data, PLAIN.with_settings({"model.fusion": "mid"}), init=source, method="uni:rgb", out="run")
     assert_continues("run", source)
@@ -149,6 +163,8 @@ def test_any_kind_of_model_is_a_source(method):
     source = gb.fit(data := table("data"), FEATURES, method=method, out="source")
     run = gb.fit(data, FEATURES, init=source, method=method if method == "i2m2" else "equal", out="run")
     assert history_of(Path(run))[0].heldout["a" if method == "uni:a" else "fused"].value > 0.55
+    if method == "i2m2":
+        assert_continues(run, source)
 
 
 def test_a_finished_run_outlives_its_source_and_refuses_another_one(capsys):
