@@ -49,8 +49,9 @@ SILENCE_S = 60.0
 ARCHIVE_ERRORS = (tarfile.TarError, zipfile.BadZipFile, zlib.error, EOFError, RuntimeError, ValueError)
 """What the readers of archives raise for a member that is damaged, encrypted or no regular file."""
 
-# gcsfs logs a traceback of the errors that it raises, which Python prints unless the logger has a handler.
-logging.getLogger("gcsfs").addHandler(logging.NullHandler())
+# These log a traceback of the errors that they raise, which Python prints unless the logger has a handler.
+for _name in ("gcsfs", "aiobotocore.credentials", "aiobotocore.tokens"):
+    logging.getLogger(_name).addHandler(logging.NullHandler())
 
 _public: set[str] = set()
 """The buckets that this process reads without credentials."""

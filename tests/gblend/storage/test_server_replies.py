@@ -74,7 +74,7 @@ KEYS = {"AWS_ACCESS_KEY_ID": "a", "AWS_SECRET_ACCESS_KEY": "b"}
         (KEYS | {"AWS_ENDPOINT_URL": "127.0.0.1"}, "must begin with https://"),
     ],
 )
-def test_a_wrong_setup_of_s3_is_not_waited_for(serve, tmp_path, monkeypatch, request, variables, hint):
+def test_a_wrong_setup_of_s3_is_not_waited_for(serve, tmp_path, monkeypatch, request, capsys, variables, hint):
     forget_clients = pytest.importorskip("s3fs").S3FileSystem.clear_instance_cache
     forget_clients()
     request.addfinalizer(forget_clients)
@@ -85,10 +85,12 @@ def test_a_wrong_setup_of_s3_is_not_waited_for(serve, tmp_path, monkeypatch, req
     local = {"HOME": tmp_path, "AWS_CONFIG_FILE": tmp_path / "config", "AWS_EC2_METADATA_DISABLED": "true"}
     for name, value in {**local, "AWS_ENDPOINT_URL": url, **variables}.items():
         monkeypatch.setenv(name, str(value))
+    monkeypatch.setattr("logging.root.handlers", [])  # As on the command line.
     for use in (Store.entries, Store.info):
         with pytest.raises(StoreError, match=hint) as raised:
             use(Store("s3://private/videos"))
         assert "attempts" not in str(raised.value)
+    assert "Traceback" not in capsys.readouterr().err
 
 
 def test_a_timeout_of_s3_and_an_outage_of_a_role_are_waited_for():
