@@ -49,6 +49,7 @@ nav:
       - Using a model: serving.md
       - Hyperparameter search: tuning.md
       - Reports: reports.md
+      - GPUs: gpus.md
       - Clusters: clusters.md
       - Storage: storage.md
   - Use from Python:

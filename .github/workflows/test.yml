@@ -34,7 +34,9 @@ jobs:
       - name: Free disk space for the environment of 8 GB
         run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet
       - name: Install the speech synthesizer for the tests of transcripts
-        run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends espeak-ng
+        run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends espeak-ng libsndfile1
+      - name: Install Azurite for the tests of Azure Blob Storage
+        run: sudo npm install --global --ignore-scripts azurite@3.35.0
       - run: make ${{ matrix.part }}
         env:
           PIP_NO_CACHE_DIR: "1"

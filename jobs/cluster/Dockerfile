@@ -7,7 +7,7 @@
 # packages bring CUDA's libraries with them; the GPU base adds the settings by which NVIDIA's container runtime lets it
 # see the driver (580 or newer, for CUDA 13).
 #
-# PyAV's wheels contain x264 and x265, which are under the GPL. Its terms apply if you distribute the image.
+# The wheels of PyAV and pillow-heif contain code under the GPL. Its terms apply if you distribute the image.
 ARG BASE=rayproject/ray:2.60.0-py311-cpu
 FROM ${BASE}
 
