@@ -8,7 +8,7 @@
 # the bucket (the lines with serviceAccountName).
 #
 # GPUs of 24 GB or more, such as A10G or L4, four to a node of 48 CPUs, with NVIDIA's driver 580 or newer. What fits them
-# is said in docs/clusters.md (Memory of a GPU).
+# is said in docs/gpus.md.
 apiVersion: ray.io/v1
 kind: RayJob
 metadata:
