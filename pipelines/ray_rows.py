@@ -33,7 +33,7 @@ from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 from gblend.errors import InputError, JobError
 from gblend.pipelines.node_expectations import COPY
 from gblend.pipelines.row_attempts import Attempts
-from gblend.pipelines.shards.media_digests import digest_media
+from gblend.pipelines.shards.media_digests import digest_media, of_samples
 from gblend.process.durations import LINE_EVERY_S
 from gblend.process.logs import PROGRESS
 from gblend.process.machine_limits import GPU_LABEL, can_add_nodes, read_node_limits
@@ -105,8 +105,9 @@ def require_same_media(attempts: Any, media: Mapping[str, Mapping[str, str]]) ->
     for root, planned in media.items():
         if not planned:
             continue
-        here = digest_media(root, planned, follow_links=True)  # The driver has left out what links may not reach.
-        others = [uri for uri, digest in planned.items() if here.get(uri) != digest]
+        # The driver has left out what links may not reach. Many rows may share a long file, so none reads it whole.
+        here = digest_media(root, planned, follow_links=True, only_samples=True)
+        others = [uri for uri, digest in planned.items() if here.get(uri) != of_samples(digest)]
         # A file that has changed for the driver too is no fault of this node.
         for uri, digest in cast(Any, ray.get(attempts.digest.remote(root, others))).items() if others else ():
             if here.get(uri) != digest:

@@ -27,4 +27,4 @@ class Attempts:
         """Return the digests that some media files have now, on the driver's node."""
         from gblend.pipelines.shards.media_digests import digest_media  # Only here, because few jobs ask.
 
-        return digest_media(root, uris, follow_links=True)
+        return digest_media(root, uris, follow_links=True, only_samples=True)

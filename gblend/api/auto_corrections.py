@@ -62,7 +62,8 @@ def check_corrections(root: str, source: Any, manifest: Manifest, *, follow_link
     if path == table or any(name.rpartition("/")[2] == "mistake" for name in manifest.table.column_names):
         _require_unconverted(classes, _classes(manifest.tasks), path or "the table")
         notes += _renamed_classes(classes, _classes(manifest.tasks))
-        changes.append(_changes(before, now))
+        # A copy of the table may be older than the recorded corrections, so it replaces none of them.
+        changes.insert(len(changes) if path == table else 0, _changes(before, now))
     corrections: Cells = {}
     for clip, cells in (item for each in changes for item in each.items()):
         corrections[clip] = corrections.get(clip, {}) | cells

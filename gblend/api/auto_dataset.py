@@ -25,7 +25,7 @@ from gblend.pipelines.annotations.table import BadRowsError
 from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS, SPARSE_LIMITS, DecodeLimits
 from gblend.pipelines.manifest import DrawnSplits
 from gblend.pipelines.settings import TENSOR_EXTENSIONS, is_table
-from gblend.pipelines.shards.media_digests import digest_media, read_digests
+from gblend.pipelines.shards.media_digests import digest_media, of_samples, read_digests
 from gblend.process.logs import muted
 from gblend.schemas.features import FeatureSpec, FlowSpec
 from gblend.schemas.run import AUTO_DATA, AUTO_FILE
@@ -141,8 +141,8 @@ def _require_same_collection(manifest: Manifest, data: str, *, follow_links: boo
     uris = manifest.table["uri"].to_pylist()
     if ledger is None or not {*uris}.isdisjoint(ledger["uri"].to_pylist()):
         return
-    digests = digest_media(manifest.videos, uris, follow_links=follow_links)
-    if {*digests.values()}.isdisjoint(read_digests(Store(absolute(data))).values()):
+    digests = digest_media(manifest.videos, uris, follow_links=follow_links, only_samples=True)
+    if {*digests.values()}.isdisjoint(map(of_samples, read_digests(Store(absolute(data))).values())):
         raise InputError(f"{data} was made of other files, and has none of these; choose another --out")
 
 

@@ -4,6 +4,7 @@ A dataset can only be scored with the run if it has the same tasks and features.
 computed with the settings in this file. Runs of earlier versions do not have it.
 """
 
+import logging
 import math
 import statistics
 from collections.abc import Collection, Mapping
@@ -15,12 +16,15 @@ from gblend.data.clip_index import resolve_modalities
 from gblend.data.embedding_source import EmbeddingSource, read_embedding_sources
 from gblend.errors import InputError
 from gblend.schemas import DatasetInfo, FeatureSpec, Task, TensorSpec
+from gblend.schemas.features import tone_mapping
 from gblend.schemas.heads import tasks_by_key
 from gblend.schemas.layout import CLIPS_FILE
 from gblend.schemas.task import tasks_from_json
 from gblend.schemas.tensor import MOST_STEPS
 from gblend.storage.dataset_files import read_dataset_info, read_shard_table
 from gblend.storage.files import Store
+
+logger = logging.getLogger(__name__)
 
 MUCH_LONGER = 1.5
 """A clip that is longer than the longest training clip by this factor is predicted in windows."""
@@ -103,6 +107,12 @@ class RunDatasetInfo:
             return math.inf, math.inf
         return self.clip_s or max(by_steps_s), max([self.longest_clip_s, self.clip_s, *by_steps_s])
 
+    def other_tone_mapping(self, modalities: Collection[str], features: FeatureSpec) -> list[str]:
+        """Describe, in a list, that some modalities of the run come from HDR frames by another curve."""
+        read = {self.encoders[name].reads if name in self.encoders else name for name in modalities}
+        then, now = (tone_mapping(each.format_version) for each in (self.features, features))
+        return [f"tone mapping of HDR: {then} in the run, {now} now"] if then != now and read & {"rgb", "flow"} else []
+
     @property
     def not_in_videos(self) -> tuple[str, ...]:
         """The custom modalities that no video file has, nor a text beside it: tensors of the user."""
@@ -161,6 +171,8 @@ def require_compatible(info: DatasetInfo, run: RunDatasetInfo, *, data: str) -> 
     matching_tasks(info.tasks, run.tasks, data)
     resolve_modalities(info, run.modalities)
     _require_encoders(info, run, data)
+    if curves := run.other_tone_mapping(run.modalities, info.features):
+        logger.info(f"{data} and the run differ in the {curves[0]}; that matters only for HDR video")
     for name in run.modalities:
         if name in run.columns:
             if name not in info.columns or not _fits(info.columns[name], run.columns[name]):
@@ -188,6 +200,10 @@ def _require_encoders(info: DatasetInfo, run: RunDatasetInfo, data: str) -> None
                 f"{data}: {name} was made by {stored[name].text}, the run was trained on {source.text}; replace it "
                 "with `gblend embed --on-change redo` and the run's encoder"
             )
+        if name in stored and (source.dense_frames or stored[name].dense_frames):
+            then, now = source.features_read(run.features), stored[name].features_read(info.features)
+            if then.rgb.frame_limits != now.rgb.frame_limits:
+                logger.warning(f"warning: {name} in {data} was made of other frames of each clip than that of the run")
 
 
 def _fits(stored: TensorSpec, expected: TensorSpec) -> bool:

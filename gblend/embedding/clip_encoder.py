@@ -155,8 +155,6 @@ def load_clip_encoder(
 
 def reads_frames(name: str) -> bool:
     """Tell whether an encoder or an extractor reads ``rgb``, without loading its weights."""
-    if run := run_of(name):
-        return run["reads"] == "rgb"
     if is_extractor(name):
         return import_extractor(name).reads == "rgb"
     library, _, model = name.partition(":")

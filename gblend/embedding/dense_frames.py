@@ -8,6 +8,7 @@ from typing import Any
 from gblend.data.embedding_options import EmbeddingOptions
 from gblend.data.stored_clip import StoredClip
 from gblend.embedding.clip_encoder import reads_frames
+from gblend.embedding.extractor import run_of
 from gblend.embedding.finished_dataset import FinishedDataset, used_clips
 from gblend.embedding.source_frames import SourceFrames
 from gblend.embedding.video_models import usual_frames
@@ -27,6 +28,8 @@ def lacks_frames(dataset: FinishedDataset, encoder: str, *, fps: float, options:
     """Tell whether an encoder asks for frames that lie between the bursts of a dataset."""
     rgb = dataset.info.features.rgb
     if not rgb.max_frames or "rgb" not in dataset.info.features.modalities:
+        return False
+    if run_of(encoder):  # It reads the stored frames, as it does when it is evaluated here.
         return False
     least = options.frames or usual_frames(encoder)
     is_within = (

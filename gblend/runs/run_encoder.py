@@ -46,7 +46,9 @@ class RunEncoder(WindowExtractor):
             require_working_cudnn(network)
         # The run's windows lie where all of its modalities have images.
         visual = [each for each in ("rgb", "flow") if each in trained.inputs.modalities]
-        stored = (each for each in ("rgb", "flow") if visual and each in features.modalities)
+        stored = (
+            each for each in ("rgb", "flow") if visual and each in features.modalities and not features.rgb.max_frames
+        )
         timed_by = cast(StoredModality | None, name if name in visual else next(stored, None))
 
         def prepare(clip: StoredClip, spec: FeatureSpec = features) -> Tensor | None:

@@ -115,6 +115,7 @@ def describe_start(start: Start, config: TrainConfig, inputs: RunDatasetInfo) ->
         rate = f", at {encoders.learning_rate_factor:g} of the learning rate" * (encoders.trained != "none")
         parts.append(f"--model.encoders.trained {encoders.trained}{rate}")
     differences = [each for name in taken for each in feature_differences(name, start.source.inputs, inputs)]
+    differences += start.source.inputs.other_tone_mapping(taken, inputs.features)
     parts += [f"features differ ({'; '.join(dict.fromkeys(differences))})"] * bool(differences)
     return f"init from {config.init}: {'; '.join(parts)}"
 

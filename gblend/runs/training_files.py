@@ -56,9 +56,12 @@ def known_files(files: Mapping[str, str], trained_on: Mapping[str, str]) -> tupl
     ({'copy'}, {'old'})
     >>> known_files({"new.wav": "1"}, {"a.wav": "1", "b.wav": "1"})
     (set(), {'new.wav'})
+    >>> known_files({"of an older dataset": "0" * 16}, {"a.wav": "0" * 16 + "+1f"})
+    ({'of an older dataset'}, set())
     """
     digests = Counter(filter(None, trained_on.values()))
-    matches = {uri: digests[of_samples(now)] for uri, now in files.items()}
+    by_samples = Counter(map(of_samples, digests.elements()))
+    matches = {uri: by_samples[now] or digests[of_samples(now)] for uri, now in files.items()}
     same = {uri for uri, now in files.items() if matches[uri] == 1 or (now in digests and now != of_samples(now))}
     ambiguous = {uri for uri in files if matches[uri] > 1} - same
     named = (files.keys() & trained_on.keys()) - same

@@ -110,7 +110,8 @@ def digest_media(videos: str, uris: Iterable[str], *, follow_links: bool, only_s
         except (OSError, ValueError):  # Decoding reports why. A path with a null byte is a ValueError.
             return ""
 
-    parts = [names[start : start + FILES_PER_TASK] for start in range(0, len(names), FILES_PER_TASK)]
+    count = min(FILES_PER_TASK, 1 + len(names) // THREADS)
+    parts = [names[start : start + count] for start in range(0, len(names), count)]
     with ThreadPoolExecutor(THREADS) as pool:
         digests = [each for part in pool.map(lambda part: [*map(digest, part)], parts) for each in part]
     return {uri: each for uri, each in zip(names, digests, strict=True) if each}
