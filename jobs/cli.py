@@ -337,8 +337,7 @@ def _with_recipe(
     from gblend.recipes import ChangedRecipe, load_recipe  # Not at the top, so that `gblend --help` responds at once.
 
     rest, taken = arguments[1:], inspect.signature(job).parameters
-    config = recipes[name]() if name in recipes else load_recipe(name)
-    given = ChangedRecipe(recipe=config, changes={})
+    config = recipe = recipes[name]() if name in recipes else load_recipe(name)
     if "schedule" in taken and (schedule := _value_of("--schedule", rest)):
         from gblend.search.trial_config import read_schedule
 
@@ -346,7 +345,7 @@ def _with_recipe(
         config = read_schedule(schedule).config(config)
     defaults: dict[str, object] = {argument: config for argument in ("config", "recipe") if argument in taken}
     if "given" in taken and taken["given"].annotation == Unchanged[ChangedRecipe]:
-        defaults["given"] = given
+        defaults["given"] = ChangedRecipe(recipe=recipe, changes={})
     return functools.partial(job, **defaults), rest, f"{prog} {name}"
 
 

@@ -128,6 +128,7 @@ NAMES = {
     "gblend.pipelines.features.flow": {"prepared": "resolve_flow_spec"},
     "gblend.search.search_spaces": {"Candidate": "TrialConfig"},
     "gblend.training.loop": {"Position": "EpochRange"},
+    "gblend.recipes": {name: f"gblend.aliases.former_recipes.{name}" for name in ("WithFlags", "defaults_of")},
     "gblend.training.loss": {"LearnedWeights": "gblend.methods.uncertainty.LearnedWeights"},
     "gblend.training.step_hooks": {
         "LearnedWeights": "gblend.methods.uncertainty.LearnedWeights",

@@ -7,7 +7,7 @@ count the same steps; they would have to agree on the time at every step.
 
 import math
 from dataclasses import dataclass
-from typing import Literal, LiteralString
+from typing import Any, Literal, LiteralString
 
 from gblend.errors import InputError
 from gblend.schemas.checks import require, require_choices, require_one_of
@@ -108,9 +108,10 @@ class ComputeConfig:
         if self.cudnn == "benchmark" and self.gpus_per_worker == 0.0 and not self.gpus:
             raise InputError("cudnn benchmark is for GPUs, and gpus_per_worker is 0; set it to 1, or leave cudnn out")
 
-    def leaves_open(self, name: str) -> bool:
-        """Return whether ``gpus`` may choose one of `GPU_RESOURCES`."""
-        return name not in self.keep and getattr(self, name) == self.__dataclass_fields__[name].default
+    def leaves_open(self, name: str, config: Any = None) -> bool:
+        """Return whether one of these fields, or one of a `TrainConfig`, has its default and is not in ``keep``."""
+        owner = config or self
+        return name not in self.keep and getattr(owner, name) == owner.__dataclass_fields__[name].default
 
     @property
     def memory_bytes(self) -> int | None:

@@ -7,6 +7,7 @@ from typing import Any
 from gblend.config import TrainConfig
 from gblend.config.custom_code import accepted_keywords, format_call, parse_keywords
 from gblend.config.settings import setting_names, setting_of
+from gblend.config.train_config import AUGMENTATION
 from gblend.errors import InputError
 from gblend.methods.base import UNIMODAL_PREFIX
 
@@ -95,7 +96,8 @@ def _one_spelling(value: Any, setting: str) -> Any:
 def _matches(key: str) -> list[str]:
     """Return the settings that a key may mean: by their whole name, their last part, or their last words."""
     patterns = (re.escape(key), rf".*\.{re.escape(key)}", rf".*_{re.escape(key)}")
-    return next(filter(None, ([name for name in SETTINGS if re.fullmatch(each, name)] for each in patterns)), [])
+    matches = next(filter(None, ([name for name in SETTINGS if re.fullmatch(each, name)] for each in patterns)), [])
+    return [name for name in matches if not name.startswith(AUGMENTATION)] or matches  # No method has its own.
 
 
 def _setting(key: str, method: str) -> str:

@@ -98,7 +98,7 @@ class TrialTask:
         return True
 
 
-class NoObjectiveError(Exception):
+class NoObjectiveError(RuntimeError):
     """Ends a trial on all its workers at once."""
 
 
