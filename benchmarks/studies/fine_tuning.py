@@ -2,7 +2,7 @@
 
     python -m benchmarks.fine_tuning DIGITS/both --out DIR
 
-DIGITS comes from `benchmarks.studies.digit_clips`. Each seed leaves another speaker out of the pre-training. A tenth of
+DIGITS comes from `benchmarks.studies.digit_clips`. Each seed leaves one speaker out of the pre-training. A tenth of
 that speaker's clips then trains, three tenths choose the learning rate of each row, and the others are the test split.
 """
 
@@ -35,7 +35,7 @@ def write_datasets(folder: Path, out: Path) -> None:
     """Write ``SEED/others`` and ``SEED/new``."""
     features, rows = digit_arrays(folder)
     labels, speakers = np.array([(row["label"], Path(row["path"]).name.split("_")[1]) for row in rows]).T
-    for seed, speaker in zip(SEEDS, np.unique(speakers), strict=False):
+    for seed, speaker in zip(SEEDS, np.resize(np.unique(speakers), len(SEEDS)), strict=True):
         shuffled = np.random.default_rng(seed).permutation(np.flatnonzero(speakers == speaker))
         new, others = shuffled[np.argsort(labels[shuffled], kind="stable")], np.flatnonzero(speakers != speaker)
         for name, clips, pattern in (("others", others, ["val", *["train"] * 9]), ("new", new, TENTHS)):
