@@ -12,12 +12,12 @@ from .config import (
     BlendConfig,
     ComputeConfig,
     EncodersConfig,
-    TransformsConfig,
     InputConfig,
     LossConfig,
     ModelConfig,
     OptimConfig,
     TrainConfig,
+    TransformsConfig,
 )
 from .data.batches import Batch
 from .data.decoded_clip import Clip
