@@ -71,6 +71,15 @@ def with_flags(command, flags):
     return [word for group in groups if group[0] not in replacements for word in group] + replacements
 
 
+def with_source_run(command, flags, directory):
+    """Train the run that a command starts from, if it has one."""
+    if "$SOURCE" not in command:
+        return command
+    train = f"train paper-r3d50 --data {directory}/data --out {directory}/source --in-process {flags}"
+    assert main(shlex.split(train)) == 0
+    return with_flags(command, f"--init {directory}/source")
+
+
 def write_table(path, header, rows):
     path.parent.mkdir(exist_ok=True)
     path.write_text("".join(f"{line}\n" for line in (header, *rows)))
@@ -127,6 +136,7 @@ def test_a_guide_leads_from_the_download_to_the_report(download, tmp_path, capsy
     commands = guide_commands(download.__name__.replace("_", "-"), tmp_path)
     assert [command[0] for command in commands][:5] == ["manifest", "preprocess", "inspect", "compare", "evaluate"]
     for command in commands:
+        command = with_source_run(command, ONE_STEP, tmp_path)
         assert main(with_flags(command, SMALL.get(command[0], ""))) == 0, capsys.readouterr().err
     assert gb.Dataset(tmp_path / "data").splits == splits
     table = json.loads((tmp_path / "comparison/table.json").read_text())
@@ -185,6 +195,7 @@ def test_the_training_command_of_a_guide_learns_a_task_of_its_shape(guide, label
     narrow += f" --methods naive {' '.join(blending)}"
     if guide == "epic-kitchens":  # It fine-tunes: the features stand for pre-trained encoders.
         narrow += " --model.tensor-encoder none --model.fused-layers 0"
+    command = with_flags(command, "--init ''")
     assert main(with_flags(command, narrow)) == 0, capsys.readouterr().err
     scores = {run.method: run.scores["test"] for run in gb.load_comparison(tmp_path / "comparison").runs}
     assert min(scores[method] for method in ["naive", *blending]) > 0.3, scores
