@@ -73,7 +73,7 @@ def main() -> None:
     scores["the source run, not fine-tuned"] = [
         gb.load_run(source)
         .evaluate(f"{out}/{seed}/new", views=1, compute=gb.ComputeConfig(in_process=True))
-        .scores["fused"]
+        .to_json()["heads"]["fused"]["metrics"]["accuracy"]
         for seed, source in zip(SEEDS, sources, strict=True)
     ]
     rows = [

@@ -32,9 +32,7 @@ from gblend.config.settings import setting_of, settings_to_repeat
 from gblend.config.train_config import Auto
 from gblend.config.versions import (
     BASE_RECIPE,
-    HOLDOUT_LIMIT,
-    VERSION_KEY,
-    former_defaults,
+    changed_defaults,
 )
 from gblend.data.annotations import read_folds, with_annotations
 from gblend.errors import InputError
@@ -163,9 +161,7 @@ def _with_begun_work(
     traced: TracedConfig, begun: dict[str, Any], compute: ComputeConfig, *, has_multi_label: bool
 ) -> TracedConfig:
     """Fill in what the dataset, the hardware and the defaults of that time gave when the work began."""
-    names = [*former_defaults(begun[VERSION_KEY], recipe=begun[BASE_RECIPE], has_multi_label=has_multi_label)]
-    # Releases that wrote no version may have continued the work of an earlier one, without a limit on V.
-    names += [HOLDOUT_LIMIT] if begun.get(HOLDOUT_LIMIT) == 0 else []
+    names = changed_defaults(begun, has_multi_label=has_multi_label)
     names += GPU_SETTINGS if compute.gpus else ()
     names = [BASE_RECIPE, *filter(traced.is_open, names)]
     names += ["batch_size"] if isinstance(traced.config.batch_size, Auto) else []

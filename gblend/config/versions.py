@@ -87,3 +87,16 @@ def upgrade_settings(stored: Settings, *, has_multi_label: bool) -> dict[str, An
         if isinstance(flat.get(name), str):
             implied[name] = without_signatures(flat[name])
     return nest_settings({**upgraded, **implied, VERSION_KEY: version})
+
+
+def unchosen_settings(stored: Settings) -> dict[str, Any]:
+    """Return the settings that the version of stored work did not offer. The work keeps them, whatever is asked now."""
+    kept = flatten_settings(upgrade_settings(stored, has_multi_label=True))
+    return {name: kept[name] for name, since in ((MULTI_LABEL_LOSS, 3), (RIVALS, 4)) if kept[VERSION_KEY] < since}
+
+
+def changed_defaults(begun: Settings, *, has_multi_label: bool) -> list[str]:
+    """Name the settings whose defaults have changed since work with these upgraded, flat settings began."""
+    names = [*former_defaults(begun[VERSION_KEY], recipe=begun[BASE_RECIPE], has_multi_label=has_multi_label)]
+    # Releases that wrote no version may have continued the work of an earlier one, without a limit on V.
+    return [*names, HOLDOUT_LIMIT] if begun.get(HOLDOUT_LIMIT) == 0 else names

@@ -24,9 +24,10 @@ from gblend.results.method_runs import ACCURACY_UNITS, estimated_groups
 from gblend.results.table import ComparisonTable
 from gblend.results.table_columns import Column, comparison_columns, predictor_columns, same_seeds, views_columns
 from gblend.results.text_format import PREDICTOR_MEANINGS, PREDICTOR_NAMES, decimal, ogr_text, seeds_text
-from gblend.runs.environment import UNRECORDED, distinct
+from gblend.runs.environment import distinct
 from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.trained_network import stored_inputs
+from gblend.runs.upgrades import UNRECORDED
 from gblend.schemas.heads import tasks_by_key
 from gblend.scoring.head_metrics import ACCURACY, TOP5, metric_text
 

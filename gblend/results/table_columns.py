@@ -117,7 +117,7 @@ def table_cells(table: ComparisonTable) -> list[list[str]]:
             else []
         ),
         *_balanced(table),
-        replace(every["cost"][0], title="epochs"),
+        replace(every["cost"][0], title="cost"),
         *([] if same_seeds(table) else every["repeats"]),
     ]
     shown = [column for column in shown if column.is_filled]
@@ -132,7 +132,7 @@ def table_to_text(table: ComparisonTable, *, columns: int | None = None) -> str:
     """
     titles, *lines = table_cells(table)
     note = f"Mean ± standard deviation over {table.repeat}s. " if table.min_seeds > 1 else ""
-    note += "'epochs' is the cost, with the training of all models that a method builds on."
+    note += "'cost' is in branch epochs, with probes and all models that a method builds on."
     note = " ".join(filter(None, [note, table.windows_text, *table.predictor_notes]))
     return f"{aligned(titles, lines)}\n{wrapped(note, columns)}"
 

@@ -8,8 +8,8 @@
             data/stored_clip_dataset.py    reads a clip, chooses a window, and makes the input of the model
           training/step.py             forward pass, loss and update
 
-Meanwhile, ``checkpoints.py`` saves the state, ``loggers.py`` the curves, and ``progress.py`` tells the time left.
-``step_monitor.py`` records every few steps for ``step_log.py``.
+Meanwhile, ``saver.py`` writes ``run_state.py`` to ``checkpoints.py``, and ``recorder.py`` hands the curves to
+``loggers.py``, every few steps of ``step_monitor.py`` to ``step_log.py``, and the time left to ``progress.py``.
 ``history.py`` measures every epoch, and ``run_scores.py`` the result. ``run_files.py`` and
 ``dataset_location.py`` recognize a run and its dataset.
 

@@ -4,7 +4,6 @@ The history and ``patience`` are those of the first fit. The second fit of ``ble
 has no history, because it trains on the holdout clips.
 """
 
-from dataclasses import dataclass, field
 from functools import cached_property
 
 import torch
@@ -20,7 +19,7 @@ from gblend.networks.prepare import prepare_for_training
 from gblend.runs.progress import Refit
 from gblend.runs.trainer import Trainer
 from gblend.training.loop import RUN_STREAM, EpochRange, train_networks
-from gblend.training.train_state import State, TrainState
+from gblend.training.train_state import TrainState
 
 
 def network_seed(run_seed: int) -> int:
@@ -38,11 +37,8 @@ def begin_fit(
     return TrainState(learners=[learner])
 
 
-@dataclass(kw_only=True)
 class AverageTrainer(Trainer):
     """Trains a run of `gblend.methods.average.Average`. Its ``train_state`` comes from `begin_fit`."""
-
-    compute: ComputeConfig = field(default_factory=ComputeConfig)
 
     @property
     def seed(self) -> int:
@@ -77,10 +73,6 @@ class AverageTrainer(Trainer):
         second = self.refit_state and (self._more_clips, self.refit_state.learners[0].model)
         join_members(model, data, self.config, val=val, first=self.model, second=second)
         return model
-
-    def can_resume(self, state: State) -> bool:
-        """Release 0.3.0 saved the average instead of the network, and never during the training."""
-        return "fusion.regression.weight" not in state["lesson.0.parameters"]
 
     @property
     def _device(self) -> torch.device:

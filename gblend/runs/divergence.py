@@ -8,6 +8,8 @@ the run goes on saving, which deletes older checkpoints.
 """
 
 import logging
+from collections.abc import Callable
+from dataclasses import dataclass
 
 from torch import nn
 
@@ -26,12 +28,28 @@ FINITE_DIRECTORY = f"{STATE_DIRECTORY}/finite"
 TRY_AGAIN = "after a passing fault, the same command continues from the last finite checkpoint"
 
 
-def check_divergence(state: TrainState) -> bool:
-    """Set and return `TrainState.has_diverged`. All workers call it together, and it waits for their GPUs."""
-    is_finite = any(learner.has_finite_branch() for learner in state.learners)
-    device = next(state.learners[0].model.parameters()).device
-    state.has_diverged = not distributed.all_true(is_finite, device=device)
-    return state.has_diverged
+@dataclass(kw_only=True)
+class DivergenceCheck:
+    """All workers call its methods together, which wait for their GPUs."""
+
+    after_overflow: Callable[[], object] = lambda: None
+    """Called when the model of the run first has a value that is not finite."""
+    _finite: TrainState | None = None
+
+    def watch(self, run: TrainState) -> None:
+        """Begin with the model of the run. A custom one may have infinite masks from the start."""
+        self._finite = run if is_finite(run.learners[0].model) else None
+
+    def update(self, state: TrainState) -> None:
+        """Set `TrainState.has_diverged` of what is being trained. This comes before a save, which deletes old ones."""
+        if state is self._finite:
+            self.watch(state)
+            if self._finite is not None:
+                return
+            self.after_overflow()
+        has_branch = any(learner.has_finite_branch() for learner in state.learners)
+        device = next(state.learners[0].model.parameters()).device
+        state.has_diverged = not distributed.all_true(has_branch, device=device)
 
 
 def is_finite(model: nn.Module) -> bool:

@@ -7,9 +7,6 @@ import torch
 import gblend
 from gblend.networks import distributed
 
-UNRECORDED = {"gblend": "0.3.0 or earlier"}
-"""These releases recorded no versions."""
-
 
 def describe_environments(device: torch.device) -> list[dict[str, str]]:
     """Return the versions and the device of every worker. All of them call this together."""

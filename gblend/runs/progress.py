@@ -8,8 +8,8 @@ them raises the measured time per step.
 
 import logging
 import time
-from collections.abc import Callable
-from dataclasses import dataclass, field
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, replace
 
 from gblend.config import TrainConfig
 from gblend.config.overrides import callback
@@ -165,8 +165,6 @@ class ProgressReporter:
     """Reports the progress of one run, on the one worker that does so."""
 
     title: str
-    whole: float
-    """Work of the whole run, in steps of the whole model."""
     report: Report | None = None
     """Called every second with the finished share and a description. None: there is a log line now and then, with the
     time left."""
@@ -197,7 +195,8 @@ class ProgressReporter:
             return
         left, text = status.steps_left, f"{self.title}: {status}"
         if self.report is not None:
-            self.report(1.0 - left / self.whole, text + self.recent)
+            start = replace(status, train_state=TrainState(learners=()), undecided_epoch=0, probes=None, refit=None)
+            self.report(1.0 - left / start.steps_left, text + self.recent)
         else:
             time_left = self._time_text(left)
             text += f" ({status.steps_per_epoch} an epoch){self.recent}"
@@ -211,11 +210,20 @@ class ProgressReporter:
         else:
             duration = self._time_text(PROBES_STEP * epoch_range.epochs * status.steps_of_probe_epoch)
         logger.info(
-            f"{self.title}: probes epochs {epoch_range.start_epoch + 1} to {epoch_range.end_epoch} for weights: "
+            f"{self.title}: probes {_epochs_text(epoch_range)} for weights: "
             f"{status.branches} branches, {branch_epochs:.3g} branch epochs{f', {duration}' if duration else ''}"
         )
+
+    def show_weights(self, epoch_range: EpochRange, weights: Mapping[str, float]) -> None:
+        """Report the loss weights that an estimate has given for these epochs."""
+        by_head = ", ".join(f"{head} {weight:.2f}" for head, weight in weights.items())
+        logger.info(f"{self.title}: loss weights of {_epochs_text(epoch_range)}: {by_head}")
 
     def _time_text(self, steps: float) -> str | None:
         """Return how long this work will take, with the measurements and saves in it. None: it is not known yet."""
         per_s = self.rate.at(self.steps) if self.rate.seen else None
         return None if per_s is None else f"about {duration_text(steps / per_s)}"
+
+
+def _epochs_text(span: EpochRange) -> str:
+    return f"epoch {span.end_epoch}" if span.epochs == 1 else f"epochs {span.start_epoch + 1} to {span.end_epoch}"

@@ -9,20 +9,13 @@ from gblend.config import TrainConfig
 from gblend.config.code_checksum import checksum_of_code, checksum_of_imports
 from gblend.config.custom_code import import_object
 from gblend.config.settings import changed_settings, flatten_settings, setting_differences, with_defaults
-from gblend.config.versions import (
-    BASE_RECIPE,
-    MULTI_LABEL_LOSS,
-    RIVALS,
-    VERSION,
-    VERSION_KEY,
-    upgrade_settings,
-    version_of,
-)
+from gblend.config.versions import BASE_RECIPE, VERSION, VERSION_KEY, unchosen_settings
 from gblend.data.run_data import RunData
 from gblend.errors import InputError
 from gblend.methods import RunSpec, find_method, is_custom
 from gblend.runs.dataset_location import DatasetLocation, describe_other_dataset, warn_of_replaced_contents
 from gblend.runs.starting_weights import compare_weights, describe_weights
+from gblend.runs.upgrades import is_same_method_code
 from gblend.schemas.run import CONFIG_FILE, RESULT_FILE, RunResult, run_result
 from gblend.scoring.compared_by import as_compared
 from gblend.storage.documents import read_object
@@ -47,8 +40,7 @@ PROBES = ("probes", "probe_pass")
 the result."""
 
 METHOD_CODE = "method_code"
-"""Checksum of the code of a custom method. After an edit, a comparison must not show the runs of the former code.
-After a ``+`` comes that of its imports, which release 0.2.0 and earlier ones did not store."""
+"""Checksums of a custom method and its imports. A comparison must not show the runs from before an edit."""
 
 TRANSFORM_CODE = "transform_code"
 """The same for custom transforms."""
@@ -117,17 +109,6 @@ def settings_to_keep(directory: str, settings: dict[str, Any]) -> dict[str, Any]
     path = f"{directory}/{CONFIG_FILE}"
     stored = read_object(path) if exists(path) else settings
     return {**stored, **{name: settings[name] for name in (PREDICT_BY, MEASURE_BY)}}
-
-
-def with_kept_settings(settings: Mapping[str, Any], config: TrainConfig) -> TrainConfig:
-    """Return a configuration with the `unchosen_settings` of `settings_to_keep`, which a run keeps to its end."""
-    kept = flatten_settings(upgrade_settings(settings, has_multi_label=True))
-    return config.with_settings({name: kept[name] for name in unchosen_settings(settings)})
-
-
-def unchosen_settings(stored: Mapping[str, Any]) -> tuple[str, ...]:
-    """Return the settings that the version of stored work did not offer. The work keeps them, whatever is asked now."""
-    return tuple(name for name, since in ((MULTI_LABEL_LOSS, 3), (RIVALS, 4)) if version_of(stored) < since)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -205,7 +186,7 @@ def finished_run(
             flat.pop(name, None)
     if now.get("micro_batches", 0) > before["micro_batches"]:  # So work can continue after a GPU was out of memory.
         now["micro_batches"] = before["micro_batches"]
-    if METHOD_CODE in now and before.get(METHOD_CODE) == now[METHOD_CODE].partition("+")[0]:
+    if METHOD_CODE in now and is_same_method_code(before.get(METHOD_CODE), now[METHOD_CODE]):
         before[METHOD_CODE] = now[METHOD_CODE]
     data_change, hint = describe_data_change(directory, written, settings, checksums or {})
     changes = [*setting_differences(before, now), *weight_changes, *data_change]

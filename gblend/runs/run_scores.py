@@ -19,6 +19,7 @@ from gblend.data.run_data import RunData
 from gblend.data.stored_clip_dataset import WindowDataset
 from gblend.networks import distributed
 from gblend.networks.model import BlendModel
+from gblend.runs.upgrades import with_one_metric
 from gblend.schemas.heads import FUSED, branch_of, head_name, heads_by_task, select_task
 from gblend.schemas.run import (
     BEST_HEAD,
@@ -31,7 +32,6 @@ from gblend.schemas.run import (
     ScoresBySplit,
     read_scores,
 )
-from gblend.scoring.compared_by import measured_by
 from gblend.scoring.head_metrics import ACCURACY
 from gblend.scoring.head_outputs import HELDOUT, HeadOutputs, join_outputs, load_outputs
 from gblend.scoring.predictors import (
@@ -257,16 +257,14 @@ def best_epoch(history: Sequence[EpochRecord]) -> int:
     The metric decides and not the loss, because methods are compared by the metric, and the loss rises long before
     accuracy falls. It is that on val if the run has ``patience``. Otherwise, it is that on V of a run with a single
     branch (``early-stop``): with several tasks, the mean of their metrics and the sum of their losses. The first metric
-    of a score counts, or accuracy if an earlier version has measured some epochs by that alone.
+    of a score counts.
     """
-    trained = [record for record in history if record.epoch > 0]
-    is_mixed = len({score.metric for record in trained for score in record.heldout.values()}) > 1
+    trained = with_one_metric([record for record in history if record.epoch > 0])
 
     def sort_key(record: EpochRecord) -> tuple[float, float, int]:
         scores = record.heldout.values() if record.val is None else [record.val]
         loss_nats = math.fsum(score.loss_nats for score in scores)
-        values = [measured_by(score, ACCURACY).value if is_mixed else score.value for score in scores]
-        metric = math.fsum(values) / len(scores)
+        metric = math.fsum(score.value for score in scores) / len(scores)
         return (
             -metric if math.isfinite(metric) else math.inf,
             loss_nats if math.isfinite(loss_nats) else math.inf,

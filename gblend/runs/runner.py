@@ -6,17 +6,17 @@ Starting a stopped run again in the same directory resumes it from its newest sa
 import copy
 import json
 import logging
-import sys
 import time
 from collections.abc import Callable, Mapping
-from contextlib import closing
+from contextlib import closing, nullcontext
 from dataclasses import asdict, dataclass, field, replace
 from functools import partial
-from typing import Any
 
 import torch
 
 from gblend.config import ComputeConfig, TrainConfig
+from gblend.config.settings import Settings
+from gblend.config.versions import unchosen_settings
 from gblend.data.batches import passes_per_epoch
 from gblend.data.run_data import RunData
 from gblend.data.split import untrained_classes
@@ -34,6 +34,7 @@ from gblend.runs.checkpoints import CheckpointManager, delete_checkpoints
 from gblend.runs.dataset_location import DatasetLocation, write_location
 from gblend.runs.divergence import (
     FINITE_DIRECTORY,
+    DivergenceCheck,
     can_try_again,
     divergence_note,
     keep_last_finite,
@@ -44,22 +45,18 @@ from gblend.runs.gpu_memory import using_gpu_memory
 from gblend.runs.loggers import open_log
 from gblend.runs.make_learner import make_learner
 from gblend.runs.progress import ProgressReporter, with_label
-from gblend.runs.run_files import (
-    finished_run,
-    identifying_settings,
-    read_result,
-    run_settings,
-    settings_to_keep,
-    with_kept_settings,
-)
+from gblend.runs.recorder import RunRecorder
+from gblend.runs.run_files import finished_run, identifying_settings, read_result, run_settings, settings_to_keep
 from gblend.runs.run_scores import RunScores, join_runs, score_run
+from gblend.runs.run_state import read_records
+from gblend.runs.saver import RunSaver
 from gblend.runs.step_log import StepLog
 from gblend.runs.trainer import Trainer
+from gblend.runs.upgrades import state_to_resume
 from gblend.schemas.heads import FUSED, head_names
 from gblend.schemas.run import (
     CHECKPOINT_FILE,
     CONFIG_FILE,
-    HISTORY_FILE,
     HOLDOUT_FILE,
     INPUTS_FILE,
     LOSSES_FILE,
@@ -68,15 +65,12 @@ from gblend.schemas.run import (
     REFIT_FILE,
     RESULT_FILE,
     STATE_DIRECTORY,
-    WEIGHTS_FILE,
-    EpochRecord,
-    EstimateRecord,
     RunResult,
     run_result,
 )
 from gblend.scoring.compared_by import as_compared, chosen_metric
 from gblend.scoring.head_outputs import save_outputs
-from gblend.storage.documents import to_json, write_json, write_lines
+from gblend.storage.documents import to_json, write_json
 from gblend.storage.files import Store
 from gblend.training.mixed_precision import slow_bf16_warning
 from gblend.training.snapshots import save_snapshots
@@ -173,9 +167,7 @@ class Runner:
         if method.is_ensemble:
             scores = join_runs(needed, self.data.tasks, metric) if distributed.rank() == 0 else None
         else:
-            trainer = self._trainer(spec, with_kept_settings(settings, self.config), needed, checkpoints, started_s)
-            with closing(trainer):
-                self._train(trainer, checkpoints, directory, settings)
+            trainer = self._train(spec, directory, settings, needed, checkpoints)
             scores = score_run(
                 trainer.final_model,
                 replace(self.data, splits={k: v for k, v in self.data.splits.items() if k not in self._refitted(spec)}),
@@ -204,89 +196,56 @@ class Runner:
         splits = self.config.blend.refit_splits if find_method(spec.method).reads("refit_on") else ()
         return [name for name in splits if name in self.data.splits]
 
-    def _trainer(
-        self,
-        spec: RunSpec,
-        config: TrainConfig,
-        needed: Mapping[str, str],
-        checkpoints: CheckpointManager,
-        started_s: float,
+    def _train(
+        self, spec: RunSpec, directory: str, settings: Settings, needed: Mapping[str, str], saved: CheckpointManager
     ) -> Trainer:
-        method = find_method(spec.method)
-        config = method.configure(config)
+        """Train from the newest checkpoint, or from the start."""
+        method, title = find_method(spec.method), with_label(self.label, f"{spec.method} seed {spec.seed}")
+        config, started_s = method.configure(self.config.with_settings(unchosen_settings(settings))), time.monotonic()
         if isinstance(method, Average):
             state = begin_fit(
                 self.data, self.data, config, run_seed=spec.seed, compute=self.compute, device=self.device
             )
-            make_trainer = partial(AverageTrainer, compute=self.compute)
+            make_trainer = AverageTrainer
         else:
             learner, fresh_head = make_learner(
                 method, self.data, config, needed, seed=spec.seed, compute=self.compute, device=self.device
             )
             state, refits = TrainState(learners=[learner]), method.heads == "all" and config.blend.refit_epochs > 0
             make_trainer = partial(Trainer, fresh_head=fresh_head if refits else None)
-        return make_trainer(
+        resumed, recorder = state_to_resume(saved, method, title=title), None
+        if distributed.rank() == 0:
+            log = open_log(self.compute.log, directory, run=with_label(self.label, spec.name), settings=settings)
+            log.objectives = self.objectives if self.after_epoch else None
+            done = read_records(resumed).steps if resumed else 0
+            steps = StepLog(directory, steps=done, trackers=log, compute=self.compute, title=title)
+            progress = ProgressReporter(title=title, report=self.step)
+            recorder = RunRecorder(directory=directory, trackers=log, steps=steps, progress=progress)
+            if config.precision == "bf16" and (warning := slow_bf16_warning(self.device)):
+                logger.warning(warning)
+        trainer = make_trainer(
             data=self.data,
             config=config,
             spec=spec,
             train_state=state,
             needed=needed,
-            checkpoints=checkpoints,
-            checkpoint_every=self.compute.checkpoint_every,
-            log_every=self.compute.log_every,
+            compute=self.compute,
+            saver=RunSaver(checkpoints=saved, every_steps=self.compute.checkpoint_every),
+            divergence=DivergenceCheck(after_overflow=partial(keep_last_finite, saved, directory, title=title)),
+            recorder=recorder,
             submit_probes=self.elsewhere,
             after_epoch=self.after_epoch,
             started_s=started_s,
             environments=describe_environments(self.device),
         )
-
-    def _train(
-        self, trainer: Trainer, checkpoints: CheckpointManager, directory: str, settings: Mapping[str, Any]
-    ) -> None:
-        """Train from the newest saved state, or from the start; write and log the records on the way."""
-        whole = trainer.status.steps_left
-        title = with_label(self.label, f"{trainer.spec.method} seed {trainer.spec.seed}")
-        trainer.after_overflow = partial(keep_last_finite, checkpoints, directory, title=title)
-        state = checkpoints.newest()
-        if state is not None and not trainer.can_resume(state):
-            logger.info(f"{title} starts anew, because the release that began it saved none of its epochs")
-            checkpoints.start_anew()
-            state = None
-        if state is not None:
-            trainer.load_state_dict(state)
-        if distributed.rank() != 0:
-            trainer.train()
-            return
-        if state is not None:
-            logger.info(f"{title} was stopped and goes on: {trainer.status}")
-        if trainer.config.precision == "bf16" and (warning := slow_bf16_warning(self.device)):
-            logger.warning(warning)
-        trainer.reporter = reporter = ProgressReporter(title=title, whole=whole, report=self.step)
-        log = open_log(self.compute.log, directory, run=with_label(self.label, trainer.spec.name), settings=settings)
-        if self.objectives is not None and (measure := self.after_epoch) is not None:
-            log.objectives = self.objectives
-            trainer.after_epoch = lambda trainer: (measure(trainer), log.write())
-        history: list[dict[str, Any]] = []  # Converting all epochs again after each would dominate short epochs.
-
-        def write(*records: EpochRecord | EstimateRecord) -> None:
-            if lines := [_history_line(record) for record in records if isinstance(record, EpochRecord)]:
-                history.extend(lines)
-                write_lines(f"{directory}/{HISTORY_FILE}", history)
-            if any(isinstance(record, EstimateRecord) for record in records):
-                write_lines(f"{directory}/{WEIGHTS_FILE}", trainer.estimates)
-            log.write(*records)
-
-        steps = StepLog(directory, steps=trainer.monitor.steps, trackers=log, compute=self.compute, title=title)
-        trainer.monitor.after_record = lambda record: (reporter.show(record), steps.add(record))
-        with closing(log):
-            # In the order in which they were made: an estimate comes after the epoch from which it holds.
-            write(*sorted([*trainer.history, *trainer.estimates], key=lambda record: record.epoch))
-            trainer.after_record = write
-            try:
+        with closing(trainer):
+            if resumed is not None:
+                trainer.load_state_dict(resumed)
+                if recorder is not None:
+                    logger.info(f"{title} was stopped and goes on: {trainer.status}")
+            with recorder.recording(trainer) if recorder else nullcontext():
                 trainer.train()
-            finally:
-                if not isinstance(sys.exception(), OSError):  # A store that has failed would take long to fail again.
-                    steps.close(trainer.monitor.seconds)
+        return trainer
 
     def _result(
         self,
@@ -331,15 +290,6 @@ class Runner:
             environments=() if trainer is None else tuple(trainer.environments),
             notes=(*self.data.notes, *filter(None, [warning])),
         )
-
-
-def _history_line(record: EpochRecord) -> dict[str, Any]:
-    line = to_json(record)
-    if line["val"] is None:  # Without patience, a line is as in 0.1.0.
-        del line["val"]
-    if not line["values"]:
-        del line["values"]
-    return line
 
 
 def _write_run(directory: str, data: RunData, scores: RunScores, trainer: Trainer | None, result: RunResult) -> None:

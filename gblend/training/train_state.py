@@ -141,7 +141,7 @@ class TrainState:
             _match_memory_formats(learner.optimizer)
             for name, hook in _stateful_hooks(learner).items():
                 _fill(hook.named_parameters(), state[f"{index}.{name}"])
-                buffers = state.get(f"{index}.{name}.buffers", {})  # Earlier releases saved none.
+                buffers = state[f"{index}.{name}.buffers"]
                 _resize_buffers(hook, buffers, next(learner.model.parameters()).device)
                 _fill(hook.named_buffers(), buffers)
 

@@ -35,7 +35,7 @@ WATCHED = {
     "gblend.runs.checkpoints.delete": "delete checkpoints",
     "gblend.runs.checkpoints.delete_checkpoints": "delete checkpoints",
     "gblend.runs.runner.save_outputs": "write predictions",
-    "gblend.runs.runner.write_lines": "write records",
+    "gblend.runs.recorder.write_lines": "write records",
     "gblend.runs.runner.save_snapshots": "write losses",
     "gblend.runs.runner.save_checkpoint": "write parameters",
     "gblend.runs.runner.write_json": "write a document",

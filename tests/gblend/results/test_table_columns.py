@@ -27,7 +27,7 @@ def test_columns_are_aligned_and_text_fits_the_terminal():
     rows = lines[: len(comparison_table(RESULTS).rows)]
     assert {len(line) for line in (head, rule, *rows)} == {len(head)}
     assert max(map(len, lines)) <= 60
-    assert "'epochs' is the cost" in " ".join(" ".join(lines).split())
+    assert "'cost' is in branch epochs" in " ".join(" ".join(lines).split())
 
 
 def test_seeds_are_counted_only_if_they_differ():

@@ -11,7 +11,7 @@ from gblend.process.durations import LINE_EVERY_S, duration_text
 from gblend.runs import runner
 from gblend.runs.progress import ProgressReporter, branch_epochs
 from gblend.runs.runner import Runner
-from gblend.storage.documents import read_json
+from gblend.storage.documents import read_json, read_lines
 from tests.support.interrupted_runs import stop_before
 from tests.support.tiny import tiny_config, tiny_data
 
@@ -106,10 +106,20 @@ def test_the_cost_of_probes_is_logged_before_they_start(tmp_path, monkeypatch):
     announced = [(done, line) for done, line in lines if "for weights" in line]
     # Three branches on two thirds of the clips: before the first step, and after four steps of probes and six.
     first = "epochs 1 to 2 for weights: 3 branches, 4 branch epochs"
-    second = "epochs 3 to 3 for weights: 3 branches, 2 branch epochs, about 116 s"
+    second = "epoch 3 for weights: 3 branches, 2 branch epochs, about 116 s"
     assert announced == [
         (0.0, f"online seed 0: probes {first}"),
         (14.0, f"online seed 0: probes {second}"),
+    ]
+
+
+def test_the_log_has_the_loss_weights_that_each_super_epoch_was_trained_with(tmp_path, monkeypatch):
+    lines, _ = lines_of(tmp_path, monkeypatch)
+    history = read_lines(str(tmp_path / "history.jsonl"))
+    text = "online seed 0: loss weights of {}: rgb {rgb:.2f}, logmel {logmel:.2f}, fused {fused:.2f}"
+    assert [line for _, line in lines if "loss weights" in line] == [
+        text.format("epochs 1 to 2", **history[1]["weights"]),
+        text.format("epoch 3", **history[3]["weights"]),
     ]
 
 

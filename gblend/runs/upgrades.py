@@ -1,0 +1,50 @@
+"""Checkpoints and records of runs that former releases have begun, in today's form."""
+
+import json
+import logging
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+
+from gblend.methods import Method
+from gblend.methods.average import Average
+from gblend.runs.checkpoints import CheckpointManager
+from gblend.schemas.run import EpochRecord
+from gblend.schemas.steps import ACTIVITIES
+from gblend.scoring.compared_by import measured_by
+from gblend.scoring.head_metrics import ACCURACY
+from gblend.training.train_state import APPENDED, State, without_prefix
+
+logger = logging.getLogger(__name__)
+
+UNRECORDED = {"gblend": "0.3.0 or earlier"}
+"""The environment of these releases, which recorded none."""
+
+
+def state_to_resume(checkpoints: CheckpointManager, method: Method, *, title: str) -> State | None:
+    """Return the newest checkpoint, with all that `RunState.state_dict` has today; None if there is none to use."""
+    if (state := checkpoints.newest()) is None:
+        return None
+    if isinstance(method, Average) and "fusion.regression.weight" in state["lesson.0.parameters"]:  # Of 0.3.0.
+        logger.info(f"{title} starts anew, because the release that began it saved none of its epochs")
+        checkpoints.start_anew()
+        return None
+    records = {"environments": [UNRECORDED], "has_diverged": False, "steps": 0, **json.loads(state["records"])}
+    records.setdefault("activity_seconds", dict.fromkeys(ACTIVITIES, 0.0))
+    records["weights"] = records["weights"] or None  # They were empty if they are learned.
+    hook_buffers = {f"{name}.buffers": {} for name in state if re.search(r"\.learned\d*$", name)}
+    return {APPENDED: [without_prefix(state, "moments")], **hook_buffers, **state, "records": json.dumps(records)}
+
+
+def with_one_metric(records: Sequence[EpochRecord]) -> Sequence[EpochRecord]:
+    """Measure all epochs by accuracy if a former release has measured some by that alone."""
+    if len({score.metric for record in records for score in record.heldout.values()}) <= 1:
+        return records
+    heldout = [{head: measured_by(score, ACCURACY) for head, score in each.heldout.items()} for each in records]
+    pairs = zip(records, heldout, strict=True)
+    return [replace(each, heldout=scores, val=each.val and measured_by(each.val, ACCURACY)) for each, scores in pairs]
+
+
+def is_same_method_code(stored: str | None, now: str) -> bool:
+    """Compare checksums of a custom method. Up to 0.2.0, they lacked the part after ``+``, that of its imports."""
+    return stored in (now, now.partition("+")[0])
