@@ -37,7 +37,6 @@ from gblend.process.machine_limits import count_cores, is_on_cluster
 from gblend.process.system import require_unix
 from gblend.schemas.features import (
     FORMAT_VERSION,
-    KEPT_FORMAT,
     STORED_MODALITIES,
     FeatureSpec,
     FlowSpec,
@@ -165,12 +164,12 @@ def _plan(config: PreprocessConfig) -> DatasetPlan:
         for line in find_changes(dataset_plan.store, dataset_plan.info, manifest):
             logger.info(f"preprocess: {line}")
     if files := dataset_plan.newer_media:
-        which = "all clips" if dataset_plan.features.format_version < KEPT_FORMAT else "these clips"
+        which = "these clips" if dataset_plan.features.rules.is_kept_by_redo else "all clips"
         then = f"if their contents have changed, make {which} again with --on-change redo"
         if config.on_change == "redo":
             then = "their shards are made again"
         logger.warning(f"preprocess: media files newer than their clips: {len(files)}, such as {files[0]}; {then}")
-    if dataset_plan.features.format_version < KEPT_FORMAT:
+    if not dataset_plan.features.rules.is_kept_by_redo:
         logger.info(
             f"preprocess: {config.out} keeps the media format {dataset_plan.features.format_version}; for format "
             f"{FORMAT_VERSION}, write to another directory or make all clips again with --on-change redo"

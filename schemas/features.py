@@ -14,6 +14,7 @@ from gblend.errors import InputError
 from gblend.schemas.checks import require, require_number, require_one_of, require_whole
 from gblend.schemas.flow import FlowSpec
 from gblend.schemas.logmel import LogmelSpec
+from gblend.schemas.upgrades import FormatRules, format_rules
 
 Modality = Literal["rgb", "flow", "logmel"]
 
@@ -26,22 +27,10 @@ STORED_MODALITIES: tuple[StoredModality, ...] = get_args(StoredModality)
 """All modalities that can be computed from a media file. The waveform is for pre-trained encoders of audio."""
 
 FORMAT_VERSION = 9
-"""Format of new datasets. Increase it when the code stores other values or another layout for the same spec.
-
-    3    release 0.1.0
-    4    other time stamps, tracks, orientation and colors for files that format 3 misread
-    5    other time stamps for copied videos, and other shapes for television, where format 4 misread them
-    8    HDR video is converted to SDR; `RgbSpec.max_frames` and `WaveformSpec.max_duration_s`
-    9    highlights of HDR roll off, and HDR images are converted too
-
-The format belongs to the dataset: whatever is added to a dataset is decoded in its format.
-"""
+"""Format of new datasets. If the same spec gives other values or another layout, raise it and add a format rule."""
 
 READABLE_FORMATS = (3, 4, 5, 8, 9)
 """Formats that can be read and completed."""
-
-KEPT_FORMAT = 5
-"""From this format on, a dataset keeps its format even with ``--on-change redo``, which need not decode all of it."""
 
 COMPACT_FORMAT = 6
 """Format of a dataset directory with H.264 frames or downscaled flow, which earlier releases cannot read.
@@ -54,9 +43,6 @@ PAIRS_FORMAT = 7
 
 SPARSE_FORMAT = 8
 """The same for a directory with bursts or excerpts."""
-
-ToneMapping = Literal["none", "clip", "bt2390"]
-"""How HDR becomes SDR (`gblend.pipelines.decoding.hdr`)."""
 
 H264: dict[str, Any] = {"key_frame_interval": 16, "preset": "veryfast", "pixel_format": "yuv420p", "matrix": "bt601"}
 """Parameters of the codec ``h264``. Every key frame has the stream's headers, and there are no B-frames."""
@@ -71,18 +57,6 @@ SPEC_KEY = b"gblend.feature"
 """Key in the schema metadata of a modality's file. The value is `FeatureSpec.describe` as JSON."""
 
 
-def fingerprint_of(values: Any) -> str:
-    """Return the SHA-256 of JSON values."""
-    return hashlib.sha256(json.dumps(values, sort_keys=True).encode()).hexdigest()
-
-
-def tone_mapping(format_version: int, *, is_image: bool = False) -> ToneMapping:
-    """Return how the datasets of a format, and their models, convert HDR."""
-    if format_version >= 9:
-        return "bt2390"
-    return "clip" if format_version == 8 and not is_image else "none"
-
-
 def key_frame_before(frame: int) -> int:
     """Return the H.264 key frame at which decoding must begin for a frame.
 
@@ -90,6 +64,11 @@ def key_frame_before(frame: int) -> int:
     [0, 0, 16, 32]
     """
     return frame - frame % H264["key_frame_interval"]
+
+
+def fingerprint_of(values: Any) -> str:
+    """Return the SHA-256 of JSON values."""
+    return hashlib.sha256(json.dumps(values, sort_keys=True).encode()).hexdigest()
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -234,6 +213,11 @@ class FeatureSpec:
     def wants_gpu(self) -> bool:
         """Whether a GPU makes any of the modalities faster."""
         return "flow" in self.modalities and self.flow.wants_gpu
+
+    @property
+    def rules(self) -> FormatRules:
+        """How media files are decoded in this format."""
+        return format_rules(self.format_version)
 
     @property
     def directory_format(self) -> int:

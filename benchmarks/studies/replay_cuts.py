@@ -9,6 +9,7 @@ score of the winner is below that of the winner without cuts, on val. The test s
 
 import argparse
 import logging
+import math
 import statistics
 import sys
 from collections.abc import Callable, Sequence
@@ -24,7 +25,7 @@ import gblend as gb
 from benchmarks.shared.table import table
 from benchmarks.studies.digit_models import digit_dataset
 from benchmarks.studies.full_trials import SCHEDULES, full_trials, recipe
-from gblend.search.cuts import default_first_cut, former_first_cut
+from gblend.search.cuts import default_first_cut
 from gblend.search.schedulers import make_scheduler
 from gblend.search.search_config import SchedulerName
 from gblend.search.trial_relay import epoch_result
@@ -34,7 +35,7 @@ ORDERS = 50
 DEFAULT = "asha, default"
 
 RULES: dict[str, tuple[SchedulerName, Callable[[str, gb.TrainConfig, gb.TrainConfig], int]]] = {
-    "asha, a ninth for all": ("asha", lambda _method, config, _recipe: former_first_cut(config.epochs)),
+    "asha, a ninth for all": ("asha", lambda _method, config, _recipe: math.ceil(config.epochs / 9)),
     "asha, earliest": ("asha", partial(default_first_cut, fraction=0)),
     "asha, a third": ("asha", partial(default_first_cut, fraction=1 / 3)),
     DEFAULT: ("asha", default_first_cut),

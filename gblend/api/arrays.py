@@ -10,7 +10,7 @@ import pyarrow.parquet as pq
 
 from gblend.api.dataset_writing import write_dataset
 from gblend.api.manifest import Manifest
-from gblend.data.annotations import FORMER_DRAWN_COLUMN, read_own_columns
+from gblend.data.annotations import with_drawn_column
 from gblend.errors import InputError
 from gblend.pipelines.annotations.column_names import is_annotation
 from gblend.pipelines.annotations.splits import draw_splits
@@ -19,7 +19,6 @@ from gblend.pipelines.shards.dataset_plan import ChangedDatasetError
 from gblend.schemas import FeatureSpec
 from gblend.schemas.tables import SPLITS, pc
 from gblend.schemas.task import LABEL_PREFIX
-from gblend.storage.dataset_files import find_dataset_info
 
 OTHER_OUT = "choose another out= or delete it"
 
@@ -32,8 +31,8 @@ def write_arrays(
 ) -> dict[str, Any]:
     """Write the dataset of `gblend.Dataset.from_arrays`, and return its counts."""
     table = table_of_arrays(features, labels, groups=groups, splits=splits, seed=seed)
-    if splits is None and _has_former_record(out):  # Without the column, its runs would count as outdated.
-        table = table.append_column(FORMER_DRAWN_COLUMN, pa.repeat(seed, len(table)))
+    if splits is None:
+        table = with_drawn_column(table, out, seed=seed)
     with tempfile.TemporaryDirectory(prefix="gblend-") as directory:
         file = f"{directory}/arrays.parquet"
         pq.write_table(table, file)
@@ -45,11 +44,6 @@ def write_arrays(
         except InputError as error:  # It names the temporary file, and may advise a flag of `preprocess`.
             message = f"{error.problem}; {OTHER_OUT}" if isinstance(error, ChangedDatasetError) else str(error)
             raise InputError(message.replace(file, "the arrays")) from error
-
-
-def _has_former_record(data: str) -> bool:
-    info = find_dataset_info(data)
-    return info is not None and FORMER_DRAWN_COLUMN in read_own_columns(data, info).column_names
 
 
 def table_of_arrays(features: Mapping[str, Any], labels: Any, *, groups: Any, splits: Any, seed: int) -> pa.Table:

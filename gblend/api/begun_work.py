@@ -5,12 +5,11 @@ from typing import Any
 from gblend.config.custom_code import parse_keywords
 from gblend.config.settings import flatten_settings
 from gblend.config.versions import (
-    RIVALS,
     VERSION,
     VERSION_KEY,
     upgrade_settings,
 )
-from gblend.methods import method_of_row
+from gblend.methods.upgrades import settings_not_inherited
 from gblend.schemas.run import CONFIG_FILE
 from gblend.search.trial_config import SEARCH_FILE
 from gblend.storage.documents import read_object
@@ -37,8 +36,5 @@ def started_settings(out: str, *, has_multi_label: bool) -> dict[str, Any]:
     # A later version may have added runs, and a method with arguments may have settings of its own.
     first = min(started, key=lambda settings: (settings[VERSION_KEY], "(" in settings.get("method", "")), default={})
     _, has_arguments, arguments = first.get("method", "").partition("(")
-    own = parse_keywords(arguments) if has_arguments else {}
-    # Rivals stay the former ones only beside their own former runs, or in a search.
-    former = [each.get("method") for each in started if each.get(RIVALS) == "former"]
-    has_rival = any(name is None or method_of_row(name).has_former_variant for name in former)
-    return {name: value for name, value in first.items() if name not in own and (name != RIVALS or has_rival)}
+    own = [*(parse_keywords(arguments) if has_arguments else ()), *settings_not_inherited(started)]
+    return {name: value for name, value in first.items() if name not in own}

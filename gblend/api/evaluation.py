@@ -11,17 +11,17 @@ import pyarrow as pa
 from gblend.api.gpus import with_gpu_resources
 from gblend.api.settings import resolve_compute
 from gblend.api.tabular import Tabular
-from gblend.config import ComputeConfig, TrainConfig
+from gblend.config import ComputeConfig
 from gblend.data.choose_window import Views
 from gblend.errors import InputError
-from gblend.methods import RunSpec, find_method, needed_runs
+from gblend.methods import find_method
 from gblend.pipelines.settings import is_clip_table
 from gblend.results.text_format import aligned, decimal
 from gblend.runs.dataset_location import find_dataset, is_dataset_of
 from gblend.runs.evaluation import evaluate_ensemble
 from gblend.runs.evaluation_files import SplitScores, clip_scores_path, evaluation_path
 from gblend.runs.finished_runs import FinishedRun
-from gblend.runs.trained_network import stored_inputs
+from gblend.runs.trained_network import ensemble_members
 from gblend.schemas import SPLITS
 from gblend.schemas.checks import require
 from gblend.schemas.layout import CLIPS_FILE, DATASET_FILE, LEDGER_FILE
@@ -122,7 +122,7 @@ def evaluate_runs(
 ) -> None:
     """Evaluate runs on their own dataset, one after another, and then join the predictions for their ensembles."""
     paths = {run.directory: evaluation_path(run.directory, split, views) for run in runs}
-    ensembles = {run.directory: _members(run) for run in runs if find_method(run.result.method).is_ensemble}
+    ensembles = {run.directory: ensemble_members(run) for run in runs if find_method(run.result.method).is_ensemble}
     for run in runs:  # Before the first evaluation, which may take an hour.
         require_writable_file(paths[run.directory])
         if data and not is_dataset_of(run.directory, run.config, data):
@@ -140,19 +140,6 @@ def evaluate_runs(
             evaluate_and_save(
                 EvaluationTask(run=run.directory, data=dataset, split=split, views=views), compute, out=out
             )
-
-
-def _members(ensemble: FinishedRun) -> dict[str, str]:
-    """Return the directories of the runs that an ensemble joins, by the names that its heads begin with."""
-    inputs = stored_inputs(ensemble.directory)
-    if inputs is None:
-        raise InputError(f"{ensemble.directory} was written by an earlier version; evaluate the other runs one by one")
-    spec, folder = (
-        RunSpec(method=ensemble.result.method, seed=ensemble.result.seed),
-        ensemble.directory.rpartition("/")[0],
-    )
-    needed = needed_runs(spec, inputs.modalities, TrainConfig(name=""))
-    return {name: f"{folder}/{member.name}" for name, member in needed.items()}
 
 
 def score_table(scores: Mapping[str, HeadScore]) -> str:

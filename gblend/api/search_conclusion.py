@@ -10,7 +10,6 @@ from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.compute_config import GPU_SETTINGS
 from gblend.config.origins import Origin, TracedConfig
 from gblend.config.settings import setting_of, settings_to_repeat
-from gblend.config.versions import VERSION
 from gblend.errors import JobError
 from gblend.report.search_page import race_table, trial_row, write_search_report
 from gblend.report.trial_figures import importance, why_no_importance
@@ -35,7 +34,6 @@ from gblend.search.trial_config import (
     CHOICE_OF_CLIPS,
     GPU_CHOICES,
     TrialConfig,
-    search_version,
     write_schedule,
 )
 from gblend.search.trial_results import (
@@ -142,7 +140,7 @@ class Conclusion:
         if selection.race is not None:
             details["race"] = selection.race.to_json()
         for name, trial, more in ((CHEAPEST_FILE, selection.cheapest, {}), (BEST_FILE, winner, details)):
-            schedule, version = self._schedule_of(trial), search_version(out) or VERSION
+            schedule, version = self._schedule_of(trial), self.search.settings_version
             source = about(trial, self.search) | {GPU_CHOICES: self._gpu_choices} | more
             write_schedule(f"{out}/{name}", schedule, about=source, version=version)
 

@@ -19,7 +19,6 @@ from gblend.data.clip_index import resolve_modalities
 from gblend.errors import InputError, JobError
 from gblend.methods import Method, MethodLike, Online, method_name
 from gblend.methods.planning import (
-    FORMER_DEFAULTS,
     asks_for_online,
     default_method,
     default_methods,
@@ -27,6 +26,7 @@ from gblend.methods.planning import (
     repeated_methods,
     with_controls,
 )
+from gblend.methods.upgrades import begun_defaults, pretrains_by_default
 from gblend.process.logs import RUN_NOTES
 from gblend.recipes import RECIPES, Recipe, built_in_defaults
 from gblend.report.commands import next_commands
@@ -141,7 +141,8 @@ def _default_method(data: str, out: str, config: TrainConfig, schedule: TrialCon
     if isinstance(stored, dict) and "method" in stored:
         return str(stored["method"])
     modalities = resolve_modalities(read_dataset_info(data), config.modalities)
-    return default_method(modalities, config, built_in_defaults(config), version=started_version(out))
+    pretrains = pretrains_by_default(started_version(out))
+    return default_method(modalities, config, built_in_defaults(config), pretrains=pretrains)
 
 
 def compare(
@@ -258,8 +259,7 @@ def _choose_methods(
         *([schedule.method] if schedule else []),
     ]
     if not methods and len(modalities) > 1:
-        started = {name.rpartition("-s")[0] for name in run_names(out)}
-        names += [each.name for each in FORMER_DEFAULTS if each.name.replace("+", "-") in started]
+        names += begun_defaults(run_names(out))
         # A custom recipe may have super-epochs of any length.
         if asks_for_online(config, built_in_defaults(config), names, lengths=config.base_recipe in RECIPES):
             names.append(Online().name)

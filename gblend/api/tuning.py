@@ -37,26 +37,12 @@ from gblend.search.search_config import (
     require_usable_flags,
     search_options,
 )
+from gblend.search.search_file import read_search, require_same_search, with_rules, write_search
 from gblend.search.search_spaces import SearchSpace, find_space
 from gblend.search.trial_config import (
     is_search,
 )
-from gblend.search.trial_files import (
-    FIRST_CUT,
-    FROM_RECIPE,
-    RUNG_FRACTION,
-    SCALED_PAPER,
-    begun_first_cut,
-    begun_workers,
-    collect_trials,
-    discard_trial,
-    first_settings,
-    load_trials,
-    require_same_search,
-    rung_fraction_of,
-    with_rules,
-    write_search,
-)
+from gblend.search.trial_files import collect_trials, discard_trial, load_trials
 from gblend.search.trial_points import (
     count_trials,
     draw_points,
@@ -142,7 +128,8 @@ def tune(  # pyright: ignore[reportInconsistentOverload]
     if compute.in_process:
         raise InputError("in_process: the trials of a search need Ray's workers; debug with `fit` or `compare`")
     if compute.workers is None:
-        compute = replace(compute, workers=begun_workers(out) or compute.world_size)
+        first = read_search(out)
+        compute = replace(compute, workers=(first and first.workers) or compute.world_size)
     space = name_of(space, setting="space")
     require_importable(space, setting="space")
     find_space(space)
@@ -157,8 +144,7 @@ def tune(  # pyright: ignore[reportInconsistentOverload]
             searched, tasks, plan = open_search(
                 data, out, resolved.config, compute, space=space, seed=seed, defaults=plain
             )
-        searched = replace(searched, first_cut=first_cut_epoch or begun_first_cut(out))
-        searched = with_rules(replace(searched, rung_fraction=rung_fraction_of(searched)))
+        searched = with_rules(replace(searched, first_cut=first_cut_epoch))
         if searched.starts_from_recipe:
             searched = replace(searched, race_seeds=race_seeds(seed, final_seeds, read_race(out)))
         options = search_options(searched, search, scheduler, num_samples)
@@ -219,7 +205,7 @@ def open_search(
         recipe=defaults,
         directory_of=lambda run: f"{out}/final/{run.name}",
     )
-    first = first_settings(out)
+    begun = read_search(out)
     search = Search(
         data=data,
         fingerprint=loaded.fingerprint,
@@ -232,8 +218,8 @@ def open_search(
         seed=seed,
         compute=compute,
         checksums=loaded.checksums,
-        first_data=first.get("data", ""),
-        first_micro_batches=first.get("micro_batches"),
+        first_data=begun.data if begun else "",
+        first_micro_batches=begun and begun.micro_batches,
         defaults=defaults,
         split=split,
     )
@@ -252,10 +238,10 @@ def identifying_settings(search: Search, options: SearchOptions) -> dict[str, An
         "workers": search.compute.workers,
         "search": options.search,
         "scheduler": options.scheduler,
-        FIRST_CUT: search.first_cut,
-        RUNG_FRACTION: search.rung_fraction,
-        FROM_RECIPE: search.starts_from_recipe,
-        SCALED_PAPER: search.scales_paper_schedule,
+        "first_cut_epoch": search.first_cut,
+        "rung_fraction": search.rung_fraction,
+        "starts_from_recipe": search.starts_from_recipe,
+        "scales_paper_schedule": search.scales_paper_schedule,
         # A trial that joined a population later would never take over.
         **({"num_samples": options.samples} if options.scheduler == "pbt" else {}),
     }

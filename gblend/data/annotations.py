@@ -14,7 +14,7 @@ from gblend.schemas.checks import require_columns
 from gblend.schemas.layout import require_annotations_name
 from gblend.schemas.tables import SPLITS, annotations_schema, own_columns, pc
 from gblend.schemas.task import decode_tasks
-from gblend.storage.dataset_files import HINT, read_annotations_table
+from gblend.storage.dataset_files import HINT, find_dataset_info, read_annotations_table
 from gblend.storage.files import exists
 
 _read_table = lru_cache(maxsize=1)(read_annotations_table)
@@ -46,6 +46,13 @@ FORMER_DRAWN_COLUMN = "drawn_with_seed"
 def drawn_splits(data: str, info: DatasetInfo) -> tuple[str, ...]:
     """Return `DatasetInfo.drawn_splits`, also for a dataset of release 0.3.0."""
     return SPLITS if FORMER_DRAWN_COLUMN in read_own_columns(data, info).column_names else info.drawn_splits
+
+
+def with_drawn_column(table: pa.Table, data: str, *, seed: int) -> pa.Table:
+    """Add `FORMER_DRAWN_COLUMN` if the dataset has it. Without the column, its runs would count as outdated."""
+    info = find_dataset_info(data)
+    has_column = info is not None and FORMER_DRAWN_COLUMN in read_own_columns(data, info).column_names
+    return table.append_column(FORMER_DRAWN_COLUMN, pa.repeat(seed, len(table))) if has_column else table
 
 
 def read_own_columns(data: str, info: DatasetInfo) -> pa.Table:

@@ -16,7 +16,6 @@ from gblend.data.clip_index import resolve_modalities
 from gblend.data.embedding_source import EmbeddingSource, read_embedding_sources
 from gblend.errors import InputError
 from gblend.schemas import DatasetInfo, FeatureSpec, Task, TensorSpec
-from gblend.schemas.features import tone_mapping
 from gblend.schemas.heads import tasks_by_key
 from gblend.schemas.layout import CLIPS_FILE
 from gblend.schemas.task import tasks_from_json
@@ -110,7 +109,7 @@ class RunDatasetInfo:
     def other_tone_mapping(self, modalities: Collection[str], features: FeatureSpec) -> list[str]:
         """Describe, in a list, that some modalities of the run come from HDR frames by another curve."""
         read = {self.encoders[name].reads if name in self.encoders else name for name in modalities}
-        then, now = (tone_mapping(each.format_version) for each in (self.features, features))
+        then, now = self.features.rules.tone_mapping, features.rules.tone_mapping
         return [f"tone mapping of HDR: {then} in the run, {now} now"] if then != now and read & {"rgb", "flow"} else []
 
     @property

@@ -24,7 +24,7 @@ from gblend.demo import supervisor
 from gblend.errors import ClusterError, InputError, JobError
 from gblend.process.termination import GRACE_S, Terminated
 from gblend.storage.shared_memory import remove_unused_memory
-from gblend.workers.private_access import new_token_environment
+from gblend.workers.ray_internals.access import new_token_environment
 from gblend.workers.session import make_head_directory, memory_of_allocation, private_head_environment
 
 logger = logging.getLogger(__name__)

@@ -12,7 +12,6 @@ import numpy as np
 import torch
 
 from gblend.config.custom_code import import_callable
-from gblend.data.embedding_source import SpeechSource
 from gblend.data.stored_clip import StoredClip
 from gblend.embedding.transcript import Audio, Phrase, WindowTranscript
 from gblend.embedding.whisper import Whisper
@@ -44,13 +43,6 @@ class SpeechRecogniser:
     """Of the weights together with the decoding rules."""
     weights: Identity | None = None
     """Of the weights alone, which is what versions of gblend that lost words stored."""
-
-    def lost_words(self, source: SpeechSource) -> bool:
-        """Whether such a version has written a text with these weights."""
-        is_from_earlier_release = not source.recogniser_former_sha256
-        return (
-            is_from_earlier_release and self.weights is not None and self.weights.is_among([source.recogniser_sha256])
-        )
 
     def transcribe(self, waveforms: Sequence[Audio]) -> list[list[Phrase]]:
         """Return the transcript of each waveform. A window begins where the transcript of the one before it ends."""

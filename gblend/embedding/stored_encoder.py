@@ -8,7 +8,7 @@ from typing import TypeVar
 
 import numpy as np
 
-from gblend.data.embedding_source import UNKNOWN, EmbeddingSource
+from gblend.data.embedding_source import UNKNOWN, EmbeddingSource, SpeechSource
 from gblend.data.stored_clip import StoredClip
 from gblend.embedding.clip_encoder import ClipEncoder, load_clip_encoder, load_clip_text_encoder
 from gblend.embedding.speech import SpeechRecogniser, load_recogniser, spoken_text
@@ -49,6 +49,12 @@ def load_stored_encoder(source: EmbeddingSource, features: FeatureSpec, *, modal
     return replace(encoder, reads="waveform", encode=encode, of_no_speech=next(encoder.encode([spoken_text([])])))
 
 
+def lost_words(recogniser: SpeechRecogniser, source: SpeechSource) -> bool:
+    """Whether a release that lost words has written a text with these weights."""
+    weights = recogniser.weights
+    return not source.recogniser_former_sha256 and weights is not None and weights.is_among([source.recogniser_sha256])
+
+
 def _load_recogniser(source: EmbeddingSource, features: FeatureSpec, device: str) -> SpeechRecogniser:
     recogniser, is_same = _load_revision(
         lambda name: load_recogniser(name, features, device=device, language=source.language),
@@ -58,7 +64,7 @@ def _load_recogniser(source: EmbeddingSource, features: FeatureSpec, device: str
     )
     if is_same:
         return recogniser
-    if not recogniser.lost_words(source):
+    if not lost_words(recogniser, source):
         did = f"wrote {source.column!r}"
         raise InputError(
             f"{_difference(source.recogniser, recogniser.identity, source.recogniser_checksums, did)}, or run "

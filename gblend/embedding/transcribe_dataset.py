@@ -16,6 +16,7 @@ from gblend.data.embedding_source import UNKNOWN, SpeechSource
 from gblend.data.stored_clip import StoredClip
 from gblend.embedding.finished_dataset import EmbedShards, FinishedDataset, ShardColumn, embed_here
 from gblend.embedding.speech import load_recogniser
+from gblend.embedding.stored_encoder import lost_words
 from gblend.errors import InputError
 from gblend.process.durations import Step
 from gblend.schemas.checks import require
@@ -133,7 +134,7 @@ def transcribe_dataset(
     stored = [source for done in dataset.done.values() if (source := speech_sources(done).get(name)) is not None]
     other = next((source for source in stored if not source.hears_same(transcriber.source)), None)
     if other is not None and config.on_change == "refuse":
-        is_former = transcriber.recogniser.lost_words(other)
+        is_former = lost_words(transcriber.recogniser, other)
         how = "an earlier version of gblend, which lost words" if is_former else "other weights, code or settings"
         raise InputError(
             f"{config.data} has a text {name!r} that {other.recogniser} wrote with {how}; choose another --name, or "

@@ -8,7 +8,7 @@ video_parts.py        decodes a long video part by part, in one pass, and cuts w
 feature_prediction.py predictions for arrays and tables of features
 prediction.py         the result; prediction_files.py has it as Arrow, CSV and text
 prediction_parts.py   many clips to Parquet files, also on a cluster
-prediction_directory.py those files; stored_predictions.py finds the rows in them that still hold
+prediction_directory.py those files; stored_predictions.py finds the rows in them that still hold, by clip_keys.py
 example_clip.py       a clip that shows whether a model works at all
 clip_classifier.py    the model with its preprocessing, as a ``torch.nn.Module``; onnx_export.py writes it
 encoder_description.py how a program without gblend computes the embeddings that such a file reads

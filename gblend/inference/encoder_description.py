@@ -16,7 +16,6 @@ from gblend.pipelines.decoding.pair_sampler import HELD_S, SAMPLE_RATE_HZ, SAMPL
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas import FeatureSpec, bursts
 from gblend.schemas.bursts import FRAME_INTERVAL_S
-from gblend.schemas.features import tone_mapping
 from gblend.schemas.flow import PAIR_RATE_HZ
 
 logger = logging.getLogger(__name__)
@@ -96,7 +95,7 @@ def _decoding_steps(features: FeatureSpec) -> list[str]:
     times = f"i / {rgb.fps:.10g} s, for i = 0, 1, ... before the end of the file"
     if rgb.max_frames:
         times = "1 ms after the start of the bursts floor((2 i + 1) b / 2 f), for i from 0 to f - 1"
-    curve = tone_mapping(features.format_version)
+    curve = features.rules.tone_mapping
     roll_off = "scale each pixel so that max(R, G, B) follows the EETF of BT.2390 from 0-10000 to 0-203 nits, "
     hdr = (
         "HLG and PQ are scaled to rgb48 instead. Convert those to display light (BT.2100; HLG at 1000 nits) in units "

@@ -14,7 +14,7 @@ import pyarrow.parquet as pq
 
 from gblend.data.choose_window import Views
 from gblend.errors import InputError, JobError
-from gblend.inference.prediction_files import with_current_labels
+from gblend.inference.upgrades import upgrade_directory, with_current_labels
 from gblend.networks.backbones.identity import checksum_of
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.storage.documents import read_object, reading, write_json
@@ -25,7 +25,6 @@ SETTINGS_FILE, SUCCESS_FILE = "_settings.json", "_SUCCESS"
 """The model and the views of the predictions; and Hadoop's mark of a complete directory."""
 
 FORMAT = 2
-"""Format 1, of release 0.3.0, wrote no number. It had no limit on failed clips, and no checksum of each row's input."""
 
 PART_NAME = re.compile(r"part-(\d{5,})-([0-9a-f]{16})\.parquet")
 
@@ -54,14 +53,15 @@ class PredictionDirectory:
         stored = read_object(f"{path}/{SETTINGS_FILE}") if self.parts else {**settings, "format": FORMAT}
         if not settings.items() <= stored.items():
             raise self.refusal("another model, or with other --clips or --crops")
-        if stored.get("format", 1) > FORMAT:
+        rules = upgrade_directory(stored)
+        if rules["format"] > FORMAT:
             raise self.refusal("a later release of gblend")
         self.store.clear_unfinished("")
         write_json(f"{path}/{SETTINGS_FILE}", stored)
         self._tasks = trained.inputs.by_key
-        self._has_former_labels = "format" not in stored and any(task.kind == "multi" for task in self._tasks.values())
+        self._relabels = not rules["has_current_labels"] and any(task.kind == "multi" for task in self._tasks.values())
         self._was_complete = SUCCESS_FILE in names
-        by_default = max(MAX_ERROR_RATE * clips, TOLERATED_CLIPS) if "format" in stored else clips
+        by_default = max(MAX_ERROR_RATE * clips, TOLERATED_CLIPS) if rules["limits_failures"] else clips
         self._allowed = int(by_default if max_error_rate is None else max_error_rate * clips + 1e-9)
 
     def read(self, name: str, columns: list[str] | None = None) -> pa.Table:
@@ -85,13 +85,13 @@ class PredictionDirectory:
             raise self.refusal(f"other files, such as {example}")
 
     def begin(self) -> None:
-        """Mark the directory as incomplete. Parts of format 1 get today's labels, so that all rows follow one rule."""
+        """Mark the directory as incomplete. Stored parts get today's labels, so that all rows follow one rule."""
         self.store.remove(SUCCESS_FILE)
-        for name in self.parts if self._has_former_labels else ():
+        for name in self.parts if self._relabels else ():
             stored = self.read(name)
             if (updated := with_current_labels(stored, self._tasks))["label"] != stored["label"]:
                 write_part(self.store, name, updated, {})
-        self._has_former_labels = False
+        self._relabels = False
 
     def has_too_many(self, failed: Counter[str]) -> bool:
         """Whether the job fails for these clips, by reason."""

@@ -38,23 +38,6 @@ def prediction_table(predictions: Sequence[Prediction], tasks: Mapping[str, Task
     return pa.table({"row": pa.array(rows, pa.int64()), **columns}, metadata={CLASSES_KEY: json.dumps(classes)})
 
 
-def with_current_labels(table: pa.Table, tasks: Mapping[str, Task]) -> pa.Table:
-    """Return a `prediction_table` with the label and the probability that its probabilities give today.
-
-    Release 0.3.0 named the most probable class of a multi-label task, however improbable it was.
-    """
-    stored = "probabilities"
-    names = [head_name(key, stored) for key in tasks]
-    rows = table.select(["label", "probability", *names]).to_pylist()
-    for row in (row for row in rows if row["label"] is not None):
-        now = Prediction(file="", predict_by=stored, outputs={name: np.array(row[name]) for name in names}, tasks=tasks)
-        if now.label != row["label"]:
-            row.update(label=now.label, probability=now.probability)
-    for name, kind in (("label", TEXT), ("probability", NUMBER)):
-        table = table.set_column(table.schema.get_field_index(name), name, pa.array([row[name] for row in rows], kind))
-    return table
-
-
 def prediction_rows(predictions: Sequence[Prediction]) -> list[list[Any]]:
     """Return a row of titles, and a row for each file: the most probable class, and the probability of every class."""
     tasks = next((prediction.tasks for prediction in predictions if prediction.tasks), {})

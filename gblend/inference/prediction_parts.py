@@ -22,21 +22,14 @@ import pyarrow as pa
 
 from gblend.data.choose_window import Views
 from gblend.errors import GblendError, JobError
+from gblend.inference.clip_keys import Clip, identify_clips, local_digests
 from gblend.inference.file_prediction import predict_files
 from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.prediction import Prediction
 from gblend.inference.prediction_directory import PredictionDirectory, count_reasons, write_part
 from gblend.inference.prediction_files import prediction_table
 from gblend.inference.sources import UNNAMED, Source
-from gblend.inference.stored_predictions import (
-    LIMITS_KEY,
-    Clip,
-    identify_clips,
-    keys_metadata,
-    local_digests,
-    match_parts,
-    update_part,
-)
+from gblend.inference.stored_predictions import LIMITS_KEY, keys_metadata, match_parts, update_part
 from gblend.pipelines.decoding.clip_types import DecodeJob
 from gblend.pipelines.manifest import CheckedManifest
 from gblend.pipelines.shards.plan import largest_first, plan_shards, shard_index

@@ -8,7 +8,6 @@ from gblend.config.blend_config import ROBUST
 from gblend.config.overrides import callback, check_overrides, overrides
 from gblend.config.settings import change_epochs, changes_of, check_later, config_at, settings_to_repeat
 from gblend.config.train_config import AUGMENTATION
-from gblend.config.versions import VERSION
 from gblend.errors import InputError
 from gblend.methods.base import Method, Unimodal, declares_holdout, fits_predictor, unimodal_methods
 from gblend.methods.baselines import Dropout, Ensemble, EnsembleWithNaive, Equal, Naive, PretrainEqual
@@ -34,9 +33,6 @@ METHOD_SETTINGS = tuple(
 RECIPE_VALUES = {item.name: (item.default, ROBUST.get(item.name)) for item in fields(BlendConfig)}
 """Values that come from a recipe, not from the user. They are accepted even if no chosen method reads the setting."""
 
-FORMER_DEFAULTS = (PretrainEqual(), Online())
-"""Default methods of earlier releases. A comparison that has started with them keeps them."""
-
 SOLVER_SETTINGS = (*CLIP_SETTINGS, TRAIN_ON, "loss.class_weights", "measure_by", "predict_by")
 """Starts of the names of the settings that matter to a method without gradient steps."""
 
@@ -58,15 +54,15 @@ def with_controls(methods: Sequence[str], modalities: Sequence[str], config: Tra
 
 
 def default_method(
-    modalities: Sequence[str], config: TrainConfig, recipe: TrainConfig, *, version: int = VERSION
+    modalities: Sequence[str], config: TrainConfig, recipe: TrainConfig, *, pretrains: bool = False
 ) -> str:
     """Return the method to train if the user names none. ``recipe`` is the configuration before the user's changes.
 
-    ``version`` is that of the settings with which the work began.
+    ``pretrains`` is whether encoders of media start from unimodal runs.
     """
     if len(modalities) == 1:
         return Unimodal(modalities[0]).name
-    usual = Equal() if version >= 4 or reads_features(modalities, config) else PretrainEqual()
+    usual = PretrainEqual() if pretrains and not reads_features(modalities, config) else Equal()
     return (Online() if asks_for_online(config, recipe, [usual.name]) else usual).name
 
 

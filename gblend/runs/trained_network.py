@@ -18,12 +18,12 @@ from gblend.data.clip_index import resolve_modalities
 from gblend.data.inputs import window_spec
 from gblend.data.run_dataset_info import RunDatasetInfo
 from gblend.errors import InputError
-from gblend.methods import find_method
+from gblend.methods import RunSpec, find_method, needed_runs
 from gblend.networks.backbones.encoder import adapt_checkpoint
 from gblend.networks.checkpoint import read_checkpoint
 from gblend.networks.model import BlendModel, make_model
 from gblend.runs.dataset_location import read_location
-from gblend.runs.finished_runs import read_run
+from gblend.runs.finished_runs import FinishedRun, read_run
 from gblend.runs.run_files import ANNOTATIONS_FILE
 from gblend.schemas import DatasetInfo, FeatureSpec
 from gblend.schemas.heads import FUSED
@@ -165,6 +165,17 @@ def stored_inputs(directory: str) -> RunDatasetInfo | None:
     """Read ``inputs.json`` of a run directory; None if the file does not exist."""
     path = f"{directory}/{INPUTS_FILE}"
     return RunDatasetInfo.from_json(read_json(path), what=path) if exists(path) else None
+
+
+def ensemble_members(ensemble: FinishedRun) -> dict[str, str]:
+    """Return the directories of the runs that an ensemble joins, by the names that its heads begin with."""
+    inputs = stored_inputs(ensemble.directory)
+    if inputs is None:
+        raise InputError(f"{ensemble.directory} was written by an earlier version; evaluate the other runs one by one")
+    spec = RunSpec(method=ensemble.result.method, seed=ensemble.result.seed)
+    folder = ensemble.directory.rpartition("/")[0]
+    needed = needed_runs(spec, inputs.modalities, TrainConfig(name=""))
+    return {name: f"{folder}/{member.name}" for name, member in needed.items()}
 
 
 def network_config(settings: Mapping[str, Any]) -> TrainConfig:

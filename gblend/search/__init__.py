@@ -6,7 +6,7 @@
       trial_callback.py        queues them for workers (`gblend.workers`), and records their ends
         trial_task.py          trains one, and measures its objective after every epoch
           trial_relay.py       passes that to Ray Tune, whose scheduler (schedulers.py, cuts.py) may stop the trial
-        trial_files.py         keeps its state, from which a restarted search continues
+        trial_files.py         keeps its state, from which a restarted search continues with search_file.py
       trial_results.py         the best trial, and ``trials.parquet``
     race.py                    trains the best trials and the recipe's with further seeds; winner.py chooses
     final_comparison.py        trains the winner and the baselines with new seeds; verdict.py judges them

@@ -46,8 +46,3 @@ def default_rung_fraction(recipe: TrainConfig, *, fraction: float = FIRST_CUT_FR
     [0.5, 0.55]
     """
     return min(1.0, max(fraction, (math.ceil(recipe.optim.warmup_epochs) + 1) / recipe.epochs))
-
-
-def former_first_cut(epochs: int) -> int:
-    """Return the first cut of searches that release 0.3.0 or an earlier one has begun."""
-    return math.ceil(epochs / 9)

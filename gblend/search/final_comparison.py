@@ -20,7 +20,7 @@ from gblend.methods.planning import METHOD_SETTINGS
 from gblend.runs.plan import Plan, make_plan
 from gblend.runs.run_files import identifying_settings
 from gblend.schedule import super_epochs
-from gblend.schemas.run import CONFIG_FILE, RESULT_FILE
+from gblend.schemas.run import CONFIG_FILE
 from gblend.search.trial_config import TrialConfig
 from gblend.storage.documents import read_object
 from gblend.storage.files import exists, list_directory
@@ -147,27 +147,11 @@ def plan_rows(
     return list(rows.values())
 
 
-def _prefix(row: str) -> str:
-    return row.translate(str.maketrans(" ", "-", "(),"))
-
-
-def former_final_runs(out: str, winner_method: str) -> dict[str, list[str]]:
-    """Find the runs of each row, which earlier releases did not list; none if unfinished, or of several winners."""
-    final, rows = f"{out}/{FINAL_DIRECTORY}", dict[str, list[str]]()
-    for row, method in {WINNER: winner_method, PAPER_SCHEDULE: Online().name, EQUAL: EQUAL}.items():
-        folders = [f"{final}/{each}" for each in list_directory(final) if each.rpartition("-")[0] == _prefix(row)]
-        runs = [f"{folder}/{run}" for folder in folders for run in list_directory(folder)]
-        if len(folders) != 1 or not all(exists(f"{run}/{RESULT_FILE}") for run in runs):
-            return {}
-        rows[row] = [run for run in runs if read_object(f"{run}/{CONFIG_FILE}")["method"] == method]
-    return rows if all(rows.values()) else {}
-
-
 def _row_directory(final: str, name: str, method: str, config: TrainConfig) -> str:
     """Return the directory of a row. A hash keeps apart the runs of another winner, which a longer search may find."""
-    prefix, config = _prefix(name), replace(config, annotations_file="")
+    prefix, config = name.translate(str.maketrans(" ", "-", "(),")), replace(config, annotations_file="")
     wanted = identifying_settings(json.loads(json.dumps({**config.to_json(), "method": method})))
-    # Earlier releases had fewer settings, and so other hashes. A former winner may have been this row.
+    # By its settings, because a new setting changes the hash, and a previous winner may have been this row.
     folders = (each for each, kind in list_directory(final).items() if kind == "directory")
     for row in sorted(folders, key=lambda each: each.rpartition("-")[0] != prefix):
         for file in filter(exists, (f"{final}/{row}/{run}/{CONFIG_FILE}" for run in list_directory(f"{final}/{row}"))):

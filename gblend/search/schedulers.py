@@ -13,6 +13,7 @@ from ray.tune.schedulers import ASHAScheduler, FIFOScheduler, MedianStoppingRule
 
 from gblend.search.search_config import SchedulerName
 from gblend.search.trial_relay import DECIDED, MAY_STOP, OBJECTIVE, STAGE
+from gblend.workers.ray_internals import forget_stop
 
 REDUCTION_FACTOR = 3
 """At every rung, ASHA (asynchronous successive halving) continues the best third of the trials."""
@@ -69,8 +70,7 @@ class _Median(_Cuts, MedianStoppingRule):
     def _is_behind(self, tune_controller: Any, trial: Any, results: list[dict[str, Any]]) -> bool:
         decision = self.CONTINUE
         for each in results:
-            # Ray 2.60 takes no more results of a trial that it wanted to stop, and has no public way to undo that.
-            self._stopped_trials.discard(trial)
+            forget_stop(self, trial)
             decision = MedianStoppingRule.on_trial_result(self, tune_controller, trial, each)
         return decision == self.STOP
 

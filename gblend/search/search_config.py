@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
 from gblend.config import ComputeConfig, TrainConfig
+from gblend.config.versions import VERSION
 from gblend.data.clip_index import resolve_modalities
 from gblend.errors import InputError
 from gblend.methods import find_method
@@ -64,13 +65,15 @@ class Search:
     first_cut: int | None = None
     """First epoch after which a trial may stop. None: it follows from the trial's settings."""
     rung_fraction: float | None = None
-    """Fraction of their epochs at which trials are first compared. None, as up to 0.4.0: each at its own first cut."""
+    """Fraction of their epochs at which trials are first compared. None: each at its own first cut."""
     starts_from_recipe: bool = False
     """Whether trial 0 is the recipe's own ``online``, which stays the winner unless it loses a `gblend.search.race`."""
     race_seeds: tuple[int, ...] = ()
     """Further seeds of that race."""
     scales_paper_schedule: bool = True
     """Whether the final comparison scales the paper's super-epochs to the length of the run."""
+    settings_version: int = VERSION
+    """That of the recipe when the search began (`gblend.config.versions`)."""
 
     def points_near_recipe(self, count: int) -> list[Sample]:
         """Return the first points of a search that `starts_from_recipe`."""

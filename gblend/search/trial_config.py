@@ -5,27 +5,22 @@ command line replace them. If the recipe has changed since the search, the run g
 """
 
 import json
-import logging
 import posixpath
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
-from functools import cache
 from typing import Any
 
 from gblend.config import BlendConfig, TrainConfig
-from gblend.config.compute_config import GPU_SETTINGS
-from gblend.config.settings import LATER_SETTINGS, with_settings
-from gblend.config.versions import HOLDOUT_LIMIT, RIVALS, VERSION, VERSION_KEY, former_defaults, version_of
+from gblend.config.settings import with_settings
+from gblend.config.versions import VERSION, VERSION_KEY
 from gblend.errors import InputError
-from gblend.methods import MethodLike, find_method, method_name, method_of_row
+from gblend.methods import MethodLike, find_method, method_name
 from gblend.methods.average import Average
 from gblend.methods.own_settings import split_settings
-from gblend.scoring.head_metrics import MEAN_OF_TASKS
-from gblend.storage.documents import read_object, write_json
+from gblend.search.upgrades import upgrade_schedule
+from gblend.storage.documents import write_json
 from gblend.storage.files import exists, read_bytes
 from gblend.storage.urls import hide_signature
-
-logger = logging.getLogger(__name__)
 
 SEARCH_FILE, BEST_FILE, CHEAPEST_FILE = "search.json", "best.json", "cheapest.json"
 
@@ -112,17 +107,8 @@ def is_search(directory: str) -> bool:
     return exists(posixpath.join(directory, SEARCH_FILE))
 
 
-def search_version(directory: str) -> int | None:
-    """Return the version of the settings that the search in a directory began with; None if there is none."""
-    path = posixpath.join(directory, SEARCH_FILE)
-    return version_of(read_object(path)) if exists(path) else None
-
-
 def read_schedule(path: str, *, for_gpus: bool = False) -> TrialConfig:
-    """Read ``best.json``, with the defaults that have changed since its search. The path may be its directory.
-
-    ``for_gpus`` leaves out what ``--gpus`` may have chosen in a search that did not record that.
-    """
+    """Read ``best.json``, or that of a directory. ``for_gpus`` is whether ``--gpus`` chooses settings."""
     if not path.endswith(".json") and is_search(path):
         path = posixpath.join(path, BEST_FILE)
     try:
@@ -135,41 +121,8 @@ def read_schedule(path: str, *, for_gpus: bool = False) -> TrialConfig:
         stated = values.get("format") if isinstance(values, dict) else None
         raise InputError(f"{path} is no schedule of format {FORMAT} (it says {stated}); `gblend tune` writes best.json")
     try:
-        schedule, about = TrialConfig.from_json(values), values.get("about", {})
-        former = former_defaults(
-            _schedule_version(path, values),
-            recipe=about.get("recipe", ""),
-            has_multi_label=not {"mAP", MEAN_OF_TASKS}.isdisjoint(about.get("val", ())),
-        )
-        former.pop(HOLDOUT_LIMIT, None)  # The size of V is a choice of clips.
-        if not method_of_row(schedule.method).has_former_variant:
-            former.pop(RIVALS, None)
-        if for_gpus and values.get(VERSION_KEY) == 4 and "trial" in about and GPU_CHOICES not in about:
-            if dropped := [name for name in GPU_SETTINGS if name in schedule.settings]:
-                logger.info(f"--gpus chooses {', '.join(dropped)} again; to keep the values of {path}, give flags")
-            schedule = schedule.without(dropped)
-        return replace(schedule, settings={**former, **schedule.settings})
+        return TrialConfig.from_json(upgrade_schedule(path, values, for_gpus=for_gpus))
     except (KeyError, TypeError, AttributeError) as error:
         raise InputError(
             f"{path} is no schedule (a key is missing or has a wrong value: {error}); `gblend tune` writes best.json"
         ) from None
-
-
-def _schedule_version(path: str, values: Mapping[str, Any]) -> int:
-    """Return the version of a schedule. Versions 1 and 2 wrote the same file, so the search beside it tells."""
-    if VERSION_KEY in values:
-        return version_of(values)
-    if (version := search_version(posixpath.dirname(path))) is not None and version < 3:
-        return version
-    if values.get("about", {}).get("recipe") != "features" or values["settings"].keys() & {*LATER_SETTINGS}:
-        return 2
-    _warn_of_unknown_release(path)
-    return 1
-
-
-@cache  # The command line reads a schedule twice.
-def _warn_of_unknown_release(path: str) -> None:
-    logger.warning(
-        f"warning: {path} has no {SEARCH_FILE} beside it that tells its release, so it trains the recipe features of "
-        f'releases before 0.2.0; if 0.2.0 wrote it, add "{VERSION_KEY}": 2 to the file'
-    )

@@ -1,6 +1,6 @@
 """Files of a search and its trials. A restarted search continues from them, without any state of Ray Tune.
 
-search.json          the settings of the search, so that another search is not continued in its directory
+search.json          the settings and rules of the search (`gblend.search.search_file`)
 data.json            where its dataset is now (`gblend.runs.dataset_location`)
 budget.json          the number of its trials, and the time that it has used (`gblend.search.budget`)
 trials/NNNN/         the directory of a trial:
@@ -22,31 +22,20 @@ from typing import Any, Literal
 from gblend.config import TrainConfig
 from gblend.config.code_checksum import checksum_of_code, checksum_of_imports
 from gblend.config.custom_code import import_object
-from gblend.config.settings import flatten_settings, setting_differences, with_defaults
-from gblend.config.versions import BASE_RECIPE, VERSION, VERSION_KEY
-from gblend.errors import InputError
 from gblend.runs.checkpoints import copy_checkpoint
-from gblend.runs.dataset_location import DatasetLocation, write_location
 from gblend.runs.divergence import can_try_again, return_to_last_finite
 from gblend.runs.evaluation_files import DIRECTORY as EVALUATION_DIRECTORY
 from gblend.runs.loggers import LOGS_FILE, TENSORBOARD_DIRECTORY
 from gblend.runs.run_files import (
-    ANNOTATIONS_FILE,
-    HOLDOUT_LIMIT,
     METHOD_CODE,
     checksum_of_method,
     delete_ray_directories,
-    describe_data_change,
     identifying_settings,
-    unchosen_settings,
 )
-from gblend.runs.starting_weights import WEIGHT_CHECKSUMS, compare_weights
+from gblend.runs.upgrades import is_same_method_code
 from gblend.schemas.run import CHECKPOINT_FILE, CONFIG_FILE, RUN_FILES, STATE_DIRECTORY
-from gblend.search.cuts import default_rung_fraction, former_first_cut
-from gblend.search.recipe_spaces import RECIPE_SPACES
 from gblend.search.sampling import Point, plain_value
-from gblend.search.search_config import CUTTING, Search
-from gblend.search.trial_config import SEARCH_FILE, TrialConfig, search_version
+from gblend.search.trial_config import TrialConfig
 from gblend.search.trial_results import Trial, TrialEpoch, trial_epoch, write_trials
 from gblend.storage.documents import read_json, read_object, to_json, write_json
 from gblend.storage.files import delete, exists, list_directory
@@ -54,87 +43,7 @@ from gblend.storage.own_files import delete_own
 
 TRIALS_DIRECTORY, TRIALS_FILE = "trials", "trials.parquet"
 
-FIRST_CUT, RUNG_FRACTION = "first_cut_epoch", "rung_fraction"
-"""Keys in ``search.json``. Earlier releases did not write them."""
-
-FROM_RECIPE, SCALED_PAPER = "starts_from_recipe", "scales_paper_schedule"
-"""Keys in ``search.json``, and fields of `Search`. A search without them has neither rule."""
-
 TRIAL_FILE, REACHED_FILE, END_FILE, RUN_DIRECTORY = "trial.json", "reached.json", "end.json", "run"
-
-
-def require_same_search(out: str, settings: Mapping[str, Any], checksums: Mapping[str, str] | None = None) -> None:
-    """Raise `InputError` if the directory has a search with other settings.
-
-    A search of an earlier version lacks newer settings; it was made with their defaults. Its dataset may have moved:
-    ``checksums`` are those of the one in ``settings``.
-    """
-    path, current = f"{out.rstrip('/')}/{SEARCH_FILE}", _json_values(settings)
-    if not exists(path):
-        return
-    defaults = {name: value for name, value in flatten_settings(with_defaults({})).items() if name in current}
-    written = read_object(path)
-    stored = {**defaults, **written, **({FIRST_CUT: begun_first_cut(out)} if FIRST_CUT in current else {})}
-    data_change, hint = describe_data_change(out.rstrip("/"), written, current, checksums or {})
-    ignored = ("data", "data_fingerprint", ANNOTATIONS_FILE, f"blend.{HOLDOUT_LIMIT}", VERSION_KEY, BASE_RECIPE)
-    ignored += (FROM_RECIPE, SCALED_PAPER)  # No flag sets them.
-    weight_changes, compared = compare_weights(stored, current)
-    if WEIGHT_CHECKSUMS in stored:  # Weights may not move, because their paths are in the hashes that name directories.
-        compared = [WEIGHT_CHECKSUMS]
-    for settings in (stored, current):
-        for name in (*ignored, *compared, *unchosen_settings(written)):
-            settings.pop(name, None)
-    if current.get("micro_batches", 0) > stored.get("micro_batches", 1):  # As for a run.
-        current["micro_batches"] = stored["micro_batches"]
-    if differences := [*setting_differences(stored, current), *weight_changes, *data_change]:
-        raise InputError(
-            f"{out} holds another search ({'; '.join(differences)}); choose another --out or delete it{hint}"
-        )
-
-
-def write_search(out: str, settings: Mapping[str, Any], checksums: Mapping[str, str] | None = None) -> None:
-    """Write the settings of a search to ``search.json``, and where its dataset is now to ``data.json``."""
-    path, first = f"{out.rstrip('/')}/{SEARCH_FILE}", first_settings(out)
-    kept = {VERSION_KEY: search_version(out) or VERSION, **first}
-    write_location(out.rstrip("/"), DatasetLocation(path=settings.get("data", ""), checksums=checksums or {}))
-    write_json(path, _json_values({**settings, **kept}))
-
-
-def first_settings(out: str) -> dict[str, Any]:
-    """Return the settings that the search in this directory began with, of those that may change; none without one."""
-    stored = _read(f"{out.rstrip('/')}/{SEARCH_FILE}") or {}
-    return {name: stored[name] for name in ("data", "micro_batches", WEIGHT_CHECKSUMS) if stored.get(name)}
-
-
-def begun_workers(out: str) -> int | None:
-    """Return the number of workers of each trial of the search in this directory; None if there is none."""
-    path = f"{out.rstrip('/')}/{SEARCH_FILE}"
-    return read_object(path).get("workers") if exists(path) else None
-
-
-def begun_first_cut(out: str) -> int | None:
-    """Return the first cut that the search in this directory began with; None for the default, or without a search."""
-    stored = _read(f"{out.rstrip('/')}/{SEARCH_FILE}") or {}
-    if FIRST_CUT not in stored and stored.get("scheduler") in CUTTING:
-        return former_first_cut(stored["epochs"])
-    return stored.get(FIRST_CUT)
-
-
-def rung_fraction_of(search: Search) -> float | None:
-    """Return `Search.rung_fraction`. A search that has begun keeps its rule."""
-    if (stored := _read(f"{search.out}/{SEARCH_FILE}")) is not None:
-        return stored.get(RUNG_FRACTION)
-    return search.first_cut / search.recipe.epochs if search.first_cut else default_rung_fraction(search.recipe)
-
-
-def with_rules(search: Search) -> Search:
-    """Return a search with the rules for its winner and its final comparison. One that has begun keeps its own."""
-    rules = _read(f"{search.out}/{SEARCH_FILE}") or {FROM_RECIPE: True, SCALED_PAPER: True}
-    return replace(
-        search,
-        starts_from_recipe=rules.get(FROM_RECIPE, False) and search.space in RECIPE_SPACES,
-        scales_paper_schedule=rules.get(SCALED_PAPER, False),
-    )
 
 
 def trial_directory(out: str, number: int) -> str:
@@ -157,7 +66,7 @@ def begin_trial(
 ) -> None:
     """Write ``trial.json``. ``code`` has the `code_checksums` of its settings."""
     values = {"number": number, "point": point, **trial_config.to_json(), "seed": seed, "code": code or {}}
-    write_json(f"{directory}/{TRIAL_FILE}", _json_values(values))
+    write_json(f"{directory}/{TRIAL_FILE}", json.loads(json.dumps(values)))
 
 
 def code_checksums(config: TrainConfig) -> dict[str, str]:
@@ -175,8 +84,7 @@ def edited_code(trial: Trial, recipe: TrainConfig) -> list[str]:
     now = code_checksums(trial.trial_config.config(recipe)) if stored else {}
     edited = [name for name in stored if now.get(name) != stored[name]]
     began = (_read(f"{trial.directory}/{RUN_DIRECTORY}/{CONFIG_FILE}") or {}).get(METHOD_CODE)
-    # Release 0.2.0 stored only the first part.
-    return [*edited, method] if began and not checksum_of_method(method).startswith(began) else edited
+    return [*edited, method] if began and not is_same_method_code(began, checksum_of_method(method)) else edited
 
 
 def take_over(directory: str, source: str, *, epoch: int, point: Point, trial_config: TrialConfig) -> bool:
@@ -308,8 +216,3 @@ def _checkpoint(directory: str, state: str) -> str:
 def _read(path: str) -> Any:
     """Read a JSON file, or return None if it does not exist."""
     return read_json(path) if exists(path) else None
-
-
-def _json_values(settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Convert settings to what reading them from JSON returns: tuples become lists."""
-    return json.loads(json.dumps(dict(settings)))

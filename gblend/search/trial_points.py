@@ -15,8 +15,9 @@ from gblend.scoring.compared_by import chosen_metric
 from gblend.search.final_comparison import winner_and_baselines
 from gblend.search.sampling import Sample, is_same_point, random_grid_points, random_points
 from gblend.search.search_config import Search, SearchOptions, require_usable_settings
+from gblend.search.search_file import read_search
 from gblend.search.search_spaces import DRAWN_AROUND_RECIPE
-from gblend.search.trial_config import TrialConfig, search_version
+from gblend.search.trial_config import TrialConfig
 from gblend.search.trial_files import edited_code
 from gblend.search.trial_results import Trial
 
@@ -94,14 +95,14 @@ def require_usable_points(
             raise InputError(f"{error} (--space {search.space} at {drawn or 'its only point'})") from error
     metrics = {chosen_metric(sample.output.config(search.recipe).to_json()) for sample in points}
     if len(metrics) > 1 and [task.kind for task in tasks.values()] == ["single"]:
-        version = search_version(search.out)
+        begun = read_search(search.out)
         problem = (
             f"--space {search.space} would rank some trials by {' and some by '.join(sorted(metrics))}; choose one "
-            f"metric for all with --measure-by{', and another --out' if version else ''}"
+            f"metric for all with --measure-by{', and another --out' if begun else ''}"
         )
-        if not version or version > 3:
+        if begun is None or not begun.may_mix_metrics:
             raise InputError(problem)
-        logger.warning(f"warning: the search continues as it began, although {problem}")  # 0.3.0 allowed it.
+        logger.warning(f"warning: the search continues as it began, although {problem}")
 
 
 def _require_usable(search: Search, options: SearchOptions, trial: TrialConfig, tasks: Mapping[str, Task]) -> None:

@@ -5,11 +5,13 @@ from dataclasses import dataclass
 from typing import Any
 
 from gblend.errors import InputError
-from gblend.search.final_comparison import WINNER, former_final_runs
+from gblend.search.final_comparison import WINNER
 from gblend.search.race import RECIPE_TRIAL, Race, cheapest_as_good
-from gblend.search.trial_config import BEST_FILE, SEARCH_FILE
-from gblend.search.trial_files import FROM_RECIPE, RUN_DIRECTORY, load_trials
+from gblend.search.search_file import read_search
+from gblend.search.trial_config import BEST_FILE
+from gblend.search.trial_files import RUN_DIRECTORY, load_trials
 from gblend.search.trial_results import Trial, best_so_far, best_trial
+from gblend.search.upgrades import listed_runs
 from gblend.storage.documents import read_object
 from gblend.storage.files import exists
 
@@ -43,8 +45,8 @@ def select(trials: Sequence[Trial], race: Race | None, *, starts_from_recipe: bo
 
 def read_selection(out: str, trials: Sequence[Trial]) -> Selection | None:
     """Return `select` for the search in a directory."""
-    starts_from_recipe = read_object(f"{out}/{SEARCH_FILE}").get(FROM_RECIPE, False)
-    return select(trials, read_race(out), starts_from_recipe=starts_from_recipe)
+    begun = read_search(out)
+    return select(trials, read_race(out), starts_from_recipe=begun is not None and begun.starts_from_recipe)
 
 
 def read_race(out: str) -> Race | None:
@@ -61,11 +63,7 @@ def read_about(out: str) -> dict[str, Any]:
 def final_runs(out: str, best: Trial | None) -> dict[str, list[str]]:
     """Return the run directories of each row of the final comparison; none if another trial has become the best."""
     about = read_about(out)
-    if best is not None and best.number != about.get("trial"):
-        return {}
-    if about and "split" not in about:
-        return former_final_runs(out, read_object(f"{out}/{BEST_FILE}")["method"])
-    return {row: [f"{out}/{run}" for run in runs] for row, runs in about.get("runs", {}).items()}
+    return listed_runs(out, about) if best is None or best.number == about.get("trial") else {}
 
 
 def winner_directory(out: str) -> str:

@@ -21,9 +21,6 @@ from typing import Any, NoReturn, cast, get_args
 import ray.train
 import ray.train.torch
 from ray.exceptions import RayError
-from ray.train.v2._internal.callbacks.datasets import DatasetsCallback
-from ray.train.v2._internal.exceptions import WorkerGroupStartupFailedError
-from ray.train.v2._internal.execution.callback import ControllerCallback, WorkerGroupCallback
 
 from gblend.config import ComputeConfig
 from gblend.errors import InputError
@@ -37,6 +34,7 @@ from gblend.workers.attempt import Attempt, expect_worker, new_attempt
 from gblend.workers.group_relay import GroupRelay
 from gblend.workers.placement import resources_of
 from gblend.workers.process_group import torch_config
+from gblend.workers.ray_internals import train as internals
 from gblend.workers.ray_storage import ray_storage
 from gblend.workers.ray_worker import RayWorker, count_sharers
 from gblend.workers.restarts import FailureKind, TaskError, with_restarts
@@ -152,7 +150,7 @@ class RayGroup:
         compute, log = self._compute, self._listener.log
         filesystem, root = ray_storage(self._storage)
         directory = f"{RAY_PREFIX}{time.time_ns()}"  # New each time: it holds the state of Ray Train, not the progress.
-        trainer = GroupTrainer(
+        trainer = internals.GroupTrainer(
             _work_on_tasks,
             train_loop_config={"name": self._name, "compute": compute, "relay": relay, "log": log},
             torch_config=torch_config(has_gpus=compute.gpus_per_worker > 0),
@@ -231,14 +229,7 @@ def _work_on_tasks(settings: dict[str, Any]) -> None:
         distributed.barrier()  # No worker asks for the next task before this one is marked as finished.
 
 
-class GroupTrainer(ray.train.torch.TorchTrainer):
-    """Ray's trainer without the process that would hand out datasets: the workers read the clips themselves."""
-
-    def _create_default_callbacks(self) -> list[Any]:
-        return [each for each in super()._create_default_callbacks() if not isinstance(each, DatasetsCallback)]
-
-
-class _SendController(ControllerCallback):
+class _SendController(internals.ControllerCallback):
     """Sends the handle of Ray Train's controller to the driver, which aborts it to stop a group."""
 
     def __init__(self, relay: Any) -> None:
@@ -250,7 +241,7 @@ class _SendController(ControllerCallback):
             raise RuntimeError(end)
 
 
-class _CheckNodes(WorkerGroupCallback):
+class _CheckNodes(internals.WorkerGroupCallback):
     """Checks the nodes of new workers, before Ray Train sends them anything that needs gblend."""
 
     def __init__(self, relay: Any, expectations: Sequence[Expectation]) -> None:
@@ -260,7 +251,7 @@ class _CheckNodes(WorkerGroupCallback):
     def on_worker_group_start(self) -> Iterator[None]:
         try:
             yield
-        except WorkerGroupStartupFailedError as error:  # Ray Train would try for ever, and without a message.
+        except internals.WorkerGroupStartupFailedError as error:  # Ray Train would try for ever, without a message.
             raise error.__cause__ or RuntimeError(str(error)) from None
 
     def before_init_train_context(self, workers: Any) -> dict[str, list[Any]]:

@@ -24,7 +24,8 @@ from gblend.process.machine_limits import CLUSTER_CONFIG_FILE, count_cores, free
 from gblend.process.system import machine_free_bytes, require_unix, short_temporary_directory
 from gblend.process.termination import keep_sigterm_handler
 from gblend.storage.scratch import Scratch, make_scratch
-from gblend.workers.private_access import LOOPBACK_ENVIRONMENT, private_access
+from gblend.workers.ray_internals import DATA_PROGRESS_LOGGER
+from gblend.workers.ray_internals.access import LOOPBACK_ENVIRONMENT, private_access
 
 JOB_CONFIG = "RAY_JOB_CONFIG_JSON_ENV_VAR"
 """Environment variable with the settings of a submitted job, as JSON."""
@@ -86,7 +87,7 @@ def connect(*, num_cpus: int | None = None, uses_ray_data: bool = False) -> Iter
     # Ray Data would warn that its progress bars are off.
     levels: dict[str, int] = dict.fromkeys(("ray.data", "ray.train", "ray.tune"), logging.WARNING)
     variables = {ACCELERATOR_OVERRIDE: os.environ.get(ACCELERATOR_OVERRIDE, "0")}
-    levels["ray.data._internal.progress"] = logging.ERROR
+    levels[DATA_PROGRESS_LOGGER] = logging.ERROR
     access = nullcontext()
     if not os.environ.get("RAY_ADDRESS"):
         access = private_access()

@@ -250,8 +250,8 @@ class ClipBuilder:
         )
 
     def _shows_only_a_cover(self) -> bool:
-        """Tell whether the video has a single frame and much longer audio. In format 3 such a clip had no audio."""
-        if self._file is None or self._file.format_version == 3 or self.video is None or self.video.frames != 1:
+        """Tell whether the video has a single frame and much longer audio."""
+        if self._file is None or not self._file.rules.chooses_tracks or self.video is None or self.video.frames != 1:
             return False
         end_s = self._stored_duration_s or (self.audio.end_s if self.audio is not None else 0.0)
         return end_s > self.video.duration_s + MAX_LOST_AUDIO_S

@@ -181,7 +181,7 @@ class DecodePass:
                 interval_s=0.0,
                 increasing=False,
                 untimed=file.untimed,
-                is_audio=file.format_version > 3,
+                is_audio=file.rules.repairs_times,
             ),
         }
 

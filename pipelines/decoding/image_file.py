@@ -36,7 +36,8 @@ from gblend.pipelines.decoding.hdr import HDR_TRANSFERS, NOT_CONVERTED
 from gblend.pipelines.decoding.scaler import Scaler
 from gblend.pipelines.decoding.stored_shape import scaled_size
 from gblend.schemas.clip_notes import ClipNote
-from gblend.schemas.features import FORMAT_VERSION, RgbSpec, tone_mapping
+from gblend.schemas.features import FORMAT_VERSION, RgbSpec
+from gblend.schemas.upgrades import format_rules
 
 # libheif turns an image upright, and removes the orientation from its Exif.
 register_heif_opener(thumbnails=False, depth_images=False, aux_images=False, decode_threads=1)
@@ -103,11 +104,8 @@ class UprightImage:
 
 
 def is_image(path: str, uri: str, *, format_version: int = FORMAT_VERSION) -> bool:
-    """Tell whether a file is an image. ``uri`` is its name in the manifest, which a link in ``path`` may lack.
-
-    In datasets of formats 3 and 4, every GIF is a video.
-    """
-    if uri.lower().endswith(".gif") and format_version > 4:
+    """Tell whether a file is an image. ``uri`` is its name in the manifest, which a link in ``path`` may lack."""
+    if uri.lower().endswith(".gif") and format_rules(format_version).has_still_gifs:
         with suppress(OSError, SyntaxError, ValueError), Image.open(path, formats=("GIF",)) as image:
             return not getattr(image, "is_animated", False)
     if "." not in uri.rpartition("/")[2]:  # A link that the user named may lead to such a file.
@@ -140,7 +138,7 @@ def decode_image(
     )
     check_stored_size(1, height, width, limits)
     source, notes = VideoFrame.from_ndarray(image.pixels, format="rgb24"), image.notes
-    if image.hdr_colors is not None and tone_mapping(format_version, is_image=True) == "none":
+    if image.hdr_colors is not None and not format_rules(format_version).converts_hdr_images:
         notes += (NOT_CONVERTED,)
     elif image.hdr_colors is not None:
         source.color_primaries, source.color_trc = image.hdr_colors

@@ -46,6 +46,7 @@ from gblend.pipelines.decoding.tracks import (
 )
 from gblend.schemas.clip_notes import ClipNote, Notes
 from gblend.schemas.features import FORMAT_VERSION
+from gblend.schemas.upgrades import format_rules
 
 SAFE_OPTIONS = {
     "format_whitelist": "mov,mp4,matroska,webm,avi,mpegts,mpeg,flv,asf,ogg,gif,mpegvideo,m4v,mxf,dv,rm,"
@@ -86,10 +87,9 @@ class MediaFile:
     ) -> None:
         """Open a file whose path `gblend.pipelines.decoding.local_media.resolve` has checked, or raise a `DecodeError`.
 
-        In format 3 the first track of each kind is read, and the time stamps are FFmpeg's. Streams with frames of more
-        than ``max_pixels`` are not decoded to learn more about the file. ``threads`` decode frames.
+        Streams with frames above ``max_pixels`` are not decoded to learn about the file. ``threads`` decode frames.
         """
-        self.format_version, self._threads = format_version, threads
+        self.format_version, self.rules, self._threads = format_version, format_rules(format_version), threads
         self._path, self._media, self._max_pixels = path, media, max_pixels
         self._tracks: dict[Medium, int | None] = {"video": None, "audio": None}
         self._first_dts_s = np.inf  # Known if the frames have wrong time stamps, and so perhaps a wrong start.
@@ -100,14 +100,15 @@ class MediaFile:
         notes: list[ClipNote] = []
         for medium in self._tracks:
             self.rewind()
-            choice = choose_track(self._container, medium, format_version=format_version, max_pixels=max_pixels)
+            choice = choose_track(self._container, medium, tries=self.rules.chooses_tracks, max_pixels=max_pixels)
             self._tracks[medium], self._at_start = choice.index, not choice.has_read
             notes += choice.notes
         self._notes = tuple(notes)  # Tracks that are left out, for the ledger.
         self._second_video_s = np.inf  # Where the first video ends, if another one follows.
         self._take_streams()
-        self.reorder_delay_s = self._measure_delay() if format_version > 3 else None
-        self.order_is_known = format_version < 5 or self.reorder_delay_s is not None  # See `find_wrong_times`.
+        self.reorder_delay_s = self._measure_delay() if self.rules.repairs_times else None
+        # See `find_wrong_times`.
+        self.order_is_known = not self.rules.checks_frame_order or self.reorder_delay_s is not None
         self._has_keys = (
             self.video is not None
             and self.video.codec_context.name in KEYED_CODECS
@@ -145,7 +146,7 @@ class MediaFile:
         video, audio = (None if index is None else streams[index] for index in self._tracks.values())
         self.video = video if "video" in self._media else None
         self.audio = audio if "audio" in self._media else None
-        self.pixel_shape = PixelShape(video, format_version=self.format_version) if video is not None else None
+        self.pixel_shape = PixelShape(video, may_change=self.rules.follows_pixel_aspect) if video is not None else None
         self._streams = [stream for stream in (video, audio) if stream is not None]
         bases = {stream.index: stream.time_base for stream in self._streams}
         self._time_bases = {index: (base.numerator, base.denominator) for index, base in bases.items() if base}
@@ -167,7 +168,7 @@ class MediaFile:
         delay = None
         with suppress(FFmpegError):  # The file breaks off before the first frame.
             delay = reorder_delay(
-                packets, format_name=format_name, ignore_pts=ignore_pts, may_be_cut=self.format_version > 4
+                packets, format_name=format_name, ignore_pts=ignore_pts, may_be_cut=self.rules.checks_frame_order
             )
         self._container.flags |= GENERATED_PTS
         stream = self._container.streams[index]  # That of the container which is open now.
@@ -205,7 +206,7 @@ class MediaFile:
         is_indexed = not self.untimed and self._container.format.name not in UNINDEXED_FORMATS
         if not is_indexed or self._is_joined or self.has_false_keys or self._clock.jumps_s:
             return False
-        return self.format_version == 3 or self._videos is None or self._videos.count == 1
+        return not self.rules.repairs_times or self._videos is None or self._videos.count == 1
 
     @cached_property
     def _videos(self) -> Mp4Videos | None:
@@ -278,7 +279,7 @@ class MediaFile:
         # The clock needs the packets of both streams, or audio that is added later would get other times.
         packets = self._container.demux(self._streams)
         latest = deque[Any](maxlen=8)
-        stop_at = None if self.format_version == 3 or self._videos is None else self._videos.other_settings_at
+        stop_at = None if not self.rules.repairs_times or self._videos is None else self._videos.other_settings_at
         while True:
             try:
                 packet = next(packets)
@@ -294,7 +295,7 @@ class MediaFile:
                 self._end_first_video(latest)
                 continue
             latest.append(packet)
-            if self.format_version > 3:
+            if self.rules.repairs_times:
                 if packet.is_discard:
                     packet = self._restore(packet)
                 if not packet.is_discard:  # Packets that are cut away have time stamps of their own.

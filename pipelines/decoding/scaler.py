@@ -10,7 +10,8 @@ from av.video.reformatter import Colorspace, Interpolation, VideoReformatter
 from jaxtyping import UInt8
 
 from gblend.pipelines.decoding.hdr import HDR_TRANSFERS, to_sdr
-from gblend.schemas.features import FORMAT_VERSION, tone_mapping
+from gblend.schemas.features import FORMAT_VERSION
+from gblend.schemas.upgrades import format_rules
 
 Frame = UInt8[np.ndarray, "height width 3"]
 """Channels are blue, green, red: OpenCV expects this order, and FFmpeg scales to it in half the time."""
@@ -30,10 +31,8 @@ class Scaler:
     """Scales and rotates frames. All clips of a file share one scaler, because a new reformatter is expensive."""
 
     def __init__(self, *, format_version: int = FORMAT_VERSION) -> None:
-        """Create a scaler. In datasets of format 3, mirrored videos stay so, and HD has the colors of SD."""
-        self._format_version = format_version
-        self.converts_hdr = tone_mapping(format_version) != "none"
-        self._rolls_off = tone_mapping(format_version) == "bt2390"
+        self._rules = format_rules(format_version)
+        self.converts_hdr, self._rolls_off = self._rules.tone_mapping != "none", self._rules.tone_mapping == "bt2390"
         self._reformatters = {name: VideoReformatter() for name in ("bgr24", "rgb48le", "gray")}
         self._source: Any = None
         self._size = (0, 0)
@@ -67,11 +66,11 @@ class Scaler:
             format=pixel_format,
             interpolation=Interpolation.AREA,
             threads=1,
-            src_colorspace=Colorspace.ITU709 if self._format_version > 3 and _lacks_hd_flag(frame) else None,
+            src_colorspace=Colorspace.ITU709 if self._rules.corrects_display and _lacks_hd_flag(frame) else None,
         )
         assert source_frame is not None
         upright = _to_array(source_frame.planes[0], pixel_format)
-        if self._format_version > 3 and self._is_mirrored(frame):
+        if self._rules.corrects_display and self._is_mirrored(frame):
             upright = upright[::-1]
         if turns:
             upright = np.rot90(upright, turns)
@@ -89,10 +88,10 @@ class Scaler:
 class PixelShape:
     """Follows the shape of the pixels of a video stream, which television changes in the middle of a recording."""
 
-    def __init__(self, stream: Any, *, format_version: int = FORMAT_VERSION) -> None:
-        """Start with what the file says. In datasets of formats 3 and 4, the shape stays so."""
+    def __init__(self, stream: Any, *, may_change: bool) -> None:
+        """Start with what the file says."""
         self.aspect = float(stream.sample_aspect_ratio or 1) or 1.0  # Width by height.
-        self._codec, self._may_change = stream.codec_context, format_version > 4
+        self._codec, self._may_change = stream.codec_context, may_change
         self._coded = self._codec.sample_aspect_ratio
 
     def update(self, frame: Any) -> None:

@@ -62,8 +62,8 @@ class TrackChoice:
     """Whether the container is no longer at its start."""
 
 
-def choose_track(container: Any, medium: Medium, *, format_version: int, max_pixels: int) -> TrackChoice:
-    """Choose the video or audio track of an open container. Format 3 took the first one.
+def choose_track(container: Any, medium: Medium, *, tries: bool, max_pixels: int) -> TrackChoice:
+    """Choose the video or audio track of an open container. Unless it ``tries`` them, the first one is taken.
 
     Tracks with frames of more than ``max_pixels`` are not tried.
     """
@@ -73,7 +73,7 @@ def choose_track(container: Any, medium: Medium, *, format_version: int, max_pix
     notes = []
     if lacking := len(tracks) - len(decodable):
         notes.append(ClipNote(what=f"{medium} tracks left out because FFmpeg has no decoder", amount=lacking))
-    if len(decodable) < 2 or (format_version == 3 and decodable[0] is tracks[0]):
+    if len(decodable) < 2 or (not tries and decodable[0] is tracks[0]):
         return TrackChoice(index=decodable[0].index if decodable else None, notes=tuple(notes))
     notes.append(ClipNote(kind="other-tracks", what=f"other {medium} tracks left out", amount=len(decodable) - 1))
     candidates = [stream for stream in decodable if pixels(stream) <= max_pixels]

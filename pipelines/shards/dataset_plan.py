@@ -41,7 +41,7 @@ from gblend.pipelines.shards.finished_shards import (
 from gblend.pipelines.shards.media_digests import digest_media, is_replaced, list_remote_media, read_digests
 from gblend.pipelines.shards.plan import ShardPlan, is_shard_name, plan_shards, shard_index
 from gblend.pipelines.shards.tensors import find_changed_features
-from gblend.schemas.features import KEPT_FORMAT, FeatureSpec
+from gblend.schemas.features import FeatureSpec
 from gblend.schemas.layout import CLIPS_FILE, DATASET_FILE, DONE_FILE, DatasetInfo
 from gblend.schemas.tables import AUDIO_URI, SPLITS, manifest_schema, own_columns, pc
 from gblend.schemas.task import Task, class_names
@@ -109,7 +109,7 @@ def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig) -> Dataset
         found = dict(zip(present, pool.map(lambda name: find_done(store, name), present), strict=True))
     documents = {name: done for name, done in found.items() if done is not None}
     features = adopt_format(config.features, documents.values())
-    if config.on_change == "redo" and features.format_version < KEPT_FORMAT:
+    if config.on_change == "redo" and not features.rules.is_kept_by_redo:
         features = config.features
     for done in documents.values():
         features = add_stored_modalities(features, done)

@@ -134,7 +134,7 @@ def finalize_dataset(dataset_plan: DatasetPlan, tally: Tally, *, wall_s: float) 
     done = add_missing_files(store, done, {**of_files, **added})
     columns = {**of_files, **kept_columns(store, done)}
     annotations = b""
-    if features.format_version >= ANNOTATIONS_FORMAT or not _is_told_by_shards(dataset_plan, tally):
+    if features.rules.always_stores_annotations or not _is_told_by_shards(dataset_plan, tally):
         annotations = _to_parquet(_join_annotations(manifest, ledger))
     index = _to_parquet(index_of_shards(store, features, {plan.name: done[plan.name] for plan in plans}))
     info = DatasetInfo(

@@ -24,7 +24,7 @@ from gblend.jobs.cli import main
 from gblend.process.termination import Terminated
 from gblend.schemas import FeatureSpec, RgbSpec
 from gblend.search.search_config import SearchOptions
-from gblend.search.trial_files import require_same_search, write_search
+from gblend.search.search_file import require_same_search, write_search
 from gblend.search.trial_task import shared_runs_id
 from tests.support.other_systems import MACOS, NO_LOCKS, environment_with
 from tests.support.paths import ROOT

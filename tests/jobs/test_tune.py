@@ -28,8 +28,8 @@ from gblend.search.population_based_training import generation_ends
 from gblend.search.run_search import run_search
 from gblend.search.sampling import random_points
 from gblend.search.search_config import SearchOptions
+from gblend.search.search_file import require_same_search, write_search
 from gblend.search.trial_config import TrialConfig
-from gblend.search.trial_files import require_same_search, write_search
 from gblend.search.trial_points import draw_points, require_not_drawn, require_same_trials, require_usable_points
 from gblend.search.trial_task import shared_runs_id
 from gblend.workers.worker import WorkerTask, process_here

@@ -12,8 +12,9 @@ from gblend.search.population_based_training import _decide
 from gblend.search.recipe_spaces import RATE, RECIPE_SPACES
 from gblend.search.sampling import random_points
 from gblend.search.search_config import SearchOptions, search_options
+from gblend.search.search_file import with_rules
 from gblend.search.search_spaces import blends
-from gblend.search.trial_files import begin_trial, trial_directory, with_rules, write_reached
+from gblend.search.trial_files import begin_trial, trial_directory, write_reached
 from gblend.search.trial_points import draw_points, require_not_drawn, require_usable_points
 from gblend.storage.documents import write_json
 from tests.gblend.search.test_trial_results import reached

@@ -1,17 +1,15 @@
 import pytest
 
+from gblend.search.search_file import read_search, require_same_search, write_search
 from gblend.search.trial_config import TrialConfig
 from gblend.search.trial_files import (
     begin_trial,
-    begun_first_cut,
     end_trial,
     load_trial,
     load_trials,
     read_reached,
-    require_same_search,
     trial_directory,
     write_reached,
-    write_search,
 )
 from gblend.search.trial_results import TrialEpoch
 
@@ -56,7 +54,7 @@ def test_the_reason_of_a_failure_is_one_line_and_is_not_overwritten(tmp_path):
 @pytest.mark.parametrize(("scheduler", "cut"), [("asha", 5), ("median", 5), ("none", None)])
 def test_a_search_of_an_earlier_release_keeps_its_first_cut_at_a_ninth(tmp_path, scheduler, cut):
     write_search(str(tmp_path), {"epochs": 45, "scheduler": scheduler})
-    assert begun_first_cut(str(tmp_path)) == cut
+    assert read_search(str(tmp_path)).first_cut_epoch == cut
     require_same_search(str(tmp_path), {"epochs": 45, "scheduler": scheduler, "first_cut_epoch": cut})
 
 

@@ -6,8 +6,8 @@ from benchmarks.studies.replay_cuts import TuneTrial, replay
 from gblend.recipes import paper_r3d50
 from gblend.search.sampling import random_points
 from gblend.search.schedulers import make_scheduler
+from gblend.search.search_file import with_rules
 from gblend.search.trial_config import TrialConfig
-from gblend.search.trial_files import rung_fraction_of
 from gblend.search.trial_relay import OBJECTIVE, epoch_result
 from tests.support.tiny_search import make_search
 
@@ -62,9 +62,12 @@ def test_a_rung_between_two_epochs_has_the_value_between_them():
 
 
 def test_a_search_of_0_4_0_keeps_comparing_each_trial_at_its_own_cut(tmp_path):
-    assert [rung_fraction_of(make_search(tmp_path, first_cut=cut)) for cut in (None, 3)] == [0.5, 3 / 9]
+    assert [with_rules(make_search(tmp_path, first_cut=cut)).rung_fraction for cut in (None, 3)] == [0.5, 3 / 9]
     (tmp_path / "search.json").write_text('{"scheduler": "asha", "first_cut_epoch": null}')
-    assert replay("asha", [rising(0.34), rising(0.42)], [11, 6], rung_fraction_of(make_search(tmp_path))) == [12, 6]
+    assert replay("asha", [rising(0.34), rising(0.42)], [11, 6], with_rules(make_search(tmp_path)).rung_fraction) == [
+        12,
+        6,
+    ]
 
 
 def test_the_second_cut_of_asha_is_at_three_times_the_first():

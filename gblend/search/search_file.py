@@ -1,0 +1,103 @@
+"""``search.json``: a search continues with the settings and rules that it began with, or not at all."""
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, fields, replace
+from typing import Any
+
+from gblend.config.settings import flatten_settings, setting_differences, with_defaults
+from gblend.config.versions import BASE_RECIPE, VERSION, VERSION_KEY, unchosen_settings
+from gblend.errors import InputError
+from gblend.runs.dataset_location import DatasetLocation, write_location
+from gblend.runs.run_files import (
+    ANNOTATIONS_FILE,
+    HOLDOUT_LIMIT,
+    describe_data_change,
+)
+from gblend.runs.starting_weights import WEIGHT_CHECKSUMS, compare_weights
+from gblend.search.cuts import default_rung_fraction
+from gblend.search.recipe_spaces import RECIPE_SPACES
+from gblend.search.search_config import Search
+from gblend.search.trial_config import SEARCH_FILE
+from gblend.search.upgrades import upgrade_search
+from gblend.storage.documents import read_object, write_json
+from gblend.storage.files import exists
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class BegunSearch:
+    """What a search began with. `Search` explains the rules."""
+
+    settings: dict[str, Any]
+    """By dotted name."""
+    settings_version: int
+    first_cut_epoch: int | None
+    rung_fraction: float | None
+    starts_from_recipe: bool
+    scales_paper_schedule: bool
+    may_mix_metrics: bool
+    """Whether it may rank some trials by another metric than others."""
+    workers: int | None = None
+    data: str = ""
+    micro_batches: int | None = None
+
+
+def read_search(out: str) -> BegunSearch | None:
+    """Return the search in a directory; None if none has begun there."""
+    if not exists(path := f"{out.rstrip('/')}/{SEARCH_FILE}"):
+        return None
+    stored = upgrade_search(read_object(path))
+    named = {each.name: stored[each.name] for each in fields(BegunSearch) if each.name in stored}
+    del stored["may_mix_metrics"]  # It follows from the version.
+    return BegunSearch(settings=stored, **named)
+
+
+def with_rules(search: Search) -> Search:
+    """Return a search with the rules for its cuts, winner and final comparison. One that has begun keeps its own."""
+    is_built_in, recipe = search.space in RECIPE_SPACES, search.recipe
+    if (begun := read_search(search.out)) is None:
+        fraction = search.first_cut / recipe.epochs if search.first_cut else default_rung_fraction(recipe)
+        return replace(search, rung_fraction=fraction, starts_from_recipe=is_built_in)
+    return replace(
+        search,
+        first_cut=search.first_cut or begun.first_cut_epoch,
+        rung_fraction=begun.rung_fraction,
+        starts_from_recipe=begun.starts_from_recipe and is_built_in,
+        scales_paper_schedule=begun.scales_paper_schedule,
+        settings_version=begun.settings_version,
+    )
+
+
+def require_same_search(out: str, settings: Mapping[str, Any], checksums: Mapping[str, str] | None = None) -> None:
+    """Raise `InputError` if the directory has a search with other settings.
+
+    Its dataset may have moved: ``checksums`` are those of the one in ``settings``.
+    """
+    if (begun := read_search(out)) is None:
+        return
+    current = json.loads(json.dumps(dict(settings)))
+    stored = {name: value for name, value in flatten_settings(with_defaults({})).items() if name in current}
+    stored |= begun.settings
+    data_change, hint = describe_data_change(out.rstrip("/"), begun.settings, current, checksums or {})
+    ignored = ("data", "data_fingerprint", ANNOTATIONS_FILE, f"blend.{HOLDOUT_LIMIT}", VERSION_KEY, BASE_RECIPE)
+    ignored += ("starts_from_recipe", "scales_paper_schedule")  # No flag sets them.
+    weight_changes, compared = compare_weights(stored, current)
+    if WEIGHT_CHECKSUMS in stored:  # Weights may not move, because their paths are in the hashes that name directories.
+        compared = [WEIGHT_CHECKSUMS]
+    for settings in (stored, current):
+        for name in (*ignored, *compared, *unchosen_settings(begun.settings)):
+            settings.pop(name, None)
+    if current.get("micro_batches", 0) > stored.get("micro_batches", 1):  # As for a run.
+        current["micro_batches"] = stored["micro_batches"]
+    if differences := [*setting_differences(stored, current), *weight_changes, *data_change]:
+        raise InputError(
+            f"{out} holds another search ({'; '.join(differences)}); choose another --out or delete it{hint}"
+        )
+
+
+def write_search(out: str, settings: Mapping[str, Any], checksums: Mapping[str, str] | None = None) -> None:
+    """Write the settings of a search to ``search.json``, and where its dataset is now to ``data.json``."""
+    first = begun.settings if (begun := read_search(out)) else {VERSION_KEY: VERSION}
+    kept = {name: first[name] for name in (VERSION_KEY, "data", "micro_batches", WEIGHT_CHECKSUMS) if first.get(name)}
+    write_location(out.rstrip("/"), DatasetLocation(path=settings.get("data", ""), checksums=checksums or {}))
+    write_json(f"{out.rstrip('/')}/{SEARCH_FILE}", json.loads(json.dumps({**settings, **kept})))

@@ -1,0 +1,90 @@
+"""``search.json`` and ``best.json`` of former releases, in today's form."""
+
+import logging
+import math
+import posixpath
+from collections.abc import Mapping
+from functools import cache
+from typing import Any
+
+from gblend.config.compute_config import GPU_SETTINGS
+from gblend.config.settings import LATER_SETTINGS
+from gblend.config.versions import HOLDOUT_LIMIT, RIVALS, VERSION_KEY, former_defaults, version_of
+from gblend.methods import method_of_row
+from gblend.schemas.run import CONFIG_FILE, RESULT_FILE
+from gblend.scoring.head_metrics import MEAN_OF_TASKS
+from gblend.storage.documents import read_object
+from gblend.storage.files import exists, list_directory
+
+logger = logging.getLogger(__name__)
+
+
+def upgrade_search(stored: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the contents of ``search.json`` with the rules of the release that wrote it."""
+    cuts_at_a_ninth = "first_cut_epoch" not in stored and stored.get("scheduler") in ("asha", "median")
+    return {
+        "first_cut_epoch": math.ceil(stored["epochs"] / 9) if cuts_at_a_ninth else None,  # Up to 0.3.0.
+        "may_mix_metrics": version_of(stored) < 4,
+        "rung_fraction": None,  # Up to 0.4.0.
+        "starts_from_recipe": False,  # Up to 0.5.0.
+        "scales_paper_schedule": False,
+        **stored,
+        VERSION_KEY: version_of(stored),
+    }
+
+
+def upgrade_schedule(path: str, values: Mapping[str, Any], *, for_gpus: bool) -> dict[str, Any]:
+    """Return the contents of ``best.json`` with the defaults that have changed since its search.
+
+    ``for_gpus`` leaves out what ``--gpus`` may have chosen in a search of 0.5.0, which did not record that.
+    """
+    settings, about = dict(values["settings"]), values.get("about", {})
+    former = former_defaults(
+        _schedule_version(path, values),
+        recipe=about.get("recipe", ""),
+        has_multi_label=not {"mAP", MEAN_OF_TASKS}.isdisjoint(about.get("val", ())),
+    )
+    former.pop(HOLDOUT_LIMIT, None)  # The size of V is a choice of clips.
+    if not method_of_row(values["method"]).has_former_variant:
+        former.pop(RIVALS, None)
+    if for_gpus and values.get(VERSION_KEY) == 4 and "trial" in about and "gpu_choices" not in about:
+        if dropped := [name for name in GPU_SETTINGS if name in settings]:
+            logger.info(f"--gpus chooses {', '.join(dropped)} again; to keep the values of {path}, give flags")
+        settings = {name: value for name, value in settings.items() if name not in dropped}
+    return {**values, "settings": former | settings}
+
+
+def _schedule_version(path: str, values: Mapping[str, Any]) -> int:
+    """Return the version of a schedule. Versions 1 and 2 wrote the same file, so the search beside it tells."""
+    if VERSION_KEY in values:
+        return version_of(values)
+    search = posixpath.join(posixpath.dirname(path), "search.json")
+    if exists(search) and (version := version_of(read_object(search))) < 3:
+        return version
+    if values.get("about", {}).get("recipe") != "features" or values["settings"].keys() & {*LATER_SETTINGS}:
+        return 2
+    _warn_of_unknown_release(path)
+    return 1
+
+
+@cache  # The command line reads a schedule twice.
+def _warn_of_unknown_release(path: str) -> None:
+    logger.warning(
+        f"warning: {path} has no search.json beside it that tells its release, so it trains the recipe features of "
+        f'releases before 0.2.0; if 0.2.0 wrote it, add "{VERSION_KEY}": 2 to the file'
+    )
+
+
+def listed_runs(out: str, about: Mapping[str, Any]) -> dict[str, list[str]]:
+    """Return the final runs by row. Former releases listed none, so the finished ones of a single winner are found."""
+    if not about or "split" in about:
+        return {row: [f"{out}/{run}" for run in runs] for row, runs in about.get("runs", {}).items()}
+    final, rows = f"{out}/final", dict[str, list[str]]()
+    winner = ("found", "found", read_object(f"{out}/best.json")["method"])
+    for row, prefix, method in (winner, ("online (10, 5)", "online-10-5", "online"), ("equal", "equal", "equal")):
+        folders = [f"{final}/{each}" for each in list_directory(final) if each.rpartition("-")[0] == prefix]
+        runs = [f"{folder}/{run}" for folder in folders for run in list_directory(folder)]
+        if len(folders) != 1 or not all(exists(f"{run}/{RESULT_FILE}") for run in runs):
+            return {}
+        rows[row] = [run for run in runs if read_object(f"{run}/{CONFIG_FILE}")["method"] == method]
+    return rows if all(rows.values()) else {}
