@@ -238,7 +238,7 @@ LEDGER_COLUMNS = (
 LEDGER_SCHEMA = pa.schema(list(arrow_fields(LEDGER_COLUMNS)))
 
 NOTES = "notes_json"
-"""Optional column of the ledger; see `gblend.schemas.clip_notes`."""
+"""Optional column of the ledger; see `gblend.storage.upgrades`."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

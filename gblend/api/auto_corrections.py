@@ -19,7 +19,6 @@ from gblend.pipelines.annotations.labels import LABEL_SEPARATOR, NO_CLASS
 from gblend.pipelines.annotations.spreadsheet_values import is_converted
 from gblend.pipelines.annotations.text_files import shorten
 from gblend.pipelines.manifest import DrawnSplits
-from gblend.pipelines.shards.dataset_plan import stored_annotations
 from gblend.schemas import Task
 from gblend.schemas.run import AUTO_FILE
 from gblend.schemas.tables import make_clip_id
@@ -28,6 +27,7 @@ from gblend.storage.dataset_files import find_dataset_info
 from gblend.storage.documents import read_object, write_json
 from gblend.storage.files import Store, exists
 from gblend.storage.paths import absolute
+from gblend.storage.upgrades import stored_annotations
 
 CORRECTIONS_FILE = "corrections.json"
 

@@ -19,7 +19,6 @@ from gblend.methods.average import Average
 from gblend.pipelines.annotations.labels import LABEL_SEPARATOR
 from gblend.pipelines.annotations.notes import LeftOutNote
 from gblend.pipelines.annotations.user_table import LIST_AS_TEXT
-from gblend.pipelines.shards.dataset_plan import stored_annotations
 from gblend.report.model_report import ModelReport, task_details
 from gblend.report.previews import Previews
 from gblend.results.model_score import ModelScore
@@ -29,6 +28,7 @@ from gblend.schemas.run import REPORT_FILE
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.files import Store
 from gblend.storage.paths import absolute
+from gblend.storage.upgrades import stored_annotations
 
 NO_KNOWN_CLASS = (
     "A file of no known class still gets one of the classes, and its probability may be high. If such files occur, add "

@@ -5,7 +5,6 @@ from typing import Any
 from gblend.config.custom_code import parse_keywords
 from gblend.config.settings import flatten_settings
 from gblend.config.versions import (
-    VERSION,
     VERSION_KEY,
     upgrade_settings,
 )
@@ -14,11 +13,6 @@ from gblend.schemas.run import CONFIG_FILE
 from gblend.search.trial_config import SEARCH_FILE
 from gblend.storage.documents import read_object
 from gblend.storage.files import exists, list_directory
-
-
-def started_version(out: str) -> int:
-    """Return the version of the settings that the work in a directory began with; today's if there is none."""
-    return started_settings(out, has_multi_label=False).get(VERSION_KEY, VERSION)
 
 
 def stored_settings(out: str) -> list[dict[str, Any]]:

@@ -7,7 +7,7 @@ from functools import partial
 from numbers import Integral
 from typing import Any, SupportsIndex
 
-from gblend.api.begun_work import started_version
+from gblend.api.begun_work import started_settings
 from gblend.api.comparison import Comparison
 from gblend.api.gpus import with_gpu_resources
 from gblend.api.run import Run
@@ -141,7 +141,7 @@ def _default_method(data: str, out: str, config: TrainConfig, schedule: TrialCon
     if isinstance(stored, dict) and "method" in stored:
         return str(stored["method"])
     modalities = resolve_modalities(read_dataset_info(data), config.modalities)
-    pretrains = pretrains_by_default(started_version(out))
+    pretrains = pretrains_by_default(started_settings(out, has_multi_label=False))
     return default_method(modalities, config, built_in_defaults(config), pretrains=pretrains)
 
 

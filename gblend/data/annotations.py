@@ -12,9 +12,9 @@ from gblend.errors import InputError
 from gblend.schemas import DatasetInfo, Task
 from gblend.schemas.checks import require_columns
 from gblend.schemas.layout import require_annotations_name
-from gblend.schemas.tables import SPLITS, annotations_schema, own_columns, pc
+from gblend.schemas.tables import SPLITS, annotations_schema, ledger_of, own_columns, pc
 from gblend.schemas.task import decode_tasks
-from gblend.storage.dataset_files import HINT, find_dataset_info, read_annotations_table
+from gblend.storage.dataset_files import HINT, find_dataset_info, read_annotations_table, read_ledger
 from gblend.storage.files import exists
 
 _read_table = lru_cache(maxsize=1)(read_annotations_table)
@@ -58,6 +58,11 @@ def with_drawn_column(table: pa.Table, data: str, *, seed: int) -> pa.Table:
 def read_own_columns(data: str, info: DatasetInfo) -> pa.Table:
     """Return the columns that users gave the clips of a dataset, such as titles. Those of release 0.1.0 have none."""
     return own_columns(read_annotations(data, info), info.tasks) if info.annotations else pa.table({})
+
+
+def current_ledger(data: str, info: DatasetInfo) -> pa.Table | None:
+    """Return the ledger in the state that ``dataset.json`` describes, which the annotations have since format 4."""
+    return ledger_of(read_annotations(data, info)) if info.annotations else read_ledger(data)
 
 
 def with_annotations(data: str, info: DatasetInfo, file: str) -> DatasetInfo:

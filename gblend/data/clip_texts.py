@@ -4,8 +4,6 @@ They came with the clips, such as titles or utterances, or `gblend transcribe` h
 file with `TEXT_FIELDS`.
 """
 
-import hashlib
-import json
 import re
 from dataclasses import dataclass
 
@@ -16,6 +14,7 @@ from gblend.data.embedding_source import SpeechSource, read_embedding_sources
 from gblend.data.split import open_split
 from gblend.errors import InputError
 from gblend.schemas import DatasetInfo
+from gblend.schemas.features import fingerprint_of
 from gblend.schemas.layout import ShardDone, feature_file
 from gblend.schemas.tables import pc
 from gblend.storage.dataset_files import read_done
@@ -99,18 +98,13 @@ def _heard_in(store: Store, shard: str) -> dict[str, SpeechSource]:
     return {} if done is None else speech_sources(done)
 
 
-def checksum_of_texts(texts: Texts) -> str:
-    """Return the SHA-256 of texts, by which a later job sees that they were corrected."""
-    return hashlib.sha256(json.dumps(texts).encode()).hexdigest()
-
-
 def have_texts_changed(data: str, info: DatasetInfo, column: str, *, modality: str) -> bool:
     """Whether clips have other texts than a modality was made of, or none yet, or the column is gone."""
     done = {shard.name: read_done(Store(data), shard.name) for shard in info.shards}
     try:
         texts = ClipTexts(data, info, column)
         return any(
-            each is None or each.specs.get(modality, {}).get(TEXTS_KEY) != checksum_of_texts(texts.of(shard))
+            each is None or each.specs.get(modality, {}).get(TEXTS_KEY) != fingerprint_of(texts.of(shard))
             for shard, each in done.items()
         )
     except ValueError:

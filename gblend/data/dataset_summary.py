@@ -10,16 +10,17 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from gblend.data.annotations import read_annotations
+from gblend.data.annotations import current_ledger
 from gblend.data.clip_texts import TextSummary, summarize_texts
 from gblend.data.shard_reader import ClipReader
 from gblend.data.split import open_split
 from gblend.schemas import SPLITS, Task
-from gblend.schemas.clip_notes import ClipNoteKind, notes_by_row
+from gblend.schemas.clip_notes import ClipNoteKind
 from gblend.schemas.features import FORMAT_VERSION
 from gblend.schemas.heads import tasks_by_key
-from gblend.schemas.tables import ledger_of, pc
-from gblend.storage.dataset_files import read_dataset_info, read_ledger
+from gblend.schemas.tables import pc
+from gblend.storage.dataset_files import read_dataset_info
+from gblend.storage.upgrades import notes_by_row
 
 STATUSES = ("ok", "failed", "skipped")
 
@@ -90,8 +91,7 @@ def summarize_dataset(data: str, *, with_texts: bool = False) -> DatasetCounts:
     """Summarise ``dataset.json`` and the ledger, if there is one. ``with_texts`` reads every shard for its texts."""
     info = read_dataset_info(data)
     specs = info.features.to_json()
-    has_annotations = bool(info.annotations)  # They have the ledger too, in the state that dataset.json describes.
-    ledger = ledger_of(read_annotations(data, info)) if has_annotations else read_ledger(data)
+    ledger = current_ledger(data, info)
     order = [*SPLITS, *sorted(set(info.counts) - set(SPLITS))]
     return DatasetCounts(
         path=data,

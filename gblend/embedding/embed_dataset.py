@@ -11,14 +11,15 @@ from typing import Any, Literal
 
 import numpy as np
 
-from gblend.data.clip_texts import TEXTS_KEY, ClipTexts, checksum_of_texts
+from gblend.data.clip_texts import TEXTS_KEY, ClipTexts
 from gblend.data.embedding_options import DEFAULT_OPTIONS, EmbeddingOptions
-from gblend.data.embedding_source import UNKNOWN, EmbeddingSource, modality_read_by
+from gblend.data.embedding_source import EmbeddingSource, modality_read_by
 from gblend.data.shard_reader import ClipReader
 from gblend.data.stored_clip import StoredClip
 from gblend.embedding.clip_encoder import load_clip_encoder, load_clip_text_encoder
 from gblend.embedding.dense_frames import DenseShards, lacks_frames, videos_of_auto
 from gblend.embedding.finished_dataset import EmbedShards, FinishedDataset, ShardColumn, embed_here
+from gblend.embedding.upgrades import is_verifiable
 from gblend.errors import InputError
 from gblend.pipelines.shards.tensors import TensorStatistics, join_tensor_specs, tensor_table
 from gblend.pipelines.tensor_files import TensorColumn
@@ -26,7 +27,7 @@ from gblend.process.durations import Step
 from gblend.process.system import expect_large_tensors
 from gblend.schemas.bursts import FRAME_INTERVAL_S
 from gblend.schemas.checks import require
-from gblend.schemas.features import StoredModality
+from gblend.schemas.features import StoredModality, fingerprint_of
 from gblend.schemas.layout import ShardDone, feature_file
 from gblend.schemas.tensor import TensorForm, require_custom_name, tensor_schema
 from gblend.storage.dataset_files import read_dataset_info
@@ -138,9 +139,9 @@ class ShardEmbedder:
         source = _source(done, name)
         if source is None or not (_is_same(source, self.source) and source.hears_same(self.source)):
             return False
-        if self.config.on_change == "redo" and source.weights_sha256 in UNKNOWN:
-            return False  # Nothing shows that the code is still the same.
-        return self._texts is None or done.specs[name][TEXTS_KEY] == checksum_of_texts(self._texts.of(shard))
+        if self.config.on_change == "redo" and not is_verifiable(source.weights_sha256):
+            return False
+        return self._texts is None or done.specs[name][TEXTS_KEY] == fingerprint_of(self._texts.of(shard))
 
     @property
     def reads(self) -> str:
@@ -180,7 +181,7 @@ class ShardEmbedder:
         statistics.add(column)
         spec = {**statistics.describe(), "source": self.source.to_json()}
         if texts is not None:
-            spec[TEXTS_KEY] = checksum_of_texts(texts)
+            spec[TEXTS_KEY] = fingerprint_of(texts)
         table = tensor_table(clip_ids, column, tensor_schema(self.config.name, form))
         return ShardColumn(table=table, fingerprint=form.fingerprint(), spec=spec)
 

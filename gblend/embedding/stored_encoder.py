@@ -3,15 +3,15 @@
 import logging
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
-from importlib.metadata import version
 from typing import TypeVar
 
 import numpy as np
 
-from gblend.data.embedding_source import UNKNOWN, EmbeddingSource, SpeechSource
+from gblend.data.embedding_source import EmbeddingSource
 from gblend.data.stored_clip import StoredClip
 from gblend.embedding.clip_encoder import ClipEncoder, load_clip_encoder, load_clip_text_encoder
 from gblend.embedding.speech import SpeechRecogniser, load_recogniser, spoken_text
+from gblend.embedding.upgrades import is_verifiable, known_defect, remedy_for_other_weights
 from gblend.errors import InputError
 from gblend.networks.backbones.hub import cached_revision, split_revision
 from gblend.networks.backbones.identity import Identity
@@ -49,12 +49,6 @@ def load_stored_encoder(source: EmbeddingSource, features: FeatureSpec, *, modal
     return replace(encoder, reads="waveform", encode=encode, of_no_speech=next(encoder.encode([spoken_text([])])))
 
 
-def lost_words(recogniser: SpeechRecogniser, source: SpeechSource) -> bool:
-    """Whether a release that lost words has written a text with these weights."""
-    weights = recogniser.weights
-    return not source.recogniser_former_sha256 and weights is not None and weights.is_among([source.recogniser_sha256])
-
-
 def _load_recogniser(source: EmbeddingSource, features: FeatureSpec, device: str) -> SpeechRecogniser:
     recogniser, is_same = _load_revision(
         lambda name: load_recogniser(name, features, device=device, language=source.language),
@@ -64,16 +58,15 @@ def _load_recogniser(source: EmbeddingSource, features: FeatureSpec, device: str
     )
     if is_same:
         return recogniser
-    if not lost_words(recogniser, source):
+    if not (writer := known_defect(recogniser, source)):
         did = f"wrote {source.column!r}"
         raise InputError(
             f"{_difference(source.recogniser, recogniser.identity, source.recogniser_checksums, did)}, or run "
             "`gblend transcribe` and `gblend embed` with --on-change redo and train again"
         )
     logger.warning(
-        f"the run was trained on transcripts ({source.column!r}) of an earlier version of gblend, which lost "
-        "words, and now gets corrected ones, so predictions may differ; to train on those, run `gblend transcribe` "
-        "and `gblend embed` with --on-change redo"
+        f"the run was trained on transcripts ({source.column!r}) of {writer}, and now gets corrected ones, so "
+        "predictions may differ; to train on those, run `gblend transcribe` and `gblend embed` with --on-change redo"
     )
     return recogniser
 
@@ -91,16 +84,10 @@ def _load_revision(
     if has_only_other and (other := load(name)).identity.is_among(checksums):
         return other, True
     loaded = load(pinned)
-    return loaded, checksums[0] in UNKNOWN or loaded.identity.is_among(checksums)
+    return loaded, not is_verifiable(checksums[0]) or loaded.identity.is_among(checksums)
 
 
 def _difference(name: str, identity: Identity, stored: Sequence[str], did: str) -> str:
     """Describe that a model has other weights, and how to get the former ones."""
-    remedy = "put those back"
-    if name.startswith("transformers:") and len(stored) == 1:
-        remedy += (
-            " (gblend 0.2.0 also hashed the names of parameters, so another version of transformers than "
-            f"{version('transformers')} may be enough)"
-        )
-    now, then = identity.sha256[:12], stored[0][:12]
+    now, then, remedy = identity.sha256[:12], stored[0][:12], remedy_for_other_weights(name, stored)
     return f"{name} has other weights or code (SHA-256 {now}) than when it {did} ({then}); {remedy}"

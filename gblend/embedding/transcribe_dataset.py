@@ -12,11 +12,11 @@ import pyarrow as pa
 
 from gblend.data.annotations import read_own_columns
 from gblend.data.clip_texts import SPEECH_KEY, TEXT_FIELDS, ClipTexts, speech_sources
-from gblend.data.embedding_source import UNKNOWN, SpeechSource
+from gblend.data.embedding_source import SpeechSource
 from gblend.data.stored_clip import StoredClip
 from gblend.embedding.finished_dataset import EmbedShards, FinishedDataset, ShardColumn, embed_here
 from gblend.embedding.speech import load_recogniser
-from gblend.embedding.stored_encoder import lost_words
+from gblend.embedding.upgrades import is_verifiable, known_defect
 from gblend.errors import InputError
 from gblend.process.durations import Step
 from gblend.schemas.checks import require
@@ -83,8 +83,8 @@ class ShardTranscriber:
     def is_done(self, shard: str, done: ShardDone) -> bool:
         """Whether a shard has this text."""
         stored = speech_sources(done).get(self.config.name)
-        if stored is None or (self.config.on_change == "redo" and stored.recogniser_sha256 in UNKNOWN):
-            return False  # Without a checksum, nothing shows that the code is still the same.
+        if stored is None or (self.config.on_change == "redo" and not is_verifiable(stored.recogniser_sha256)):
+            return False
         return stored.hears_same(self.source)
 
     def make(self, shard: str, clips: Iterable[StoredClip], clip_ids: Any) -> ShardColumn:
@@ -134,8 +134,7 @@ def transcribe_dataset(
     stored = [source for done in dataset.done.values() if (source := speech_sources(done).get(name)) is not None]
     other = next((source for source in stored if not source.hears_same(transcriber.source)), None)
     if other is not None and config.on_change == "refuse":
-        is_former = lost_words(transcriber.recogniser, other)
-        how = "an earlier version of gblend, which lost words" if is_former else "other weights, code or settings"
+        how = known_defect(transcriber.recogniser, other) or "other weights, code or settings"
         raise InputError(
             f"{config.data} has a text {name!r} that {other.recogniser} wrote with {how}; choose another --name, or "
             "replace it with --on-change redo"

@@ -3,14 +3,14 @@
 from collections.abc import Collection, Sequence
 
 from gblend.config.settings import Settings
-from gblend.config.versions import RIVALS
+from gblend.config.versions import RIVALS, VERSION_KEY
 from gblend.methods import Online, method_of_row
 from gblend.methods.baselines import PretrainEqual
 
 
-def pretrains_by_default(settings_version: int) -> bool:
-    """Return whether the default method of `gblend train` started from unimodal runs."""
-    return settings_version < 4
+def pretrains_by_default(started: Settings) -> bool:
+    """Return whether the default method of `gblend train` built on unimodal runs when this work began."""
+    return bool(started) and started[VERSION_KEY] < 4
 
 
 def begun_defaults(run_names: Collection[str]) -> list[str]:

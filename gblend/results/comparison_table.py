@@ -17,10 +17,9 @@ from gblend.methods.names import find_row
 from gblend.results.noise import Spread, clip_noise, paired_noise, seed_noise, spread, total_noise
 from gblend.results.table import ComparisonTable, Difference, MethodRow
 from gblend.results.text_format import head_order
+from gblend.runs.upgrades import metric_of, with_same_metric
 from gblend.schemas.heads import FUSED, branches_of, heads_by_task, select_task
 from gblend.schemas.run import STACK, HeadScore, RunResult
-from gblend.scoring.compared_by import with_metric
-from gblend.scoring.head_metrics import ACCURACY, MEAN_OF_TASKS
 
 NAIVE, EQUAL = Naive().name, Equal().name
 
@@ -51,7 +50,7 @@ def comparison_table(
             f"the runs are scored by different predictors ({', '.join(predictors)}); choose one with --predict-by"
         )
     tasks = _task_names(results)
-    results = _with_same_metric([_with_scores_of(task, result) for result in results])
+    results = with_same_metric([_with_scores_of(task, result) for result in results])
     runs = _by_method(results)
     split = "test" if any("test" in result.scores for result in results) else "val"
     best_single = _best_single_modality(runs, split)
@@ -72,12 +71,10 @@ def comparison_table(
         return seed_noise([score for score in means if math.isfinite(score.mean)], folds=len(scored)), clips
 
     (seeds_95, clips_95), (val_seeds_95, val_clips_95) = noise(split), noise("val")
-    # Where no clip has labels for all tasks, earlier versions stored an accuracy over no clips.
-    metrics = (score.metric for result in results for score in result.scores.get(split, {}).values() if score.count)
     return ComparisonTable(
         task=task,
         tasks=tasks,
-        metric=next(metrics, ACCURACY),
+        metric=metric_of(results, split),
         split=split,
         heads=head_order({*branches_of(h for r in results for h in r.heads), *(r.primary for r in results)}),
         best_single=best_single,
@@ -176,35 +173,6 @@ def _with_scores_of(task: str, result: RunResult) -> RunResult:
         if (primary := result.primary_score(split, task)) is not None:
             by_branch[result.primary] = primary
     return replace(result, scores=scores)
-
-
-def _with_same_metric(results: Sequence[RunResult]) -> list[RunResult]:
-    """Compare all runs by accuracy if some lack the chosen metric, because an earlier version scored them.
-
-    Folds without a clip that has labels for all tasks are left out, if other folds have some.
-    """
-    metrics = {score.metric for result in results for heads in result.scores.values() for score in heads.values()}
-    if len(metrics) <= 1:
-        return list(results)
-    common = {
-        split
-        for result in results
-        for split, heads in result.scores.items()
-        if any(score.count and score.metric != MEAN_OF_TASKS for score in heads.values())
-    }
-
-    return [
-        replace(
-            result,
-            scores={
-                split: {
-                    name: score for name, score in heads.items() if score.metric != MEAN_OF_TASKS or split not in common
-                }
-                for split, heads in result.scores.items()
-            },
-        )
-        for result in (with_metric(result, ACCURACY) for result in results)
-    ]
 
 
 def _best_single_modality(runs: Mapping[str, RunsBySeed], split: str) -> str | None:

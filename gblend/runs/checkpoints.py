@@ -162,10 +162,8 @@ class CheckpointManager:
 def saved_by(directory: str, settings: Mapping[str, Any]) -> int | None:
     """Return the number of workers that saved the newest checkpoint with a valid index; None if there is none."""
     for number in reversed(checkpoint_numbers(directory)):
-        try:
+        with suppress(UnusableError):  # `CheckpointManager.newest` reports it.
             return read_index(checkpoint_path(directory, number), settings)["workers"]
-        except UnusableError:  # `CheckpointManager.newest` reports it.
-            continue
     return None
 
 

@@ -13,6 +13,7 @@ from gblend.methods.names import BUILT_IN
 from gblend.runs.dataset_location import read_location
 from gblend.runs.run_files import MEASURE_BY, PREDICT_BY, read_result
 from gblend.runs.run_scores import with_best_head_by
+from gblend.runs.upgrades import has_metric, scored_by
 from gblend.schemas.run import (
     CONFIG_FILE,
     HISTORY_FILE,
@@ -27,7 +28,6 @@ from gblend.schemas.run import (
 )
 from gblend.scoring.combine_heads import MaskedLogProbs
 from gblend.scoring.compared_by import as_compared, chosen_metric
-from gblend.scoring.head_metrics import ACCURACY
 from gblend.scoring.head_outputs import HeadOutputs, load_outputs
 from gblend.scoring.predictors import choice_of, combine_outputs
 from gblend.storage.documents import read_lines, read_object, to_json, write_json
@@ -65,15 +65,13 @@ def read_run(directory: str, predict_by: str | None = None, measure_by: str | No
     if config.get("data"):
         config["data"] = read_location(base, config).path
     chosen = {PREDICT_BY: predict_by, **({} if measure_by is None else {MEASURE_BY: measure_by})}
-    if measure_by not in (None, "auto") and not _has_metric(result, chosen_metric(chosen)):
+    if measure_by not in (None, "auto") and not has_metric(result, chosen_metric(chosen)):
         raise InputError(
             f"{directory} has no score by {measure_by}: its clips have several labels, or an earlier version scored "
             "them; leave --measure-by out"
         )
-    metric, metric_before = chosen_metric({**config, **chosen}), chosen_metric(config)
-    if not _has_metric(result, metric_before):  # Earlier versions scored by accuracy only, if clips have one label.
-        metric_before = ACCURACY
-    if metric != metric_before and _has_metric(result, metric):
+    metric, metric_before = chosen_metric({**config, **chosen}), scored_by(result, chosen_metric(config))
+    if metric != metric_before and has_metric(result, metric):
         missing = "zero" if config.get("modality_dropout") else config.get("missing", "drop")
         result = with_best_head_by(metric, result, base, missing=missing)
     try:
@@ -99,12 +97,6 @@ def keep_choices(run: FinishedRun, measure_by: str) -> None:
         write_json(path, result)
     if run.config.get(MEASURE_BY, "auto") != measure_by:
         write_json(f"{run.directory}/{CONFIG_FILE}", {**run.config, MEASURE_BY: measure_by})
-
-
-def _has_metric(result: RunResult, metric: str) -> bool:
-    """Whether a run has scores by a metric, or no scores at all."""
-    scores = [score for heads in result.scores.values() for score in heads.values()]
-    return not scores or any(metric in score.metrics for score in scores)
 
 
 def read_runs(directory: str, predict_by: str | None = None, measure_by: str | None = None) -> list[FinishedRun]:

@@ -124,11 +124,6 @@ class RunState:
         return self.measured.snapshots
 
     @property
-    def has_no_model(self) -> bool:
-        """Whether the run has diverged, and keeps no earlier epoch."""
-        return self.train_state.has_diverged and not self.kept_parameters
-
-    @property
     def has_failed(self) -> bool:
         """Whether a divergence has ended the run, or has left no head with a finite loss."""
         losses = (score.loss_nats for score in self.history[-1].train.values())
@@ -183,7 +178,7 @@ class RunState:
         )
 
     def state_dict(self) -> State:
-        """Everything that the rest of the run depends on, except its settings."""
+        """Everything that the rest of the run depends on, except its settings. The keys are a stored format."""
         records = SavedRecords(
             history=self.history,
             weights=self.weights,

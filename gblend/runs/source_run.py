@@ -13,13 +13,10 @@ from gblend.networks.average import BothLogits
 from gblend.networks.backbones.encoder import PretrainedEncoder
 from gblend.networks.model import BlendModel, make_model
 from gblend.networks.transfer import Transfer, class_rows, transfer
-from gblend.runs.dataset_location import find_dataset
-from gblend.runs.finished_runs import read_run
 from gblend.runs.starting_weights import FILE_SETTINGS
-from gblend.runs.trained_network import TrainedNetwork, load_trained, stored_inputs
+from gblend.runs.trained_network import TrainedNetwork, load_source
 from gblend.schemas.features import STORED_MODALITIES
 from gblend.schemas.heads import FUSED
-from gblend.storage.dataset_files import read_dataset_info
 from gblend.training.feature_pass import start_at_class_frequencies
 
 APPLIES_TO = "model.encoders.applies_to"
@@ -41,13 +38,6 @@ class Start:
     model: BlendModel
     source: TrainedNetwork | None = None
     loaded: Transfer = Transfer(encoders=(), partial_encoders=(), heads=())  # noqa: RUF009 - It is frozen.
-
-
-def load_source(run: str) -> TrainedNetwork:
-    """Load a run. One without ``inputs.json`` needs its dataset for the names of its classes."""
-    if stored_inputs(run) is not None:
-        return load_trained(run)
-    return load_trained(run, info=read_dataset_info(find_dataset(run, read_run(run).config)))
 
 
 def start_model(data: RunData, config: TrainConfig, *, seed: int) -> Start:

@@ -22,7 +22,7 @@ from gblend.methods import RunSpec, find_method, needed_runs
 from gblend.networks.backbones.encoder import adapt_checkpoint
 from gblend.networks.checkpoint import read_checkpoint
 from gblend.networks.model import BlendModel, make_model
-from gblend.runs.dataset_location import read_location
+from gblend.runs.dataset_location import find_dataset, read_location
 from gblend.runs.finished_runs import FinishedRun, read_run
 from gblend.runs.run_files import ANNOTATIONS_FILE
 from gblend.schemas import DatasetInfo, FeatureSpec
@@ -37,7 +37,7 @@ from gblend.schemas.run import (
 )
 from gblend.schemas.task import decode_tasks
 from gblend.scoring.predictors import Choice, choice_of
-from gblend.storage.dataset_files import read_annotations_table
+from gblend.storage.dataset_files import read_annotations_table, read_dataset_info
 from gblend.storage.documents import read_json, read_object
 from gblend.storage.files import exists
 
@@ -221,3 +221,10 @@ def _load(module: torch.nn.Module, checkpoint: Mapping[str, torch.Tensor], path:
     except RuntimeError as error:
         start = " ".join(str(error).split())[:200]
         raise InputError(f"{path} does not fit the model that the run's settings describe: {start}") from error
+
+
+def load_source(run: str) -> TrainedNetwork:
+    """Load a run. One without ``inputs.json`` needs its dataset for the names of its classes."""
+    if stored_inputs(run) is not None:
+        return load_trained(run)
+    return load_trained(run, info=read_dataset_info(find_dataset(run, read_run(run).config)))

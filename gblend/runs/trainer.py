@@ -83,7 +83,7 @@ class Trainer(RunState):
             return "start"
         if not self.is_trained:
             return "weights" if self.weights is None else "epochs"
-        if self.has_no_model:
+        if self.train_state.has_diverged and not self.kept_parameters:
             return "scores"
         refitted_epochs = 0 if self.refit_state is None else self.refit_state.epoch
         if self.planned_refit is not None and refitted_epochs < self.planned_refit.epochs:

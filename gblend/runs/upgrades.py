@@ -1,4 +1,4 @@
-"""Checkpoints and records of runs that former releases have begun, in today's form."""
+"""Checkpoints, records and scores of the runs of former releases, in today's form."""
 
 import json
 import logging
@@ -9,10 +9,13 @@ from dataclasses import replace
 from gblend.methods import Method
 from gblend.methods.average import Average
 from gblend.runs.checkpoints import CheckpointManager
-from gblend.schemas.run import EpochRecord
+from gblend.schemas.run import (
+    EpochRecord,
+    RunResult,
+)
 from gblend.schemas.steps import ACTIVITIES
-from gblend.scoring.compared_by import measured_by
-from gblend.scoring.head_metrics import ACCURACY
+from gblend.scoring.compared_by import measured_by, with_metric
+from gblend.scoring.head_metrics import ACCURACY, MEAN_OF_TASKS
 from gblend.training.train_state import APPENDED, State, without_prefix
 
 logger = logging.getLogger(__name__)
@@ -48,3 +51,48 @@ def with_one_metric(records: Sequence[EpochRecord]) -> Sequence[EpochRecord]:
 def is_same_method_code(stored: str | None, now: str) -> bool:
     """Compare checksums of a custom method. Up to 0.2.0, they lacked the part after ``+``, that of its imports."""
     return stored in (now, now.partition("+")[0])
+
+
+def with_same_metric(results: Sequence[RunResult]) -> list[RunResult]:
+    """Compare all runs by accuracy if some lack the chosen metric, because an earlier version scored them.
+
+    Folds without a clip that has labels for all tasks are left out, if other folds have some.
+    """
+    metrics = {score.metric for result in results for heads in result.scores.values() for score in heads.values()}
+    if len(metrics) <= 1:
+        return list(results)
+    common = {
+        split
+        for result in results
+        for split, heads in result.scores.items()
+        if any(score.count and score.metric != MEAN_OF_TASKS for score in heads.values())
+    }
+
+    return [
+        replace(
+            result,
+            scores={
+                split: {
+                    name: score for name, score in heads.items() if score.metric != MEAN_OF_TASKS or split not in common
+                }
+                for split, heads in result.scores.items()
+            },
+        )
+        for result in (with_metric(result, ACCURACY) for result in results)
+    ]
+
+
+def has_metric(result: RunResult, metric: str) -> bool:
+    """Whether a run has scores by a metric, or no scores at all."""
+    scores = [score for heads in result.scores.values() for score in heads.values()]
+    return not scores or any(metric in score.metrics for score in scores)
+
+
+def scored_by(result: RunResult, metric: str) -> str:
+    """Return the metric of a run whose settings ask for this one. Former releases scored by accuracy only."""
+    return metric if has_metric(result, metric) else ACCURACY
+
+
+def metric_of(results: Sequence[RunResult], split: str) -> str:
+    """Return that of a split. Where no clip has labels for all tasks, former releases stored an accuracy over none."""
+    return next((s.metric for result in results for s in result.scores.get(split, {}).values() if s.count), ACCURACY)

@@ -20,6 +20,7 @@ from gblend.search.search_spaces import DRAWN_AROUND_RECIPE
 from gblend.search.trial_config import TrialConfig
 from gblend.search.trial_files import edited_code
 from gblend.search.trial_results import Trial
+from gblend.search.upgrades import count_repeats
 
 logger = logging.getLogger(__name__)
 
@@ -37,9 +38,8 @@ def draw_points(search: Search, options: SearchOptions) -> list[Sample]:
 
 
 def count_trials(options: SearchOptions, points: Sequence[Sample], begun: Sequence[Trial]) -> int:
-    """Return the number of trials. Up to 0.3.0, Optuna repeated points, so there may be more trials than points."""
-    tried = [trial.point for trial in begun if options.search == "optuna"]
-    return min(options.samples, len(points) + sum(point in tried[:at] for at, point in enumerate(tried)))
+    """Return the number of trials."""
+    return min(options.samples, len(points) + count_repeats([trial.point for trial in begun], options.search))
 
 
 def require_same_trials(

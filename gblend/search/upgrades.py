@@ -3,7 +3,7 @@
 import logging
 import math
 import posixpath
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import cache
 from typing import Any
 
@@ -88,3 +88,8 @@ def listed_runs(out: str, about: Mapping[str, Any]) -> dict[str, list[str]]:
             return {}
         rows[row] = [run for run in runs if read_object(f"{run}/{CONFIG_FILE}")["method"] == method]
     return rows if all(rows.values()) else {}
+
+
+def count_repeats(points: Sequence[Mapping[str, Any]], algorithm: str) -> int:
+    """Count the trials at a point that was tried before. Up to 0.3.0, Optuna repeated points."""
+    return sum(point in points[:at] for at, point in enumerate(points)) if algorithm == "optuna" else 0

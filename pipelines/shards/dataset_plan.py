@@ -42,17 +42,15 @@ from gblend.pipelines.shards.media_digests import digest_media, is_replaced, lis
 from gblend.pipelines.shards.plan import ShardPlan, is_shard_name, plan_shards, shard_index
 from gblend.pipelines.shards.tensors import find_changed_features
 from gblend.schemas.features import FeatureSpec
-from gblend.schemas.layout import CLIPS_FILE, DATASET_FILE, DONE_FILE, DatasetInfo
-from gblend.schemas.tables import AUDIO_URI, SPLITS, manifest_schema, own_columns, pc
+from gblend.schemas.layout import DATASET_FILE, DONE_FILE, DatasetInfo
+from gblend.schemas.tables import AUDIO_URI, SPLITS, own_columns, pc
 from gblend.schemas.task import Task, class_names
 from gblend.storage.dataset_files import (
     find_dataset_info,
     find_done,
-    read_annotations_table,
-    read_ledger,
-    read_shard_table,
 )
 from gblend.storage.files import Store
+from gblend.storage.upgrades import stored_annotations
 
 logger = logging.getLogger(__name__)
 
@@ -302,21 +300,6 @@ def find_changes(store: Store, info: DatasetInfo, manifest: CheckedManifest) -> 
     added, left_out = manifest.table.num_rows - now.num_rows, old.num_rows - len(pc.unique(rows.drop_null()))
     lines += [f"clips added: {added}"] if added else []
     return lines + ([f"clips left out: {left_out}"] if left_out else [])
-
-
-def stored_annotations(store: Store, info: DatasetInfo) -> pa.Table:
-    """Return the annotations of a dataset. Without a table beside its shards, they are in the shards themselves.
-
-    Such a dataset has no annotations of clips that could not be stored, except their split.
-    """
-    if info.annotations:
-        return read_annotations_table(store.url, info.annotations)
-    names = manifest_schema(info.tasks).names
-    tables = [read_shard_table(store, shard.name, CLIPS_FILE).select(names) for shard in info.shards]
-    ledger = read_ledger(store.url)
-    if ledger is not None:
-        tables.append(ledger.filter(pc.not_equal(ledger["status"], "ok")).select(["clip_id", "split"]))
-    return pa.concat_tables([table.replace_schema_metadata() for table in tables], promote_options="permissive")
 
 
 def _class_names(table: pa.Table, tasks: tuple[Task, ...], column: str) -> Any:

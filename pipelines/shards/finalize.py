@@ -29,7 +29,7 @@ from gblend.pipelines.shards.tensors import (
     shortened_tensors,
     unchanged_columns,
 )
-from gblend.schemas.clip_notes import ClipNote, notes_by_row, with_notes
+from gblend.schemas.clip_notes import ClipNote
 from gblend.schemas.indexes import DATASET_INDEX_FILE
 from gblend.schemas.layout import (
     ANNOTATIONS,
@@ -57,6 +57,7 @@ from gblend.schemas.tables import (
 from gblend.schemas.tensor import MOST_STEPS
 from gblend.storage.dataset_files import read_shard_table
 from gblend.storage.own_files import delete_own
+from gblend.storage.upgrades import notes_by_row, with_notes
 
 logger = logging.getLogger(__name__)
 

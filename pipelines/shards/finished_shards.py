@@ -21,7 +21,7 @@ from gblend.pipelines.decoding.clip_types import AudioFile
 from gblend.pipelines.decoding.errors import OutsideRootError
 from gblend.pipelines.manifest import CheckedManifest
 from gblend.pipelines.settings import PreprocessConfig, is_table
-from gblend.schemas.clip_notes import ClipNoteKind, notes_by_row
+from gblend.schemas.clip_notes import ClipNoteKind
 from gblend.schemas.features import (
     READABLE_FORMATS,
     STORED_MODALITIES,
@@ -40,6 +40,7 @@ from gblend.storage.dataset_files import read_shard_table
 from gblend.storage.files import Store
 from gblend.storage.shard_files import ShardFiles
 from gblend.storage.store_errors import ObjectError, is_object_store
+from gblend.storage.upgrades import notes_by_row
 
 THREADS = 16
 """Number of shards that are read at a time."""

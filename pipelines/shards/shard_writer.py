@@ -22,7 +22,6 @@ import pyarrow as pa
 from gblend.pipelines.decoding.clip_types import ClipFailure, EncodedClip
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.finished_shards import rows_hash
-from gblend.schemas.clip_notes import with_notes
 from gblend.schemas.features import STORED_MODALITIES
 from gblend.schemas.indexes import range_index_file
 from gblend.schemas.layout import CLIPS_FILE, DONE_FILE, SHARD_LEDGER_FILE, ShardDone, feature_file
@@ -38,6 +37,7 @@ from gblend.schemas.tables import (
 from gblend.schemas.task import decode_tasks
 from gblend.storage.files import Store, sha256_of
 from gblend.storage.range_index import make_range_index
+from gblend.storage.upgrades import with_notes
 
 
 class ShardWriter:

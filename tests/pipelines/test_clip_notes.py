@@ -12,8 +12,8 @@ from gblend.data.dataset_summary import noted_clips, summarize_dataset
 from gblend.pipelines.decoding.subprocess_client import DecoderClient
 from gblend.pipelines.features.make_clips import make_clips
 from gblend.schemas import LEDGER_SCHEMA, RgbSpec
-from gblend.schemas.clip_notes import notes_by_row
 from gblend.storage.dataset_files import read_dataset_info
+from gblend.storage.upgrades import notes_by_row
 from tests.support.media import ordinary_clip, steady, tone, write_media
 
 pytestmark = pytest.mark.usefixtures("one_process")

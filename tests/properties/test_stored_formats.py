@@ -14,8 +14,9 @@ from gblend.pipelines.decoding.clip_types import AudioFile, ClipFailure, ClipReq
 from gblend.pipelines.decoding.subprocess_client import DecoderClient
 from gblend.pipelines.decoding.subprocess_pipe import LENGTH, ChildDiedError, pack_json, request_from_json
 from gblend.schemas import FeatureSpec
-from gblend.schemas.clip_notes import ClipNote, ClipNoteKind, notes_by_row, with_notes
+from gblend.schemas.clip_notes import ClipNote, ClipNoteKind
 from gblend.storage.range_index import is_index_of, make_range_index, parse_range_index
+from gblend.storage.upgrades import notes_by_row, with_notes
 from tests.support.strategies import edited
 
 AMOUNTS = st.none() | st.floats(0, 1e9)
