@@ -84,9 +84,9 @@ def require_same_search(out: str, settings: Mapping[str, Any], checksums: Mappin
     weight_changes, compared = compare_weights(stored, current)
     if WEIGHT_CHECKSUMS in stored:  # Weights may not move, because their paths are in the hashes that name directories.
         compared = [WEIGHT_CHECKSUMS]
-    for settings in (stored, current):
+    for each in (stored, current):
         for name in (*ignored, *compared, *unchosen_settings(begun.settings)):
-            settings.pop(name, None)
+            each.pop(name, None)
     if current.get("micro_batches", 0) > stored.get("micro_batches", 1):  # As for a run.
         current["micro_batches"] = stored["micro_batches"]
     if differences := [*setting_differences(stored, current), *weight_changes, *data_change]:

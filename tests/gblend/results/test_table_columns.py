@@ -17,7 +17,7 @@ def test_a_comparison_on_folds_speaks_of_folds():
 
 def test_the_table_has_the_scores_on_both_splits_and_the_cost_of_every_method():
     titles, _, *lines = table_to_text(comparison_table(RESULTS)).splitlines()
-    assert re.split("  +", titles) == ["method", "test accuracy", "val accuracy", "epochs"]
+    assert re.split("  +", titles) == ["method", "test accuracy", "val accuracy", "cost"]
     online = next(line for line in lines if line.startswith("online"))
     assert re.split("  +", online)[1] == "0.540 ± 0.028"
 
