@@ -78,7 +78,7 @@ def samples_per_s(run: RunData, seed: int, *, epochs: int) -> float:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.store", description=(__doc__ or "").partition("\n")[0])
-    parser.add_argument("--clips", type=int, default=40)
+    parser.add_argument("--clips", type=int, default=44, help="the training clips should fill whole batches")
     parser.add_argument("--latency-ms", type=float, default=50.0)
     parser.add_argument("--turns", type=int, default=3, help="repetitions of the measurement of speed")
     parser.add_argument("--check", action="store_true", help="exit with 1 if a budget is missed")
