@@ -6,6 +6,7 @@ import pytest
 import torch
 from torch.utils.data import DataLoader
 
+import gblend as gb
 from gblend.config import BlendConfig, ComputeConfig, OptimConfig
 from gblend.estimation.custom_network import forward_batch
 from gblend.inference.clip_classifier import load_network
@@ -24,6 +25,7 @@ from gblend.training.loop import EpochRange, train
 from gblend.training.measure import measure
 from tests.support import gpu_workers
 from tests.support.custom_loop import HELDOUT, TRAINING, net
+from tests.support.feature_tables import noisy_vectors, write_features
 from tests.support.interrupted_runs import stop_before
 from tests.support.memory_formats import OtherFormats
 from tests.support.noisy_dataset import train_on, write_noisy
@@ -230,3 +232,14 @@ def test_two_workers_with_synchronized_batch_norm_agree_with_one(tmp_path):
         # TF32 keeps 10 bits of each factor, and bf16 7.
         tolerance = 4 * 2.0 ** (-7 if "bf16" in case else -10)
         torch.testing.assert_close({case: of_two[case]}, {case: state}, rtol=tolerance, atol=tolerance / 10)
+
+
+def test_a_run_is_fine_tuned_with_mixup_and_weighted_encoder_rates(tmp_path):
+    data = write_features(tmp_path, {name: noisy_vectors(8, seed=ord(name)) for name in "ab"}).path
+    config = gb.recipes.features().with_settings({"epochs": 2, "min_epoch_steps": 20})
+    source = gb.fit(data, config, out=tmp_path / "source", compute=ComputeConfig(in_process=True))
+    config = config.with_settings({"input.mixup_alpha": 0.5, "blend.encoder_rates": "weighted"})
+    compute = ComputeConfig(in_process=True, gpus_per_worker=1)
+    run = gb.fit(data, config, method="online", init=source, out=tmp_path / "run", compute=compute)
+    torch.testing.assert_close(losses_of(Path(run))[0], losses_of(Path(source))[-1], rtol=1e-2, atol=1e-2)
+    assert run.scores["test"] > 0.6
