@@ -22,7 +22,7 @@ MIN_CHANGE_LEVELS = 40
 MORE_COPIES = 3
 """If more clips than these are close to a pair, they are taken as repetitions of an event."""
 
-Frames = UInt8[np.ndarray, "frame height width 3"]
+Frames = UInt8[np.ndarray, "_frames height width 3"]
 
 
 def is_surely_copy(one: Signature, other: Signature, takes: Sequence[Signature]) -> bool:
