@@ -38,6 +38,7 @@ HISTORY_FILE, WEIGHTS_FILE = "history.jsonl", "weights.jsonl"
 CHECKPOINT_FILE, REFIT_FILE, OUTPUTS_FILE = "checkpoint.pt", "refit.pt", "predictions.npz"
 STATE_DIRECTORY, LAST_FINITE_FILE = "state", "last_finite.pt"
 LOSSES_FILE, REPORT_FILE = "losses.npz", "report.html"
+TABLE_FILE, FIGURE_FILE = "table.json", "comparison.svg"
 
 AUTO_DATA = "data"
 """The dataset in the directory of `auto`."""

@@ -18,6 +18,12 @@ from importlib.util import find_spec
 from types import CodeType, ModuleType
 
 MODULES = {
+    "gblend.api.auto_checks": "gblend.automl.checks",
+    "gblend.api.auto_directory": "gblend.automl.directory",
+    "gblend.api.auto_folds": "gblend.automl.folds",
+    "gblend.api.auto_report": "gblend.automl.report",
+    "gblend.api.auto_score": "gblend.automl.score",
+    "gblend.api.clip_review": "gblend.automl.clip_review",
     "gblend.batch_norm": "gblend.networks.batch_norm",
     "gblend.blend_config": "gblend.config.blend_config",
     "gblend.bootstrap": "gblend.estimation.bootstrap",

@@ -7,44 +7,21 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Literal, get_args
 
-import torch
-
-from gblend.api.auto_checks import ClipChecks, check_clips
-from gblend.api.auto_corrections import check_corrections
-from gblend.api.auto_dataset import (
-    DATA,
-    MAX_ERROR_RATE,
-    embedded_dataset,
-    given_split,
-    list_clips,
-    log_command,
-)
-from gblend.api.auto_directory import (
-    FINAL,
-    FOLDS,
-    HELD_OUT_FILE,
-    MODEL,
-    RECIPE,
-    again_if_changed,
-    compared_seeds,
-    discard_outdated,
-    is_sparse_directory,
-    is_table_edited,
-    read_settings,
-    retire_model,
-    started_encoders,
-    update_settings,
-    with_former_scores,
-    write_model,
-)
-from gblend.api.auto_folds import UnseenClips, cross_validate, of_test_split, of_training_clips
-from gblend.api.auto_report import notes_on_files, write_review
-from gblend.api.auto_score import model_scores
+from gblend.api.auto_dataset import MAX_ERROR_RATE, embedded_dataset, list_clips, log_command, read_source
 from gblend.api.comparison import Comparison
 from gblend.api.dataset import Dataset, Device
-from gblend.api.run import Run
+from gblend.api.run import Run, load_run, require_device
 from gblend.api.settings import resolve_config
 from gblend.api.training import fit, train_comparison
+from gblend.automl.checks import ClipChecks, check_clips
+from gblend.automl.corrections import check_corrections, is_table_edited
+from gblend.automl.dataset import given_split
+from gblend.automl.directory import FINAL, FOLDS, HELD_OUT_FILE, MODEL, again_if_changed, discard_outdated
+from gblend.automl.folds import UnseenClips, Validation
+from gblend.automl.model_copy import write_model
+from gblend.automl.report import notes_on_files, write_review
+from gblend.automl.score import model_scores, with_checks
+from gblend.automl.settings import read_settings, started_settings, update_settings
 from gblend.config import TrainConfig
 from gblend.data.clip_contents import MutedClips
 from gblend.data.run_data import RunData, load_run_data
@@ -54,9 +31,7 @@ from gblend.errors import InputError
 from gblend.methods.average import Average
 from gblend.process.fork_server import fork_server
 from gblend.process.logs import RESULT, RUN_NOTES, muted
-from gblend.process.machine_limits import is_on_cluster
 from gblend.recipes import features
-from gblend.report.commands import use_command
 from gblend.report.comparison_report import report_on
 from gblend.report.model_report import ModelReport
 from gblend.results.comparison import compare_runs
@@ -64,7 +39,7 @@ from gblend.results.model_score import ModelScore
 from gblend.runs.finished_runs import read_run
 from gblend.runs.training_files import files_of_splits
 from gblend.schemas.checks import require_one_of
-from gblend.schemas.run import REPORT_FILE
+from gblend.schemas.run import AUTO_DATA, REPORT_FILE
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.outputs import claim_output
 from gblend.storage.paths import PathLike, absolute
@@ -141,66 +116,60 @@ def auto(
     require_one_of("device", device, get_args(Device))
     require_one_of("preset", preset or "fast", tuple(PRESETS))
     require_one_of("measure_by", measure_by, get_args(MeasureBy))
-    out, audio = (
-        os.fspath(out).rstrip("/") or ".",
-        [audio_encoders] if isinstance(audio_encoders, str) else audio_encoders,
-    )
+    out = os.fspath(out).rstrip("/") or "."
+    root, audio = absolute(out), [audio_encoders] if isinstance(audio_encoders, str) else audio_encoders
     is_chosen = bool(preset or visual_encoder or audio)
     if isinstance(source, Dataset) and (videos or groups or is_chosen or max_frames is not None):
         raise InputError(
             "a Dataset has its features and groups already; leave out videos, groups, max_frames and the encoders"
         )
     chosen = choose_encoders(preset or "fast", visual=visual_encoder, audio=audio)
-    encoders = started_encoders(absolute(out), chosen, is_chosen=is_chosen)
+    started = started_settings(root, chosen, is_chosen=is_chosen)
+    encoders = started.encoders
     if max_frames is not None:
         if usual_frames(name := encoders["visual"].encoder):
             raise InputError(f"{name} encodes videos, with a fixed number of frames; leave --max-frames out")
         encoders = with_options(encoders, "rgb", max_frames=max_frames)
-    if device == "cuda" and not (torch.cuda.is_available() or is_on_cluster()):
-        raise InputError("device cuda: there is no such GPU here; leave --device out")
+    if device == "cuda":
+        require_device(device, may_be_remote=True)
     repeated = [] if measure_by == "auto" else ["--measure-by", measure_by]
     repeated += [] if max_error_rate == MAX_ERROR_RATE else ["--max-error-rate", f"{max_error_rate:g}"]
     repeated += [*["--follow-links"] * follow_links, *["--no-images"] * (not images), "--no-compare"]
     # The notes of runs are about side runs and drawn splits. The score has its own warnings.
-    with claim_output(absolute(out)), muted(RUN_NOTES):
+    with claim_output(root), muted(RUN_NOTES):
         if isinstance(source, Dataset):
-            dataset, data, manifest = source, source.path, None
+            dataset, data, videos, used = source, source.path, "", {}
             unread = f"The labels are the Dataset's, so corrections in {HELD_OUT_FILE} count only if it has them."
-            notes = [unread] if is_table_edited(absolute(out)) else []
+            notes = [unread] if is_table_edited(root) else []
         else:
             manifest = list_clips(source, videos, groups=groups, out=out, follow_links=follow_links)
-            notes = check_corrections(absolute(out), source, manifest, follow_links=follow_links)
+            data, videos = f"{out}/{AUTO_DATA}", manifest.videos
+            read = partial(read_source, videos=videos, groups="", follow_links=follow_links)
+            notes = check_corrections(root, source, manifest.table, lambda path: read(path)[0].table)
             fork_server()
-            is_sparse = is_sparse_directory(absolute(out))
-            update_settings(out, encoders={name: by.to_json() for name, by in encoders.items()}, sparse=is_sparse)
+            settings = update_settings(root, encoders=encoders, loops_audio=started.loops_audio)
             dataset = embedded_dataset(
-                manifest,
-                encoders,
-                out=out,
-                device=device,
-                max_error_rate=max_error_rate,
-                follow_links=follow_links,
-                is_sparse=is_sparse,
+                manifest, settings, out=out, device=device, max_error_rate=max_error_rate, follow_links=follow_links
             )
-            data = f"{out}/{DATA}"
-            update_settings(out, videos=manifest.videos)
-        used = {name: by for name, by in encoders.items() if name in dataset.modalities and dataset is not source}
+            update_settings(root, videos=videos)
+            used = {name: by for name, by in encoders.items() if name in dataset.modalities}
+            notes += notes_on_files(manifest.report, manifest.tasks, data=dataset.path, videos=videos)
         training = _prepare(dataset, data=data, out=out, measure_by=measure_by, encoders=used)
-        root = "" if manifest is None else manifest.videos
-        checks = check_clips(training.clips, data=dataset.path, videos=root, follow_links=follow_links)
-        notes += [*([] if manifest is None else notes_on_files(manifest, dataset)), *checks.notes]
-        model, scores, parts = _train(dataset, training, checks, notes)
-        command = use_command(read_run(model.path), directory=f"{out}/{MODEL}", data=dataset.path)
+        checks = check_clips(training.clips, data=dataset.path, videos=videos, follow_links=follow_links)
+        notes += checks.notes
+        scores, parts = _train(training, checks, notes)
+        model = load_run(f"{root}/{MODEL}")
+        command = model.use_command(directory=f"{out}/{MODEL}", data=dataset.path)
         shown: dict[str, Any] = {"encoders": used, "notes": notes, "command": command, "flags": repeated}
-        page = write_review(dataset, parts, scores, out=out, videos=root, images=images, **shown)
+        page = write_review(dataset.path, parts, scores, out=out, videos=videos, images=images, **shown)
         return AutoResult(
             model=model,
             comparison=_compare(training, page) if compare else None,
             dataset=dataset,
-            report=f"{absolute(out)}/{REPORT_FILE}",
+            report=f"{root}/{REPORT_FILE}",
             command=command,
             scores=scores,
-            held_out=f"{absolute(out)}/{HELD_OUT_FILE}",
+            held_out=f"{root}/{HELD_OUT_FILE}",
         )
 
 
@@ -223,14 +192,15 @@ def _prepare(dataset: Dataset, *, data: str, out: str, measure_by: MeasureBy, en
     config = replace(features(), measure_by=measure_by)
     flags = [] if measure_by == "auto" else ["--measure-by", measure_by]
     resolved = resolve_config(replace(config, missing="zero"), data=dataset.path, out=f"{absolute(out)}/{FINAL}")
-    clips, counts = load_run_data(dataset.path, resolved), dataset.counts
-    discard_outdated(out, clips, resolved, is_rewritten=counts.get("kept_shards") != counts.get("shards"))
-    is_new, reads = read_settings(out).get("recipe") == RECIPE, {by.reads for by in encoders.values()}
-    may_lack_audio = is_new and {"rgb", "waveform"} <= reads
+    clips, reads = load_run_data(dataset.path, resolved), {by.reads for by in encoders.values()}
+    is_rewritten = dataset.counts.get("kept_shards") != dataset.counts.get("shards")
+    settings = discard_outdated(absolute(out), clips, resolved, is_rewritten=is_rewritten)
+    may_lack_audio = settings.optional_audio and {"rgb", "waveform"} <= reads
+    is_complete = all(has.all() for has in all_clips(clips).index.present.values())
     # Otherwise, a clip that lacks audio would be left out, and a model of silent videos would predict no image.
-    if not _is_complete(clips) or reads == {"rgb", "flow"} or may_lack_audio:
+    if not is_complete or reads == {"rgb", "flow"} or may_lack_audio:
         config, flags = replace(config, missing="zero"), [*flags, "--missing", "zero"]
-    if is_new:
+    if settings.short_epochs:
         config = replace(config, min_epoch_steps=MIN_EPOCH_STEPS)
         flags += ["--min-epoch-steps", str(MIN_EPOCH_STEPS)]
     audio = tuple(name for name, by in encoders.items() if may_lack_audio and by.reads == "waveform")
@@ -238,51 +208,42 @@ def _prepare(dataset: Dataset, *, data: str, out: str, measure_by: MeasureBy, en
 
 
 def _train(
-    dataset: Dataset, training: _Training, checks: ClipChecks, notes: Sequence[str]
-) -> tuple[Run, tuple[ModelScore, ...], list[UnseenClips]]:
-    """Train the model, and log its score. Return both, and the held-out predictions with the scored ones first."""
-    root, clips, given = absolute(training.out), training.clips, given_split(dataset)
+    training: _Training, checks: ClipChecks, notes: Sequence[str]
+) -> tuple[tuple[ModelScore, ...], list[UnseenClips]]:
+    """Train the model, and log its scores. Return these, and the held-out predictions with the scored ones first."""
+    root, data, clips = absolute(training.out), absolute(training.data), training.clips
+    given = given_split(data)
     refit_on, method, run = "val" if given == "test" else "val+test", Average().name, f"{root}/{FINAL}"
     final = training.config.with_settings({"blend.refit_on": refit_on})
     flags = ["--method", method, "--blend.refit-on", refit_on, *training.flags]
     log_command("train", "features", "--data", training.data, "--out", f"{training.out}/{FINAL}", *flags)
     train_run = partial(again_if_changed, root, lambda: fit(training.data, final, out=run, method=method))
-    resolved = resolve_config(final, data=dataset.path, out=run)
+    config = resolve_config(final, data=data, out=run)
     masks_silence = bool(training.optional_audio) and not checks.is_silence_a_class
     silent = MutedClips(clip_ids=checks.muted, modalities=training.optional_audio) if masks_silence else MutedClips()
-    of_folds: dict[str, Any] = {
-        "path": dataset.path,
-        "run": run,
-        "out": f"{root}/{FOLDS}",
-        "duplicates": checks.duplicates,
-        "muted": silent,
-    }
+    validation = Validation(
+        data=clips, path=data, config=config, run=run, out=f"{root}/{FOLDS}", duplicates=checks.duplicates, muted=silent
+    )
     if given == "test" and "test" in clips.splits:
         train_run()
-        unseen = of_test_split(clips, run, silent)
+        unseen = validation.of_test_split()
     else:
-        unseen = cross_validate(clips, resolved, train_run=train_run, on_val=given == "val", **of_folds)
-    scores = model_scores(unseen, final, clips.tasks, checks)
-    files = files_of_splits(dataset.path, read_dataset_info(dataset.path), final.blend.refit_splits)
-    retire_model(root, masks_silence=masks_silence)
-    scores = with_former_scores(root, scores)
-    model = write_model(root, unseen, scores, files=files, masks_silence=masks_silence)
+        unseen = validation.cross_validate(train_run, on_val=given == "val")
+    scores = with_checks(model_scores(unseen, final, clips.tasks), unseen, checks)
+    files = files_of_splits(data, read_dataset_info(data), final.blend.refit_splits)
+    scores = write_model(root, unseen, scores, files=files, masks_silence=masks_silence)
     logger.info("\n".join([f"The model is ready: {training.out}/{MODEL}", *(score.headline for score in scores)]))
     for warning in [*notes, *(score.caution for score in scores if score.is_unlike_worse)]:
         logger.warning(warning)
     for warning in dict.fromkeys(each.text for score in scores for each in score.warnings):
         logging.getLogger(RESULT).warning(warning)
-    return model, scores, [unseen, *of_training_clips(clips, resolved, unseen, **of_folds)]
-
-
-def _is_complete(clips: RunData) -> bool:
-    return all(has.all() for has in all_clips(clips).index.present.values())
+    return scores, [unseen, *validation.of_training_clips(unseen)]
 
 
 def _compare(training: _Training, page: ModelReport) -> Comparison:
     """Compare the default methods, and add them to the report."""
     data, out, config, root = training.data, training.out, training.config, absolute(training.out)
-    seeds = compared_seeds(root)
+    seeds = read_settings(root).seeds
     logger.info(f"{out}/{REPORT_FILE} has the mistakes. A comparison of methods follows, which --no-compare skips.")
     log_command("compare", "features", "--data", data, "--out", out, "--seeds", *map(str, seeds), *training.flags)
     train = partial(train_comparison, data, config, out=out, seeds=seeds, save=Comparison.save_table)

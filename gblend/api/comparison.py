@@ -21,12 +21,10 @@ from gblend.results.table_columns import table_cells
 from gblend.runs.finished_runs import FinishedRun, begun_runs, read_run, read_runs, unfinished_runs
 from gblend.schemas.checks import require_one_of
 from gblend.schemas.heads import FUSED
-from gblend.schemas.run import BEST_HEAD, MEAN, REPORT_FILE, STACK
+from gblend.schemas.run import BEST_HEAD, FIGURE_FILE, MEAN, REPORT_FILE, STACK, TABLE_FILE
 from gblend.storage.documents import write_json, write_text
 from gblend.storage.outputs import require_writable_file
 from gblend.storage.paths import PathLike, absolute, require_suffix
-
-TABLE_FILE, FIGURE_FILE = "table.json", "comparison.svg"
 
 
 class Comparison(Tabular):

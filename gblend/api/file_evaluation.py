@@ -11,15 +11,14 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from gblend.api.auto_checks import ClipChecks
 from gblend.api.auto_dataset import read_source
-from gblend.api.auto_folds import UnseenClips, main_head
-from gblend.api.auto_score import model_scores
-from gblend.api.clip_review import clip_shower, judge, review_table, to_csv
 from gblend.api.manifest import Manifest
 from gblend.api.prediction_inputs import open_inputs
 from gblend.api.prediction_jobs import predict_inputs
 from gblend.api.tabular import Tabular
+from gblend.automl.clip_review import clip_shower, judge, review_table, to_csv
+from gblend.automl.folds import UnseenClips
+from gblend.automl.score import model_scores
 from gblend.config import TrainConfig
 from gblend.data.choose_window import Views
 from gblend.data.clip_index import ClipIndex
@@ -51,7 +50,6 @@ from gblend.schemas.heads import branch_of, head_name
 from gblend.schemas.tables import pc
 from gblend.schemas.task import class_names
 from gblend.scoring.head_outputs import HeadOutputs
-from gblend.scoring.predictors import score_heads
 from gblend.storage.documents import finite_or_null, to_json, write_json
 from gblend.storage.files import write_bytes
 from gblend.storage.paths import absolute
@@ -146,8 +144,7 @@ def evaluate_files(
     errors = [_why_not_predicted(each) for each in predictions]
     is_known, notes = _are_trained_on(manifest, trained.directory, follow_links=job.follow_links)
 
-    checks = ClipChecks(index=unseen.index, duplicates=np.arange(len(table)))
-    score = partial(model_scores, config=config, tasks=tasks, checks=checks)
+    score = partial(model_scores, config=config, tasks=tasks)
     only_new = {key: replace(each, counted=each.counted & ~is_known) for key, each in unseen.outputs.items()}
     of_new = {each.task: each for each in score(replace(unseen, outputs=only_new))} if is_known.any() else {}
     expected = []
@@ -168,11 +165,8 @@ def evaluate_files(
     judged = judge(tasks, [unseen])
     clips = review_table(table, manifest.tasks, judged, drawn=SPLITS)
     columns = {name: clips[name] for name in clips.column_names if name != DRAWN_SPLIT}
-    metrics = score_heads({key: main_head(each) for key, each in unseen.outputs.items()})[
-        trained.result.primary
-    ].metrics
     evaluation = FileEvaluation(
-        scores=dict(metrics),
+        scores=dict(unseen.head_scores()[trained.result.primary].metrics),
         expected=tuple(expected),
         clips=pa.table(columns | {"trained_on": is_known, "error": errors}),
         path=out,

@@ -161,7 +161,7 @@ class Run:
         if are_labelled_files(data):
             from gblend.api.file_evaluation import default_path, evaluate_files, list_files
 
-            _require_device(device := device_for_files(compute, missing=missing, without=without), may_be_remote=False)
+            require_device(device := device_for_files(compute, missing=missing, without=without), may_be_remote=False)
             files = list_files(data, videos=videos, groups=groups, split=split, follow_links=follow_links)
             default = default_path(self.path, data, files, split=split, views=windows)
             out = choose_output(absolute(out) if out else "", default)
@@ -189,7 +189,7 @@ class Run:
 
         A service calls it before it reports that it is ready. The arguments are those of `iter_predictions`.
         """
-        _require_device(device, may_be_remote=False)
+        require_device(device, may_be_remote=False)
         require_working(*self._load(device, None, LIMITS, raft_weights))
         return self
 
@@ -230,7 +230,7 @@ class Run:
             follow_links: Follow links that lead out of a folder.
         """
         windows = Views(windows_in_time=views, crops=crops)
-        _require_device(device, may_be_remote=False)
+        require_device(device, may_be_remote=False)
         model, job = self._load(device, data, limits, raft_weights)
         inputs = open_inputs(files, model.trained, videos=videos, limits=limits, follow_links=follow_links)
         return predict_inputs(inputs, model, job, windows)
@@ -257,7 +257,7 @@ class Run:
         The other arguments are those of `iter_predictions`.
         """
         windows = Views(windows_in_time=views, crops=crops)
-        _require_device(device, may_be_remote=True)
+        require_device(device, may_be_remote=True)
         model, job = self._load(device, data, limits, raft_weights)
         inputs = open_inputs(files, model.trained, videos=videos, limits=limits, follow_links=follow_links)
         return write_predictions(inputs, model, job, windows, out=absolute(out), max_error_rate=max_error_rate)
@@ -311,7 +311,7 @@ class Run:
         require_suffix(os.fspath(page or ""), ".html", ".htm", holds="a page")
         if page:
             require_writable_file(absolute(page))
-        _require_device(device, may_be_remote=True)
+        require_device(device, may_be_remote=True)
         sources, total = find_sources(files, follow_links=follow_links)
         model, job = self._load(device, data, limits, raft_weights)
         window_s(model.trained)  # Rejects runs that read whole texts, before any encoder is loaded.
@@ -459,7 +459,8 @@ def load_run(path: PathLike) -> Run:
     return Run(read_run(path))
 
 
-def _require_device(device: str, *, may_be_remote: bool) -> None:
+def require_device(device: str, *, may_be_remote: bool) -> None:
+    """Refuse a GPU that this machine lacks, unless a cluster may do the work."""
     require_one_of("device", device, ("cpu", "cuda"))
     if device == "cuda" and not (torch.cuda.is_available() or (may_be_remote and is_on_cluster())):
         raise InputError("device cuda: there is no such GPU here; leave --device out")

@@ -17,7 +17,7 @@ from PIL import Image
 from scipy.io import wavfile
 
 import gblend
-from gblend.api.auto_dataset import given_split
+from gblend.automl.dataset import given_split
 from gblend.embedding.presets import PRESETS
 from gblend.jobs.cli import main
 from gblend.schemas.features import RgbSpec
@@ -112,7 +112,7 @@ def test_a_table_without_splits_is_cross_validated_and_all_of_it_trained_on(caps
     assert page.index("95 % interval") < page.index("by class") < page.index("How other methods compare")
     assert all(text in page for text in ("transformers:", "A file of no known class"))
     assert not any(text in page for text in ("Overfitting epoch by epoch", "Loss weights over training"))
-    assert given_split(gblend.Dataset("made/data")) == ""
+    assert given_split(gblend.Dataset("made/data").path) == ""
     assert main(["evaluate", "--run", "made/model"]) == 0
     assert "also trained on test" in capsys.readouterr().err
     assert main(["evaluate", "--run", "made"]) == 1

@@ -4,11 +4,10 @@ import re
 import shlex
 from collections.abc import Sequence
 
-from gblend.api.auto_directory import HELD_OUT_FILE, write_held_out
-from gblend.api.auto_folds import UnseenClips
-from gblend.api.clip_review import clip_shower, judge, review_table, to_csv
-from gblend.api.dataset import Dataset
-from gblend.api.manifest import Manifest
+from gblend.automl.clip_review import clip_shower, judge, review_table, to_csv
+from gblend.automl.corrections import write_held_out
+from gblend.automl.directory import HELD_OUT_FILE
+from gblend.automl.folds import UnseenClips
 from gblend.data.annotations import drawn_splits
 from gblend.data.shard_reader import ClipReader
 from gblend.data.stored_clip import StoredClip
@@ -19,11 +18,13 @@ from gblend.methods.average import Average
 from gblend.pipelines.annotations.labels import LABEL_SEPARATOR
 from gblend.pipelines.annotations.notes import LeftOutNote
 from gblend.pipelines.annotations.user_table import LIST_AS_TEXT
+from gblend.pipelines.manifest_report import ManifestReport
 from gblend.pipelines.shards.dataset_plan import stored_annotations
 from gblend.report.model_report import ModelReport, task_details
 from gblend.report.previews import Previews
 from gblend.results.model_score import ModelScore
 from gblend.results.text_format import capitalize
+from gblend.schemas import Task
 from gblend.schemas.heads import tasks_by_key
 from gblend.schemas.run import REPORT_FILE
 from gblend.storage.dataset_files import read_dataset_info
@@ -36,14 +37,12 @@ NO_KNOWN_CLASS = (
 )
 
 
-def notes_on_files(manifest: Manifest, dataset: Dataset) -> list[str]:
+def notes_on_files(report: ManifestReport | None, tasks: Sequence[Task], *, data: str, videos: str) -> list[str]:
     """Return what the model does not learn from: folders that are left out, and audio above its sample rate."""
-    notes: list[str] = [
-        note for note in (manifest.report.notes if manifest.report else ()) if isinstance(note, LeftOutNote)
-    ]
-    if "waveform" in dataset.modalities:
-        notes.append(ultrasound_note(dataset.path, manifest.videos))
-    if odd := [name for task in manifest.tasks for name in task.classes if not _fits_a_cell(name)]:
+    notes: list[str] = [note for note in (report.notes if report else ()) if isinstance(note, LeftOutNote)]
+    if "waveform" in read_dataset_info(data).features.modalities:
+        notes.append(ultrasound_note(data, videos))
+    if odd := [name for task in tasks for name in task.classes if not _fits_a_cell(name)]:
         notes.append(f"a table cannot hold the class {odd[0]!r}; rename it before you correct {HELD_OUT_FILE}")
     return [f"{capitalize(note)}." for note in notes if note]
 
@@ -58,7 +57,7 @@ def _fits_a_cell(name: str) -> bool:
 
 
 def write_review(
-    dataset: Dataset,
+    data: str,
     parts: Sequence[UnseenClips],
     scores: Sequence[ModelScore],
     *,
@@ -71,12 +70,12 @@ def write_review(
     images: bool,
 ) -> ModelReport:
     """Write the table and the page, and return what the page shows. ``flags`` repeat the call with that table."""
-    info, root = read_dataset_info(dataset.path), absolute(out)
-    clips, judged = stored_annotations(Store(dataset.path), info), judge(tasks_by_key(info.tasks), parts)
-    write_held_out(root, to_csv(review_table(clips, info.tasks, judged, drawn=drawn_splits(dataset.path, info))))
+    info, root = read_dataset_info(data), absolute(out)
+    clips, judged = stored_annotations(Store(data), info), judge(tasks_by_key(info.tasks), parts)
+    write_held_out(root, to_csv(review_table(clips, info.tasks, judged, drawn=drawn_splits(data, info))))
     previews = None
     if images and (media := tuple(name for name in ("rgb", "waveform") if name in info.features.modalities)):
-        reader, indexes = ClipReader(dataset.path, info, media), [part.index for part in parts]
+        reader, indexes = ClipReader(data, info, media), [part.index for part in parts]
         rows = {name: (index, at) for index in indexes for at, name in enumerate(index.clip_ids)}
 
         def read(clip_id: str) -> StoredClip:

@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from gblend.api.auto_folds import UnseenClips
+from gblend.automl.folds import UnseenClips
 from gblend.pipelines.annotations.csv_cells import format_csv
 from gblend.pipelines.annotations.labels import LABEL_SEPARATOR, NO_CLASS
 from gblend.pipelines.sources.user_sources import DRAWN_SPLIT

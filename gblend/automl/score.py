@@ -6,19 +6,12 @@ from dataclasses import replace
 
 import numpy as np
 
-from gblend.api.auto_checks import ClipChecks
-from gblend.api.auto_folds import UnseenClips, has_groups, with_duplicates
+from gblend.automl.checks import ClipChecks
+from gblend.automl.folds import UnseenClips, has_groups, with_duplicates
 from gblend.config import TrainConfig
 from gblend.data.folds import join_sets, strata_codes
 from gblend.data.split import strata
-from gblend.results.model_score import (
-    CLEAR_DIFFERENCE,
-    Metric,
-    ModelScore,
-    ScoreWarning,
-    bootstrap_variance,
-    interval,
-)
+from gblend.results.model_score import CLEAR_DIFFERENCE, Metric, ModelScore, bootstrap_variance, interval
 from gblend.results.score_warnings import (
     class_masks,
     duplicate_warnings,
@@ -33,12 +26,9 @@ from gblend.scoring.head_outputs import HeadOutputs
 from gblend.scoring.predictors import score
 
 
-def model_scores(
-    unseen: UnseenClips, config: TrainConfig, tasks: Mapping[str, Task], checks: ClipChecks
-) -> tuple[ModelScore, ...]:
+def model_scores(unseen: UnseenClips, config: TrainConfig, tasks: Mapping[str, Task]) -> tuple[ModelScore, ...]:
     """Return the score of every task that has labelled clips."""
     scores, by = [], chosen_metric(config.to_json())
-    duplicates = _duplicate_warnings(unseen, checks)
     named = unseen.index.groups.codes()
     independent = named if unseen.clusters is None else join_sets(named, unseen.clusters)
     for key, outputs in unseen.outputs.items():
@@ -52,12 +42,10 @@ def model_scores(
         log_probs, labels = outputs.log_probs[0][counted], outputs.labels[counted]
         guessed = guess([labels], name)
         classes, unscored = tasks[key].classes, unseen.one_group.get(key, [])
-        of_predictions = [
-            *prediction_warnings(log_probs, labels, classes, value=value, guess=guessed, unscored=unscored)
-        ]
+        warnings = [*prediction_warnings(log_probs, labels, classes, value=value, guess=guessed, unscored=unscored)]
         if unscored:
             are_left_out = not class_masks(labels, len(classes))[:, unscored].any()
-            of_predictions.append(one_group_warning([classes[at] for at in unscored], are_left_out=are_left_out))
+            warnings.append(one_group_warning([classes[at] for at in unscored], are_left_out=are_left_out))
         result = ModelScore(
             task=key,
             metric=name,
@@ -68,13 +56,14 @@ def model_scores(
             groups=len(np.unique(named[counted])) if has_groups(unseen.index) else None,
             source=unseen.source,
             guessing=guessed.score,
-            warnings=(*of_predictions, *checks.shortcuts.get(key, ()), *duplicates),
+            warnings=tuple(warnings),
         )
         scores.append(result if unseen.unlike is None else _with_unlike(result, unseen.unlike, metric, variance, by))
     return tuple(scores)
 
 
-def _duplicate_warnings(unseen: UnseenClips, checks: ClipChecks) -> list[ScoreWarning]:
+def with_checks(scores: tuple[ModelScore, ...], unseen: UnseenClips, checks: ClipChecks) -> list[ModelScore]:
+    """Add the warnings of shortcuts and near-duplicates."""
     split = unseen.source if unseen.source in ("val", "test") else ""
     is_scored = checks.index.clip_ids.is_in(unseen.index.clip_ids)
     groups = checks.index.groups.codes()
@@ -85,7 +74,7 @@ def _duplicate_warnings(unseen: UnseenClips, checks: ClipChecks) -> list[ScoreWa
     found = [*duplicate_warnings(checks.duplicates, names, sides=sides, split=split, are_joined=are_joined)]
     if checks.similar is not None:
         found += similar_warnings(checks.similar, names, sides=is_scored if split else joined, split=split)
-    return found
+    return [replace(each, warnings=(*each.warnings, *checks.shortcuts.get(each.task, ()), *found)) for each in scores]
 
 
 def _with_unlike(first: ModelScore, unlike: UnseenClips, metric: Metric, variance: float, by: str) -> ModelScore:

@@ -4,15 +4,16 @@ The source always decides what is trained on. So that no correction is dropped u
 cells in which an edited table has differed from the dataset.
 """
 
+import logging
 import os
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from hashlib import sha256
 from typing import Any
 
 import pyarrow as pa
 
-from gblend.api.auto_dataset import DATA, read_source
-from gblend.api.auto_directory import HELD_OUT_FILE, former_versions, is_table_edited, read_settings, update_settings
-from gblend.api.manifest import Manifest
+from gblend.automl.directory import HELD_OUT_FILE, former_versions, set_aside
+from gblend.automl.settings import read_settings, update_settings
 from gblend.data.annotations import drawn_splits
 from gblend.errors import InputError
 from gblend.pipelines.annotations.labels import LABEL_SEPARATOR, NO_CLASS
@@ -20,14 +21,16 @@ from gblend.pipelines.annotations.spreadsheet_values import is_converted
 from gblend.pipelines.annotations.text_files import shorten
 from gblend.pipelines.manifest import DrawnSplits
 from gblend.pipelines.shards.dataset_plan import stored_annotations
-from gblend.schemas import Task
-from gblend.schemas.run import AUTO_FILE
+from gblend.schemas import Task, decode_tasks
+from gblend.schemas.run import AUTO_DATA, AUTO_FILE
 from gblend.schemas.tables import make_clip_id
 from gblend.schemas.task import class_names
 from gblend.storage.dataset_files import find_dataset_info
 from gblend.storage.documents import read_object, write_json
 from gblend.storage.files import Store, exists
 from gblend.storage.paths import absolute
+
+logger = logging.getLogger(__name__)
 
 CORRECTIONS_FILE = "corrections.json"
 
@@ -37,31 +40,45 @@ Cells = dict[str, dict[str, str]]
 REMOVED = {"row": "removed"}
 
 
-def check_corrections(root: str, source: Any, manifest: Manifest, *, follow_links: bool) -> list[str]:
+def is_table_edited(root: str) -> bool:
+    """Tell whether the table of predictions is no longer as `auto` wrote it."""
+    contents = Store(root).read(HELD_OUT_FILE)
+    return contents is not None and sha256(contents).hexdigest() != read_settings(root).held_out
+
+
+def write_held_out(root: str, contents: bytes) -> None:
+    """Write the table of predictions. One that the user has edited is kept under another name."""
+    if is_table_edited(root) and Store(root).read(HELD_OUT_FILE) != contents:
+        logger.info(f"your edited {HELD_OUT_FILE} is now {set_aside(root, HELD_OUT_FILE)}")
+    Store(root).write(HELD_OUT_FILE, contents)
+    update_settings(root, held_out=sha256(contents).hexdigest())
+
+
+def check_corrections(root: str, source: Any, manifest: pa.Table, read_table: Callable[[str], pa.Table]) -> list[str]:
     """Record new corrections, and return notes on those that a manifest lacks, before it changes the dataset."""
     if not exists(f"{root}/{AUTO_FILE}"):
         return []
-    before, classes = _stored_clips(f"{root}/{DATA}")
+    before, classes = _stored_clips(f"{root}/{AUTO_DATA}")
     now, table, notes = _cells_of(manifest, {}), f"{root}/{HELD_OUT_FILE}", list[str]()
     path = absolute(source) if isinstance(source, str | os.PathLike) else ""
 
     def corrections_in(unused: str, since: Cells) -> Cells:
         try:
-            edited, _ = read_source(unused, manifest.videos, groups="", follow_links=follow_links)
+            edited = read_table(unused)
         except InputError as error:
             notes.append(f"Your corrections in {unused} are not used, and cannot be compared with the source: {error}.")
             return {}
-        return _changes(since, _cells_of(edited, _converted_classes(classes, _classes(edited.tasks))))
+        return _changes(since, _cells_of(edited, _converted_classes(classes, _classes(_tasks(edited)))))
 
     file, versions = f"{root}/{CORRECTIONS_FILE}", former_versions(root, HELD_OUT_FILE)
     changes: list[Cells] = [read_object(file)] if exists(file) else []
-    if versions and not read_settings(root).get("records_corrections"):
+    if versions and not read_settings(root).records_corrections:
         changes.append(corrections_in(versions[max(versions)], {}))  # Any of its cells may be a correction.
     if path != table and is_table_edited(root):
         changes.append(corrections_in(table, before))
-    if path == table or any(name.rpartition("/")[2] == "mistake" for name in manifest.table.column_names):
-        _require_unconverted(classes, _classes(manifest.tasks), path or "the table")
-        notes += _renamed_classes(classes, _classes(manifest.tasks))
+    if path == table or any(name.rpartition("/")[2] == "mistake" for name in manifest.column_names):
+        _require_unconverted(classes, _classes(_tasks(manifest)), path or "the table")
+        notes += _renamed_classes(classes, _classes(_tasks(manifest)))
         # A copy of the table may be older than the recorded corrections, so it replaces none of them.
         changes.insert(len(changes) if path == table else 0, _changes(before, now))
     corrections: Cells = {}
@@ -80,8 +97,12 @@ def _stored_clips(data: str) -> tuple[Cells, set[str]]:
     return _cells(stored_annotations(Store(data), info), info.tasks, drawn_splits(data, info), {}), _classes(info.tasks)
 
 
-def _cells_of(manifest: Manifest, true_names: Mapping[str, str]) -> Cells:
-    return _cells(manifest.table, manifest.tasks, DrawnSplits.of(manifest.table.schema).splits, true_names)
+def _tasks(manifest: pa.Table) -> tuple[Task, ...]:
+    return decode_tasks(manifest.schema.metadata, what="the manifest")
+
+
+def _cells_of(manifest: pa.Table, true_names: Mapping[str, str]) -> Cells:
+    return _cells(manifest, _tasks(manifest), DrawnSplits.of(manifest.schema).splits, true_names)
 
 
 def _cells(table: pa.Table, tasks: Sequence[Task], drawn: Collection[str], true_names: Mapping[str, str]) -> Cells:
