@@ -27,9 +27,10 @@ from gblend.schemas.checks import require
 from gblend.schemas.layout import CLIPS_FILE, DATASET_FILE, LEDGER_FILE
 from gblend.schemas.run import HeadScore
 from gblend.scoring.head_metrics import metric_text
+from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import to_json, write_json
 from gblend.storage.files import Store
-from gblend.storage.outputs import require_writable_file
+from gblend.storage.outputs import choose_output, require_writable_file
 from gblend.storage.paths import absolute
 from gblend.workers.evaluate_run import EvaluationTask, evaluate_split
 
@@ -106,12 +107,16 @@ def device_for_files(compute: ComputeConfig | None, *, missing: str, without: Se
     return "cuda" if compute.gpus or compute.gpus_per_worker else "cpu"
 
 
-def evaluate_and_save(task: EvaluationTask, compute: ComputeConfig | None, *, out: str) -> Evaluation:
-    """Carry out an evaluation, and write its files, unless ``out`` is empty."""
-    task = replace(task, clips_out=clip_scores_path(out))
-    scores = evaluate_split(
-        task, with_gpu_resources(resolve_compute(compute, task.data)), storage=out.rpartition("/")[0]
-    )
+def evaluate_dataset(run: FinishedRun, task: EvaluationTask, compute: ComputeConfig | None, *, out: str) -> Evaluation:
+    """Score a split, and write its files. An empty ``task.data`` or ``out`` stands for that of the run."""
+    is_other = bool(task.data) and not is_dataset_of(task.run, run.config, task.data)
+    data = task.data or absolute(find_dataset(task.run, run.config))
+    dataset = data.rpartition("/")[2] if is_other else ""
+    out = choose_output(out, evaluation_path(task.run, task.split, task.views, dataset=dataset, without=task.without))
+    if is_other and (others := [name for name in read_dataset_info(data).splits if name != task.split]):
+        logger.info(f"{data} has clips in {' and '.join(others)}, too; --split chooses them")
+    task = replace(task, data=data, clips_out=clip_scores_path(out))
+    scores = evaluate_split(task, with_gpu_resources(resolve_compute(compute, data)), storage=out.rpartition("/")[0])
     if out:
         write_json(out, to_json(scores))
     return Evaluation(scores, path=out)
@@ -136,10 +141,8 @@ def evaluate_runs(
             members = {name: paths[member] for name, member in ensembles[run.directory].items()}
             write_json(out, to_json(evaluate_ensemble(run, members, clips_out=clip_scores_path(out))))
         else:
-            dataset = data or find_dataset(run.directory, run.config)
-            evaluate_and_save(
-                EvaluationTask(run=run.directory, data=dataset, split=split, views=views), compute, out=out
-            )
+            task = EvaluationTask(run=run.directory, data=data, split=split, views=views)
+            evaluate_dataset(run, task, compute, out=out)
 
 
 def _members(ensemble: FinishedRun) -> dict[str, str]:

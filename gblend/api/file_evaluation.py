@@ -125,14 +125,7 @@ def default_path(run: str, source: Any, manifest: Manifest, *, split: str, views
 
 
 def evaluate_files(
-    manifest: Manifest,
-    model: LoadedModel,
-    job: DecodeJob,
-    config: TrainConfig,
-    *,
-    views: Views,
-    out: str,
-    images: bool,
+    manifest: Manifest, model: LoadedModel, job: DecodeJob, config: TrainConfig, *, views: Views, out: str, images: bool
 ) -> FileEvaluation:
     """Predict and score the clips of a manifest, and write the files of `FileEvaluation` unless ``out`` is empty."""
     trained, table = model.trained, manifest.table

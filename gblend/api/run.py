@@ -10,7 +10,7 @@ from typing import IO, TYPE_CHECKING, Any, Literal, Self
 import pyarrow as pa
 import torch
 
-from gblend.api.evaluation import Evaluation, are_labelled_files, device_for_files, evaluate_and_save
+from gblend.api.evaluation import Evaluation, are_labelled_files, device_for_files, evaluate_dataset
 from gblend.api.prediction_inputs import open_inputs
 from gblend.api.prediction_jobs import predict_inputs, write_predictions
 from gblend.api.predictions import PredictionFiles, Predictions
@@ -28,8 +28,6 @@ from gblend.pipelines.decoding.clip_types import DecodeJob, DecodeLimits
 from gblend.process.machine_limits import is_on_cluster
 from gblend.report.commands import use_command
 from gblend.results.run_notes import require_useful
-from gblend.runs.dataset_location import find_dataset, is_dataset_of
-from gblend.runs.evaluation_files import evaluation_path
 from gblend.runs.finished_runs import FinishedRun, read_run, require_unchanged
 from gblend.runs.trained_network import TrainedNetwork, load_trained
 from gblend.schemas.checks import require, require_one_of
@@ -157,14 +155,13 @@ class Run:
         require_suffix(os.fspath(out or ""), ".json", holds="JSON")
         require_one_of("missing", missing, ("auto", "drop", "zero"))
         self._require_own_model()
-        stored, windows = self._finished.config, Views(windows_in_time=views, crops=crops)
+        windows, out = Views(windows_in_time=views, crops=crops), absolute(out) if out else ""
         if are_labelled_files(data):
             from gblend.api.file_evaluation import default_path, evaluate_files, list_files
 
             require_device(device := device_for_files(compute, missing=missing, without=without), may_be_remote=False)
             files = list_files(data, videos=videos, groups=groups, split=split, follow_links=follow_links)
-            default = default_path(self.path, data, files, split=split, views=windows)
-            out = choose_output(absolute(out) if out else "", default)
+            out = choose_output(out, default_path(self.path, data, files, split=split, views=windows))
             model = LoadedModel(replace(self._read_model(""), predicts_alone=True), device=device)
             job = replace(decode_job(model.trained, limits=LIMITS), follow_links=follow_links)
             with closing(model.decoders):
@@ -173,16 +170,9 @@ class Run:
             raise InputError(
                 "--videos, --groups, --follow-links and --no-images need a --data that names labelled files"
             )
-        is_other = bool(data) and not is_dataset_of(self.path, stored, absolute(data or ""))
-        data = absolute(data or find_dataset(self.path, stored))
-        without = (without,) if isinstance(without, str) else tuple(without)
-        dataset = data.rpartition("/")[2] if is_other else ""
-        default = evaluation_path(self.path, split, windows, dataset=dataset, without=without)
-        out = choose_output(absolute(out) if out else "", default)
-        if is_other and (others := [name for name in read_dataset_info(data).splits if name != split]):
-            logger.info(f"{data} has clips in {' and '.join(others)}, too; --split chooses them")
+        data, without = absolute(data) if data else "", (without,) if isinstance(without, str) else tuple(without)
         task = EvaluationTask(run=self.path, data=data, split=split, views=windows, missing=missing, without=without)
-        return evaluate_and_save(task, compute, out=out)
+        return evaluate_dataset(self._finished, task, compute, out=out)
 
     def warm_up(self, *, device: Literal["cpu", "cuda"] = "cpu", raft_weights: PathLike | None = None) -> Self:
         """Load the model, its encoders and a decoder now, and predict an example clip. It raises if any of that fails.
