@@ -5,8 +5,7 @@ by more than chance, groups in two splits, and contradictions between the datase
 largest rows; the JSON has all.
 """
 
-from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from itertools import chain
 
 import numpy as np
@@ -49,7 +48,7 @@ def to_text(inventory: Inventory) -> str:
         ["clips of the manifest that were not stored", *_missing(inventory)],
         ["notes on stored clips", *_noted(inventory)],
         ["storage", *_storage(inventory)],
-        [_media_title(inventory), *_media(inventory)] if _has_media(inventory) else [],
+        _media(inventory) if _has_media(inventory) else [],
         ["drift between splits", *_drifts(inventory)],
         [f"note: {note}" for note in inventory.notes],
         [f"in short: {'; '.join(findings(inventory)) or nothing}"],
@@ -63,9 +62,8 @@ def _has_media(inventory: Inventory) -> bool:
 
 
 def _totals(inventory: Inventory) -> str:
-    splits = inventory.splits
-    ok, failed, skipped = (sum(getattr(split, status) for split in splits) for status in ("ok", "failed", "skipped"))
-    duration = f"{duration_text(sum(split.seconds for split in splits))}, " if _has_media(inventory) else ""
+    ok, failed, skipped = _status_counts(inventory)
+    duration = f"{duration_text(sum(split.seconds for split in inventory.splits))}, " if _has_media(inventory) else ""
     size = bytes_text(sum(kind.bytes for kind in inventory.storage))
     shards = inventory.summary.shards
     counts = f"{ok} clips, {failed} failed, {skipped} skipped, {duration}{size} in {shards} shards"
@@ -130,14 +128,12 @@ def _texts(inventory: Inventory) -> list[str]:
 
 
 def _missing(inventory: Inventory) -> list[str]:
-    if not inventory.missing:
-        return ["  none"]
     lines = []
     for missing in inventory.missing:
         reason = ", ".join(filter(None, (missing.status, missing.stage, missing.reason)))
         lines.append(f"  {missing.split}: {missing.clips} {reason}")
         lines.append(f"    such as {missing.clip_id}" + (f": {missing.example}" if missing.example else ""))
-    return lines
+    return lines or ["  none"]
 
 
 def _noted(inventory: Inventory) -> list[str]:
@@ -164,13 +160,9 @@ def _storage(inventory: Inventory) -> list[str]:
     return _indented(["files of", "files", "size", "share", "a clip that has it"], rows)
 
 
-def _media_title(inventory: Inventory) -> str:
-    samples = ", ".join(f"{media.clips} of {split}" for split, media in inventory.media.items())
-    return f"what clips are like, measured on {samples}" if samples else ""
-
-
 def _media(inventory: Inventory) -> list[str]:
-    lines = []
+    samples = ", ".join(f"{media.clips} of {split}" for split, media in inventory.media.items())
+    lines = [f"what clips are like, measured on {samples}"]
     for name, description in QUANTITIES.items():
         rows = [
             [split, str(len(values)), *(f"{value:.2f}" for value in summary_statistics(values).values())]
@@ -216,76 +208,45 @@ def _indented(titles: list[str], rows: list[list[str]]) -> list[str]:
 
 def findings(inventory: Inventory) -> tuple[str, ...]:
     """Return one sentence per problem."""
-    return (
-        *_missing_clips(inventory),
-        *noted_clips(inventory.summary),
-        *_empty_splits(inventory),
-        *_absent_classes(inventory),
-        *_unlabelled_clips(inventory),
-        *_differing_splits(inventory),
-        *_shared_groups(inventory),
-        *inventory.notes,
-    )
+    return (*_clip_findings(inventory), *_label_findings(inventory), *_split_findings(inventory), *inventory.notes)
 
 
-def _missing_clips(inventory: Inventory) -> list[str]:
-    ok, failed, skipped = (
-        sum(getattr(split, status) for split in inventory.splits) for status in ("ok", "failed", "skipped")
-    )
+def _status_counts(inventory: Inventory) -> list[int]:
+    return [sum(getattr(split, status) for split in inventory.splits) for status in ("ok", "failed", "skipped")]
+
+
+def _clip_findings(inventory: Inventory) -> Iterator[str]:
+    ok, failed, skipped = _status_counts(inventory)
     if ok == 0:
-        return ["no split has a clip"]
-    if failed + skipped == 0:
-        return []
-    return [f"{failed + skipped} of {ok + failed + skipped} clips are lost: {failed} failed, {skipped} skipped"]
-
-
-def _empty_splits(inventory: Inventory) -> list[str]:
+        yield "no split has a clip"
+    elif failed + skipped:
+        yield f"{failed + skipped} of {ok + failed + skipped} clips are lost: {failed} failed, {skipped} skipped"
+    yield from noted_clips(inventory.summary)
     filled = {split.split for split in inventory.splits if split.ok}
-    return [
-        f"no clip in {split}: {consequence}"
-        for split, consequence in IF_EMPTY.items()
-        if filled and split not in filled
-    ]
+    for split, consequence in IF_EMPTY.items():
+        if filled and split not in filled:
+            yield f"no clip in {split}: {consequence}"
 
 
-def _unlabelled_clips(inventory: Inventory) -> list[str]:
-    return [
-        f"{count} {'clip' if count == 1 else 'clips'} of {split} without a label of {task.task}"
-        for task in inventory.classes
-        for split, count in task.unlabelled.items()
-        if count
-    ]
-
-
-def _absent_classes(inventory: Inventory) -> list[str]:
-    sentences = []
+def _label_findings(inventory: Inventory) -> Iterator[str]:
     for task in inventory.classes:
         for split, counts in task.counts.items():
-            absent = [name for name, count in zip(task.classes, counts, strict=True) if count == 0]
-            if absent:
-                example = absent[0] if len(absent) == 1 else f"such as {absent[0]}"
-                classes = f"{len(absent)} of {len(counts)} classes of {task.task}"
-                sentences.append(f"{classes} {'has' if len(absent) == 1 else 'have'} no clip in {split} ({example})")
-    return sentences
+            if absent := [name for name, count in zip(task.classes, counts, strict=True) if count == 0]:
+                verb, example = ("has", absent[0]) if len(absent) == 1 else ("have", f"such as {absent[0]}")
+                yield f"{len(absent)} of {len(counts)} classes of {task.task} {verb} no clip in {split} ({example})"
+    for task in inventory.classes:
+        for split, count in task.unlabelled.items():
+            if count:
+                yield f"{count} {'clip' if count == 1 else 'clips'} of {split} without a label of {task.task}"
 
 
-def _differing_splits(inventory: Inventory) -> list[str]:
-    quantities: dict[tuple[str, str], list[str]] = {}
-    for drift in inventory.drifts:
-        if drift.beyond_chance:
-            quantities.setdefault(drift.splits, []).append(drift.quantity)
-    # With many comparisons, some differ by chance alone. The sentence says how many.
-    comparisons = Counter(drift.splits for drift in inventory.drifts)
-    return [
-        f"{a} and {b} differ by more than chance in {', '.join(names)} (of {comparisons[a, b]} comparisons, "
-        f"{CHANCE * comparisons[a, b]:.1f} are expected to by chance)"
-        for (a, b), names in quantities.items()
-    ]
-
-
-def _shared_groups(inventory: Inventory) -> list[str]:
-    return [
-        f"{groups} {'group has' if groups == 1 else 'groups have'} clips both in {a} and in {b}"
-        for (a, b), groups in inventory.shared_groups.items()
-        if groups
-    ]
+def _split_findings(inventory: Inventory) -> Iterator[str]:
+    for a, b in inventory.shared_groups:
+        drifts = [drift for drift in inventory.drifts if drift.splits == (a, b)]
+        if names := [drift.quantity for drift in drifts if drift.beyond_chance]:
+            # With many comparisons, some differ by chance alone. The sentence says how many.
+            expected = f"of {len(drifts)} comparisons, {CHANCE * len(drifts):.1f} are expected to by chance"
+            yield f"{a} and {b} differ by more than chance in {', '.join(names)} ({expected})"
+    for (a, b), groups in inventory.shared_groups.items():
+        if groups:
+            yield f"{groups} {'group has' if groups == 1 else 'groups have'} clips both in {a} and in {b}"

@@ -5,6 +5,7 @@ splits differ.
 """
 
 import math
+from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass
 
@@ -15,9 +16,8 @@ from gblend.data.clip_index import ClipIndex
 from gblend.data.image_reader import ImageReader
 from gblend.data.inputs import flow_to_pixels
 from gblend.data.shard_reader import ClipReader
-from gblend.data.stored_clip import StoredClip
-from gblend.schemas import DatasetInfo, FeatureSpec, feature_file
-from gblend.storage.shard_files import ShardFiles
+from gblend.data.stored_clip import StoredClip, decode_clip_rows
+from gblend.schemas import DatasetInfo, FeatureSpec
 
 MAX_CLIPS = 256
 """Maximum number of clips to measure in each split."""
@@ -52,12 +52,12 @@ def measure_media(data: str, info: DatasetInfo, index: ClipIndex) -> MediaStatis
     chosen_shards = {shards[position] for position in rng.permutation(len(shards))[:MAX_SHARDS]}
     candidates = np.flatnonzero(index.shards.is_in(chosen_shards))
     sample = index.take(np.sort(rng.permutation(candidates)[:MAX_CLIPS]))
-    files, modalities = ShardFiles(data), info.features.network_modalities
-    reader = ClipReader(files, info, modalities)
+    reader = ClipReader(data, info, info.features.network_modalities)
     values: dict[str, list[float]] = {name: [] for name in QUANTITIES}
-    sizes: dict[str, int] = {}
+    sizes = Counter[str]()
     for shard, row in zip(sample.shards, sample.rows.tolist(), strict=True):
-        clip = reader.read(shard, row)
+        rows = reader.read_rows(shard, row, reader.modalities)
+        clip = decode_clip_rows(rows, {})
         if clip.rgb is not None:
             values["brightness"].append(float(decode_frame(clip, len(clip.rgb) // 2, info.features).mean()))
         if clip.flow is not None:
@@ -66,32 +66,15 @@ def measure_media(data: str, info: DatasetInfo, index: ClipIndex) -> MediaStatis
         if clip.logmel is not None:
             values["loudness"].append(float(recorded_logmel(clip, info.features).mean()))
         if clip.height:
-            size = f"{clip.height}x{clip.width}"
-            sizes[size] = sizes.get(size, 0) + 1
-    if "rgb" in modalities:
-        values["source_fps"] = _source_rates(files, sample, info.features.rgb.fps)
+            sizes[f"{clip.height}x{clip.width}"] += 1
+        if "rgb" in rows and (times_s := rows["rgb"]["pts_s"][0].as_py()):
+            # If the video has a lower frame rate than the dataset, several stored frames show the same source frame.
+            values["source_fps"].append(info.features.rgb.fps * len(set(times_s)) / len(times_s))
     return MediaStatistics(
         clips=len(sample),
         values={name: np.array(numbers) for name, numbers in values.items() if numbers},
         sizes=dict(sorted(sizes.items(), key=lambda item: (-item[1], item[0]))),
     )
-
-
-def _source_rates(files: ShardFiles, sample: ClipIndex, fps: float) -> list[float]:
-    """Return the number of different source frames per second of each clip.
-
-    If the video has a lower frame rate than the dataset, several stored frames show the same source frame.
-    """
-    rates, readers = [], {}
-    for shard, row in zip(sample.shards, sample.rows.tolist(), strict=True):
-        if shard not in readers:
-            file = feature_file("rgb")
-            column = files.open(shard, file).schema.get_field_index("pts_s")
-            readers[shard] = files.open(shard, file, fields=[column])
-        times_s = readers[shard].get_batch(row).column("pts_s")[0].as_py()
-        if times_s:
-            rates.append(fps * len(set(times_s)) / len(times_s))
-    return rates
 
 
 def summary_statistics(values: Float[np.ndarray, " clips"]) -> Mapping[str, float]:
