@@ -60,6 +60,7 @@ nav:
   - Reference:
       - Troubleshooting: troubleshooting.md
       - Command line: command-line.md
+      - auto in detail: auto.md
       - Benchmarks: benchmarks.md
       - Dataset format: dataset-format.md
       - Upgrading: upgrading.md
