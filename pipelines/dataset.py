@@ -35,13 +35,7 @@ from gblend.process.durations import Step, periodic_log
 from gblend.process.logs import PROGRESS, redirect_log
 from gblend.process.machine_limits import count_cores, is_on_cluster
 from gblend.process.system import require_unix
-from gblend.schemas.features import (
-    FORMAT_VERSION,
-    STORED_MODALITIES,
-    FeatureSpec,
-    FlowSpec,
-    StoredModality,
-)
+from gblend.schemas.features import FORMAT_VERSION, STORED_MODALITIES, FeatureSpec, FlowSpec, StoredModality
 from gblend.schemas.tables import pc
 from gblend.storage.files import Store, is_local
 from gblend.storage.outputs import claim_output

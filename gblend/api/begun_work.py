@@ -4,10 +4,7 @@ from typing import Any
 
 from gblend.config.custom_code import parse_keywords
 from gblend.config.settings import flatten_settings
-from gblend.config.versions import (
-    VERSION_KEY,
-    upgrade_settings,
-)
+from gblend.config.versions import VERSION_KEY, upgrade_settings
 from gblend.methods.upgrades import settings_not_inherited
 from gblend.schemas.run import CONFIG_FILE
 from gblend.search.trial_config import SEARCH_FILE

@@ -18,16 +18,9 @@ from gblend.runs.plan import Plan
 from gblend.schemas.run import REPORT_FILE
 from gblend.scoring.head_metrics import metric_text
 from gblend.search.budget import Budget
-from gblend.search.final_comparison import (
-    FINAL_DIRECTORY,
-    FINAL_FILE,
-    plan_rows,
-)
+from gblend.search.final_comparison import FINAL_DIRECTORY, FINAL_FILE, plan_rows
 from gblend.search.race import RACE_DIRECTORY, Race, entrants, plan_race, race_scores
-from gblend.search.search_config import (
-    Search,
-    SearchOptions,
-)
+from gblend.search.search_config import Search, SearchOptions
 from gblend.search.trial_config import (
     BEST_FILE,
     CHEAPEST_FILE,
@@ -36,13 +29,7 @@ from gblend.search.trial_config import (
     TrialConfig,
     write_schedule,
 )
-from gblend.search.trial_results import (
-    Trial,
-    count_unfinished,
-    pareto_trials,
-    require_storage,
-    search_notes,
-)
+from gblend.search.trial_results import Trial, count_unfinished, pareto_trials, require_storage, search_notes
 from gblend.search.verdict import compare_rows
 from gblend.search.winner import Selection, final_runs, read_about, read_selection, select
 from gblend.storage.documents import write_json

@@ -30,10 +30,7 @@ from gblend.config.compute_config import GPU_SETTINGS
 from gblend.config.origins import Origin, TracedConfig
 from gblend.config.settings import setting_of, settings_to_repeat
 from gblend.config.train_config import Auto
-from gblend.config.versions import (
-    BASE_RECIPE,
-    changed_defaults,
-)
+from gblend.config.versions import BASE_RECIPE, changed_defaults
 from gblend.data.annotations import read_folds, with_annotations
 from gblend.errors import InputError
 from gblend.methods.own_settings import TRAIN_ON

@@ -39,9 +39,7 @@ from gblend.search.search_config import (
 )
 from gblend.search.search_file import read_search, require_same_search, with_rules, write_search
 from gblend.search.search_spaces import SearchSpace, find_space
-from gblend.search.trial_config import (
-    is_search,
-)
+from gblend.search.trial_config import is_search
 from gblend.search.trial_files import collect_trials, discard_trial, load_trials
 from gblend.search.trial_points import (
     count_trials,
@@ -50,10 +48,7 @@ from gblend.search.trial_points import (
     require_same_trials,
     require_usable_points,
 )
-from gblend.search.trial_results import (
-    Trial,
-    count_unfinished,
-)
+from gblend.search.trial_results import Trial, count_unfinished
 from gblend.search.trial_task import SHARED_DIRECTORY
 from gblend.search.winner import read_race
 from gblend.storage.outputs import claim_output

@@ -27,14 +27,7 @@ from gblend.runs.finished_runs import FinishedRun, read_run
 from gblend.runs.run_files import ANNOTATIONS_FILE
 from gblend.schemas import DatasetInfo, FeatureSpec
 from gblend.schemas.heads import FUSED
-from gblend.schemas.run import (
-    CHECKPOINT_FILE,
-    CONFIG_FILE,
-    HOLDOUT_FILE,
-    INPUTS_FILE,
-    REFIT_FILE,
-    RunResult,
-)
+from gblend.schemas.run import CHECKPOINT_FILE, CONFIG_FILE, HOLDOUT_FILE, INPUTS_FILE, REFIT_FILE, RunResult
 from gblend.schemas.task import decode_tasks
 from gblend.scoring.predictors import Choice, choice_of
 from gblend.storage.dataset_files import read_annotations_table, read_dataset_info

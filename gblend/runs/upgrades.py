@@ -9,10 +9,7 @@ from dataclasses import replace
 from gblend.methods import Method
 from gblend.methods.average import Average
 from gblend.runs.checkpoints import CheckpointManager
-from gblend.schemas.run import (
-    EpochRecord,
-    RunResult,
-)
+from gblend.schemas.run import EpochRecord, RunResult
 from gblend.schemas.steps import ACTIVITIES
 from gblend.scoring.compared_by import measured_by, with_metric
 from gblend.scoring.head_metrics import ACCURACY, MEAN_OF_TASKS

@@ -9,11 +9,7 @@ from gblend.config.settings import flatten_settings, setting_differences, with_d
 from gblend.config.versions import BASE_RECIPE, VERSION, VERSION_KEY, unchosen_settings
 from gblend.errors import InputError
 from gblend.runs.dataset_location import DatasetLocation, write_location
-from gblend.runs.run_files import (
-    ANNOTATIONS_FILE,
-    HOLDOUT_LIMIT,
-    describe_data_change,
-)
+from gblend.runs.run_files import ANNOTATIONS_FILE, HOLDOUT_LIMIT, describe_data_change
 from gblend.runs.starting_weights import WEIGHT_CHECKSUMS, compare_weights
 from gblend.search.cuts import default_rung_fraction
 from gblend.search.recipe_spaces import RECIPE_SPACES

@@ -26,12 +26,7 @@ from gblend.runs.checkpoints import copy_checkpoint
 from gblend.runs.divergence import can_try_again, return_to_last_finite
 from gblend.runs.evaluation_files import DIRECTORY as EVALUATION_DIRECTORY
 from gblend.runs.loggers import LOGS_FILE, TENSORBOARD_DIRECTORY
-from gblend.runs.run_files import (
-    METHOD_CODE,
-    checksum_of_method,
-    delete_ray_directories,
-    identifying_settings,
-)
+from gblend.runs.run_files import METHOD_CODE, checksum_of_method, delete_ray_directories, identifying_settings
 from gblend.runs.upgrades import is_same_method_code
 from gblend.schemas.run import CHECKPOINT_FILE, CONFIG_FILE, RUN_FILES, STATE_DIRECTORY
 from gblend.search.sampling import Point, plain_value

@@ -45,10 +45,7 @@ from gblend.schemas.features import FeatureSpec
 from gblend.schemas.layout import DATASET_FILE, DONE_FILE, DatasetInfo
 from gblend.schemas.tables import AUDIO_URI, SPLITS, own_columns, pc
 from gblend.schemas.task import Task, class_names
-from gblend.storage.dataset_files import (
-    find_dataset_info,
-    find_done,
-)
+from gblend.storage.dataset_files import find_dataset_info, find_done
 from gblend.storage.files import Store
 from gblend.storage.upgrades import stored_annotations
 
