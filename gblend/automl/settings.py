@@ -51,7 +51,8 @@ def update_settings(root: str, **changes: Any) -> AutoSettings:
     """Change some settings of a directory, and return all."""
     settings = replace(read_settings(root), **changes)
     encoders = {name: by.to_json() for name, by in settings.encoders.items()}
-    write_json(f"{root}/{AUTO_FILE}", field_values(settings) | {"encoders": encoders})
+    stored = read_object(path) if exists(path := f"{root}/{AUTO_FILE}") else {}  # With the keys of other releases.
+    write_json(path, stored | field_values(settings) | {"encoders": encoders})
     return settings
 
 

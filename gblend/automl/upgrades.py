@@ -21,9 +21,10 @@ def upgrade_auto_settings(stored: dict[str, Any], root: str) -> dict[str, Any]:
         "loops_audio": "motion" in stored.get("encoders", {}),  # Both came with 0.4.0.
         "short_epochs": trains_as_today,
         "optional_audio": trains_as_today,
-        "seeds": (0, 1) if any(name.endswith("-s1") for name in runs) else (0,),  # 0.2.0 compared two.
         "clips": None if runs else "",  # 0.2.0 stored no checksum.
-    } | stored
+        **stored,
+        "seeds": (0, 1) if any(name.endswith("-s1") for name in runs) else (0,),  # 0.2.0 compared two, and users may.
+    }
 
 
 def warn_without_digests(data: str, videos: str) -> None:

@@ -41,7 +41,14 @@ def test_the_settings_of_a_release_are_named_and_survive_a_write(tmp_path, expec
     root = write_directory(tmp_path, expected, **stored)
     assert started_settings(root, FAST, is_chosen=False) == expected
     update_settings(root, videos="videos")
-    assert read_settings(root) == replace(expected, videos="videos", seeds=[*expected.seeds])
+    assert read_settings(root) == replace(expected, videos="videos")
+    assert stored.items() <= json.loads((tmp_path / "auto.json").read_text()).items()
+
+
+def test_a_second_seed_that_the_user_has_added_stays_in_the_comparison(tmp_path):
+    assert update_settings(str(tmp_path), videos="videos").seeds == (0,)
+    (tmp_path / "runs/equal-s1").mkdir(parents=True)
+    assert read_settings(str(tmp_path)).seeds == (0, 1)
 
 
 @pytest.mark.parametrize("is_rewritten", [False, True])
