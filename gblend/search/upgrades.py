@@ -10,7 +10,7 @@ from typing import Any
 from gblend.config.compute_config import GPU_SETTINGS
 from gblend.config.settings import LATER_SETTINGS
 from gblend.config.versions import HOLDOUT_LIMIT, RIVALS, VERSION_KEY, former_defaults, version_of
-from gblend.methods import method_of_row
+from gblend.methods import Equal, Online, method_of_row
 from gblend.schemas.run import CONFIG_FILE, RESULT_FILE
 from gblend.scoring.head_metrics import MEAN_OF_TASKS
 from gblend.storage.documents import read_object
@@ -81,7 +81,7 @@ def listed_runs(out: str, about: Mapping[str, Any]) -> dict[str, list[str]]:
         return {row: [f"{out}/{run}" for run in runs] for row, runs in about.get("runs", {}).items()}
     final, rows = f"{out}/final", dict[str, list[str]]()
     winner = ("found", "found", read_object(f"{out}/best.json")["method"])
-    for row, prefix, method in (winner, ("online (10, 5)", "online-10-5", "online"), ("equal", "equal", "equal")):
+    for row, prefix, method in (winner, ("online (10, 5)", "online-10-5", Online().name), (Equal().name,) * 3):
         folders = [f"{final}/{each}" for each in list_directory(final) if each.rpartition("-")[0] == prefix]
         runs = [f"{folder}/{run}" for folder in folders for run in list_directory(folder)]
         if len(folders) != 1 or not all(exists(f"{run}/{RESULT_FILE}") for run in runs):
