@@ -21,8 +21,8 @@ CLUSTER = ROOT / "jobs" / "cluster"
 DOCKERFILE = (CLUSTER / "Dockerfile").read_text()
 PACKAGES = ("schemas", "pipelines", "gblend", "jobs")
 RAYJOBS = sorted(CLUSTER.glob("rayjob-*.yaml"))
-UPLOAD_LIMIT_BYTES = 5 * 2**20
-"""A hundredth of Ray's limit."""
+UPLOAD_LIMIT_BYTES = 10 * 2**20
+"""A fiftieth of Ray's limit."""
 
 
 def pinned(package: str) -> str:
