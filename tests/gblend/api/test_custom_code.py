@@ -74,6 +74,7 @@ def test_a_custom_method_that_is_stopped_at_every_moment_ends_with_the_same_file
 
 
 @pytest.mark.report
+@pytest.mark.slow
 def test_a_custom_method_and_fusion_are_compared_reported_and_used(tone_data, tone_videos, tmp_path):
     config = CONFIG.with_settings({"model.fusion": GatedUnit})
     methods = ["equal", DynamicWeightAverage, DynamicWeightAverage(temperature=0.5)]

@@ -85,6 +85,7 @@ def spoiled_step(number, *, tensors=None):
 
 
 @pytest.mark.parametrize(("settings", "tensors"), [({}, None), ({}, 1), ({"patience": 5}, None)])
+@pytest.mark.slow
 def test_after_a_passing_fault_the_same_call_gives_the_undisturbed_run(settings, tensors, data, tmp_path):
     """With one spoiled tensor, the run saves once more before the fused head has spread NaN to all branches."""
     fit = partial(
@@ -102,6 +103,7 @@ def test_after_a_passing_fault_the_same_call_gives_the_undisturbed_run(settings,
     assert {*os.listdir(tmp_path / "run")} == {*os.listdir(tmp_path / "whole")}
 
 
+@pytest.mark.slow
 def test_an_ensemble_follows_its_recovered_run(data, tmp_path, lines):
     compare = partial(
         gb.compare, data, CONFIG.with_settings({"epochs": 2}), methods=["ensemble"], seeds=[0], compute=HERE

@@ -20,7 +20,7 @@ from tests.support.feature_tables import CLASSES, SPLITS, noisy_vectors
 from tests.support.image_models import write_dinov2
 from tests.support.trained_runs import history_of, parameters
 
-pytestmark = pytest.mark.in_process
+pytestmark = [pytest.mark.in_process, pytest.mark.slow]
 
 PLAIN = gb.recipes.demo().with_settings({"epochs": 1, "blend.refit_epochs": 0})
 SOURCE = PLAIN.with_settings(

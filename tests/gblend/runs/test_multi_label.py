@@ -61,6 +61,7 @@ def test_the_gradient_of_a_logit_is_probability_minus_label_for_both_kinds_of_ta
         ),
     ],
 )
+@pytest.mark.slow
 def test_every_recipe_and_optimizer_learns(data, tmp_path, config):
     result = train(data, tmp_path, config)
     assert result.primary_score("val").value > 0.4

@@ -15,7 +15,7 @@ from gblend.jobs.cli import main
 from gblend.networks.model import BlendModel
 from gblend.schemas import RgbSpec
 
-pytestmark = pytest.mark.in_process
+pytestmark = [pytest.mark.in_process, pytest.mark.slow]
 
 CONFIG = gb.recipes.demo().with_settings(
     {"epochs": 2, "input.frames": 2, "input.mel_frames": 20, "model.fusion": "mid", "blend.refit_epochs": 0}

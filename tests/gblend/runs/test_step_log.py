@@ -77,6 +77,7 @@ def test_logging_changes_no_bit_and_a_resumed_run_has_every_step_once(data, tmp_
 
 
 @pytest.mark.parametrize(("latency_s", "is_waiting"), [(0.0, False), (1000.0, True)])
+@pytest.mark.slow
 def test_the_waiting_for_a_slow_store_is_seen(latency_s, is_waiting, data, tmp_path, monkeypatch):
     """Requests and optimizer steps advance the clock, so the speed of the machine plays no part."""
     url, delays_s, cat_file = f"memory:/{tmp_path}/data", [], MemoryFileSystem.cat_file

@@ -22,7 +22,7 @@ from tests.support.feature_tables import CLASSES, noisy_vectors, write_features
 from tests.support.interrupted_runs import stop_before
 from tests.support.trained_runs import assert_same_parameters, estimates_of, history_of
 
-pytestmark = pytest.mark.in_process
+pytestmark = [pytest.mark.in_process, pytest.mark.slow]
 
 COMPOSED = v2.Compose([v2.RandAugment(), v2.ColorJitter(0.2, 0.2)])
 PLAIN = gb.recipes.demo().with_settings(
