@@ -71,7 +71,7 @@ def require_same_search(out: str, settings: Mapping[str, Any], checksums: Mappin
     """
     if (begun := read_search(out)) is None:
         return
-    current = json.loads(json.dumps(dict(settings)))
+    current = json.loads(json.dumps(dict(settings)))  # Tuples become lists, as in the file.
     stored = {name: value for name, value in flatten_settings(with_defaults({})).items() if name in current}
     stored |= begun.settings
     data_change, hint = describe_data_change(out.rstrip("/"), begun.settings, current, checksums or {})
@@ -96,4 +96,4 @@ def write_search(out: str, settings: Mapping[str, Any], checksums: Mapping[str, 
     first = begun.settings if (begun := read_search(out)) else {VERSION_KEY: VERSION}
     kept = {name: first[name] for name in (VERSION_KEY, "data", "micro_batches", WEIGHT_CHECKSUMS) if first.get(name)}
     write_location(out.rstrip("/"), DatasetLocation(path=settings.get("data", ""), checksums=checksums or {}))
-    write_json(f"{out.rstrip('/')}/{SEARCH_FILE}", json.loads(json.dumps({**settings, **kept})))
+    write_json(f"{out.rstrip('/')}/{SEARCH_FILE}", {**settings, **kept})

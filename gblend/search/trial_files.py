@@ -13,7 +13,6 @@ trials/NNNN/         the directory of a trial:
 A finished or stopped trial is not changed any more. Others continue from the last saved state of their run.
 """
 
-import json
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -61,7 +60,7 @@ def begin_trial(
 ) -> None:
     """Write ``trial.json``. ``code`` has the `code_checksums` of its settings."""
     values = {"number": number, "point": point, **trial_config.to_json(), "seed": seed, "code": code or {}}
-    write_json(f"{directory}/{TRIAL_FILE}", json.loads(json.dumps(values)))
+    write_json(f"{directory}/{TRIAL_FILE}", values)
 
 
 def code_checksums(config: TrainConfig) -> dict[str, str]:
