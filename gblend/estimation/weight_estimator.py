@@ -17,7 +17,7 @@ finishes.
 import copy
 import json
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import dataclass, field, replace
 
 from gblend.config import TrainConfig
 from gblend.config.settings import config_at
@@ -28,6 +28,7 @@ from gblend.estimation.probes import Probes, SubmitProbes
 from gblend.networks.model import BlendModel
 from gblend.schemas.heads import branch_of, heads_by_task
 from gblend.schemas.run import LOSSES_FILE, EstimateRecord, estimate_record
+from gblend.storage.documents import field_values
 from gblend.training.loop import EpochRange
 from gblend.training.snapshots import LossSnapshot, load_snapshots
 from gblend.training.train_state import State, with_prefix, without_prefix
@@ -118,12 +119,9 @@ class WeightEstimator:
 
     def state_dict(self) -> State:
         """Return all values that later weights depend on, besides the state of the run."""
-        records = {
-            "estimates": [asdict(record) for record in self.estimates],
-            "probe_epochs": self.probe_epochs,
-            "probes": None if self.probes is None else asdict(self.probes.epoch_range),
-        }
-        state: State = {"records": json.dumps(records)}
+        probes = None if self.probes is None else self.probes.epoch_range
+        records = {"estimates": self.estimates, "probe_epochs": self.probe_epochs, "probes": probes}
+        state: State = {"records": json.dumps(records, default=field_values)}
         if self.probes is None:
             return state
         if self.probes.model is not self.model and self.probes.unfinished:

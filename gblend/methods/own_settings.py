@@ -2,11 +2,13 @@
 
 import re
 from collections.abc import Mapping
+from functools import cache
+from operator import attrgetter
 from typing import Any
 
 from gblend.config import TrainConfig
 from gblend.config.custom_code import accepted_keywords, format_call, parse_keywords
-from gblend.config.settings import setting_names, setting_of
+from gblend.config.settings import setting_names
 from gblend.config.train_config import AUGMENTATION
 from gblend.errors import InputError
 from gblend.methods.base import UNIMODAL_PREFIX
@@ -30,7 +32,8 @@ SHARED_SETTINGS = (
 )
 """Those that all methods of a comparison share, because they decide its clips, its scores or its workers."""
 
-SETTINGS = setting_names(TrainConfig(name=""))
+DEFAULTS = TrainConfig(name="")
+SETTINGS = setting_names(DEFAULTS)
 
 
 def is_custom(name: str) -> bool:
@@ -88,11 +91,12 @@ def with_own_settings(name: str, config: TrainConfig) -> TrainConfig:
 
 def _one_spelling(value: Any, setting: str) -> Any:
     """Return a value in the type of its setting, so that equal methods have one name. `with_settings` checks it."""
-    kind = type(setting_of(TrainConfig(name=""), setting))
+    kind = type(attrgetter(setting)(DEFAULTS))
     is_whole = type(value) in (int, float) and abs(value) < 2**53 and value == int(value)
     return tuple(value) if isinstance(value, list) else kind(value) if is_whole and kind in (int, float) else value
 
 
+@cache
 def _matches(key: str) -> list[str]:
     """Return the settings that a key may mean: by their whole name, their last part, or their last words."""
     patterns = (re.escape(key), rf".*\.{re.escape(key)}", rf".*_{re.escape(key)}")

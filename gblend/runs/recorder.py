@@ -24,8 +24,8 @@ class RunRecorder:
     steps: StepLog
     progress: ProgressReporter
     _history: list[dict[str, Any]] = field(default_factory=list)
-    """As JSON. Converting all epochs again after each would dominate short epochs."""
-    _estimates: list[EstimateRecord] = field(default_factory=list)
+    _estimates: list[dict[str, Any]] = field(default_factory=list)
+    """Both as JSON. Converting all records again after each would dominate short epochs."""
 
     @contextmanager
     def recording(self, run: RunState) -> Iterator[None]:
@@ -44,7 +44,7 @@ class RunRecorder:
         if lines := [to_json(record) for record in records if isinstance(record, EpochRecord)]:
             self._history.extend({k: v for k, v in line.items() if v or k not in ("val", "values")} for line in lines)
             write_lines(f"{self.directory}/{HISTORY_FILE}", self._history)
-        if estimates := [record for record in records if isinstance(record, EstimateRecord)]:
+        if estimates := [to_json(record) for record in records if isinstance(record, EstimateRecord)]:
             self._estimates.extend(estimates)
             write_lines(f"{self.directory}/{WEIGHTS_FILE}", self._estimates)
         self.trackers.write(*records)
