@@ -9,6 +9,7 @@
 Errors of the operating system, such as ``FileNotFoundError``, keep their type.
 """
 
+from collections.abc import Sequence
 from typing import Self
 
 
@@ -44,3 +45,8 @@ class ClusterError(GblendError, ConnectionError):
 
 class JobError(GblendError):
     """Work has started and failed. What is finished is kept, and the same call continues the rest."""
+
+
+def shorten(names: Sequence[str]) -> str:
+    """Return the first names as text, and how many follow."""
+    return ", ".join(names[:5]) + (f" and {len(names) - 5} more" if len(names) > 5 else "")

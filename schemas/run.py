@@ -30,6 +30,7 @@ from typing import Any, Literal
 
 from gblend.schemas.heads import FUSED, branches_of, head_name
 from gblend.schemas.steps import STEPS_FILE
+from gblend.schemas.upgrades import upgrade_score
 
 AUTO_FILE = "auto.json"
 CONFIG_FILE, RESULT_FILE, HOLDOUT_FILE = "config.json", "result.json", "holdout.json"
@@ -334,8 +335,7 @@ def read_scores(values: dict[str, Any]) -> dict[str, HeadScore]:
     return {
         name: HeadScore(
             loss_nats=_nan(score["loss_nats"]),
-            # Runs of earlier versions have accuracy instead of metrics.
-            metrics={key: _nan(v) for key, v in score.get("metrics", {"accuracy": score.get("accuracy")}).items()},
+            metrics={key: _nan(v) for key, v in upgrade_score(score)["metrics"].items()},
             count=score["count"],
         )
         for name, score in values.items()

@@ -1,12 +1,16 @@
-"""What the format of a dataset means for decoding. Whatever is added to a dataset is decoded in its format."""
+"""What the formats, scores and checksums of former releases mean."""
 
 from dataclasses import dataclass
-from typing import Literal
+from hashlib import sha256
+from typing import Any, Literal
+
+UNKNOWN = ("", sha256().hexdigest())
+"""Checksums that earlier versions wrote for functions and for models without weights, whatever their code."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class FormatRules:
-    """The behavior in which formats differ."""
+    """The behavior in which formats differ. Whatever is added to a dataset is decoded in its format."""
 
     repairs_times: bool
     """Otherwise, time stamps are FFmpeg's, also in joined and edited files."""
@@ -42,3 +46,21 @@ def format_rules(version: int) -> FormatRules:
         tone_mapping="bt2390" if version >= 9 else "clip" if version == 8 else "none",
         converts_hdr_images=version >= 9,
     )
+
+
+def upgrade_score(stored: dict[str, Any]) -> dict[str, Any]:
+    """Give ``metrics`` to a score that has only ``accuracy``."""
+    return {"metrics": {"accuracy": stored.get("accuracy")}, **stored}
+
+
+def is_same_model(one: tuple[str, ...], other: tuple[str, ...]) -> bool:
+    """Whether two models, each given as its name and its checksums, are the same. Weights may lie in another folder.
+
+    >>> is_same_model(("timm:/a", "5f"), ("timm:/b", "5f")), is_same_model(("my:encode", "5f"), ("my:encode", "07"))
+    (True, False)
+    >>> is_same_model(("my:encode", ""), ("my:encode", "07"))
+    True
+    """
+    if one[1] in UNKNOWN or other[1] in UNKNOWN:
+        return one[0] == other[0]
+    return not {*one[1:]}.isdisjoint(other[1:])

@@ -26,12 +26,11 @@ from gblend.data.run_dataset_info import matching_tasks
 from gblend.data.split import label_values
 from gblend.data.stored_clip import StoredClip, decode_clip_rows
 from gblend.data.text_column import TextColumn
-from gblend.errors import InputError, JobError
+from gblend.errors import InputError, JobError, shorten
 from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.prediction import Prediction
 from gblend.inference.sources import Source
 from gblend.pipelines.annotations.notes import LeftOutNote
-from gblend.pipelines.annotations.text_files import shorten
 from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest, DecodeJob, SourceRequest
 from gblend.pipelines.manifest import DrawnSplits
 from gblend.pipelines.shards.media_digests import digest_media, list_remote_media

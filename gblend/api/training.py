@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from functools import partial
 from numbers import Integral
-from typing import Any, SupportsIndex
+from typing import SupportsIndex
 
 from gblend.api.begun_work import started_settings
 from gblend.api.comparison import Comparison
@@ -77,7 +77,8 @@ def fit(
         init: A `Run` or `SearchResult` to start from, or its directory (`TrainConfig.init`).
         compute: Workers and their resources. Default: one process on the CPU.
     """
-    data, out, seed = absolute(data), absolute(out), _as_seed(seed, "seed")
+    require(isinstance(seed, Integral), "seed", "a whole number", repr(seed))
+    data, out, seed = absolute(data), absolute(out), int(seed)
     compute = resolve_compute(compute, data)
 
     def choose(config: TrainConfig, schedule: TrialConfig | None) -> list[str]:
@@ -124,16 +125,6 @@ def _train(plans: Sequence[Plan], compute: ComputeConfig, out: str) -> None:
     train_plans(plans, compute, storage=out)
 
 
-def _as_seed(seed: Any, name: str) -> int:
-    require(isinstance(seed, Integral), name, "a whole number", repr(seed))
-    return int(seed)
-
-
-def _as_seeds(seeds: Any) -> tuple[int, ...]:
-    require(isinstance(seeds, Iterable), "seeds", "a list of seeds, such as [0, 1, 2] or range(3)", repr(seeds))
-    return tuple(map(int, seeds))
-
-
 def _default_method(data: str, out: str, config: TrainConfig, schedule: TrialConfig | None) -> str:
     if schedule is not None:
         return schedule.method
@@ -174,7 +165,8 @@ def compare(
         init: A `Run` or `SearchResult` to start from, or its directory (`TrainConfig.init`).
         compute: Workers and their resources. Default: one process on the CPU for each run, on all cores.
     """
-    data, out, seeds = path_text(data), path_text(out), _as_seeds(seeds)
+    require(isinstance(seeds, Iterable), "seeds", "a list of seeds, such as [0, 1, 2] or range(3)", repr(seeds))
+    data, out, seeds = path_text(data), path_text(out), tuple(map(int, seeds))
     chosen = partial(
         train_comparison, methods=methods, seeds=seeds, folds=folds, schedule=schedule, init=init, compute=compute
     )

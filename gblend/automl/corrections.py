@@ -15,10 +15,9 @@ import pyarrow as pa
 from gblend.automl.directory import HELD_OUT_FILE, former_versions, set_aside
 from gblend.automl.settings import read_settings, update_settings
 from gblend.data.annotations import drawn_splits
-from gblend.errors import InputError
+from gblend.errors import InputError, shorten
 from gblend.pipelines.annotations.labels import LABEL_SEPARATOR, NO_CLASS
 from gblend.pipelines.annotations.spreadsheet_values import is_converted
-from gblend.pipelines.annotations.text_files import shorten
 from gblend.pipelines.manifest import DrawnSplits
 from gblend.schemas import Task, decode_tasks
 from gblend.schemas.run import AUTO_DATA, AUTO_FILE

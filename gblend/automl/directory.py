@@ -10,9 +10,9 @@ from typing import TypeVar
 from gblend.automl.settings import AutoSettings, read_settings, update_settings
 from gblend.config import TrainConfig
 from gblend.data.run_data import RunData
+from gblend.errors import shorten
 from gblend.methods import RunSpec
 from gblend.methods.planning import default_methods
-from gblend.pipelines.annotations.text_files import shorten
 from gblend.runs.run_files import OtherRunsError
 from gblend.runs.training_files import TRAINING_FILES
 from gblend.schemas.run import FIGURE_FILE, RUN_FILES, TABLE_FILE

@@ -7,7 +7,7 @@ from typing import Any
 
 from gblend.automl.directory import FINAL, MODEL, files_of_user, former_versions, set_aside
 from gblend.automl.folds import UnseenClips
-from gblend.pipelines.annotations.text_files import shorten
+from gblend.errors import shorten
 from gblend.results.model_score import ModelScore
 from gblend.runs.finished_runs import read_run
 from gblend.runs.training_files import TRAINING_FILES

@@ -121,11 +121,9 @@ def fold_of_run(data: str, info: DatasetInfo, fold: str, heldout: Collection[str
     return "" if is_other or fold.partition("=")[0] not in table.column_names else fold
 
 
-def rows_by_shard(annotations: pa.Table, split: str | None = None) -> dict[str, pa.Table]:
-    """Return the annotations of the stored clips of a split, or of all splits, per shard and sorted by row."""
+def rows_by_shard(annotations: pa.Table) -> dict[str, pa.Table]:
+    """Return the annotations of the stored clips, per shard and sorted by row."""
     chosen = pc.equal(annotations["ledger.status"], "ok")
-    if split is not None:
-        chosen = pc.and_(pc.equal(annotations["split"], split), chosen)
     rows = annotations.filter(chosen).sort_by([("ledger.shard", "ascending"), ("ledger.row", "ascending")])
     if not len(rows):
         return {}

@@ -6,30 +6,14 @@ With these, other clips get the same features: videos to predict, and clips that
 import shlex
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass
-from hashlib import sha256
 from typing import Any, Literal, Self
 
 from gblend.data.embedding_options import DEFAULT_OPTIONS, EmbeddingOptions
 from gblend.schemas import DatasetInfo
 from gblend.schemas.features import FeatureSpec, StoredModality
+from gblend.schemas.upgrades import is_same_model
 from gblend.storage.dataset_files import read_done
 from gblend.storage.files import Store
-
-UNKNOWN = ("", sha256().hexdigest())
-"""Checksums that earlier versions wrote for functions and for models without weights, whatever their code."""
-
-
-def is_same_model(one: tuple[str, ...], other: tuple[str, ...]) -> bool:
-    """Whether two models, each given as its name and its checksums, are the same. Weights may lie in another folder.
-
-    >>> is_same_model(("timm:/a", "5f"), ("timm:/b", "5f")), is_same_model(("my:encode", "5f"), ("my:encode", "07"))
-    (True, False)
-    >>> is_same_model(("my:encode", ""), ("my:encode", "07"))
-    True
-    """
-    if one[1] in UNKNOWN or other[1] in UNKNOWN:
-        return one[0] == other[0]
-    return not {*one[1:]}.isdisjoint(other[1:])
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

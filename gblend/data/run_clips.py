@@ -24,13 +24,12 @@ from gblend.data.split import (
     Split,
     count_classes,
     left_out_notes,
-    name_some,
     open_split,
     strata,
     untrained_classes,
     untrained_note,
 )
-from gblend.errors import InputError
+from gblend.errors import InputError, shorten
 from gblend.holdout import hold_out, sample_groups
 from gblend.schemas import SPLITS, DatasetInfo, ShardEntry, Task, TensorSpec
 from gblend.schemas.heads import tasks_by_key
@@ -185,7 +184,7 @@ def run_notes(
     empty: list[str],
 ) -> tuple[str, ...]:
     """Describe what users should know about the clips of a run. ``empty`` are the modalities that no clip has."""
-    notes = [f"No clip has {name_some([MODALITY_TEXTS.get(name, name) for name in empty])}."] if empty else []
+    notes = [f"No clip has {shorten([MODALITY_TEXTS.get(name, name) for name in empty])}."] if empty else []
     notes += left_out_notes(opened, tasks)
     if not any(len(split.clips) for name, split in opened.items() if name != "train"):
         notes.append("There is no labelled clip in val or test, so the model is not scored.")

@@ -12,10 +12,7 @@ error. The queue between the processes would pickle the batch in a thread that d
 """
 
 import logging
-import multiprocessing
-import os
 import pickle
-import threading
 import traceback
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -37,7 +34,7 @@ from gblend.data.stored_clip_dataset import BatchIndex, StoredClipDataset, Windo
 from gblend.errors import InputError, StoreError
 from gblend.process.durations import bytes_text
 from gblend.process.fork_server import fork_server
-from gblend.process.termination import defer_sigterm, is_sigterm_deferred
+from gblend.process.termination import defer_sigterm, end_with_parent, is_sigterm_deferred
 from gblend.schemas import feature_file
 from gblend.storage.range_file import RangeFile
 from gblend.storage.shard_cache import GIB, ShardCache
@@ -304,17 +301,4 @@ def _initialise_process(_: int, *, defers_sigterm: bool) -> None:
     cv2.setNumThreads(1)
     if defers_sigterm:  # Slurm signals all processes, and the worker may need one more batch before it can save.
         defer_sigterm()
-    end_with_parent()
-
-
-def end_with_parent() -> None:
-    """End this process when the process that started it ends, even if that is killed."""
-    parent = multiprocessing.parent_process()
-    assert parent is not None
-
-    def wait() -> None:
-        parent.join()
-        leave_memory()
-        os._exit(1)
-
-    threading.Thread(target=wait, daemon=True).start()
+    end_with_parent(leave_memory)

@@ -14,15 +14,12 @@ import pyarrow as pa
 from jaxtyping import Bool, Float
 
 from gblend.data.clip_index import ClipIndex, read_index
-from gblend.errors import InputError
+from gblend.errors import InputError, shorten
 from gblend.holdout import Label
 from gblend.schemas import DatasetInfo, Task
 from gblend.schemas.heads import tasks_by_key
 from gblend.schemas.tables import pc
 from gblend.storage.shard_files import ShardFiles
-
-SHOWN_NAMES = 5
-"""Largest number of classes in a sentence."""
 
 MODALITY_TEXTS = {"rgb": "frames (rgb)", "logmel": "audio (logmel)", "waveform": "audio (waveform)"}
 """Modalities with another name in sentences."""
@@ -113,16 +110,6 @@ def _why_empty(split: str, opened: Split, unknown: Sequence[LeftOut], missing: s
     return f"no clip of split {split!r} has all of {names}; use --missing zero or fewer modalities"
 
 
-def name_some(names: Sequence[str]) -> str:
-    """Name the first few, and count the others.
-
-    >>> name_some(["a", "b"]), name_some(list("abcdefg"))
-    ('a, b', 'a, b, c, d, e and 2 more')
-    """
-    more = len(names) - SHOWN_NAMES
-    return ", ".join(names[:SHOWN_NAMES]) + (f" and {more} more" if more > 0 else "")
-
-
 def left_out_notes(
     splits: Mapping[str, Split], tasks: Mapping[str, Task], *, lead: str = "Left out:"
 ) -> tuple[str, ...]:
@@ -134,7 +121,7 @@ def left_out_notes(
             counts.setdefault((clips.reason, clips.lacks, clips.task), []).append(share)
     notes = []
     for (reason, lacks, task), shares in counts.items():
-        names = name_some([MODALITY_TEXTS.get(name, name) for name in lacks])
+        names = shorten([MODALITY_TEXTS.get(name, name) for name in lacks])
         if reason == "unscored":
             unknown = f"whose classes the model does not know ({names})"
             notes.append(f"{task} is not scored on {', '.join(shares)} clips, {unknown}.")
@@ -148,7 +135,7 @@ def left_out_notes(
     modalities = {name for split in splits.values() for name in split.stored.present}
     if any(reason == "missing" and set(lacks) != modalities for reason, lacks, _ in counts):
         gone = _lost_classes(splits, tasks)
-        lost = f"So no clip is left of {name_some(gone)}. " if gone else ""
+        lost = f"So no clip is left of {shorten(gone)}. " if gone else ""
         notes.append(f"{lost}--missing zero keeps clips that lack a modality; --modalities chooses what they need.")
     return tuple(notes)
 
@@ -161,7 +148,7 @@ def untrained_classes(tasks: Mapping[str, Task], counts: Mapping[str, Sequence[i
 
 def untrained_note(task: Task, classes: Sequence[str]) -> str:
     """Report classes that a model never predicts."""
-    return f"No clip to train on has these classes of {task.name}: {name_some(classes)}."
+    return f"No clip to train on has these classes of {task.name}: {shorten(classes)}."
 
 
 def _lost_classes(splits: Mapping[str, Split], tasks: Mapping[str, Task]) -> list[str]:
@@ -227,7 +214,7 @@ def unknown_class_notes(tasks: Mapping[str, Task], known: Mapping[str, Task]) ->
     }
     if not unknown:
         return ()
-    return (f"The model does not know {name_some(list(unknown))}; its scores are about the other classes.",)
+    return (f"The model does not know {shorten(list(unknown))}; its scores are about the other classes.",)
 
 
 def _own_key(task: Task, tasks: Mapping[str, Task], known: Mapping[str, Task]) -> str:

@@ -18,9 +18,7 @@ from concurrent.futures import ProcessPoolExecutor, as_completed
 from concurrent.futures.process import BrokenProcessPool
 from dataclasses import dataclass
 from itertools import chain
-from multiprocessing import parent_process
 from pathlib import Path
-from threading import Thread
 from types import ModuleType
 from typing import Any
 
@@ -31,6 +29,7 @@ from gblend.errors import InputError
 from gblend.pipelines.annotations.csv_cells import format_csv
 from gblend.process.fork_server import fork_server
 from gblend.process.machine_limits import count_cores
+from gblend.process.termination import end_with_parent
 from gblend.storage.documents import write_text
 
 ACTIONS = ("noop", "left", "right", "fire", "left-fire", "right-fire")
@@ -218,14 +217,7 @@ def generate(
 def _end_with_parent() -> None:
     """Let a process of the pool end with the job, even if that was killed, and leave Ctrl-C to it."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
-    parent = parent_process()
-    assert parent is not None
-
-    def end() -> None:
-        parent.join()
-        os._exit(1)
-
-    Thread(target=end, daemon=True).start()
+    end_with_parent()
 
 
 def make_clips(plans: Sequence[ClipPlan], root: Path) -> int:

@@ -13,12 +13,12 @@ import torch
 from gblend.detection.curves import Curves, window_s
 from gblend.detection.find_events import ChosenRules, choose_rules, find_events, rules_for
 from gblend.detection.video_workers import VideoPredictor, predict_videos
-from gblend.errors import InputError, JobError
+from gblend.errors import InputError, JobError, shorten
 from gblend.inference.file_prediction import LIMITS, decode_job
 from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.sources import sources_below
 from gblend.pipelines.annotations import BadRows, events_by_video, read_events
-from gblend.pipelines.annotations.text_files import counted, shorten
+from gblend.pipelines.annotations.text_files import counted
 from gblend.pipelines.decoding.clip_types import ClipFailure
 from gblend.pipelines.sources.build import measured_videos
 from gblend.pipelines.sources.listing import list_videos

@@ -3,8 +3,9 @@
 from collections.abc import Sequence
 from importlib.metadata import version
 
-from gblend.data.embedding_source import UNKNOWN, SpeechSource
+from gblend.data.embedding_source import SpeechSource
 from gblend.embedding.speech import SpeechRecogniser
+from gblend.schemas.upgrades import UNKNOWN
 
 
 def is_verifiable(checksum: str) -> bool:

@@ -29,7 +29,7 @@ from gblend.schemas.heads import FUSED, branch_of, head_name
 from gblend.schemas.run import REFIT
 from gblend.scoring.combine_heads import MaskedLogProbs
 from gblend.scoring.head_outputs import HeadOutputs, average_groups
-from gblend.scoring.predictors import head_predictions, predictors
+from gblend.scoring.predictors import prediction_of_head, predictors
 
 MISSING_TEXT = {
     "rgb": "no video",
@@ -175,7 +175,7 @@ def predict_clips(
     refitted = {} if trained.refitted is None else outputs_of(trained.refitted)
     predictions: dict[str, MaskedLogProbs] = {}
     for key, outputs in outputs_of(trained.model).items():
-        predictions |= {head_name(key, head): by for head, by in head_predictions(outputs)}
+        predictions |= {head_name(key, head): prediction_of_head(outputs, head) for head in outputs.heads}
         if key in trained.choices:
             combined = predictors(outputs, trained.choices[key], refitted.get(key))
             predictions |= {head_name(key, name): by for name, by in combined}

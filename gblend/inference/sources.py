@@ -17,7 +17,7 @@ from urllib.parse import unquote
 
 import pyarrow as pa
 
-from gblend.errors import InputError, StoreError
+from gblend.errors import InputError, StoreError, shorten
 from gblend.pipelines.annotations.audio_files import audio_beside, lie_beside_video
 from gblend.pipelines.annotations.columns import pc
 from gblend.pipelines.annotations.files import (
@@ -33,7 +33,6 @@ from gblend.pipelines.annotations.files import (
 )
 from gblend.pipelines.annotations.match_files import index_in
 from gblend.pipelines.annotations.text_beside import ENDINGS
-from gblend.pipelines.annotations.text_files import shorten
 from gblend.pipelines.decoding.clip_types import AudioFile, ClipFailure, DecodeJob
 from gblend.pipelines.settings import TENSOR_EXTENSIONS
 from gblend.storage.files import is_directory, list_directory, one_line_no_space

@@ -15,7 +15,7 @@ from collections.abc import Mapping
 import torch
 from torch import Tensor
 
-from gblend.errors import InputError
+from gblend.errors import InputError, shorten
 from gblend.networks.resnet import Trunk
 from gblend.schemas.run import CHECKPOINT_FILE
 from gblend.storage.files import Store, delete, read_bytes
@@ -34,9 +34,6 @@ _RENAMING_RULES = (
     (r"^layer(\d+)\.(\d+)\.conv(\d)\.", r"layer\1.\2.convs.\3.0."),
     (r"^layer(\d+)\.(\d+)\.bn(\d)\.", r"layer\1.\2.convs.\3.1."),
 )
-
-_MAX_LISTED = 6
-"""Maximum number of names of each kind in an error message."""
 
 
 def load_pretrained(trunk: Trunk, path: str, *, modality: str = "rgb") -> None:
@@ -68,7 +65,7 @@ def load_pretrained(trunk: Trunk, path: str, *, modality: str = "rgb") -> None:
     ]
     problems = {"missing": missing, "unexpected": unexpected, "of another shape": misshapen}
     if any(problems.values()):
-        description = "; ".join(f"{problem}: {_first_names(names)}" for problem, names in problems.items() if names)
+        description = "; ".join(f"{problem}: {shorten(names)}" for problem, names in problems.items() if names)
         raise InputError(
             f"the weights in {path} are of another model ({description}); model.visual_block, r2plus1d_middle, "
             "visual_ or audio_ depth, layers and width, and audio_stem must be those it was trained with, which "
@@ -132,8 +129,3 @@ def _read(path: str) -> Mapping[str, Tensor]:
     if not isinstance(state, Mapping) or not all(isinstance(value, Tensor) for value in state.values()):
         raise InputError(f"{path} holds no state dict: it must map names to tensors, got {type(state).__name__}")
     return state
-
-
-def _first_names(names: list[str]) -> str:
-    rest = f" and {len(names) - _MAX_LISTED} more" if len(names) > _MAX_LISTED else ""
-    return ", ".join(names[:_MAX_LISTED]) + rest

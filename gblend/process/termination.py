@@ -5,11 +5,12 @@ The driver unwinds as after Ctrl-C, by `Terminated`. On the way, it asks its tra
 """
 
 import logging
+import multiprocessing
 import os
 import signal
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 logger = logging.getLogger(__name__)
@@ -142,3 +143,16 @@ def keep_sigterm_handler() -> Iterator[None]:
     finally:
         if before is not None and threading.current_thread() is threading.main_thread():
             signal.signal(signal.SIGTERM, before)
+
+
+def end_with_parent(clean_up: Callable[[], object] = lambda: None) -> None:
+    """End this process when the process that started it ends, even if that is killed."""
+    parent = multiprocessing.parent_process()
+    assert parent is not None
+
+    def wait() -> None:
+        parent.join()
+        clean_up()
+        os._exit(1)
+
+    threading.Thread(target=wait, daemon=True).start()

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 import numpy as np
 from jaxtyping import Bool, Float, Int
 
-from gblend.pipelines.annotations.text_files import shorten
+from gblend.errors import shorten
 from gblend.results.model_score import ScoreWarning
 from gblend.results.shortcuts import find_shortcuts
 from gblend.scoring.guessing import Guess, Labels

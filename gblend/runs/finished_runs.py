@@ -135,18 +135,11 @@ def _hint(base: str) -> str:
     """
     if not is_directory(f"{base}/runs"):
         return "is it a run directory, and has its run finished?"
-    unfinished = unfinished_runs(base)
-    finished = sorted(
-        set(run_names(base)) - set(unfinished),
-        key=lambda name: (_is_ensemble(name), name),
-    )
+    ensembles = tuple(name for name, method in BUILT_IN.items() if method.is_ensemble)
+    finished = sorted({*run_names(base)} - {*unfinished_runs(base)}, key=lambda run: (run.startswith(ensembles), run))
     if not finished:
         return "it is a comparison of which no run has finished; let one finish, and name that"
     return f"it is a comparison: name one of its runs, such as {base}/runs/{finished[0]}"
-
-
-def _is_ensemble(run_name: str) -> bool:
-    return any(method.is_ensemble and run_name.startswith(name) for name, method in BUILT_IN.items())
 
 
 def run_names(directory: str) -> list[str]:

@@ -20,6 +20,7 @@ from typing import Any, Protocol, runtime_checkable
 from gblend.config.settings import flatten_settings
 from gblend.errors import InputError
 from gblend.runs.event_files import TensorBoard
+from gblend.runs.upgrades import count_wandb_records
 from gblend.schemas.run import EpochRecord, EstimateRecord
 from gblend.schemas.steps import StepRecord
 from gblend.storage.documents import read_json, write_json
@@ -120,8 +121,7 @@ class WeightsAndBiases:
         ids.set("wandb", run_id)
         self._run = wandb.init(id=run_id, name=run, config=dict(settings), resume="allow", reinit="finish_previous")
         self._defined: set[str] = set()
-        # Up to 0.4.0, every row of the service was a record.
-        self.records = 1 + self._run.summary.get(RECORD_CURVE, self._run.step - 1)
+        self.records = count_wandb_records(self._run, RECORD_CURVE)
         self.step = self._run.summary.get(STEP_CURVE, 0)
 
     def write(self, number: int, epoch: int, values: Mapping[str, float]) -> None:

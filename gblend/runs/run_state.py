@@ -26,7 +26,6 @@ from gblend.schedule import super_epoch_at
 from gblend.schemas.run import EpochRecord, EstimateRecord, HeadScore, epoch_record
 from gblend.storage.documents import field_values
 from gblend.training.loop import EpochRange, begin_refit
-from gblend.training.snapshots import LossSnapshot
 from gblend.training.train_state import APPENDED, State, TrainState, with_prefix, without_prefix
 
 
@@ -117,11 +116,6 @@ class RunState:
     def history(self) -> list[EpochRecord]:
         """Records of the model before training and after every epoch."""
         return self.measured.records
-
-    @property
-    def snapshots(self) -> list[LossSnapshot]:
-        """Losses of the same moments."""
-        return self.measured.snapshots
 
     @property
     def has_failed(self) -> bool:

@@ -93,7 +93,7 @@ class Trainer(RunState):
     def decide_weights(self, super_epoch: EpochRange) -> dict[str, float]:
         """Return the loss weights of a super-epoch by head; this may train probes."""
         known = len(self.estimates)
-        self.estimator.super_epoch, self.estimator.snapshots = super_epoch, self.snapshots
+        self.estimator.super_epoch, self.estimator.snapshots = super_epoch, self.measured.snapshots
         heads = self.model.head_names
         decided = self.method.loss_weights(
             SuperEpoch(

@@ -5,6 +5,7 @@ import logging
 import re
 from collections.abc import Sequence
 from dataclasses import replace
+from typing import Any
 
 from gblend.methods import Method
 from gblend.methods.average import Average
@@ -93,3 +94,8 @@ def scored_by(result: RunResult, metric: str) -> str:
 def metric_of(results: Sequence[RunResult], split: str) -> str:
     """Return that of a split. Where no clip has labels for all tasks, former releases stored an accuracy over none."""
     return next((s.metric for result in results for s in result.scores.get(split, {}).values() if s.count), ACCURACY)
+
+
+def count_wandb_records(run: Any, curve: str) -> int:
+    """Count the records at Weights & Biases by the curve of their numbers. Up to 0.4.0, every row was a record."""
+    return 1 + run.summary.get(curve, run.step - 1)

@@ -45,10 +45,6 @@ class MultiLabelScore:
     """sqrt(2) times the normal quantile of mAUC."""
     label_ranking: float
     """LRAP: mean of `label_ranking` over the clips."""
-    ranked_classes: int
-    """Number of classes in mAP."""
-    separable_classes: int
-    """Number of classes in mAUC."""
     clips: int
 
 
@@ -70,8 +66,6 @@ def score_multi_label(scores: Scores, truth: Truth) -> MultiLabelScore:
     >>> result = score_multi_label(np.array([[0.9, 0.1], [0.2, 0.3]]), np.array([[True, False], [True, False]]))
     >>> result.mean_average_precision, result.mean_auc, result.label_ranking
     (1.0, nan, 0.75)
-    >>> result.ranked_classes, result.separable_classes
-    (1, 0)
     """
     return summarise(rank_clips(scores, truth), label_ranking(scores, truth))
 
@@ -84,8 +78,6 @@ def summarise(ranking: ClassRanking, ranking_of_clips: Float[np.ndarray, " clips
         mean_auc=auc,
         d_prime=d_prime(auc),
         label_ranking=_mean(ranking_of_clips),
-        ranked_classes=int(np.isfinite(ranking.average_precision).sum()),
-        separable_classes=int(np.isfinite(ranking.roc_auc).sum()),
         clips=len(ranking_of_clips),
     )
 

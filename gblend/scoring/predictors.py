@@ -110,11 +110,6 @@ def combine_outputs(predictor: str, outputs: HeadOutputs, choice: Choice) -> Mas
     return MaskedLogProbs(log_probs=log_probs, has_prediction=has_prediction)
 
 
-def head_predictions(outputs: HeadOutputs) -> Iterator[tuple[str, MaskedLogProbs]]:
-    """Yield the name and the predictions of every head."""
-    return ((head, prediction_of_head(outputs, head)) for head in outputs.heads)
-
-
 def prediction_of_head(outputs: HeadOutputs, head: str) -> MaskedLogProbs:
     """Return the predictions of one head."""
     i = outputs.heads.index(head)

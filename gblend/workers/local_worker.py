@@ -24,11 +24,12 @@ from types import ModuleType
 from typing import Any
 
 from gblend.config import ComputeConfig
-from gblend.data.shared_loader import Failure, end_with_parent
+from gblend.data.shared_loader import Failure
 from gblend.process.durations import Report
 from gblend.process.fork_server import current_environment, fork_server
 from gblend.process.machine_limits import visible_gpus
-from gblend.process.termination import defer_sigterm, is_stop_requested
+from gblend.process.termination import defer_sigterm, end_with_parent, is_stop_requested
+from gblend.storage.shared_memory import leave_memory
 from gblend.workers.placement import workers_per_gpu
 from gblend.workers.restarts import TaskError, with_restarts
 from gblend.workers.worker import WorkerTask, error_text, process_here, run_task
@@ -193,7 +194,7 @@ def _serve(
     os.environ.update(environment)
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches all processes of a terminal. The driver handles it.
     defer_sigterm()
-    end_with_parent()
+    end_with_parent(leave_memory)
     if compute.loader_processes:
         _start_own_resource_tracker()
     with open(log, "a") as output:

@@ -14,7 +14,7 @@ import unicodedata
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 
-from gblend.errors import InputError
+from gblend.errors import InputError, shorten
 from gblend.pipelines.annotations.notes import SplitNote
 from gblend.pipelines.annotations.text_files import (
     BadRow,
@@ -22,7 +22,6 @@ from gblend.pipelines.annotations.text_files import (
     csv_rows,
     plain_name,
     read_header,
-    shorten,
     text_lines,
     to_columns,
 )

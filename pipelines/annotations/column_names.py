@@ -17,11 +17,11 @@ from dataclasses import dataclass, field, replace
 
 import pyarrow as pa
 
-from gblend.errors import InputError
+from gblend.errors import InputError, shorten
 from gblend.pipelines.annotations.columns import is_list
 from gblend.pipelines.annotations.notes import ColumnsNote
 from gblend.pipelines.annotations.table import OWN_PREFIX
-from gblend.pipelines.annotations.text_files import plain_name, shorten
+from gblend.pipelines.annotations.text_files import plain_name
 from gblend.pipelines.annotations.times import PAIRS, UNREAD_TIMES, find_times, time_meaning
 from gblend.schemas.tables import reserved_columns
 from gblend.schemas.task import LABEL_PREFIX

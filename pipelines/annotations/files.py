@@ -17,12 +17,11 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from gblend.errors import InputError
+from gblend.errors import InputError, shorten
 from gblend.pipelines.annotations.column_names import find_table_columns
 from gblend.pipelines.annotations.columns import pc, to_mask
 from gblend.pipelines.annotations.local_tree import PassedOver, walk
 from gblend.pipelines.annotations.table_files import open_table, to_text
-from gblend.pipelines.annotations.text_files import shorten
 from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS
 from gblend.pipelines.decoding.local_media import no_root_text
 from gblend.pipelines.settings import TENSOR_EXTENSIONS, is_table

@@ -13,7 +13,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from gblend.errors import InputError
+from gblend.errors import InputError, shorten
 from gblend.pipelines.annotations.audio_files import clips_and_folders
 from gblend.pipelines.annotations.class_names import class_names
 from gblend.pipelines.annotations.columns import pc
@@ -30,7 +30,7 @@ from gblend.pipelines.annotations.notes import LeftOutNote, SplitNote
 from gblend.pipelines.annotations.source_names import are_frames, join_groups, source_names, unclear_name
 from gblend.pipelines.annotations.splits import check_shares, draw_splits, splits_of_folders
 from gblend.pipelines.annotations.table import Annotations, clip_table, draw_validation
-from gblend.pipelines.annotations.text_files import counted, shorten
+from gblend.pipelines.annotations.text_files import counted
 from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS
 from gblend.pipelines.settings import TENSOR_EXTENSIONS
 from gblend.schemas.tables import SPLITS

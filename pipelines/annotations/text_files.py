@@ -327,8 +327,3 @@ def counted(count: int, text: str) -> list[str]:
     (['2 clips are left out'], [])
     """
     return [f"{count} {text}"] if count else []
-
-
-def shorten(names: Sequence[str]) -> str:
-    """Return the first names as text, and how many follow."""
-    return ", ".join(names[:5]) + (f" and {len(names) - 5} more" if len(names) > 5 else "")

@@ -6,7 +6,7 @@ from itertools import chain, islice
 
 import pyarrow as pa
 
-from gblend.errors import InputError
+from gblend.errors import InputError, shorten
 from gblend.pipelines.annotations.files import (
     ARCHIVE_EXTENSIONS,
     are_clips,
@@ -18,7 +18,6 @@ from gblend.pipelines.annotations.files import (
 )
 from gblend.pipelines.annotations.local_tree import PassedOver, walk
 from gblend.pipelines.annotations.match_files import base_names, stems
-from gblend.pipelines.annotations.text_files import shorten
 from gblend.pipelines.manifest_report import ManifestReport
 from gblend.pipelines.settings import TENSOR_EXTENSIONS, is_table
 from gblend.process.progress import progress

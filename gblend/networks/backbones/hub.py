@@ -53,13 +53,9 @@ def local_folder(model: str, *needs: FileNames) -> Path | None:
     return folder
 
 
-def _cache_of(repository: str) -> Path:
-    return Path(import_module("huggingface_hub.constants").HF_HUB_CACHE, f"models--{repository.replace('/', '--')}")
-
-
 def _full_revision(repository: str, revision: str | None) -> str | None:
     """Return the only cached commit that begins with a short hash. Otherwise only the hub could resolve it."""
-    root = _cache_of(repository)
+    root = Path(import_module("huggingface_hub.constants").HF_HUB_CACHE, f"models--{repository.replace('/', '--')}")
     if revision is None or not re.fullmatch("[0-9a-f]{5,39}", revision) or (root / "refs" / revision).exists():
         return revision
     commits = [folder.name for folder in root.glob(f"snapshots/{revision}*")]

@@ -2,13 +2,10 @@
 
 Libraries rename, reorder and split parameters between their versions. So a model of transformers is known by the
 tensors in its safetensors files, which no version changes, and any other model by the values of its parameters.
-
-Releases up to 0.2.0 hashed the names of the parameters together with their values. `Identity.former` computes these
-checksums, with each set of names that the parameters may have had.
 """
 
 import json
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, replace
 from hashlib import sha256
 from importlib import import_module
@@ -19,20 +16,7 @@ from torch import Tensor, nn
 
 from gblend.config.code_checksum import checksum_of_code
 from gblend.networks.backbones.hub import WEIGHTS, cached_revision, local_folder
-from gblend.networks.backbones.parameter_names import in_former_order, published_names
-
-FORMER_OF_PRESETS: Mapping[str, tuple[str, ...]] = {
-    # facebook/dinov2-small, with transformers up to 5.17 and from 5.18 on
-    "3a697b872089933d345fd71087af86e85ff31886cf1e2654763dc1884ef2af27": (
-        "43a683f23870ad9184beba78882b8a25f471619f27e3d60b9fb6474df0982a1c",
-        "edc7d24e6fb381c434b2d4faed7b48d49a6989434a406defd5025b924022f36a",
-    ),
-    # the encoder of openai/whisper-tiny
-    "dfc55edbac05fe0230ae9177d8d93fd9152bef267ba15fe0afe3fcd2e032613d": (
-        "76dad0bff1cd8aa4e0d1185005ab830385d27724fc753270ce25e5986c33a7f1",
-    ),
-}
-"""Checksums that 0.2.0 stored for the default encoders of `auto`, by today's. They outlast later renamings."""
+from gblend.networks.backbones.upgrades import former_checksums
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -72,7 +56,7 @@ def identify(network: object, name: str) -> Identity:
     return Identity(
         sha256=checksum,
         revision=cached_revision(name),
-        former=lambda: tuple(sorted({*_former_checksums(network), *FORMER_OF_PRESETS.get(checksum, ())})),
+        former=lambda: former_checksums(network, checksum, _checksum),
     )
 
 
@@ -80,15 +64,6 @@ def checksum_of(network: nn.Module) -> str:
     """Return the SHA-256 of the names and values of all weights and buffers; empty if there are none."""
     state = network.state_dict()
     return _checksum(state.items()) if state else ""
-
-
-def _former_checksums(network: nn.Module) -> Iterator[str]:
-    """Yield `checksum_of` a model with today's names of its parameters, and with those before a renaming."""
-    renamed = published_names(network)
-    state = {renamed.get(name, name): value for name, value in network.state_dict().items()}
-    yield checksum_of(network)
-    for names in {tuple(state), tuple(in_former_order(state))} if renamed else ():
-        yield _checksum((name, state[name]) for name in names)
 
 
 def _stored_tensors(folder: Path) -> Iterator[tuple[str, Tensor]]:

@@ -4,8 +4,7 @@ A new version may rename the parameters of a model, as 5.18 did for DINOv2. The 
 names, and every version converts these when it loads them. So the published names lead from one version to another.
 """
 
-import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from copy import deepcopy
 from importlib import import_module
 from typing import Any
@@ -34,19 +33,6 @@ def published_names(network: nn.Module) -> dict[str, str]:
     published = import_module("transformers.core_model_loading").revert_weight_conversion(model, dict(state))
     pairs = ((names[id(value)], name) for name, value in published.items() if id(value) in names)
     return {prefix + here: prefix + there for here, there in sorted(pairs) if here != there}
-
-
-def in_former_order(names: Iterable[str]) -> list[str]:
-    """Sort published names as ViT and its relatives had them before their renaming: the norms of a layer come last.
-
-    >>> in_former_order(["cls", "layer.0.layernorm_before.bias", "layer.0.output.bias", "layer.1.output.bias"])
-    ['cls', 'layer.0.output.bias', 'layer.0.layernorm_before.bias', 'layer.1.output.bias']
-    """
-    layers: dict[str, list[str]] = {}
-    for name in names:
-        layer = re.match(r".*?\.\d+\.", name)
-        layers.setdefault(layer[0] if layer else name, []).append(name)
-    return [name for layer in layers.values() for name in sorted(layer, key=lambda name: ".layernorm_" in name)]
 
 
 def with_current_names(

@@ -21,8 +21,8 @@ from dataclasses import dataclass
 from unicodedata import normalize
 from urllib.parse import parse_qs, unquote
 
+from gblend.errors import shorten
 from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS, MEDIA_EXTENSIONS, is_media
-from gblend.pipelines.annotations.text_files import shorten
 
 UPLOADED = r"[0-9a-f]{8}-(?=.)"
 """Matches what Label Studio writes before the name of an uploaded file, and dates such as ``20240131-``."""

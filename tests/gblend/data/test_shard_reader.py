@@ -173,13 +173,10 @@ def test_an_empty_split_names_the_splits_that_have_clips(tmp_path):
         index_of(three_clips(tmp_path), "val")
 
 
-def test_annotations_have_no_shard_for_an_empty_split():
-    row = {"split": "train", "ledger.status": "ok", "ledger.shard": "shards/00000", "ledger.row": 0}
-    table = pa.Table.from_pylist([row])
-    assert {split: list(rows_by_shard(table, split)) for split in ("train", "test")} == {
-        "train": ["shards/00000"],
-        "test": [],
-    }
+@pytest.mark.parametrize(("status", "shards"), [("ok", ["shards/00000"]), ("failed", [])])
+def test_annotations_have_no_shard_without_stored_clips(status, shards):
+    row = {"ledger.status": status, "ledger.shard": "shards/00000", "ledger.row": 0}
+    assert list(rows_by_shard(pa.Table.from_pylist([row]))) == shards
 
 
 def test_a_missing_clips_file_is_named(tmp_path):

@@ -15,7 +15,8 @@ from safetensors.torch import load_file, save_file
 import gblend as gb
 from gblend.embedding.image_encoder import load_encoder
 from gblend.networks.backbones.hub import cached_revision
-from gblend.networks.backbones.identity import FORMER_OF_PRESETS, checksum_of
+from gblend.networks.backbones.identity import checksum_of
+from gblend.networks.backbones.upgrades import FORMER_OF_PRESETS
 from tests.support import other_transformers
 from tests.support.audio_models import write_whisper
 from tests.support.image_models import write_dinov2, write_image_models

@@ -208,7 +208,7 @@ def test_means_leave_out_classes_without_positive_or_negative_clips():
     area = [sklearn.metrics.roc_auc_score(truth[:, c], scores[:, c]) for c in (0, 3)]
     assert metrics.mean_average_precision == pytest.approx(np.mean(precision), abs=1e-6)
     assert metrics.mean_auc == pytest.approx(np.mean(area), abs=1e-6)
-    assert (metrics.ranked_classes, metrics.separable_classes, metrics.clips) == (3, 2, 200)
+    assert metrics.clips == 200
 
 
 def test_without_positive_clips_the_means_are_nan():
