@@ -64,6 +64,13 @@ def test_the_first_table_lacks_a_correction_until_it_is_made_there(warnings_of, 
     assert "corrections" not in warnings_of("labels.csv")
 
 
+def test_an_older_copy_of_the_table_does_not_undo_a_correction_unnoticed(warnings_of):
+    shutil.copy(TABLE, "older.csv")
+    edit(TABLE, WRONG, RIGHT)
+    auto(TABLE)
+    assert "such as 00.npz (label: '1-2' instead of '07')" in warnings_of("older.csv")
+
+
 def test_edits_of_a_table_that_was_never_given_are_named_until_they_are_given_up(warnings_of):
     edit(TABLE, WRONG, RIGHT)
     Path(TABLE).write_text("\n".join(row for row in Path(TABLE).read_text().split("\n") if "05.npz" not in row))

@@ -79,3 +79,12 @@ def test_an_incompatible_dataset_is_refused_with_the_difference(changes, message
     with pytest.raises(ValueError, match=message) as caught:
         require_compatible(replace(INFO, **changes), RUN, data="DATA")
     assert "\n" not in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    ("modality", "version", "is_noted"), [("rgb", 8, True), ("rgb", 9, False), ("logmel", 8, False)]
+)
+def test_another_tone_mapping_is_named_if_the_run_reads_frames(modality, version, is_noted, lines):
+    run = replace(RUN, modalities=(modality,), features=replace(RUN.features, format_version=version))
+    require_compatible(INFO, run, data="DATA")
+    assert any("tone mapping of HDR: clip in the run, bt2390 now" in line for line in lines) == is_noted
