@@ -19,6 +19,7 @@ The paper leaves some cases open. These rules decide them, and ``BlendWeights.re
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import compress
 
 import numpy as np
 from jaxtyping import Bool, Float
@@ -208,10 +209,6 @@ def _reasons(
     overfitting_se: Sequence[float] | np.ndarray | None,
 ) -> list[str]:
     """Describe the rules for special cases that applied in `weights_of`."""
-
-    def select_names(selected: np.ndarray) -> str:
-        return ", ".join(name for name, is_selected in zip(names, selected, strict=True) if is_selected)
-
     finite = measured(generalization, overfitting)
     improved = finite & (generalization > 0)
     gain, variance = _gain(generalization, finite, generalization_se), _variance(overfitting, finite, overfitting_se)
@@ -224,7 +221,7 @@ def _reasons(
         "O below its standard error, raised to it": finite & (variance > np.where(finite, overfitting, 0.0) ** 2),
         "O = 0, all weight by G to": no_overfitting,
     }
-    reasons = [f"{rule}: {select_names(affected)}" for rule, affected in rules.items() if affected.any()]
+    reasons = [f"{rule}: {', '.join(compress(names, mask))}" for rule, mask in rules.items() if mask.any()]
     if not (gain > 0).any():
         beyond = "" if generalization_se is None else " beyond its standard error"
         among = " among the others" if finite.any() and not finite.all() else ""

@@ -24,7 +24,7 @@ from gblend.schemas.run import AUTO_DATA, AUTO_FILE
 from gblend.schemas.tables import make_clip_id
 from gblend.schemas.task import class_names
 from gblend.storage.dataset_files import find_dataset_info
-from gblend.storage.documents import read_object, write_json
+from gblend.storage.documents import read_optional, write_json
 from gblend.storage.files import Store, exists
 from gblend.storage.paths import absolute
 from gblend.storage.upgrades import stored_annotations
@@ -70,7 +70,7 @@ def check_corrections(root: str, source: Any, manifest: pa.Table, read_table: Ca
         return _changes(since, _cells_of(edited, _converted_classes(classes, _classes(_tasks(edited)))))
 
     file, versions = f"{root}/{CORRECTIONS_FILE}", former_versions(root, HELD_OUT_FILE)
-    changes: list[Cells] = [read_object(file)] if exists(file) else []
+    changes: list[Cells] = [read_optional(file)]
     if versions and not read_settings(root).records_corrections:
         changes.append(corrections_in(versions[max(versions)], {}))  # Any of its cells may be a correction.
     if path != table and is_table_edited(root):

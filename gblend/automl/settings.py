@@ -9,7 +9,7 @@ from gblend.embedding.extractor import MOTION
 from gblend.embedding.presets import Preset, PresetEncoder
 from gblend.errors import InputError
 from gblend.schemas.run import AUTO_DATA, AUTO_FILE
-from gblend.storage.documents import field_values, read_object, write_json
+from gblend.storage.documents import field_values, read_object, read_optional, write_json
 from gblend.storage.files import exists, is_directory, list_directory
 
 
@@ -51,7 +51,7 @@ def update_settings(root: str, **changes: Any) -> AutoSettings:
     """Change some settings of a directory, and return all."""
     settings = replace(read_settings(root), **changes)
     encoders = {name: by.to_json() for name, by in settings.encoders.items()}
-    stored = read_object(path) if exists(path := f"{root}/{AUTO_FILE}") else {}  # With the keys of other releases.
+    stored = read_optional(path := f"{root}/{AUTO_FILE}")  # With the keys of other releases.
     write_json(path, stored | field_values(settings) | {"encoders": encoders})
     return settings
 

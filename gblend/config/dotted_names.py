@@ -82,3 +82,8 @@ def setting_names(config: Any, prefix: str = "") -> list[str]:
         value = getattr(config, field.name)
         names += setting_names(value, f"{prefix}{field.name}.") if is_dataclass(value) else [f"{prefix}{field.name}"]
     return names
+
+
+def flag_text(value: Any) -> str:
+    """Format the value of a flag as on the command line."""
+    return " ".join(map(str, value)) if isinstance(value, list | tuple) else str(value)

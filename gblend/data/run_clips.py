@@ -113,7 +113,7 @@ def _choose_clips(
     scored = {name: split.clips for name, split in opened.items() if name != "train" and len(split.clips)}
     for name, clips in scored.items():
         require_disjoint(pool, clips, name, fold=config.fold)
-    has_val = _has_labels(scored.get("val"))
+    has_val = "val" in scored and all(labels.null_count < len(labels) for labels in scored["val"].labels.values())
     trains_on_heldout = blend.train_on == "all" and blend.holdout_share == 0.0 and not has_val
     if blend.holdout_share == 0.0 and has_val:
         train, heldout = pool, scored["val"]
@@ -155,10 +155,6 @@ def _choose_clips(
         trains_on_heldout=trains_on_heldout,
         class_counts=class_counts,
     )
-
-
-def _has_labels(clips: ClipIndex | None) -> bool:
-    return clips is not None and all(labels.null_count < len(clips) for labels in clips.labels.values())
 
 
 def choose_heldout(pool: ClipIndex, blend: BlendConfig) -> Bool[np.ndarray, " clips"]:

@@ -27,7 +27,7 @@ from gblend.data.clip_index import resolve_modalities
 from gblend.data.image_reader import ImageReader
 from gblend.data.inputs import flow_to_pixels, require_size, window_spec
 from gblend.data.shard_reader import ClipReader
-from gblend.data.split import choose_clips, label_value, open_split, translate_clips
+from gblend.data.split import choose_clips, label_values, open_split, translate_clips
 from gblend.data.stored_clip import StoredClip
 from gblend.data.stored_clip_dataset import Sample, StoredClipDataset
 from gblend.errors import InputError
@@ -142,12 +142,7 @@ class ClipDataset(Dataset[dict[str, Any]]):
     def labels(self) -> Any:
         """Label of every clip, as an array in the form that the clips have: for samplers and class weights."""
         index, tasks = self._clips.index, self._clips.tasks
-        return single_or_dict(
-            {
-                key: np.array([label_value(label, tasks[key]) for label in column.to_pylist()])
-                for key, column in index.labels.items()
-            }
-        )
+        return single_or_dict({key: label_values(column, tasks[key]) for key, column in index.labels.items()})
 
     @property
     def groups(self) -> tuple[str, ...]:

@@ -27,10 +27,8 @@ from gblend.storage.files import Store, exists
 def lacks_frames(dataset: FinishedDataset, encoder: str, *, fps: float, options: EmbeddingOptions) -> bool:
     """Tell whether an encoder asks for frames that lie between the bursts of a dataset."""
     rgb = dataset.info.features.rgb
-    if not rgb.max_frames or "rgb" not in dataset.info.features.modalities:
-        return False
-    if run_of(encoder):  # It reads the stored frames, as it does when it is evaluated here.
-        return False
+    if not rgb.max_frames or "rgb" not in dataset.info.features.modalities or run_of(encoder):
+        return False  # A run reads the stored frames, as it does when it is evaluated here.
     least = options.frames or usual_frames(encoder)
     is_within = (
         least and least <= max(MIN_FRAMES, rgb.min_frames or 0) and (options.max_frames or least) <= rgb.max_frames

@@ -179,7 +179,8 @@ def sources_of(files: Iterable[Any], *, follow_links: bool = False, tensors: boo
         if remote:
             audio = audio_in_store(root).get(uri) if uri.lower().endswith(VIDEO_EXTENSIONS) else None
         else:
-            audio = _audio_in(folder, _changed_ns(folder)).get(own_name)
+            changed_ns = os.stat(folder).st_mtime_ns if os.access(folder, os.R_OK) and os.path.isdir(folder) else 0
+            audio = _audio_in(folder, changed_ns).get(own_name)
         yield Source(name=name, root=root or "/", uri=uri, audio=audio, follow_links=follow_links)
 
 
@@ -266,10 +267,6 @@ def _audio_in_store(folder: str) -> dict[str, AudioFile]:
         logger.warning(f"note: audio files beside the videos are not looked for: {error}")
         return {}
     return {video: AudioFile(uri=audio) for video, audio in audio_beside(names, names).items()}
-
-
-def _changed_ns(folder: str) -> int:
-    return os.stat(folder).st_mtime_ns if os.access(folder, os.R_OK) and os.path.isdir(folder) else 0
 
 
 @lru_cache(maxsize=16)

@@ -13,8 +13,8 @@ from gblend.inference.prediction_files import NUMBER, TEXT
 from gblend.pipelines.shards.media_digests import of_samples
 from gblend.schemas import Task
 from gblend.schemas.heads import head_name
-from gblend.storage.documents import read_object, write_json
-from gblend.storage.files import exists, is_local
+from gblend.storage.documents import read_optional, write_json
+from gblend.storage.files import is_local
 
 FORMER_KEYS_FILE = "_inputs.json"
 """Keys of the parts that release 0.3.0 wrote without any, by part. So these parts need not be written again."""
@@ -60,7 +60,7 @@ def _sampled_versions(clip: Clip) -> list[str | None]:
 def _former_keys(directory: str, tables: Mapping[str, pa.Table], clips: Sequence[Clip]) -> dict[str, list[str]]:
     """Return the keys of the parts of release 0.3.0 whose clips are unchanged, as the checksum in their name shows."""
     path = f"{directory}/{FORMER_KEYS_FILE}"
-    known = read_object(path) if exists(path) else {}
+    known = read_optional(path)
     unknown = {name: each for name, each in tables.items() if name not in known}
     by_name = {(each.source.name, each.source.start_s, each.source.end_s): each for each in clips} if unknown else {}
     added = {}

@@ -130,17 +130,14 @@ def join_members(
         more, network = second
         fit_again(linear, more, linear_config, fits)
         load_members(model, regression=regression_layer(linear), network=network)
-    if config.missing == "zero" and 0 < len(audio := _embeddings_of_audio(data)) < len(data.modalities):
+    encoders = {} if data.inputs is None else data.inputs.encoders
+    audio = [name for name, source in encoders.items() if source.reads in ("waveform", "logmel")]
+    if config.missing == "zero" and 0 < len(audio) < len(data.modalities):
         fits = choose_fits(linear, data, linear_config, val=val, by_loss=True, without=audio)
         if second is not None:
             fit_again(linear, second[0], linear_config, fits)
         parts = [torch.full([cast(int, each.output_dim)], name in audio) for name, each in linear.encoders.items()]
         cast(BothLogits, model.fusion).add_fallback(regression_layer(linear), torch.cat(parts))
-
-
-def _embeddings_of_audio(data: RunData) -> list[str]:
-    encoders = {} if data.inputs is None else data.inputs.encoders
-    return [name for name, source in encoders.items() if source.reads in ("waveform", "logmel")]
 
 
 def _new_member(data: RunData, config: TrainConfig, *, seed: int) -> BlendModel:

@@ -73,7 +73,9 @@ def loss_figure(runs: Sequence[FinishedRun]) -> Figure:
         panels.append(drawn.svg)
     cut = any(is_cut for _, _, is_cut in limits.values())
     note = "Some curves are cut at the top of the panel." if cut else ""
-    return Figure(panels=tuple(panels), note=note, caption=_loss_caption(runs))
+    key = "Dashed lines are training clips, solid lines holdout clips. The circle is the lowest holdout loss."
+    caption = " ".join([key, *filter(None, (_gap_text(runs, task) for task in task_keys(runs)))])
+    return Figure(panels=tuple(panels), note=note, caption=caption)
 
 
 def _loss_limits(curves: Sequence[LossCurve]) -> tuple[float, float, bool]:
@@ -115,11 +117,6 @@ def compared_curves(runs: Sequence[FinishedRun], task: str = "") -> tuple[str, d
         start = f"in {label_of_row(method)}"
     start = f"For {task}, {start}" if task else start[0].upper() + start[1:]
     return start, curves
-
-
-def _loss_caption(runs: Sequence[FinishedRun]) -> str:
-    key = "Dashed lines are training clips, solid lines holdout clips. The circle is the lowest holdout loss."
-    return " ".join([key, *filter(None, (_gap_text(runs, task) for task in task_keys(runs)))])
 
 
 def _gap_text(runs: Sequence[FinishedRun], task: str) -> str:

@@ -41,7 +41,8 @@ def importance(trials: Sequence[Trial], domains: Mapping[int, Mapping[str, Domai
     # Settings that the same trials drew share a forest, because growing one takes seconds.
     for numbers in dict.fromkeys(drawn_by.values()):
         group = [trial for trial in finished if trial.number in numbers]
-        common = [name for name in names if set(drawn_by[name]) >= set(numbers) and _varies(name, group)]
+        drawn = [name for name in names if set(drawn_by[name]) >= set(numbers)]
+        common = [name for name in drawn if len({str(trial.point[name]) for trial in group}) > 1]
         measured = [name for name in common if drawn_by[name] == numbers]
         if len(group) >= MIN_TRIALS and measured and len({trial.objective for trial in group}) > 1:
             group_shares = _variance_shares(group, common, domains, seed)
@@ -59,10 +60,6 @@ def why_no_importance(trials: Sequence[Trial], search: str) -> str:
     if finished < MIN_TRIALS:
         return f"The importance of settings needs {MIN_TRIALS} finished trials, there are {finished}."
     return ""
-
-
-def _varies(name: str, trials: Sequence[Trial]) -> bool:
-    return len({str(trial.point[name]) for trial in trials}) > 1
 
 
 def _variance_shares(

@@ -132,7 +132,7 @@ def advise(table: ComparisonTable, guess: Guess | None) -> Advice:
         method=method,
         scores=() if chosen is None else _shown_scores(table, chosen, method),
         guess=None if guess is None else guess.score,
-        noise=table.known_noise,
+        noise=table.noise if table.noise is not None else table.clips_95 or 0.0,  # One seed has only the latter.
         headline=headline,
         details=details,
     )

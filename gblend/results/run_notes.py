@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
+from gblend.config.dotted_names import flag_text
 from gblend.config.settings import flatten_settings, with_defaults
 from gblend.config.versions import RIVALS
 from gblend.errors import InputError
@@ -124,7 +125,7 @@ def name_by_settings(runs: Sequence[FinishedRun]) -> list[FinishedRun]:
         mine = _settings(run)
         differing = [name for name in mine if any(other.get(name) != mine[name] for other in settings)]
         data = _data_text(run, alike)
-        texts = [*(f"{name} {_text(mine[name])}" for name in differing), *data]
+        texts = [*(f"{name} {flag_text(mine[name])}" for name in differing), *data]
         twins = {
             other.directory
             for other, its in zip(alike, settings, strict=True)
@@ -162,7 +163,3 @@ def _settings(run: FinishedRun) -> dict[str, Any]:
     unread = {f"blend.{name}" for name in METHOD_SETTINGS if not method.reads(name)}
     unread |= set() if method.has_former_variant else {RIVALS}
     return {name: value for name, value in settings.items() if name not in NO_SETTINGS and name not in unread}
-
-
-def _text(value: object) -> str:
-    return " ".join(map(str, value)) if isinstance(value, list) else str(value)

@@ -135,11 +135,6 @@ class ComparisonTable:
         return total_noise(self.seeds_95, self.clips_95)
 
     @property
-    def known_noise(self) -> float:
-        """`noise` as far as it is known: with one seed, that of the clips alone."""
-        return self.noise if self.noise is not None else self.clips_95 or 0.0
-
-    @property
     def comparable(self) -> list[MethodRow]:
         """Methods with a score on val, without those that were scored on fewer clips than others."""
         scored = [row for row in self.rows if math.isfinite(row.val_score) and math.isfinite(self.score(row))]

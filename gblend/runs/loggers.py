@@ -23,8 +23,7 @@ from gblend.runs.event_files import TensorBoard
 from gblend.runs.upgrades import count_wandb_records
 from gblend.schemas.run import EpochRecord, EstimateRecord
 from gblend.schemas.steps import StepRecord
-from gblend.storage.documents import read_json, write_json
-from gblend.storage.files import exists
+from gblend.storage.documents import read_optional, write_json
 
 logger = logging.getLogger(__name__)
 
@@ -64,14 +63,11 @@ class ServiceRunIds:
 
     def get(self, service: str) -> str | None:
         """Return the id of the run at a service; None if it has none yet."""
-        return self._read().get(service)
+        return read_optional(self.path).get(service)
 
     def set(self, service: str, run_id: str) -> None:
         """Store the id of the run at a service."""
-        write_json(self.path, {**self._read(), service: run_id})
-
-    def _read(self) -> dict[str, str]:
-        return read_json(self.path) if exists(self.path) else {}
+        write_json(self.path, {**read_optional(self.path), service: run_id})
 
 
 class MLflow:

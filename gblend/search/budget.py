@@ -6,7 +6,6 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
-from typing import Any
 
 from gblend.config import TrainConfig
 from gblend.methods import RunSpec, find_method, with_needed_runs
@@ -18,8 +17,7 @@ from gblend.search.recipe_spaces import RATE
 from gblend.search.search_config import CUTTING, Search, SearchOptions
 from gblend.search.trial_config import TrialConfig
 from gblend.search.trial_task import shared_config, shared_runs_id
-from gblend.storage.documents import read_object, write_json
-from gblend.storage.files import exists
+from gblend.storage.documents import read_optional, write_json
 
 logger = logging.getLogger(__name__)
 
@@ -125,7 +123,7 @@ class Budget:
 
     def __init__(self, out: str, *, samples: int, limit_s: float | None = None) -> None:
         self._out, self._samples = out, samples
-        self._started_s = time.monotonic() - _read(out).get("seconds", 0.0)
+        self._started_s = time.monotonic() - read_optional(f"{out}/{BUDGET_FILE}").get("seconds", 0.0)
         self.deadline_s = None if limit_s is None else self._started_s + limit_s
         """When the time is over, on the monotonic clock."""
         self.reserved_s = 0.0
@@ -174,8 +172,4 @@ class Budget:
 
 def planned_trials(out: str) -> int:
     """Return the number of trials that the last start of a search asked for; 0 for one of an earlier release."""
-    return _read(out).get("trials", 0)
-
-
-def _read(out: str) -> dict[str, Any]:
-    return read_object(f"{out}/{BUDGET_FILE}") if exists(f"{out}/{BUDGET_FILE}") else {}
+    return read_optional(f"{out}/{BUDGET_FILE}").get("trials", 0)

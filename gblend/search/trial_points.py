@@ -6,6 +6,7 @@ from typing import Any
 
 from gblend.config import TrainConfig
 from gblend.config.custom_code import require_importable
+from gblend.config.dotted_names import flag_text
 from gblend.config.settings import changed_settings, flatten_settings, setting_differences
 from gblend.data.run_data import HOLDOUT_SPLIT
 from gblend.errors import InputError
@@ -138,8 +139,3 @@ def require_not_drawn(search: Search, points: Sequence[Sample], *, recipe: Train
                     f"--{name.replace('_', '-')} {flag_text(flags[name])} would not be used: --space {search.space} "
                     "draws it; leave it out, or search a space that does not draw it"
                 )
-
-
-def flag_text(value: Any) -> str:
-    """Format the value of a flag as on the command line."""
-    return " ".join(map(str, value)) if isinstance(value, list | tuple) else str(value)

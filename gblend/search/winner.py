@@ -12,8 +12,7 @@ from gblend.search.trial_config import BEST_FILE
 from gblend.search.trial_files import RUN_DIRECTORY, load_trials
 from gblend.search.trial_results import Trial, best_so_far, best_trial
 from gblend.search.upgrades import listed_runs
-from gblend.storage.documents import read_object
-from gblend.storage.files import exists
+from gblend.storage.documents import read_optional
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -57,7 +56,7 @@ def read_race(out: str) -> Race | None:
 
 def read_about(out: str) -> dict[str, Any]:
     """Return what ``best.json`` has about the winner and its runs; nothing before there is one."""
-    return read_object(f"{out}/{BEST_FILE}").get("about", {}) if exists(f"{out}/{BEST_FILE}") else {}
+    return read_optional(f"{out}/{BEST_FILE}").get("about", {})
 
 
 def final_runs(out: str, best: Trial | None) -> dict[str, list[str]]:

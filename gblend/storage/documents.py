@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from gblend.errors import InputError
-from gblend.storage.files import read_bytes, write_bytes
+from gblend.storage.files import exists, read_bytes, write_bytes
 
 DAMAGED = "restore it, or delete its directory and repeat the command that wrote it"
 """Hint for a document that cannot be read."""
@@ -78,6 +78,11 @@ def read_object(path: str) -> dict[str, Any]:
     if not isinstance(values, dict):
         raise InputError(f"{path} is damaged: it holds {json.dumps(values)[:20]} instead of an object; {DAMAGED}")
     return values
+
+
+def read_optional(path: str) -> dict[str, Any]:
+    """Read a JSON object. If its file does not exist, it is empty."""
+    return read_object(path) if exists(path) else {}
 
 
 def write_lines(path: str, records: Iterable[Any]) -> None:

@@ -76,7 +76,8 @@ def read_elan(root: Element, *, video: str, what: str, videos: SourceVideos, tie
 
 def _annotation_spans_s(root: Element, *, what: str) -> dict[str, tuple[float, float]]:
     """Return start and end of every annotation that has them. Parts without times share their parent evenly."""
-    tiers = _parents_first(root.findall("TIER"))
+    parents = {tier.get("TIER_ID", ""): tier.get("PARENT_REF", "") for tier in root.findall("TIER")}
+    tiers = sorted(root.findall("TIER"), key=lambda tier: _count_steps(tier.get("TIER_ID", ""), parents))
     slots_s = _time_slots(root, tiers, what=what)
     spans_s: dict[str, tuple[float, float]] = {}
     for tier in tiers:
@@ -102,11 +103,6 @@ def _count_steps(name: str, before: Mapping[str, str]) -> int:
         seen.add(name)
         name = before[name]
     return len(seen)
-
-
-def _parents_first(tiers: Sequence[Element]) -> list[Element]:
-    parents = {tier.get("TIER_ID", ""): tier.get("PARENT_REF", "") for tier in tiers}
-    return sorted(tiers, key=lambda tier: _count_steps(tier.get("TIER_ID", ""), parents))
 
 
 def _slots_of(annotation: Element) -> tuple[str, str]:
