@@ -147,8 +147,9 @@ def resample_means(
     # The variance is computed from deviations, because a difference of large squares would lose precision.
     centre = kept.sum(axis=1) / np.maximum(usable.sum(axis=1), 1)
     deviations = np.where(usable, kept - centre[:, None], 0.0)
-    columns = np.concatenate([usable, deviations, deviations**2]).T  # (clips, 3 heads)
-    sums = np.concatenate([counts @ columns for counts in _draw_counts(clips, resamples, rng, groups)])
+    terms = np.concatenate([usable, deviations, deviations**2])  # (3 heads, clips)
+    # After `@`, the threads of OpenBLAS would spin on all cores, for longer than the whole estimate takes.
+    sums = np.concatenate([np.einsum("rc,tc->rt", each, terms) for each in _draw_counts(clips, resamples, rng, groups)])
     number, first, second = np.split(sums, 3, axis=1)
     with np.errstate(divide="ignore", invalid="ignore"):
         mean = centre + first / number
