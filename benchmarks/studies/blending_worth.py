@@ -17,7 +17,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from itertools import product
 from pathlib import Path
-from statistics import fmean, median
+from statistics import fmean
 
 import matplotlib.figure
 import numpy as np
@@ -48,6 +48,9 @@ STACKED = "equal, stack"
 MIN_GAIN, MAX_TIME = 0.8, 1.2
 """Without probes: the gain relative to that of ``online``, and the CPU time relative to that of ``equal``."""
 
+TIMED_ROUNDS = 15
+"""On a shared machine, five rounds of the same work differ by a fifth."""
+
 Task = Mapping[str, Row]
 """Rows by their titles."""
 
@@ -76,15 +79,16 @@ def resnet_task(dataset: str, out: Path) -> Task:
 
 
 def cpu_times(setup: Setup, rate: float) -> dict[str, float]:
-    """Return the CPU time of a whole run over that of ``equal``: the median of rounds in which methods take turns."""
+    """Return the CPU time of whole runs over that of ``equal``, summed over rounds in which methods take turns."""
     methods = MAIN | {title: method for title, (method, _) in VARIANTS.items()}
-    seconds = {title: list[float]() for title in methods}
+    seconds = dict.fromkeys(methods, 0.0)
     with tempfile.TemporaryDirectory() as out:
-        for seed, (title, method) in product(SEEDS, methods.items()):
+        replace(setup, out=Path(out)).train(EQUAL, rate, [TIMED_ROUNDS])  # The first run imports modules.
+        for seed, (title, method) in product(range(TIMED_ROUNDS), methods.items()):
             started_s = time.process_time()
             replace(setup, out=Path(out)).train(method, rate, [seed])
-            seconds[title].append(time.process_time() - started_s)
-    return {title: median(np.divide(each, seconds[EQUAL]).tolist()) for title, each in seconds.items()} | {STACKED: 1.0}
+            seconds[title] += time.process_time() - started_s
+    return {title: each / seconds[EQUAL] for title, each in seconds.items()} | {STACKED: 1.0}
 
 
 def mean_by_seed(tasks: Sequence[Task], title: str) -> list[float]:
