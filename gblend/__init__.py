@@ -8,7 +8,7 @@ import lazy_loader
 
 from gblend import aliases
 
-__version__ = "0.5.0"
+__version__ = "0.6.0"
 
 _load, __dir__, __all__ = lazy_loader.attach_stub(__name__, __file__)
 
