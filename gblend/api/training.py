@@ -166,9 +166,9 @@ def compare(
         compute: Workers and their resources. Default: one process on the CPU for each run, on all cores.
     """
     require(isinstance(seeds, Iterable), "seeds", "a list of seeds, such as [0, 1, 2] or range(3)", repr(seeds))
-    data, out, seeds = path_text(data), path_text(out), tuple(map(int, seeds))
+    data, out, run_seeds = path_text(data), path_text(out), tuple(map(int, seeds))
     chosen = partial(
-        train_comparison, methods=methods, seeds=seeds, folds=folds, schedule=schedule, init=init, compute=compute
+        train_comparison, methods=methods, seeds=run_seeds, folds=folds, schedule=schedule, init=init, compute=compute
     )
     return chosen(data, config, out=out, save=Comparison.save)
 
