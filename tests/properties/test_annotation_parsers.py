@@ -46,6 +46,7 @@ def save(tmp_path_factory):
     folder = tmp_path_factory.mktemp("annotations")
 
     def write(name, text):
+        (folder / name).unlink(missing_ok=True)  # ext4 waits for the disk when a file is overwritten.
         (folder / name).write_bytes(text.encode())
         return str(folder / name)
 
