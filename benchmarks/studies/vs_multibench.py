@@ -194,7 +194,7 @@ def train_gblend(
             lambda values: predictor(dict(zip(DIMS, values, strict=True)), _all_present(test))[FUSED], test
         ),
         cpu_s=cpu_s,
-        weights=estimates[-1].weights if (estimates := trainer.estimator.estimates) else (),
+        weights=trainer.estimates[-1].weights if trainer.estimates else (),
     )
 
 

@@ -32,7 +32,7 @@ class RunRecorder:
         """Write the records that a resumed run has, and close the logs after the block."""
         with closing(self.trackers):
             # In the order in which they were made: an estimate comes after the epoch from which it holds.
-            self.write(*sorted([*run.history, *run.estimator.estimates], key=lambda record: record.epoch))
+            self.write(*sorted([*run.history, *run.estimates], key=lambda record: record.epoch))
             try:
                 yield
             finally:

@@ -23,9 +23,10 @@ from gblend.runs.progress import Refit, RunStatus
 from gblend.runs.run_scores import best_epoch
 from gblend.runs.step_monitor import StepMonitor
 from gblend.schedule import super_epoch_at
-from gblend.schemas.run import EpochRecord, HeadScore, epoch_record
+from gblend.schemas.run import EpochRecord, EstimateRecord, HeadScore, epoch_record
 from gblend.storage.documents import field_values
 from gblend.training.loop import EpochRange, begin_refit
+from gblend.training.snapshots import LossSnapshot
 from gblend.training.train_state import APPENDED, State, TrainState, with_prefix, without_prefix
 
 
@@ -118,6 +119,11 @@ class RunState:
         return self.measured.records
 
     @property
+    def snapshots(self) -> list[LossSnapshot]:
+        """Losses of the same moments."""
+        return self.measured.snapshots
+
+    @property
     def has_failed(self) -> bool:
         """Whether a divergence has ended the run, or has left no head with a finite loss."""
         losses = (score.loss_nats for score in self.history[-1].train.values())
@@ -135,6 +141,11 @@ class RunState:
         """The current super-epoch, or the next one if none is under way."""
         start, length = super_epoch_at(self.method.super_epochs(self.config), self.train_state.epoch)
         return EpochRange(start_epoch=start, epochs=length)
+
+    @property
+    def estimates(self) -> list[EstimateRecord]:
+        """Estimates of the loss weights so far."""
+        return self.estimator.estimates
 
     @property
     def branch_epochs(self) -> float:

@@ -301,7 +301,7 @@ def _write_run(directory: str, data: RunData, scores: RunScores, trainer: Traine
     save_outputs(f"{directory}/{OUTPUTS_FILE}", by_task)
     if trainer is not None:
         if trainer.method.is_probe:
-            save_snapshots(f"{directory}/{LOSSES_FILE}", trainer.measured.snapshots)
+            save_snapshots(f"{directory}/{LOSSES_FILE}", trainer.snapshots)
         save_checkpoint(trainer.final_model, f"{directory}/{CHECKPOINT_FILE}")
         if trainer.refitted is not None:
             save_checkpoint(trainer.refitted.heads[FUSED], f"{directory}/{REFIT_FILE}")

@@ -92,8 +92,8 @@ class Trainer(RunState):
 
     def decide_weights(self, super_epoch: EpochRange) -> dict[str, float]:
         """Return the loss weights of a super-epoch by head; this may train probes."""
-        known = len(self.estimator.estimates)
-        self.estimator.super_epoch, self.estimator.snapshots = super_epoch, self.measured.snapshots
+        known = len(self.estimates)
+        self.estimator.super_epoch, self.estimator.snapshots = super_epoch, self.snapshots
         heads = self.model.head_names
         decided = self.method.loss_weights(
             SuperEpoch(
@@ -112,7 +112,7 @@ class Trainer(RunState):
                 f"method {self.spec.method}: loss_weights must return a finite weight of at least 0 for each of "
                 f"{', '.join(heads)}, not all 0; got {dict(decided)} after epoch {super_epoch.start_epoch}"
             )
-        if self.recorder is not None and (estimates := self.estimator.estimates[known:]):
+        if self.recorder is not None and (estimates := self.estimates[known:]):
             self.recorder.write(*estimates)
             self.recorder.progress.show_weights(super_epoch, weights)
         return weights

@@ -131,3 +131,15 @@ def test_changed_fixed_weights_need_one_value_per_head():
 def test_a_change_survives_a_round_trip_through_text():
     change = parse_change('3 blend.shrinkage "noise"')
     assert change == parse_change("3 blend.shrinkage noise") == parse_change(str(change))
+
+
+def test_a_callback_reads_the_estimates_and_losses_so_far(tmp_path):
+    seen = []
+
+    def after_epoch(trainer):
+        seen.append((len(trainer.estimates), len(trainer.snapshots)))
+
+    data = replace(tiny_data(train=18, heldout=6), modalities=MODALITIES)
+    run = Runner(data=data, config=config_of("tracked"), data_path="memory", after_epoch=after_epoch)
+    run.run(RunSpec(method="tracked", seed=0), str(tmp_path))
+    assert seen == [(0, 2), (1, 3), (1, 4), (2, 5)]  # Super-epochs of 1, 2 and 1 epochs; the first has equal weights.
