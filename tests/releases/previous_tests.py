@@ -18,7 +18,7 @@ from pathlib import Path
 
 from tests.support.paths import ROOT
 
-PREVIOUS_RELEASE = "9f80c55"
+PREVIOUS_RELEASE = "33c0269"
 
 PACKAGES = ("gblend", "jobs", "pipelines", "schemas")
 

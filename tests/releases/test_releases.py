@@ -25,6 +25,7 @@ FORMATS = {
     "e15f595": 7,
     "a904245": 5,
     "9f80c55": 8,
+    "33c0269": 9,
 }
 CHANGED_DEFAULTS = json.loads((ROOT / "tests/changed_defaults.json").read_text())
 
