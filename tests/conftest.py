@@ -21,7 +21,7 @@ import pytest
 from hypothesis import HealthCheck, Phase, settings
 
 from tests.support.paths import ROOT, SHARED
-from tests.support.type_checks import CHECKED_CLOSURES, check_types
+from tests.support.type_checks import check_types
 
 # Python's own default: the tests start hundreds of processes, and without `__pycache__` each would compile gblend.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
@@ -132,7 +132,6 @@ def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
     Else they would take longer, and other ways through the code, after a test that has started it in this process.
     This also applies the marks ``report`` and ``in_process``, to the test and to the fixtures that it is first to use.
     """
-    CHECKED_CLOSURES.clear()
     with pytest.MonkeyPatch.context() as patch:
         if "ray_session" not in getattr(item, "fixturenames", ()):
             patch.setattr("gblend.process.machine_limits.sys", SimpleNamespace(modules={}))

@@ -6,12 +6,10 @@ the modules that need it.
 
 import os
 from pathlib import Path
-from types import FunctionType
 
 from beartype import BeartypeConf
-from beartype._decor import decorcache
 from beartype.claw import beartype_package
-from jaxtyping import _decorator, install_import_hook
+from jaxtyping import install_import_hook
 
 from tests.support.paths import ROOT
 
@@ -28,31 +26,10 @@ BEARTYPE = BeartypeConf(
 )
 
 
-CHECKED_CLOSURES = set()
-"""Names of the nested functions that the current test has defined."""
-
-
-def skip_repeated_closures(decorate):
-    """Check a nested function only where a test first defines it, because each definition compiles its checks anew."""
-
-    def decorate_once(*arguments, **options):
-        function = arguments[0] if arguments else None
-        if isinstance(function, FunctionType) and "<locals>" in function.__qualname__:
-            key = decorate, function.__module__, function.__qualname__
-            if key in CHECKED_CLOSURES:
-                return function
-            CHECKED_CLOSURES.add(key)
-        return decorate(*arguments, **options)
-
-    return decorate_once
-
-
 def check_types() -> None:
     """Check all modules of gblend that are imported from now on, in this process."""
     folders = os.walk(ROOT / "gblend", followlinks=True)  # Three of them are links.
     files = [Path(folder, name) for folder, _, names in folders for name in names if name.endswith(".py")]
     with_axes = [file.relative_to(ROOT).with_suffix("") for file in files if "jaxtyping" in file.read_text()]
-    decorcache.beartype_object = skip_repeated_closures(decorcache.beartype_object)
-    _decorator.jaxtyped = skip_repeated_closures(_decorator.jaxtyped)
     install_import_hook([*ACTORS, *(".".join(module.parts) for module in with_axes)], "beartype.beartype")
     beartype_package("gblend", conf=BEARTYPE)
