@@ -83,13 +83,17 @@ def attempt_row(attempts: Any, name: str, *, claim: str | None = None) -> Iterat
         if begun > MAX_ATTEMPTS:
             raise DeadlyRowError(f"its worker died {MAX_ATTEMPTS} times, mostly for lack of memory")
         # A node that comes back has seconds until it ends itself, in which it must not oust its successor.
-        here = ray.get_runtime_context().get_node_id() if earlier else None
-        if here and not any(node["Alive"] for node in ray.nodes() if node["NodeID"] == here):
+        if earlier and not _is_node_alive():
             raise JobError(f"Ray has given up {node_name()}")
         for each in earlier:
             revoke(each)
         with writing_as(owner):
             yield
+
+
+def _is_node_alive() -> bool:
+    node_id = ray.get_runtime_context().get_node_id()
+    return any(node["Alive"] for node in ray.nodes() if node["NodeID"] == node_id)
 
 
 def require_same_media(attempts: Any, media: Mapping[str, Mapping[str, str]]) -> None:

@@ -72,10 +72,13 @@ def table_of_arrays(features: Mapping[str, Any], labels: Any, *, groups: Any, sp
     clips = next(iter(lengths.values()))
     ids = [f"{number:0{len(str(clips - 1))}}" for number in range(clips)]  # Sorted as text, they keep their order.
     if splits is None:
-        first, groups = next(iter(columns.values())), given.get("group", pa.array(ids)).to_pylist()
-        classes = [""] * len(first) if pa.types.is_list(first.type) else [str(each) for each in first.to_pylist()]
-        given["split"] = pa.array(draw_splits(classes, [*map(str, groups)], val=VAL, test=TEST, seed=seed))
+        given["split"] = _drawn_splits(next(iter(columns.values())), given.get("group", pa.array(ids)), seed)
     return pa.table({"id": ids, **given, **columns, **tensors})
+
+
+def _drawn_splits(labels: pa.Array, groups: pa.Array, seed: int) -> pa.Array:
+    classes = [""] * len(labels) if pa.types.is_list(labels.type) else [str(each) for each in labels.to_pylist()]
+    return pa.array(draw_splits(classes, [str(each) for each in groups.to_pylist()], val=VAL, test=TEST, seed=seed))
 
 
 def _as_numpy(values: Any) -> Any:

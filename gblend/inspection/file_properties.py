@@ -44,10 +44,9 @@ def file_properties(
     """Return what `read_contents` tells, and what the files state if they are local. Others would need a download."""
     has_rgb, has_audio, is_silent = (contents[name].to_numpy() for name in ("has_rgb", "has_audio", "silent"))
     is_audible = has_audio & ~(is_silent & has_rgb)  # Among audio files, silence may be a class.
-    kinds = ("video or audio", "only an image")
     found = [
         length_property(contents),
-        FileProperty(name="kind of file", values=1.0 * _are_images(contents), format=lambda at: kinds[bool(at)]),
+        FileProperty(name="kind of file", values=1.0 * _are_images(contents), format=_kind_text),
         FileProperty(name="presence of audio", values=1.0 * is_audible, format=lambda has: "audio" if has else "none"),
     ]
     if not videos or not Store(videos).is_local:
@@ -73,6 +72,10 @@ def file_properties(
 def _measure(decoder: DecoderClient, videos: Store, uri: str) -> VideoLength:
     """Measure the file of a stored clip. If it lies behind a link, the user has allowed that."""
     return decoder.measure(uri, videos.root, follow_links=True)
+
+
+def _kind_text(is_image: float) -> str:
+    return "only an image" if is_image else "video or audio"
 
 
 def _resolution(file: VideoLength, is_portrait: bool) -> float:
