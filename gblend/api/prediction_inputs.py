@@ -49,14 +49,14 @@ def open_inputs(
     if isinstance(given, list | tuple) and len(given) == 1 and _is_table_file(given[0]):
         (given,) = given
     is_records = isinstance(given, list | tuple) and bool(given) and all(isinstance(row, Mapping) for row in given)
+    reader = _TableReader(trained=trained, limits=limits, follow_links=follow_links)
     if isinstance(given, Manifest):
-        root = videos or given.videos
-        inputs = _of_table(given.table, trained, root, "the manifest", limits, follow_links, is_matched=True)
+        inputs = reader.of_table(given.table, videos or given.videos, "the manifest", is_matched=True)
     elif _is_table_file(given):
-        inputs = _of_table_file(absolute(given), trained, videos, limits, follow_links)
+        inputs = reader.of_file(absolute(given), videos)
     elif is_records or hasattr(given, "columns") or isinstance(given, pa.RecordBatch):
         table = given if isinstance(given, pa.Table) else as_arrow(given)
-        inputs = _of_table(table, trained, videos, "the table", limits, follow_links)
+        inputs = reader.of_table(table, videos, "the table")
     elif videos:
         raise InputError("videos (--videos) is the root of the paths in a table or a manifest; leave it out")
     elif isinstance(given, Mapping) or _is_numbers(given):
@@ -125,61 +125,45 @@ def _has_features(schema: pa.Schema, trained: TrainedNetwork, what: str) -> bool
     return False
 
 
-def _of_table_file(
-    path: str, trained: TrainedNetwork, videos: PathLike | None, limits: DecodeLimits, follow_links: bool
-) -> Inputs:
-    if is_table(path):  # JSON has no features.
-        with open_table(path) as file:
-            if not videos and _has_features(file.schema, trained, path):
-                if find_column(file.schema, "id") is not None:
-                    features = FeatureTable(path, limits)  # It may be larger than the memory.
-                    return Inputs(features=clips_of_table(features, features.clips), total=len(features.clips))
-                batches = [*file.read([name for name in file.schema.names if name])]
-                table = pa.concat_tables(batches) if batches else file.schema.empty_table()
-                return _of_table(table, trained, None, path, limits, follow_links)
-            if not [*islice(file.read([name for name in file.schema.names if name][:1]), 1)]:
-                return Inputs(total=0)
-    root = videos or path.rpartition("/")[0]
-    return _of_cells(read_cells(path, labelled=False), trained, root, path, limits, follow_links)
+@dataclass(frozen=True, kw_only=True, slots=True)
+class _TableReader:
+    """Reads the clips of a table, which has their paths or their features. ``what`` names it in errors."""
 
+    trained: TrainedNetwork
+    limits: DecodeLimits
+    follow_links: bool
 
-def _of_table(
-    table: pa.Table,
-    trained: TrainedNetwork,
-    videos: PathLike | None,
-    what: str,
-    limits: DecodeLimits,
-    follow_links: bool,
-    *,
-    is_matched: bool = False,
-) -> Inputs:
-    if not table.num_rows:
-        return Inputs(total=0)
-    if not videos and _has_features(table.schema, trained, what):
-        features = open_table_in_memory(table, limits)
-        return Inputs(features=clips_of_table(features, features.clips), total=len(features.clips))
-    return _of_cells(
-        unlabelled_cells(table, what=what), trained, videos, what, limits, follow_links, is_matched=is_matched
-    )
+    def of_file(self, path: str, videos: PathLike | None) -> Inputs:
+        if is_table(path):  # JSON has no features.
+            with open_table(path) as file:
+                if not videos and _has_features(file.schema, self.trained, path):
+                    if find_column(file.schema, "id") is not None:
+                        features = FeatureTable(path, self.limits)  # It may be larger than the memory.
+                        return Inputs(features=clips_of_table(features, features.clips), total=len(features.clips))
+                    batches = [*file.read([name for name in file.schema.names if name])]
+                    table = pa.concat_tables(batches) if batches else file.schema.empty_table()
+                    return self.of_table(table, None, path)
+                if not [*islice(file.read([name for name in file.schema.names if name][:1]), 1)]:
+                    return Inputs(total=0)
+        return self._of_cells(read_cells(path, labelled=False), videos or path.rpartition("/")[0], path)
 
+    def of_table(self, table: pa.Table, videos: PathLike | None, what: str, *, is_matched: bool = False) -> Inputs:
+        if not table.num_rows:
+            return Inputs(total=0)
+        if not videos and _has_features(table.schema, self.trained, what):
+            features = open_table_in_memory(table, self.limits)
+            return Inputs(features=clips_of_table(features, features.clips), total=len(features.clips))
+        return self._of_cells(unlabelled_cells(table, what=what), videos, what, is_matched=is_matched)
 
-def _of_cells(
-    cells: Cells,
-    trained: TrainedNetwork,
-    videos: PathLike | None,
-    what: str,
-    limits: DecodeLimits,
-    follow_links: bool,
-    *,
-    is_matched: bool = False,
-) -> Inputs:
-    encoders = [trained.inputs.encoders.get(name) for name in trained.model.modalities]
-    text = next((each.column for each in encoders if each is not None and each.reads == "text"), "")
-    root = absolute(videos or ".")
-    sources = sources_of_table(
-        cells, videos=root, what=what, text_column=text, follow_links=follow_links, is_matched=is_matched
-    )
-    if is_table(root):  # The paths of such a manifest are the ids of a table of features.
-        _feature_specs(trained)
-        return Inputs(features=clips_of_table(FeatureTable(root, limits), [s.uri for s in sources]), total=len(sources))
-    return Inputs(sources=sources, total=len(sources))
+    def _of_cells(self, cells: Cells, videos: PathLike | None, what: str, *, is_matched: bool = False) -> Inputs:
+        encoders = [self.trained.inputs.encoders.get(name) for name in self.trained.model.modalities]
+        text = next((each.column for each in encoders if each is not None and each.reads == "text"), "")
+        root = absolute(videos or ".")
+        sources = sources_of_table(
+            cells, videos=root, what=what, text_column=text, follow_links=self.follow_links, is_matched=is_matched
+        )
+        if is_table(root):  # The paths of such a manifest are the ids of a table of features.
+            _feature_specs(self.trained)
+            clips = clips_of_table(FeatureTable(root, self.limits), [source.uri for source in sources])
+            return Inputs(features=clips, total=len(sources))
+        return Inputs(sources=sources, total=len(sources))
