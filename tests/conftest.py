@@ -65,6 +65,9 @@ FORKED_IMPORTS = [
 EXPENSIVE = ("ray_session", "undisturbed", "job_server")
 """Fixtures of the session that cost so much that only one of two test processes makes each."""
 
+FIRST_FOLDERS = [ROOT / "tests" / name for name in ("", "releases", "properties", "pipelines", "jobs")]
+"""They have the longest files, which one test process would otherwise still run when the other has finished."""
+
 JOB_SERVER = ExitStack()
 """Ends the cluster of `job_server`, which takes a seventh of a core while it is idle."""
 
@@ -101,14 +104,14 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: Any) -> Any:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Mark tests that need Ray or a server as slow, and put what takes longest first.
 
-    So several test processes end at about the same time. The files at the top run whole pages of the manual.
+    So several test processes end at about the same time.
     """
     for item in items:
         if not {*EXPENSIVE, "s3_server"}.isdisjoint(getattr(item, "fixturenames", ())):
             item.add_marker(pytest.mark.slow)
     if hasattr(config, "workerinput"):
-        order = [*EXPENSIVE, "slow", ""]
-        items.sort(key=lambda item: (order.index(kind_of(item.path)), item.path.parent != ROOT / "tests"))
+        kinds, folders = [*EXPENSIVE, "slow", ""], {folder: at for at, folder in enumerate(FIRST_FOLDERS)}
+        items.sort(key=lambda item: (kinds.index(kind_of(item.path)), folders.get(item.path.parent, len(folders))))
 
 
 @pytest.hookimpl(wrapper=True)
@@ -130,7 +133,8 @@ def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
     """Let jobs of tests that do not ask for the cluster work on this machine alone, as where nobody has started one.
 
     Else they would take longer, and other ways through the code, after a test that has started it in this process.
-    This also applies the marks ``report`` and ``in_process``, to the test and to the fixtures that it is first to use.
+    This also applies the marks ``report``, ``in_process`` and ``real_decoders``, to the test and to the fixtures that
+    it is first to use.
     """
     with pytest.MonkeyPatch.context() as patch:
         if "ray_session" not in getattr(item, "fixturenames", ()):
@@ -138,6 +142,10 @@ def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
         if not item.get_closest_marker("report"):
             for module in ("training", "comparison"):
                 patch.setattr(f"gblend.api.{module}.update_report", lambda *_, **__: None)
+        if not item.get_closest_marker("real_decoders"):
+            from tests.support.forked_decoder import FORKED
+
+            patch.setattr("gblend.pipelines.decoding.subprocess_pipe.subprocess", FORKED)
         if item.get_closest_marker("in_process"):
             from gblend.workers import train_runs
 

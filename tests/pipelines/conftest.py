@@ -1,24 +1,14 @@
-"""Preprocessing of small videos in the test process, with forked decoders."""
+"""Preprocessing of small videos in the test process."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 
 import pytest
 
-from gblend.pipelines.decoding import subprocess_pipe
-from tests.support.forked_decoder import FORKED
 from tests.support.one_process import write_in_one_process
 from tests.support.paths import SHARED
 from tests.support.small_jobs import write_videos
 
 ANNOTATIONS = SHARED / "fixtures" / "annotations"
-
-
-@pytest.fixture(scope="module", autouse=True)
-def forked_decoders(fork_server: None) -> Iterator[None]:
-    """Only for the files of this folder: tests elsewhere count the real decoder processes."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(subprocess_pipe, "subprocess", FORKED)
-        yield
 
 
 @pytest.fixture

@@ -1,6 +1,7 @@
-"""Decoder processes that are forked, because each new interpreter would import PyTorch again.
+"""Decoder processes that are forked, because each new interpreter would import FFmpeg, OpenCV and Arrow again.
 
-They run the same program, and are used in place of `subprocess.Popen`. Jobs on Ray start the real ones.
+They run the same program, and are used in place of `subprocess.Popen`. Jobs on Ray, commands in processes of their own
+and tests with the mark `real_decoders` start the real ones.
 """
 
 import multiprocessing
@@ -12,6 +13,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from gblend.pipelines.decoding import subprocess_main
+from gblend.process.fork_server import fork_server
 
 
 class ForkedDecoder:
@@ -23,11 +25,12 @@ class ForkedDecoder:
         # Connections are the objects whose descriptors multiprocessing can send.
         ends = Connection(requests, writable=False), Connection(results, readable=False)
         # A forked process has no threads yet, so it can be forked itself. The server does not know it.
-        method = "forkserver" if multiprocessing.parent_process() is None else "fork"
+        is_forked = multiprocessing.parent_process() is not None
+        context = multiprocessing.get_context("fork") if is_forked else fork_server("decoding")
         # A fork copies the other ends too. With them open, it would not notice that this process was killed.
-        copied = () if method == "forkserver" else (stdin, stdout)
+        copied = (stdin, stdout) if is_forked else ()
         arguments = (*ends, environment, copied)
-        self._process = multiprocessing.get_context(method).Process(target=run, args=arguments, daemon=True)
+        self._process = context.Process(target=run, args=arguments, daemon=True)
         self._process.start()
         self.pid = self._process.pid
         for end in ends:

@@ -23,7 +23,7 @@ from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Any
 
-IMPORTED_BY_RAY = ("pandas", "requests")
+IMPORTED_BY_RAY = ("filelock", "jsonschema", "pandas", "pydantic.main", "requests", "rich.table", "wcwidth", "yaml")
 """What takes most of the time when Ray is imported."""
 
 LIBRARIES = ("cv2", "pyarrow.dataset", "pyarrow.parquet", "s3fs", "torch._dynamo")

@@ -6,6 +6,7 @@ server runs. Every request is one line on stderr.
 
 import socket
 import sys
+from functools import cache
 
 from moto.moto_server.werkzeug_app import DomainDispatcherApplication, MotoRequestHandler, create_backend_app
 from werkzeug.serving import make_server
@@ -15,6 +16,7 @@ def main(descriptor: int) -> None:
     with socket.socket(fileno=descriptor) as listening:
         host, port = listening.getsockname()
         app = DomainDispatcherApplication(create_backend_app)
+        app.get_backend_for_host = cache(app.get_backend_for_host)  # It lists the folders of all services.
         make_server(host, port, app, threaded=True, request_handler=MotoRequestHandler, fd=descriptor).serve_forever()
 
 

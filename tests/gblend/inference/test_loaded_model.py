@@ -22,6 +22,8 @@ from tests.support.media import steady, write_media
 from tests.support.paths import ROOT
 from tests.support.small_classifiers import BLUE, RED, Colours, image, photo_model
 
+pytestmark = pytest.mark.real_decoders
+
 
 def decoders() -> set[int]:
     found = set()
