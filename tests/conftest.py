@@ -142,7 +142,11 @@ def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
         if not item.get_closest_marker("report"):
             for module in ("training", "comparison"):
                 patch.setattr(f"gblend.api.{module}.update_report", lambda *_, **__: None)
-        if not item.get_closest_marker("real_decoders"):
+        if item.get_closest_marker("real_decoders"):
+            from gblend.pipelines.decoding.subprocess_client import shared_decoder
+
+            shared_decoder().close()  # An earlier test may have left a forked one.
+        else:
             from tests.support.forked_decoder import FORKED
 
             patch.setattr("gblend.pipelines.decoding.subprocess_pipe.subprocess", FORKED)

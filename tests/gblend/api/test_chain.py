@@ -110,6 +110,7 @@ def test_a_file_that_fails_has_an_error_and_costs_no_other(run, tone_videos, tmp
         run.predict(tmp_path / "gone.mp4")
 
 
+@pytest.mark.real_decoders
 def test_the_library_prints_nothing_and_leaves_the_process_as_it_was(run, tone_videos, capfd, caplog):
     torch.set_num_threads(3)
     before = (dict(os.environ), torch.get_rng_state().tolist(), list(sys.path))

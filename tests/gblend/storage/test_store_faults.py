@@ -254,6 +254,7 @@ def test_cached_files_need_no_network_and_those_of_pytorch_their_checksum(proxy,
 
 
 @pytest.mark.report
+@pytest.mark.real_decoders
 def test_a_chain_with_signed_links_leaves_no_signature(work, proxy, publish, tmp_path, monkeypatch, capfd):
     def link(key, data=None):
         if data is not None:
