@@ -72,11 +72,12 @@ def decode_by_torchcodec(path: Path, frames: Sequence[int]) -> None:
     )
 
 
-def store(path: Path, features: FeatureSpec) -> None:
+def store(path: Path, features: FeatureSpec) -> EncodedClip:
     """Do all that `preprocess` does for a clip."""
     request = SourceRequest(uri=path.name, clips=(WHOLE,), modalities=features.modalities)
     (result,) = make_clips(request, DecodeJob(videos=str(path.parent), features=features))
     assert isinstance(result.outcome, EncodedClip), result.outcome
+    return result.outcome
 
 
 def cpu_s() -> float:

@@ -16,10 +16,9 @@ import av
 import cv2
 
 from benchmarks.shared.table import table
+from benchmarks.speed.cameras import store
 from gblend.data.image_reader import ImageReader
 from gblend.data.stored_clip import decode_clip_rows
-from gblend.pipelines.decoding.clip_types import ClipRequest, DecodeJob, EncodedClip, SourceRequest
-from gblend.pipelines.features.make_clips import make_clips
 from gblend.schemas.features import FeatureSpec, FlowSpec, RgbSpec
 
 FPS, FRAMES, WIDTH_PX, HEIGHT_PX = 30, 300, 340, 256
@@ -44,18 +43,14 @@ def write_source(video: Path, path: Path) -> Path:
 
 def measure(path: Path, features: FeatureSpec) -> dict[str, float]:
     """Preprocess a clip, and decode windows at every distance from a key frame."""
-    whole = ClipRequest(clip_id="", start_s=None, end_s=None)
-    request = SourceRequest(uri=path.name, clips=(whole,), modalities=features.modalities)
     started_s = time.process_time()
-    (result,) = make_clips(request, DecodeJob(videos=str(path.parent), features=features))
+    rows = {str(name): row for name, row in store(path, features).batches.items()}
     stored_s = time.process_time()
-    assert isinstance(result.outcome, EncodedClip), result.outcome
-    rows = {str(name): row for name, row in result.outcome.batches.items()}
     clip, starts = decode_clip_rows(rows, {}), range(0, 16 * 17, 17)
     for start in starts:
         frames = ImageReader(clip, "rgb", features)
         for at in range(start, start + 32, 2):
-            frames[at]
+            frames[at]  # Indexing decodes the frame.
     return {
         "source, MB": path.stat().st_size / 1e6,
         **{f"{name}, MB": row.nbytes / 1e6 for name, row in rows.items()},
