@@ -67,9 +67,9 @@ def features() -> TrainConfig:
 def paper_r3d50() -> TrainConfig:
     """Train as in the paper's ablations on Kinetics: R3D-50 and ResNet-50, 16 frames of 224 px, SGD, 45 epochs.
 
-    Learning rate, weight decay, warm-up and milestones follow the code that the authors released, because the paper
-    does not state them. A clip takes about 3 GiB of memory in each 3D trunk, so few clips fit on a GPU. An epoch is one
-    window of each clip; docs/guides/kinetics.md has the flags for the authors' epoch of five.
+    Learning rate, weight decay, warm-up, milestones and the pooling after the stem follow the code that the authors
+    released, because the paper does not state them. A clip takes about 1 GiB of memory in each 3D trunk. An epoch is
+    one window of each clip; docs/guides/kinetics.md has the flags for the authors' epoch of five.
     """
     return TrainConfig(
         name="paper-r3d50",
@@ -89,6 +89,7 @@ def paper_r3d50() -> TrainConfig:
             visual_block="r3d",
             visual_depth=50,
             visual_width=64,
+            visual_pooling="max",
             audio_stem="authors",
             audio_depth=50,
             audio_width=64,

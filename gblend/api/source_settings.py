@@ -1,14 +1,17 @@
-"""The settings that a run takes from the one that it starts from (``init``)."""
+"""The settings that a run takes from the one that it starts from (``init``), or from its files of weights."""
 
+import logging
+from dataclasses import replace
 from typing import Any
 
-from gblend.config.model_config import FINE_TUNING
+from gblend.config.model_config import FINE_TUNING, POOLING
 from gblend.config.origins import Origin, TracedConfig
 from gblend.config.settings import flatten_settings, nest_settings, setting_of, with_defaults
 from gblend.data.clip_index import resolve_modalities
 from gblend.errors import InputError
 from gblend.methods import find_method
 from gblend.methods.own_settings import TRAIN_ON
+from gblend.networks.pretrained import trained_pooling
 from gblend.recipes import features
 from gblend.results.run_notes import require_useful
 from gblend.runs.finished_runs import read_run
@@ -20,6 +23,8 @@ from gblend.schemas.features import STORED_MODALITIES
 from gblend.search.trial_config import is_search
 from gblend.search.winner import winner_directory
 from gblend.storage.paths import absolute
+
+logger = logging.getLogger(__name__)
 
 OTHER_ENCODERS = "model.encoders.other"
 
@@ -59,6 +64,25 @@ def with_source_run(
     if not {"rgb", "flow"} & {*modalities} & {*source.model.encoders.pretrained()}:
         del settings["model.encoders.size_px"]
     return traced.set({traced.origin("init"): {"init": path}}).fill(settings, Origin.SOURCE)
+
+
+def with_pooling_of_weights(traced: TracedConfig, begun: dict[str, Any]) -> TracedConfig:
+    """Fill in the pooling that ``model.visual_weights`` were trained with."""
+    model = traced.config.model
+    if model.visual_weights is None or not traced.is_open(POOLING):
+        return traced
+    usual = replace(model, visual_pooling="auto")
+    if begun:
+        return traced.fill({POOLING: begun.get(POOLING, usual.visual_pooling)}, Origin.BEGUN)
+    pooling = trained_pooling(model.visual_weights) or usual.stem_pooling
+    if pooling != model.stem_pooling and trained_pooling(model.visual_weights):
+        logger.info(f"--model.visual-pooling is {pooling}, as in the run of {model.visual_weights}")
+    elif pooling != model.stem_pooling:
+        logger.warning(
+            f"note: {model.visual_weights} has no config.json beside it that tells its pooling, so it gets that of "
+            f"torchvision's models, {pooling}; if it was trained with pooling, add --model.visual-pooling max"
+        )
+    return traced.fill({POOLING: "auto" if pooling == usual.stem_pooling else pooling}, Origin.WEIGHTS)
 
 
 def with_weight_files(traced: TracedConfig) -> TracedConfig:

@@ -31,6 +31,9 @@ Fusion = Literal["concat", "mid", "se-gate", "nl-gate", "lmf", "tokens"]
 Trained = Literal["none", "norms", "last-blocks", "all"]
 """What is trained of a pre-trained model."""
 
+POOLING = "model.visual_pooling"
+"""Pooling has no parameters, so weights fit a network with any value, and only their run knows the right one."""
+
 FINE_TUNING = ("trained", "last_blocks", "learning_rate_factor")
 """Fields of `EncodersConfig` on how pre-trained encoders are trained."""
 
@@ -142,6 +145,9 @@ class ModelConfig:
     visual_grid: int = 1
     """Average the last features over a grid of N x N cells. 1 is global average pooling, as in the paper.
     A finer grid keeps positions, which helps with small frames."""
+    visual_pooling: Literal["auto", "max", "none"] = "auto"
+    """Max pooling after the stem, which halves height and width and saves up to three quarters of the cost.
+    ``auto`` is ``max`` for ``ip_csn``, ``ir_csn`` and ``r2d``, and ``none`` for the others."""
     visual_weights: str | None = None
     """Pre-trained weights of the encoders of frames and flow: a run, or a state dict with torchvision's names."""
     r2plus1d_middle: Literal["convolution", "block"] = "convolution"
@@ -263,6 +269,17 @@ class ModelConfig:
             return self.encoders.applies_to == "loaded"
         is_set = any(getattr(self.encoders, name) != getattr(EncodersConfig(), name) for name in FINE_TUNING)
         return is_set and bool(self.weight_files()) and not self.encoders.pretrained()
+
+    @property
+    def stem_pooling(self) -> Literal["max", "none"]:
+        """What ``visual_pooling`` means for this type of convolutions.
+
+        >>> ModelConfig().stem_pooling, ModelConfig(visual_block="ip_csn").stem_pooling
+        ('none', 'max')
+        """
+        if self.visual_pooling != "auto":
+            return self.visual_pooling
+        return "max" if self.visual_block in ("ip_csn", "ir_csn", "r2d") else "none"
 
     @property
     def visual_kind(self) -> Residual:

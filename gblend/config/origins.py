@@ -17,6 +17,7 @@ class Origin(Enum):
     RECIPE = "your recipe"
     DATASET = "the dataset"
     SOURCE = "--init"
+    WEIGHTS = "--model.visual-weights"
     SCHEDULE = "--schedule"
     HARDWARE = "--gpus"
     USER = "your settings"

@@ -82,6 +82,7 @@ LATER_SETTINGS = (
     "input.mixup_alpha",
     "init",
     "model.encoders.applies_to",
+    "model.visual_pooling",
 )
 """Settings that were added after names of directories had been made from hashes of all settings."""
 

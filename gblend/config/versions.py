@@ -6,17 +6,19 @@
     2   0.2.0: the recipe ``features`` has other models, and V has a limit
     3   the loss of a multi-label task is a sum over classes
     4   ``ogm-ge`` and ``mmpareto`` follow their authors' code, and ``train`` defaults to ``equal``
+    5   ``paper-r3d50`` pools after the stem of its visual encoders
 
 When a default changes what is trained, raise `VERSION` and add the former value to `former_defaults`.
 """
 
 from typing import Any
 
+from gblend.config.model_config import POOLING
 from gblend.config.settings import Settings, flatten_settings, nest_settings
 from gblend.errors import InputError
 from gblend.storage.urls import without_signatures
 
-VERSION = 4
+VERSION = 5
 
 VERSION_KEY = "settings_version"
 
@@ -39,6 +41,9 @@ FEATURES_OF_VERSION_1 = {
     "predict_by": "stack",
 }
 """Settings in which the recipe ``features`` differed from today's."""
+
+SAME_POOLING = ("small-cpu", "demo", "features", "ogm-resnet18")
+"""Recipes whose pooling has not changed. Any other name may hide ``paper-r3d50``."""
 
 
 def version_of(stored: Settings) -> int:
@@ -68,14 +73,17 @@ def former_defaults(version: int, *, recipe: str, has_multi_label: bool) -> dict
         former[MULTI_LABEL_LOSS] = "mean"
     if version < 4:
         former[RIVALS] = "former"
+    if version < 5 and recipe not in SAME_POOLING:
+        former[POOLING] = "auto"
     return former
 
 
 def upgrade_settings(stored: Settings, *, has_multi_label: bool) -> dict[str, Any]:
     """Return stored settings, nested, with their version and all that it implied. Other settings have their defaults.
 
-    >>> upgrade_settings({"name": "doc", "blend": {"probe_pass": "spread"}}, has_multi_label=False)
-    {'name': 'doc', 'blend': {'holdout_max_clips': 0, 'rivals': 'former'}, 'base_recipe': 'doc', 'settings_version': 1}
+    >>> upgraded = upgrade_settings({"name": "demo", "blend": {"probe_pass": "spread"}}, has_multi_label=False)
+    >>> upgraded["blend"], upgraded["base_recipe"], upgraded["settings_version"]
+    ({'holdout_max_clips': 0, 'rivals': 'former'}, 'demo', 1)
     """
     version, upgraded = version_of(stored), nest_settings(stored)
     flat = flatten_settings(stored)

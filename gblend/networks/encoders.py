@@ -13,7 +13,7 @@ from gblend.config import ModelConfig
 from gblend.config.custom_code import import_callable
 from gblend.errors import InputError
 from gblend.networks.backbones.encoder import PretrainedEncoder, make_pretrained_encoder
-from gblend.networks.pretrained import load_pretrained
+from gblend.networks.pretrained import load_pretrained, warn_of_other_pooling
 from gblend.networks.resnet import Trunk
 from gblend.networks.resnet2d import resnet2d
 from gblend.networks.resnet3d import resnet3d
@@ -88,6 +88,8 @@ def make_encoder(
         trunk, weights = resnet3d(config, in_channels=channels), config.visual_weights
     if weights is not None:
         load_pretrained(trunk, weights, modality=modality)
+        if DIMS[modality] == 3:
+            warn_of_other_pooling(weights, config.stem_pooling)
     return trunk
 
 

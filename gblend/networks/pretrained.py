@@ -9,18 +9,26 @@ The weights can also be a run, or its ``checkpoint.pt``. Then the trunk starts f
 """
 
 import io
+import logging
+import posixpath
 import re
 from collections.abc import Mapping
+from functools import cache
+from typing import Literal
 
 import torch
 from torch import Tensor
 
+from gblend.config import ModelConfig
 from gblend.errors import InputError, shorten
 from gblend.networks.resnet import Trunk
-from gblend.schemas.run import CHECKPOINT_FILE
-from gblend.storage.files import Store, delete, read_bytes
+from gblend.schemas.run import CHECKPOINT_FILE, CONFIG_FILE
+from gblend.storage.documents import read_object
+from gblend.storage.files import Store, delete, exists, read_bytes
 from gblend.storage.urls import WEB, hide_signature
 from gblend.storage.web_cache import cached_download
+
+logger = logging.getLogger(__name__)
 
 CLASSIFIER = "fc."
 """Prefix of the parameters that are ignored."""
@@ -72,6 +80,29 @@ def load_pretrained(trunk: Trunk, path: str, *, modality: str = "rgb") -> None:
             "--init takes from a run"
         )
     trunk.load_state_dict({**expected, **weights})
+
+
+def trained_pooling(path: str) -> Literal["max", "none"] | None:
+    """Return the pooling after the visual stem in a run, or in that of a ``checkpoint.pt``. None for other weights."""
+    path = hide_signature(path).rstrip("/")
+    if path.startswith(WEB):
+        return None
+    folder, name = posixpath.split(path)
+    run = (folder or ".") if name == CHECKPOINT_FILE else path
+    if not exists(f"{run}/{CONFIG_FILE}"):
+        return None
+    model = read_object(f"{run}/{CONFIG_FILE}").get("model", {})
+    return ModelConfig(**{key: model[key] for key in ("visual_block", "visual_pooling") if key in model}).stem_pooling
+
+
+@cache  # A run makes its model several times.
+def warn_of_other_pooling(path: str, pooling: str) -> None:
+    """Warn if the weights of a run are loaded into a trunk with another pooling, which no shape would reveal."""
+    if (trained := trained_pooling(path)) not in (None, pooling):
+        logger.warning(
+            f"warning: {path} was trained with --model.visual-pooling {trained}, and this model has {pooling}; its "
+            "layers then see features of another scale"
+        )
 
 
 def _encoder_of_run(modality: str, state: Mapping[str, Tensor], path: str) -> dict[str, Tensor]:

@@ -9,10 +9,10 @@
     ip_csn     a pointwise convolution before the depthwise one, so that channels interact as often as in r3d
                (Tran et al., ICCV 2019, figure 2)
 
-The stem is a 3x7x7 convolution with stride (1, 2, 2). The CSNs have a pooling layer after it, as in table 1 of their
-paper: the published cost of ip-CSN-152 includes it, that of R3D-50 does not. With it, ip-CSN-152 and ir-CSN-152 have
-the published 108.8 and 96.7 GFLOPs. Every stage after the first halves time, height and width. Average pooling follows
-the last stage.
+The stem is a 3x7x7 convolution with stride (1, 2, 2). ``visual_pooling`` adds 1x3x3 max pooling with the same stride,
+which is ``use_pool1`` in the authors' code (facebookresearch/VMZ). With it, ip-CSN-152 and ir-CSN-152 have the 108.8
+and 96.7 GFLOPs of its model zoo. Every stage after the first halves time, height and width. Average pooling follows the
+last stage.
 
 Channel-separated models are published with bottlenecks only. In the basic blocks of depth 18 and 34, ip_csn replaces
 both convolutions, as in the authors' code. For ir_csn, two depthwise convolutions in a row would never mix channels, so
@@ -94,7 +94,7 @@ def _stem(config: ModelConfig, in_channels: int) -> tuple[nn.Sequential, Size]:
     else:
         layers = [_conv(in_channels, width, (1 if config.visual_block == "r2d" else 3, 7, 7), (1, 2, 2))]
     layers += [nn.BatchNorm3d(width), nn.ReLU(inplace=True)]
-    if config.visual_block in ("ip_csn", "ir_csn", "r2d"):
+    if config.stem_pooling == "max":
         return nn.Sequential(*layers, nn.MaxPool3d((1, 3, 3), (1, 2, 2), (0, 1, 1))), (1, 4, 4)
     return nn.Sequential(*layers), (1, 2, 2)
 

@@ -104,6 +104,9 @@ def describe_start(start: Start, config: TrainConfig, inputs: RunDatasetInfo) ->
     if model.pretrained_modalities:
         rate = f", at {encoders.learning_rate_factor:g} of the learning rate" * (encoders.trained != "none")
         parts.append(f"--model.encoders.trained {encoders.trained}{rate}")
+    trunks = {"rgb", "flow"}.intersection(taken).difference(encoders.paths())
+    if trunks and (before := start.source.config.model.stem_pooling) != config.model.stem_pooling:
+        parts.append(f"the network differs (--model.visual-pooling: {before} there, {config.model.stem_pooling} now)")
     differences = [each for name in taken for each in feature_differences(name, start.source.inputs, inputs)]
     differences += start.source.inputs.other_tone_mapping(taken, inputs.features)
     parts += [f"features differ ({'; '.join(dict.fromkeys(differences))})"] * bool(differences)

@@ -45,7 +45,7 @@ takes most of the time. Both are multiples of `MEASURE_BATCH`."""
 
 MEMORY_PER_INPUT = 200
 """A measurement's batch is divided until a GPU has this many times the bytes of its input. The activations of R3D-50
-then take about a third of the memory."""
+without pooling then take about a third of the memory."""
 
 PIECE_BYTES = 16 << 20
 """Memory of every worker for the outputs of a split, which is measured piece by piece."""
