@@ -21,6 +21,7 @@ from gblend.storage.files import REQUESTS_IN_FLIGHT, Store
 from gblend.storage.open_file import open_file
 from gblend.storage.range_index import block_checksums, is_index_of, make_range_index, parse_range_index
 from gblend.storage.shard_cache import CHUNK_BYTES, DOWNLOAD_ATTEMPTS, ShardCache, StoredFile
+from gblend.storage.signed_ranges import read_range
 from gblend.storage.store_errors import http_status, no_ranges_error
 
 logger = logging.getLogger(__name__)
@@ -83,7 +84,7 @@ class RangeFile:
     def _request(self, start: int, end: int) -> bytes:
         def read(fs: Any, path: str) -> bytes:
             try:
-                data = fs.cat_file(path, start=start, end=end)
+                data = read_range(fs, path, start, end)
             except Exception as error:
                 # Stores reject a range after the end of a file, and no other attempt would help.
                 if http_status(error) == 416 or (isinstance(error, OSError) and fs.size(path) != self._file.size):
