@@ -14,7 +14,7 @@ from gblend.errors import InputError
 from gblend.schemas.checks import require, require_number, require_one_of, require_whole
 from gblend.schemas.flow import FlowSpec
 from gblend.schemas.logmel import LogmelSpec
-from gblend.schemas.upgrades import FormatRules, format_rules
+from gblend.schemas.upgrades import FORMER_H264, FormatRules, format_rules
 
 Modality = Literal["rgb", "flow", "logmel"]
 
@@ -26,10 +26,10 @@ StoredModality = Literal["rgb", "flow", "logmel", "waveform"]
 STORED_MODALITIES: tuple[StoredModality, ...] = get_args(StoredModality)
 """All modalities that can be computed from a media file. The waveform is for pre-trained encoders of audio."""
 
-FORMAT_VERSION = 9
+FORMAT_VERSION = 10
 """Format of new datasets. If the same spec gives other values or another layout, raise it and add a format rule."""
 
-READABLE_FORMATS = (3, 4, 5, 8, 9)
+READABLE_FORMATS = (3, 4, 5, 8, 9, 10)
 """Formats that can be read and completed."""
 
 COMPACT_FORMAT = 6
@@ -44,8 +44,16 @@ PAIRS_FORMAT = 7
 SPARSE_FORMAT = 8
 """The same for a directory with bursts or excerpts."""
 
-H264: dict[str, Any] = {"key_frame_interval": 16, "preset": "veryfast", "pixel_format": "yuv420p", "matrix": "bt601"}
-"""Parameters of the codec ``h264``. Every key frame has the stream's headers, and there are no B-frames."""
+H264: dict[str, Any] = {
+    **FORMER_H264,
+    "preset": "superfast",
+    "x264": {"cabac": 0, "no-deblock": 1, "weightp": 0, "mbtree": 1, "rc-lookahead": 16, "aq-strength": 0.8},
+}
+"""Parameters of the codec ``h264``. Every key frame has the stream's headers, and there are no B-frames.
+
+CABAC and the deblocking filter would double the time to decode a window. The macroblock tree, which ``superfast`` turns
+off, gives a CRF the quality that it has with x264's other presets (docs/benchmarks.md).
+"""
 
 MIN_SIDE_PX = 16
 """Optical flow needs frames of this size."""
@@ -220,11 +228,16 @@ class FeatureSpec:
         return format_rules(self.format_version)
 
     @property
+    def h264(self) -> dict[str, Any]:
+        """Parameters of the codec ``h264`` in this format."""
+        return H264 if self.rules.has_fast_h264 else FORMER_H264
+
+    @property
     def directory_format(self) -> int:
         """The oldest format of a dataset directory that can hold these features.
 
         >>> FeatureSpec().directory_format, FeatureSpec(flow=FlowSpec(downscale=4), format_version=5).directory_format
-        (9, 6)
+        (10, 6)
         """
         if self.format_version >= SPARSE_FORMAT or self.is_sparse:
             return max(self.format_version, SPARSE_FORMAT)
@@ -268,7 +281,7 @@ class FeatureSpec:
         if modality == "rgb":
             described["rgb"] = self.rgb.to_json()
             if self.rgb.codec == "h264":
-                described["h264"] = H264
+                described["h264"] = self.h264
         elif modality == "flow":
             # Flow is computed before the frames are encoded, so codec and quality of the frames do not matter.
             described["rgb"] = self.describe_clips()["rgb"]

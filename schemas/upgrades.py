@@ -7,6 +7,9 @@ from typing import Any, Literal
 UNKNOWN = ("", sha256().hexdigest())
 """Checksums that earlier versions wrote for functions and for models without weights, whatever their code."""
 
+FORMER_H264 = {"key_frame_interval": 16, "preset": "veryfast", "pixel_format": "yuv420p", "matrix": "bt601"}
+"""Parameters of the codec ``h264`` up to format 9."""
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class FormatRules:
@@ -30,6 +33,8 @@ class FormatRules:
     tone_mapping: Literal["none", "clip", "bt2390"]
     """How HDR video becomes SDR (`gblend.pipelines.decoding.hdr`)."""
     converts_hdr_images: bool
+    has_fast_h264: bool
+    """Otherwise, it has `FORMER_H264`."""
 
 
 def format_rules(version: int) -> FormatRules:
@@ -45,6 +50,7 @@ def format_rules(version: int) -> FormatRules:
         is_kept_by_redo=version >= 5,
         tone_mapping="bt2390" if version >= 9 else "clip" if version == 8 else "none",
         converts_hdr_images=version >= 9,
+        has_fast_h264=version >= 10,
     )
 
 

@@ -12,6 +12,8 @@
             image_reader.py         JPEG, H.264 or raw bytes to arrays
           choose_window.py          the window: a random one, or the central one (windows.py has its indices)
           inputs.py                 the arrays of the window, which `to_inputs` converts to floats on the device
+            crops.py                its frames and flow fields
+        batch_slots.py              hands the batch of a loader process to its worker
 
 ``folds.py`` draws the folds of a cross-validation. `gblend.runs` has the way from there to a step.
 """

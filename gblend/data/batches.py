@@ -7,6 +7,7 @@ workers and loader processes nor on earlier measurements.
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import accumulate, pairwise
+from typing import Any
 
 import numpy as np
 import torch
@@ -48,11 +49,11 @@ class Batch:
         if count == 1:
             return [self]
         ends = accumulate(len(part) for part in self.position.tensor_split(count))
-        return [self._each(lambda values, part=slice(*span): values[part]) for span in pairwise([0, *ends])]
+        return [self.map(lambda values, part=slice(*span): values[part]) for span in pairwise([0, *ends])]
 
     def pin_memory(self) -> "Batch":
         """Copy the batch to pinned memory, which speeds up transfers to a GPU. PyTorch's `DataLoader` calls this."""
-        return self._each(Tensor.pin_memory)
+        return self.map(Tensor.pin_memory)
 
     def to(self, device: torch.device) -> "Batch":
         """Copy the batch to a device, except ``present``.
@@ -60,10 +61,11 @@ class Batch:
         The CPU reads ``present`` to decide what to compute (`gblend.networks.model.BlendModel.forward`). Copies from
         pinned memory are asynchronous.
         """
-        moved = replace(self, present={})._each(lambda values: values.to(device, non_blocking=True))
+        moved = replace(self, present={}).map(lambda values: values.to(device, non_blocking=True))
         return replace(moved, present=self.present)
 
-    def _each(self, function: Callable[[Tensor], Tensor]) -> "Batch":
+    def map(self, function: Callable[[Any], Any]) -> "Batch":
+        """Apply a function to every tensor."""
         mapped = {name: {key: function(values) for key, values in getattr(self, name).items()} for name in _DICT_FIELDS}
         return Batch(position=function(self.position), enlarged=function(self.enlarged), **mapped)
 
@@ -182,10 +184,18 @@ def upcoming(batches: Sequence[BatchIndex], at: int, *, processes: int = 1) -> S
     return batches[at + processes : at + BATCHES_AHEAD * processes + 1 : processes]
 
 
-def read_batch(data: WindowDataset, index: BatchIndex, ahead: Sequence[BatchIndex] = ()) -> Batch:
-    """Read the clips of a batch in this process. ``ahead`` are the batches that it reads next (`upcoming`)."""
+def read_batch(
+    data: WindowDataset,
+    index: BatchIndex,
+    ahead: Sequence[BatchIndex] = (),
+    out: Mapping[str, np.ndarray] | None = None,
+) -> Batch:
+    """Read the clips of a batch in this process. ``ahead`` are the batches that it reads next (`upcoming`).
+
+    For ``out``, see `StoredClipDataset.stacked`.
+    """
     if isinstance(data, StoredClipDataset):
-        stacked = data.stacked(index, ahead)
+        stacked = data.stacked(index, ahead, out)
     else:
         stacked = _stack([data[window] for window in window_indices(index)])
     count = len(stacked["position"])

@@ -22,8 +22,9 @@ from jaxtyping import Float32, Int
 
 from gblend.config import InputConfig
 from gblend.data.clip_index import ClipIndex, clip_numbers, require_file
+from gblend.data.crops import resize, scaled_size
 from gblend.data.image_reader import ImageReader
-from gblend.data.inputs import custom_inputs, resize, scaled_size, stretch
+from gblend.data.inputs import custom_inputs, stretch
 from gblend.data.stored_clip import Encoded, StoredClip
 from gblend.schemas import DatasetInfo, FeatureSpec, TensorSpec, feature_file
 from gblend.schemas.layout import DATASET_FILE

@@ -1,7 +1,7 @@
 """Decodes the stored frames and flow images of a clip, whatever their codec, to arrays in the size of a frame."""
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING, Literal, TypeVar
 
 import cv2
 import numpy as np
@@ -11,13 +11,18 @@ from gblend.errors import InputError
 from gblend.schemas import FeatureSpec
 
 if TYPE_CHECKING:
-    from gblend.storage.h264 import H264Decoder
+    from gblend.storage.h264 import H264Decoder, Planes
+
+Image = TypeVar("Image")
+
+WHOLE = slice(None)
 
 
 class ImageReader:
     """The images of one modality of a clip: uint8 (height, width, 3) for ``rgb``, (2, height, width) for ``flow``.
 
     An H.264 frame needs those before it, back to a key frame. So use one reader for all images, in ascending order.
+    Indexing has two steps, which windows take apart: `decode`, and then `pixels` or `field`.
     """
 
     def __init__(self, clip: StoredClip, modality: Literal["rgb", "flow"], spec: FeatureSpec) -> None:
@@ -33,18 +38,32 @@ class ImageReader:
         return (self[at] for at in range(len(self)))
 
     def __getitem__(self, at: int) -> np.ndarray:
-        return self._frame(at) if self._modality == "rgb" else self._flow(at)
+        decoded = self.decode(at)
+        return np.ascontiguousarray(self.pixels(decoded)) if self._modality == "rgb" else self.field(decoded)
 
-    def _frame(self, at: int) -> np.ndarray:
-        codec = self._spec.rgb.codec
-        image = self._h264_frame(at) if codec == "h264" else self._image(at, codec, cv2.IMREAD_COLOR_RGB)
-        return image.reshape(self._height, self._width, 3)
+    def decode(self, at: int) -> "np.ndarray | Planes":
+        """Return an image as its codec gives it."""
+        if self._modality == "flow":
+            size = self._spec.flow.stored_size(self._height, self._width)
+            return self._image(at, self._spec.flow.codec, cv2.IMREAD_GRAYSCALE).reshape(2, *size)
+        if (codec := self._spec.rgb.codec) != "h264":
+            return self._image(at, codec, cv2.IMREAD_COLOR_RGB).reshape(self._height, self._width, 3)
+        if self._h264 is None:
+            from gblend.storage.h264 import H264Decoder  # Loaders of other datasets need not load FFmpeg.
 
-    def _flow(self, at: int) -> np.ndarray:
-        flow = self._spec.flow
-        stored_size = flow.stored_size(self._height, self._width)
-        levels = self._image(at, flow.codec, cv2.IMREAD_GRAYSCALE).reshape(2, *stored_size)
-        if flow.downscale == 1:
+            self._h264 = H264Decoder(self._images)
+        return _require_decoded(self._h264.planes(at))
+
+    def pixels(self, frame: "np.ndarray | Planes", rows: slice = WHOLE, columns: slice = WHOLE) -> np.ndarray:
+        """Return a part of a decoded frame as red, green, blue. Of H.264, only this part is converted."""
+        if isinstance(frame, np.ndarray):
+            return frame[rows, columns]
+        return frame.to_rgb(range(self._height)[rows], range(self._width)[columns])
+
+    def field(self, levels: "np.ndarray | Planes") -> np.ndarray:
+        """Return a decoded flow image in the size of a frame."""
+        assert isinstance(levels, np.ndarray)
+        if self._spec.flow.downscale == 1:
             return levels
         return np.stack([cv2.resize(component, (self._width, self._height)) for component in levels])
 
@@ -52,15 +71,8 @@ class ImageReader:
         data = np.frombuffer(self._images[at], dtype=np.uint8)
         return data if codec == "raw" else _require_decoded(cv2.imdecode(data, mode))
 
-    def _h264_frame(self, at: int) -> np.ndarray:
-        if self._h264 is None:
-            from gblend.storage.h264 import H264Decoder  # Loaders of other datasets need not load FFmpeg.
 
-            self._h264 = H264Decoder(self._images, height=self._height, width=self._width)
-        return _require_decoded(self._h264.frame(at))
-
-
-def _require_decoded(image: np.ndarray | None) -> np.ndarray:
+def _require_decoded(image: Image | None) -> Image:
     if image is None:
         raise InputError(
             "a stored image cannot be decoded: the shard is damaged; delete it and rerun `gblend preprocess`"

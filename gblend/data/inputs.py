@@ -1,4 +1,4 @@
-"""Model inputs from stored clips: decode the images of a window, scale, crop and mirror them, and normalize them.
+"""Model inputs from stored clips: cut the arrays of a window, and normalize them.
 
 Frames stay uint8 and flow stays quantised until they are on the device, so that less data is moved. `to_inputs` then
 converts whole batches to floats.
@@ -7,18 +7,16 @@ converts whole batches to floats.
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Any, Literal, TypeVar
+from typing import Any, TypeVar
 
-import cv2
 import numpy as np
 import torch
 from jaxtyping import Float, Float32
 from torch import Tensor
 
 from gblend.config import InputConfig
-from gblend.data.choose_window import Window, apply_masks, cut_audio, window_frames, window_mel_positions
-from gblend.data.image_reader import ImageReader
-from gblend.data.resized_crop import Box
+from gblend.data.choose_window import Window, apply_masks, cut_audio, window_mel_positions
+from gblend.data.crops import crops_shape, cut_images, short_side_px
 from gblend.data.stored_clip import StoredClip
 from gblend.data.transforms import transform_window
 from gblend.data.windows import mel_window
@@ -39,12 +37,13 @@ def cut_window(
     modalities: tuple[str, ...],
     *,
     columns: Mapping[str, TensorSpec] | None = None,
+    out: Mapping[str, np.ndarray] | None = None,
 ) -> dict[str, np.ndarray]:
     """Return the arrays of a window per modality. One that the clip lacks is zero.
 
     ``rgb`` is uint8 (frames, crop, crop, 3), ``flow`` uint8 (frames, 2, crop, crop), quantised, ``logmel`` float32
     (mel_frames, mels), and ``waveform`` float32 (1, samples). ``columns`` has the specs of custom modalities, whose
-    tensors do not depend on the window (`custom_input`).
+    tensors do not depend on the window (`custom_input`). With ``out``, the arrays are written into those.
     """
     arrays: dict[str, np.ndarray] = {}
     for modality in modalities:
@@ -57,11 +56,18 @@ def cut_window(
         elif modality == "waveform":
             arrays[modality] = cut_audio(clip, window, config, spec)[None]
         else:
-            arrays[modality] = _cut_images(clip, "rgb" if modality == "rgb" else "flow", window, config, spec)
+            visual = "rgb" if modality == "rgb" else "flow"
+            arrays[modality] = np.empty(crops_shape(visual, config), np.uint8) if out is None else out[modality]
+            cut_images(clip, visual, window, config, spec, arrays[modality])
         if transform is not None:
             bound_px = window_spec(spec, config).flow.bound_px * enlargement(window, spec, config)
             arrays[modality] = np.ascontiguousarray(_transformed(arrays[modality], modality, transform, bound_px))
-    return arrays
+    if out is None:
+        return arrays
+    for modality, values in arrays.items():
+        if values is not out[modality]:
+            out[modality][:] = values
+    return dict(out)
 
 
 def _transform_of(modality: str, window: Window, config: InputConfig) -> Transform | None:
@@ -169,7 +175,7 @@ def window_spec(spec: FeatureSpec, config: InputConfig) -> FeatureSpec:
     >>> FeatureSpec().flow.bound_px, small.flow.bound_px
     (20.0, 10.0)
     """
-    scale = _short_side_px(_stored_px(spec), config, None) / _stored_px(spec)
+    scale = short_side_px(_stored_px(spec), config, None) / _stored_px(spec)
     return replace(spec, flow=replace(spec.flow, bound_px=spec.flow.bound_px * scale))
 
 
@@ -180,7 +186,7 @@ def enlargement(window: Window, spec: FeatureSpec, config: InputConfig) -> float
     >>> enlargement(window, FeatureSpec(), InputConfig(scale_px=64, crop_px=56))
     1.25
     """
-    return _short_side_px(_stored_px(spec), config, window) / _short_side_px(_stored_px(spec), config, None)
+    return short_side_px(_stored_px(spec), config, window) / short_side_px(_stored_px(spec), config, None)
 
 
 def _stored_px(spec: FeatureSpec) -> int:
@@ -255,62 +261,3 @@ def _cut_logmel(clip: StoredClip, window: Window, config: InputConfig, spec: Fea
         bands_width=config.band_masks[1],
         fill=spec.logmel.mean,
     )
-
-
-def _cut_images(
-    clip: StoredClip, modality: Literal["rgb", "flow"], window: Window, config: InputConfig, spec: FeatureSpec
-) -> np.ndarray:
-    """Return the crops of a window's frames or flow fields."""
-    side, is_flow, images = config.crop_px, modality == "flow", ImageReader(clip, modality, spec)
-    shape = (config.frames, 2, side, side) if is_flow else (config.frames, side, side, 3)
-    if not len(images):
-        return np.zeros(shape, dtype=np.uint8)
-    indices = window_frames(window, config, stored=len(images))
-    # All images are decoded first: taking turns with resizing would drive each routine out of the CPU's caches.
-    decoded = {at: images[at] for at in dict.fromkeys(indices.tolist())}
-    planes = [decoded[at] for at in indices.tolist()]
-    if window.boxes:
-        return np.stack([_resized_crop(plane, box, side) for plane, box in zip(planes, window.boxes, strict=True)])
-    if is_flow:
-        planes = [field[component] for field in planes for component in (0, 1)]
-    size = scaled_size(clip.height, clip.width, config, window)
-    top, left = round(window.top * (size[0] - side)), round(window.left * (size[1] - side))
-    is_scaled, area = size != (clip.height, clip.width), np.s_[top : top + side, left : left + side]
-    crops = np.empty(shape, dtype=np.uint8)
-    for plane, target in zip(planes, crops.reshape(-1, side, side) if is_flow else crops, strict=True):
-        crop = (resize(plane, size) if is_scaled else plane)[area]
-        if window.mirrored:
-            cv2.flip(crop, 1, target)  # Several times faster than copying a reversed view.
-        else:
-            target[:] = crop
-    if is_flow and window.mirrored:
-        # Mirroring reverses the sign of horizontal displacements, so level u becomes 255 - u.
-        np.subtract(255, crops[:, 0], out=crops[:, 0])
-    return crops
-
-
-def _resized_crop(frame: np.ndarray, box: Box, side_px: int) -> np.ndarray:
-    crop = resize(frame[box.rows, box.columns], (side_px, side_px))
-    return cv2.flip(crop, 1) if box.mirrored else crop
-
-
-def _short_side_px(stored_px: int, config: InputConfig, window: Window | None) -> int:
-    """Return the length to which the short side of a frame is resized; without a window, that of central windows."""
-    if window is not None and window.short_side_px is not None:
-        return window.short_side_px
-    return config.scale_px if config.scale_px is not None else max(stored_px, config.crop_px)
-
-
-def scaled_size(height: int, width: int, config: InputConfig, window: Window | None) -> tuple[int, int]:
-    """Return the height and width of a frame after resizing for a window; without one, for central windows."""
-    short = _short_side_px(min(height, width), config, window)
-    if short == min(height, width):
-        return height, width
-    ratio = short / min(height, width)
-    return max(config.crop_px, round(height * ratio)), max(config.crop_px, round(width * ratio))
-
-
-def resize(image: np.ndarray, size: tuple[int, int]) -> np.ndarray:
-    """Resize a frame to this height and width."""
-    is_smaller = min(size) < min(image.shape[:2])
-    return cv2.resize(image, size[::-1], interpolation=cv2.INTER_AREA if is_smaller else cv2.INTER_LINEAR)

@@ -6,19 +6,17 @@ a bit.
 
 The processes come from `gblend.process.fork_server`. Each ends when its parent does, even if the parent is killed.
 
-The process that makes a batch also pickles it and moves its tensors to shared memory, because it can still report an
-error. The queue between the processes would pickle the batch in a thread that drops it on an error, for example if
-/dev/shm is full, and the worker would wait forever.
+The process that makes a batch also pickles it (`gblend.data.batch_slots`), because it can still report an error. The
+queue between the processes would pickle the batch in a thread that drops it on an error, for example if /dev/shm is
+full, and the worker would wait forever.
 """
 
 import logging
-import pickle
 import traceback
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
-from multiprocessing.reduction import ForkingPickler
 from typing import cast
 
 import cv2
@@ -27,6 +25,7 @@ import torch
 from torch.utils.data import DataLoader, Dataset
 
 from gblend.config import ComputeConfig
+from gblend.data.batch_slots import BatchSlots, Message
 from gblend.data.batches import Batch, read_batch, upcoming
 from gblend.data.prefetch import Prefetch
 from gblend.data.shard_reader import INDEX_BYTES
@@ -49,8 +48,8 @@ Request = tuple[str, tuple[str, ...], BatchIndex, Sequence[BatchIndex]]
 SAMPLED_WINDOWS = 8
 """Number of windows from which the bytes of an epoch are estimated."""
 
-PREFETCHED_BATCHES, HELD_BATCHES = 2, 2
-"""Batches in shared memory: those of each loader process, and the current and the last one of their worker."""
+PREFETCHED_BATCHES = 2
+"""Batches that each loader process has in shared memory."""
 
 _HINT = "use fewer --loader-processes, or a smaller batch"
 
@@ -138,16 +137,6 @@ class Failure:
         return error
 
 
-class PickledBatch:
-    """A batch that is pickled already. The receiving process gets the batch itself."""
-
-    def __init__(self, batch: Batch) -> None:
-        self._packed = bytes(ForkingPickler.dumps(batch))
-
-    def __reduce__(self) -> tuple[Callable[[bytes], Batch], tuple[bytes]]:
-        return pickle.loads, (self._packed,)
-
-
 def _first_line(error: Exception) -> str:
     return str(error).partition("\n")[0]
 
@@ -197,9 +186,9 @@ class SharedLoader:
     def _fit_processes(self, dataset: StoredClipDataset, indices: Sequence[BatchIndex]) -> int:
         """Shrink the pool until ``/dev/shm`` has room for these batches, and return its size."""
         batch_bytes = dataset.sample_bytes() * max((len(positions) for positions, _ in indices), default=0)
-        needed_bytes = batch_bytes * min(len(indices) + 1, HELD_BATCHES + PREFETCHED_BATCHES * self._processes)
+        needed_bytes = batch_bytes * PREFETCHED_BATCHES * min(len(indices), self._processes)
         if needed_bytes > self._room_bytes:
-            fitting = max(0, int(self._room_bytes / batch_bytes - HELD_BATCHES) // PREFETCHED_BATCHES)
+            fitting = int(self._room_bytes / batch_bytes) // PREFETCHED_BATCHES
             logger.warning(
                 f"warning: {fitting} of {self._settings.processes} loader processes are used, because a batch takes "
                 f"{bytes_text(batch_bytes)}, and /dev/shm has {bytes_text(self._room_bytes)} for those of a worker; "
@@ -254,16 +243,17 @@ class SharedLoader:
             prefetch.close()
 
     def _start(self) -> DataLoader:
+        self._source.slots = BatchSlots(pinned=self._settings.device.type == "cuda")
         return DataLoader(
             cast(Dataset, self._source),
             sampler=self._requests,
-            batch_size=None,  # PyTorch then passes on what it does not know, such as a `PickledBatch`.
+            batch_size=None,  # PyTorch then passes on what it does not know, such as a `Message`.
             num_workers=self._processes,
             prefetch_factor=PREFETCHED_BATCHES,
             persistent_workers=True,
             multiprocessing_context=fork_server("--loader-processes", ["__main__", __name__]),
             worker_init_fn=partial(_initialise_process, defers_sigterm=is_sigterm_deferred()),
-            pin_memory=self._settings.device.type == "cuda",
+            pin_memory=self._source.slots.pinned,
             # Without a generator, a DataLoader draws its base seed from PyTorch's global one.
             generator=torch.Generator().manual_seed(0),
         )
@@ -271,6 +261,9 @@ class SharedLoader:
 
 class _DatasetsByName:
     """All datasets as one, indexed by requests."""
+
+    slots: BatchSlots
+    """Those of the present pool of processes."""
 
     def __init__(self, datasets: Mapping[str, StoredClipDataset]) -> None:
         self._datasets = dict(datasets)
@@ -283,14 +276,16 @@ class _DatasetsByName:
             selection = self._selections[name, modalities] = self._datasets[name].select_modalities(modalities)
         return selection
 
-    def __getitem__(self, request: Request) -> PickledBatch | Failure:
+    def __getitem__(self, request: Request) -> Message | Failure:
         name, modalities, index, ahead = request
+        dataset = self.select(name, modalities)
         try:
-            batch = read_batch(self.select(name, modalities), index, ahead)
-        except Exception as error:
-            return Failure.of(error)
-        try:
-            return PickledBatch(batch)
+            slot = self.slots.take(dataset.batch_layout(len(index[0])))
+            try:
+                batch = read_batch(dataset, index, ahead, slot.arrays())
+            except Exception as error:
+                return Failure.of(error)
+            return slot.message(batch, on_error=Failure.of)
         except (RuntimeError, OSError) as error:
             line = f"a batch could not be handed over ({_first_line(error)}): mostly for lack of room in /dev/shm"
             return Failure(line=f"{line}; {_HINT}", trace=traceback.format_exc(), of_the_user=False)

@@ -5,6 +5,7 @@ process reads it, or when.
 """
 
 import copy
+import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from dataclasses import replace
@@ -39,6 +40,9 @@ BatchIndex = tuple[Sequence[int], tuple[int, ...] | None]
 
 Feed = Callable[[tuple[str, ...], Sequence[BatchIndex]], Iterator[Any]]
 """Maps modalities and the indices of batches to batches (`gblend.data.batches.Batch`)."""
+
+Layout = Mapping[str, tuple[tuple[int, ...], np.dtype]]
+"""Shape and type of the array of each modality."""
 
 _Request = tuple[tuple[WindowIndex, ...], tuple[str, ...]]
 """Windows of one clip, and the modalities to read for them."""
@@ -110,6 +114,7 @@ class StoredClipDataset(Dataset):
         self.columns = columns
         self._memory = memory
         self._inputs: dict[str, np.ndarray | None] = {}
+        self._layout: dict[str, tuple[tuple[int, ...], np.dtype]] = {}
         self._last: tuple[tuple[int, tuple[str, ...]], StoredClip, StoredClip] | None = None
         self._requested: dict[_Request, Future[StoredClip]] = {}
         self._set_clips(index, tasks)
@@ -123,7 +128,7 @@ class StoredClipDataset(Dataset):
 
     def __getstate__(self) -> dict:
         """Leave out what a copy, or another process, reads by itself."""
-        return {**self.__dict__, "_last": None, "_inputs": {}, "_requested": {}}
+        return {**self.__dict__, "_last": None, "_inputs": {}, "_layout": {}, "_requested": {}}
 
     def select_modalities(self, modalities: tuple[str, ...]) -> "StoredClipDataset":
         """Return a dataset that decodes only these modalities. Its windows lie where those of the full dataset do."""
@@ -177,10 +182,13 @@ class StoredClipDataset(Dataset):
             for (position, _), window in zip(indices, self._cut_all(indices, self.modalities), strict=True)
         ]
 
-    def stacked(self, batch: BatchIndex, upcoming: Sequence[BatchIndex] = ()) -> Sample:
+    def stacked(
+        self, batch: BatchIndex, upcoming: Sequence[BatchIndex] = (), out: Mapping[str, np.ndarray] | None = None
+    ) -> Sample:
         """Return the windows of a batch as one sample, stacked along the first axis.
 
         ``upcoming`` are the batches that this process reads next. From a store, their bytes are requested now.
+        With ``out``, which has the arrays of `batch_layout`, the windows are written into those.
         """
         positions = np.asarray(batch[0], dtype=np.int64)
         clips, in_memory, others = positions // self.views.count, self.inputs_in_memory(), self._others()
@@ -190,7 +198,10 @@ class StoredClipDataset(Dataset):
                 sample["labels"][key] = self._labels[key][clips]
             else:
                 sample["labels"][key] = label_values(self.index.labels[key].take(pa.array(clips)), task)
-        windows = self._cut_all(window_indices(batch), others, map(window_indices, upcoming)) if others else []
+        windows = []
+        if others:
+            out = out or {name: np.empty(*each) for name, each in self.batch_layout(len(positions), others).items()}
+            windows = self._cut_all(window_indices(batch), others, map(window_indices, upcoming), out)
         if "flow" in others:
             sample["enlarged"] = np.array([window["enlarged"] for window in windows], dtype=np.float32)
         for name in self.modalities:
@@ -199,9 +210,11 @@ class StoredClipDataset(Dataset):
                 array, present = in_memory[name][self._numbers[clips]], self.index.present[name][clips]
                 if not present.all():
                     array[~present] = 0.0
+                if out and name in out:
+                    out[name][:] = array
             else:
-                array = np.stack([window["arrays"][name] for window in windows])
-                present = np.array([window["present"][name] for window in windows])
+                assert out is not None
+                array, present = out[name], np.array([window["present"][name] for window in windows])
             sample["arrays"][name], sample["present"][name] = array, present
         return sample
 
@@ -225,11 +238,18 @@ class StoredClipDataset(Dataset):
                 clip_bytes += decoded_bytes(clip, name, self._config)
         return 0 if self._memory is None else clip_bytes * self._memory.clips
 
+    def batch_layout(self, windows: int, modalities: tuple[str, ...] | None = None) -> Layout:
+        """Return the arrays of a batch, by default of all modalities. It reads no clip."""
+        names = self.modalities if modalities is None else modalities
+        if missing := tuple(name for name in names if name not in self._layout):
+            central = Window(start_frame=0, top=0.5, left=0.5, mirrored=False)
+            arrays = cut_window(StoredClip(), central, self._config, self._spec, missing, columns=self.columns)
+            self._layout |= {name: (array.shape, array.dtype) for name, array in arrays.items()}
+        return {name: ((windows, *self._layout[name][0]), self._layout[name][1]) for name in names}
+
     def sample_bytes(self) -> int:
-        """Return the bytes that a window takes in a batch. It reads no clip."""
-        central = Window(start_frame=0, top=0.5, left=0.5, mirrored=False)
-        arrays = cut_window(StoredClip(), central, self._config, self._spec, self.modalities, columns=self.columns)
-        return sum(array.nbytes for array in arrays.values())
+        """Return the bytes that a window takes in a batch."""
+        return sum(math.prod(shape) * dtype.itemsize for shape, dtype in self.batch_layout(1).values())
 
     def window_bytes(self, position: int) -> int:
         """Return the bytes that the central window of a clip takes from a store. It reads them."""
@@ -249,16 +269,19 @@ class StoredClipDataset(Dataset):
         indices: Sequence[WindowIndex],
         modalities: tuple[str, ...],
         upcoming: Iterable[Sequence[WindowIndex]] = (),
+        out: Mapping[str, np.ndarray] | None = None,
     ) -> list[dict[str, Any]]:
-        """Cut windows from some modalities of their clips."""
+        """Cut windows from some modalities of their clips, into the rows of ``out`` if it is given."""
+        rows = [out and {name: out[name][row] for name in modalities} for row in range(len(indices))]
         if not self.reader.by_ranges:
-            return [self._cut(index, modalities) for index in indices]
+            return [self._cut(index, modalities, row) for index, row in zip(indices, rows, strict=True)]
         current = self._by_clip(indices, modalities)
         requests = [*current.values(), *(r for later in upcoming for r in self._by_clip(later, modalities).values())]
         earlier, pool = self._requested, request_pool()
         requested = {r: earlier.get(r) or pool.submit(self._read_part, *r) for r in dict.fromkeys(requests)}
         self._requested = {request: requested[request] for request in requests[len(current) :]}
-        return [self._cut(i, modalities, requested[current[i[0] // self.views.count]].result()) for i in indices]
+        parts = (requested[current[index[0] // self.views.count]].result() for index in indices)
+        return [self._cut(index, modalities, row, part) for index, row, part in zip(indices, rows, parts, strict=True)]
 
     def _by_clip(self, indices: Sequence[WindowIndex], modalities: tuple[str, ...]) -> dict[int, _Request]:
         """Return a request for each clip, by its number."""
@@ -283,7 +306,11 @@ class StoredClipDataset(Dataset):
         return choose_window(clip, self._config, rng, spec=self._spec, views=self.views, view=view)
 
     def _cut(
-        self, window_index: WindowIndex, modalities: tuple[str, ...], part: StoredClip | None = None
+        self,
+        window_index: WindowIndex,
+        modalities: tuple[str, ...],
+        out: Mapping[str, np.ndarray] | None,
+        part: StoredClip | None = None,
     ) -> dict[str, Any]:
         """Cut a window from some modalities of a clip. ``part`` is what `_read_part` has read for it."""
         number = window_index[0] // self.views.count
@@ -297,7 +324,7 @@ class StoredClipDataset(Dataset):
             columns = {name: values for name, values in clip.columns.items() if name not in masked}
             clip, decoded = replace(clip, columns=columns), replace(decoded, columns=columns)
         return {
-            "arrays": cut_window(decoded, window, self._config, spec, modalities, columns=self.columns),
+            "arrays": cut_window(decoded, window, self._config, spec, modalities, columns=self.columns, out=out),
             # The file decides, not the index: a clip of one frame has a frame, but no flow.
             "present": {name: clip.has(name) for name in modalities},
             "enlarged": enlargement(window, self._spec, self._config),

@@ -5,7 +5,7 @@ arithmetic is the same on every processor; that of FFmpeg's scaler is not. Chrom
 with an odd side is padded by one pixel, and cropped when it is read.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from fractions import Fraction
 from typing import Any
 
@@ -23,6 +23,12 @@ ENCODER = "libx264"
 NOMINAL_FPS = 30
 """x264 gives fewer bits to frames that are shown briefly. With one rate, a CRF means the same for every ``rgb.fps``."""
 
+LAYOUT = {"scenecut": 0, "bframes": 0, "repeat-headers": 1, "cpu-independent": 1, "colormatrix": "smpte170m"}
+"""Parameters of x264 in every format."""
+
+VECTOR_PX = 64
+"""OpenCV converts so many pixels of a row at once, and the rest one by one. Padding a crop to this halves the time."""
+
 
 def require_encoder() -> None:
     """Raise `InputError` if PyAV cannot write H.264. Every build can read it."""
@@ -33,22 +39,30 @@ def require_encoder() -> None:
         )
 
 
-def encode_h264(frames: Sequence[UInt8[np.ndarray, "height width 3"]], *, crf: int) -> list[bytes]:
-    """Return a packet for each frame. The channels of the frames are blue, green, red."""
+def encode_h264(
+    frames: Sequence[UInt8[np.ndarray, "height width 3"]], *, crf: int, settings: Mapping[str, Any] = H264
+) -> list[bytes]:
+    """Return a packet for each frame. Their channels are blue, green, red. ``settings`` are `FeatureSpec.h264`."""
     require_encoder()
     height, width = frames[0].shape[:2]
     encoder: Any = av.CodecContext.create(ENCODER, "w")
-    encoder.height, encoder.width, encoder.pix_fmt = height + height % 2, width + width % 2, H264["pixel_format"]
+    encoder.height, encoder.width, encoder.pix_fmt = height + height % 2, width + width % 2, settings["pixel_format"]
     encoder.framerate, encoder.time_base = Fraction(NOMINAL_FPS), Fraction(1, NOMINAL_FPS)
     # The bytes would otherwise depend on the number of cores and, without cpu-independent, on the instruction set.
     encoder.thread_count = 1
-    parameters = f"keyint={H264['key_frame_interval']}:scenecut=0:bframes=0:repeat-headers=1:cpu-independent=1"
-    encoder.options = {"crf": str(crf), "preset": H264["preset"], "x264-params": f"{parameters}:colormatrix=smpte170m"}
+    parameters = {"keyint": settings["key_frame_interval"], **LAYOUT, **settings.get("x264", {})}
+    encoder.options = {
+        "crf": str(crf),
+        "preset": settings["preset"],
+        "x264-params": ":".join(f"{name}={value}" for name, value in parameters.items()),
+    }
+    planes = np.empty((encoder.height * 3 // 2, encoder.width), np.uint8)  # x264 copies each frame.
     packets = []
     for number, image in enumerate(frames):
-        padded = cv2.copyMakeBorder(image, 0, height % 2, 0, width % 2, cv2.BORDER_REPLICATE)
-        planes: Any = cv2.cvtColor(padded, cv2.COLOR_BGR2YUV_I420)
-        frame = av.VideoFrame.from_ndarray(planes, format=H264["pixel_format"])
+        if height % 2 or width % 2:
+            image = cv2.copyMakeBorder(image, 0, height % 2, 0, width % 2, cv2.BORDER_REPLICATE)
+        cv2.cvtColor(image, cv2.COLOR_BGR2YUV_I420, planes)
+        frame = av.VideoFrame.from_numpy_buffer(planes, format=settings["pixel_format"])
         frame.pts = number
         packets += encoder.encode(frame)
     packets += encoder.encode(None)
@@ -57,18 +71,39 @@ def encode_h264(frames: Sequence[UInt8[np.ndarray, "height width 3"]], *, crf: i
     return [bytes(packet) for packet in packets]
 
 
+class Planes:
+    """A decoded frame, in the memory of the decoder."""
+
+    def __init__(self, frame: av.VideoFrame) -> None:
+        self._frame = frame
+
+    def to_rgb(self, rows: range, columns: range) -> UInt8[np.ndarray, "rows columns 3"]:
+        """Convert a part of the frame. Its pixels are those of the whole frame, because chroma is not interpolated."""
+        top, left = rows.start & ~1, columns.start & ~1
+        height, width = (rows.stop - top + 1) & ~1, (columns.stop - left + 1) & ~1
+        padded = width + -width % VECTOR_PX
+        part = np.empty((height * 3 // 2, padded), np.uint8)
+        targets = part[:height], *part[height:].reshape(2, height // 2, padded // 2)
+        for plane, target, step in zip(self._frame.planes, targets, (1, 2, 2), strict=True):
+            lines = np.frombuffer(plane, np.uint8).reshape(plane.height, -1)
+            area = np.s_[top // step : (top + height) // step, left // step : (left + width) // step]
+            target[:, : width // step] = lines[area]
+        image = cv2.cvtColor(part, cv2.COLOR_YUV2RGB_I420)
+        return image[rows.start - top : rows.stop - top, columns.start - left : columns.stop - left]
+
+
 class H264Decoder:
     """Decodes the frames of a clip in any order. In ascending order, no packet is decoded twice."""
 
-    def __init__(self, packets: Sequence[Any], *, height: int, width: int) -> None:
-        self._packets, self._height, self._width = packets, height, width
+    def __init__(self, packets: Sequence[Any]) -> None:
+        self._packets = packets
         self._decoder: Any = av.CodecContext.create("h264", "r")
         self._decoder.thread_count = 1  # Threads would delay every frame by some packets.
         self._decoder.options = {"err_detect": "explode"}  # By default, FFmpeg conceals damage.
         self._position, self._frame = -1, None
 
-    def frame(self, number: int) -> UInt8[np.ndarray, "height width 3"] | None:
-        """Return a frame as red, green, blue; None if a packet that it needs is damaged."""
+    def planes(self, number: int) -> Planes | None:
+        """Return a frame; None if a packet that it needs is damaged."""
         key_frame = key_frame_before(number)
         first = self._position + 1 if key_frame <= self._position <= number else key_frame
         for position in range(first, number + 1):
@@ -78,8 +113,7 @@ class H264Decoder:
                 return None
             self._position = position
         assert self._frame is not None
-        image = cv2.cvtColor(self._frame.to_ndarray(), cv2.COLOR_YUV2RGB_I420)
-        return np.ascontiguousarray(image[: self._height, : self._width])
+        return Planes(self._frame)
 
     def _decode(self, data: Any) -> av.VideoFrame | None:
         if not len(data):  # FFmpeg would take it for the end of the stream.

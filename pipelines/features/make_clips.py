@@ -36,7 +36,7 @@ from gblend.pipelines.features.flow import flow_images, flow_of_pairs
 from gblend.pipelines.features.logmel import logmel
 from gblend.pipelines.read_ahead import read_ahead
 from gblend.schemas.clip_notes import ClipNote
-from gblend.schemas.features import FeatureSpec, FlowSpec, LogmelSpec, RgbSpec, StoredModality, WaveformSpec
+from gblend.schemas.features import FeatureSpec, FlowSpec, LogmelSpec, StoredModality, WaveformSpec
 from gblend.schemas.flow import PAIR_RATE_HZ
 from gblend.schemas.tables import Stage, feature_schema
 from gblend.storage.flac import to_flac
@@ -155,7 +155,7 @@ def encode_clip(
     for modality in modalities:
         with at_stage(STAGES[modality]):
             if modality == "rgb":
-                row = None if video is None else _rgb_row(video, features.rgb, frames)
+                row = None if video is None else _rgb_row(video, features, frames)
             elif modality == "flow":
                 row = None if video is None else _flow_row(video, features.flow, moving)
             elif modality == "waveform":
@@ -186,9 +186,10 @@ def _record_batch(row: Row, schema: pa.Schema) -> pa.RecordBatch:
     return pa.record_batch([pa.array([row.get(field.name)], type=field.type) for field in schema], schema=schema)
 
 
-def _rgb_row(video: DecodedVideo, spec: RgbSpec, wanted: Sequence[int]) -> Row:
+def _rgb_row(video: DecodedVideo, features: FeatureSpec, wanted: Sequence[int]) -> Row:
+    spec = features.rgb
     if spec.codec == "h264":  # Every frame depends on others, so none is left out.
-        frames = encode_h264(video.frames, crf=spec.h264_crf)
+        frames = encode_h264(video.frames, crf=spec.h264_crf, settings=features.h264)
     else:
         frames = [b""] * len(video.frames)
         last = None

@@ -170,7 +170,7 @@ def _values(clip: Clip, modality: str, spec: FeatureSpec) -> dict:
     if modality == "flow":
         stored = [encode_flow(image, spec.flow.codec) for image in images]
     elif spec.rgb.codec == "h264":
-        stored = encode_h264([image[..., ::-1] for image in images], crf=spec.rgb.h264_crf)
+        stored = encode_h264([image[..., ::-1] for image in images], crf=spec.rgb.h264_crf, settings=spec.h264)
     else:
         stored = [encode_rgb(image, spec.rgb.codec) for image in images]
     return {"height": height, "width": width, "pts_s": [0.0] * len(images), _column(modality): stored}
