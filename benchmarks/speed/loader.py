@@ -1,8 +1,12 @@
-"""Measures how fast training windows are read, relative to a plain loop that maps, decodes and crops the same windows.
+"""Measures how fast training windows are read: on the path of the guides, and beside a plain loop.
 
-    python -m benchmarks.loader [--clips 240] [--rounds 12] [--check]        (about three minutes)
+    python -m benchmarks.loader [VIDEO ...] [--only guides|loop] [--check]        (about ten minutes)
 
-Clips are as large as after preprocessing: 10 s at 10 frames/s with a short side of 128 px, as JPEG frames, flow and
+The first table has the path of the Kinetics guide, beside release 0.6.0, TorchCodec, decord and SPDL
+(`benchmarks.speed.guide_path`). Give it real videos of about 10 s and 256 px; without any, it renders some.
+
+The second compares the loader with a plain loop that maps, decodes and crops the same windows of JPEG frames.
+Its clips are as large as after preprocessing: 10 s at 10 frames/s with a short side of 128 px, as JPEG frames, flow and
 log-mel in shards of 40 clips. Two tasks have the windows of the recipe small-cpu (8 frames, every second one, resized
 and cropped). The third has windows like those of the paper, at a smaller size (16 frames, flow, scale jitter, mirroring
 and masks).
@@ -36,7 +40,9 @@ import pyarrow as pa
 import torch
 
 from benchmarks.shared.job import ROOT
+from benchmarks.shared.media import write_clips as write_videos
 from benchmarks.shared.table import table
+from benchmarks.speed.guide_path import MIN_CLIPS, compare_guide_path
 from benchmarks.speed.ray_passes import compare_passes
 from gblend.config import InputConfig, TrainConfig
 from gblend.data.batches import Batch, training_batches, training_loader
@@ -166,7 +172,11 @@ class PlainLoop:
         images = stored.column("frames" if name == "rgb" else "fields")[0].values
         short = window.short_side_px or settings.scale_px or HEIGHT
         size = (round(WIDTH * (short / HEIGHT)), short)
-        top, left = round(window.top * (short - crop)), round(window.left * (size[0] - crop))
+        side = crop
+        if window.short_side_px:  # Scale jitter crops first.
+            size, side = (WIDTH, HEIGHT), round(crop * HEIGHT / short)
+        top, left = round(window.top * (size[1] - side)), round(window.left * (size[0] - side))
+        interpolation = cv2.INTER_AREA if short < HEIGHT else cv2.INTER_LINEAR
         channels = (crop, crop, 3) if name == "rgb" else (2, crop, crop)
         windows = np.empty((settings.frames, *channels), np.uint8)
         shown = frame_indices(window.start_frame, stored=len(images), frames=settings.frames, step=settings.frame_step)
@@ -178,10 +188,11 @@ class PlainLoop:
                 ([image], [windows[at]]) if name == "rgb" else (image.reshape(2, HEIGHT, WIDTH), windows[at])
             )
             for plane, target in zip(planes, targets, strict=True):
-                if short != HEIGHT:
-                    interpolation = cv2.INTER_AREA if short < HEIGHT else cv2.INTER_LINEAR
+                if size[1] != HEIGHT:
                     plane = cv2.resize(plane, size, interpolation=interpolation)
-                plane = plane[top : top + crop, left : left + crop]
+                plane = plane[top : top + side, left : left + side]
+                if side != crop:
+                    plane = cv2.resize(plane, (crop, crop), interpolation=interpolation)
                 if window.mirrored:
                     cv2.flip(plane, 1, target)
                 else:
@@ -283,31 +294,48 @@ def compare(data: str, task: Task, *, rounds: int, processes: Sequence[int]) -> 
     ]
 
 
+def compare_with_loop(data: str, *, rounds: int, processes: Sequence[int]) -> tuple[str, bool]:
+    """Return the second table, and whether its limit holds."""
+    with connect(num_cpus=2):
+        rows = [row for task in TASKS for row in compare(data, task, rounds=rounds, processes=processes)]
+    headers = ["windows", "read by", "samples/s", "samples/CPU-s over plain loop", "samples/s over plain loop"]
+    ratio = min(float(str(row[3])) for row in rows if row[1] == "in this process")
+    verdict = f"samples per CPU second of the loader over the plain loop: {ratio:.2f} (limit {MIN_RATIO:.2f})"
+    return f"{table(headers, rows)}\n{verdict}", ratio >= MIN_RATIO
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
-    parser.add_argument("--clips", type=int, default=240, help="number of training clips, including V")
-    parser.add_argument("--rounds", type=int, default=12)
+    parser.add_argument("videos", nargs="*", type=Path, help="source videos of the first table")
+    parser.add_argument("--only", choices=("guides", "loop"), help="measure one of the tables")
+    parser.add_argument("--clips", type=int, default=240, help="training clips of the second table, including V")
+    parser.add_argument("--rounds", type=int, default=9)
     parser.add_argument("--processes", type=int, nargs="*", default=[1, 2], help="numbers of loader processes")
-    parser.add_argument("--check", action="store_true", help="exit with 1 if the loader is slower than the limit")
+    parser.add_argument("--check", action="store_true", help="exit with 1 if a limit is missed")
     parser.add_argument("--beside", metavar="CHECKOUT", help="compare Ray Data with the code of another checkout")
     args = parser.parse_args()
     torch.set_num_threads(1)
     cv2.setNumThreads(1)
-    rows: list[list[object]] = []
+    holds = True
     with tempfile.TemporaryDirectory() as folder:
-        data = write_clips(Path(folder), args.clips)
+        work = Path(folder)
         if args.beside is not None:
+            data = write_clips(work, args.clips)
             print(compare_passes(data, [ROOT, os.path.abspath(args.beside)], rounds=args.rounds))
             return 0
-        with connect(num_cpus=2):
-            for task in TASKS:
-                rows += compare(data, task, rounds=args.rounds, processes=args.processes)
-    print(
-        table(["windows", "read by", "samples/s", "samples/CPU-s over plain loop", "samples/s over plain loop"], rows)
-    )
-    ratio = min(float(str(row[3])) for row in rows if row[1] == "in this process")
-    print(f"samples per CPU second of the loader over the plain loop: {ratio:.2f} (limit {MIN_RATIO:.2f})")
-    return int(args.check and ratio < MIN_RATIO)
+        if args.only != "loop":
+            if not (videos := args.videos):
+                print("no videos are given, so the first table is that of rendered ones", file=sys.stderr)
+                names = write_videos(work / "rendered", clips=MIN_CLIPS, distinct=MIN_CLIPS, seconds=10.0)
+                videos = [work / "rendered" / name for name in names]
+            text, holds = compare_guide_path(videos, work, rounds=args.rounds)
+            print(text, end="\n\n", flush=True)
+        if args.only != "guides":
+            data = write_clips(work / "loop", args.clips)
+            text, loop_holds = compare_with_loop(data, rounds=args.rounds, processes=args.processes)
+            print(text)
+            holds &= loop_holds
+    return int(args.check and not holds)
 
 
 if __name__ == "__main__":
