@@ -287,3 +287,6 @@ class ClipBuilder:
                 yield ClipNote(what="audio left out after the last frame", amount=rest_s, unit="s")
             if (gaps_s := self.audio.gaps_s) > MAX_LOST_AUDIO_S:
                 yield ClipNote(what="gaps of the audio filled with silence", amount=gaps_s, unit="s")
+            if cancelled_s := self.audio.cancelled_s:
+                what = "audio channels cancel in the mix to mono, because one has inverted polarity"
+                yield ClipNote(what=what, amount=max(cancelled_s, 0.1), unit="s")

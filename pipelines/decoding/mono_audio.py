@@ -22,11 +22,25 @@ from av.audio.resampler import AudioResampler
 from av.error import FFmpegError
 from jaxtyping import Float32
 
+from gblend.pipelines.decoding.clip_types import SILENT_PEAK
+
 MAX_JITTER_S = 0.1
 """Time stamps that jump by more than this mark a gap. Smaller jumps are rounding."""
 
 SAMPLES_AT_ONCE = 32_768
 """Samples that are resampled together, because a call takes as long as resampling a few hundred."""
+
+CANCELLED_POWER, CANCELLED_FRACTION = 0.2, 0.25
+"""Channels cancel if their mix has less than this fraction of the power that unrelated channels would give, which is
+10 dB below equal ones. That must hold for this fraction of the audio, because effects in music do it for moments."""
+
+SAMPLE_TYPES = {"u8": np.uint8, "s16": np.int16, "s32": np.int32, "s64": np.int64, "flt": np.float32, "dbl": np.float64}
+
+EVERY_NTH = 13
+"""So few samples tell the power. A prime, because the periods of test tones are round numbers."""
+
+MAX_PLANES = 7
+"""PyAV cannot read more. One inverted channel among so many cancels little."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -73,6 +87,12 @@ class AudioJoiner:
         self._format: tuple[str, str, int] | None = None
         self._segments: list[_Segment] = []
         self._next_s = 0.0
+        self._heard_s = self._cancelled_s = 0.0
+
+    @property
+    def cancelled_s(self) -> float:
+        """For how long the channels cancel in the mix; 0 if they do so only for moments."""
+        return self._cancelled_s if self._cancelled_s >= CANCELLED_FRACTION * self._heard_s else 0.0
 
     @property
     def end_s(self) -> float:
@@ -161,6 +181,10 @@ class AudioJoiner:
 
     def _resample(self, frame: Any) -> None:
         assert self._resampler is not None
+        if frame is not None and (power := mixed_power(frame)) is not None:
+            lasts_s = frame.samples / frame.sample_rate
+            self._heard_s += lasts_s
+            self._cancelled_s += lasts_s if power < CANCELLED_POWER else 0.0
         for piece in self._resampler.resample(frame):
             samples: Any = piece.planes[0]  # A buffer, which PyAV's types do not say.
             values = np.frombuffer(samples, np.float32, piece.samples)  # A view: copies would take a tenth of the time.
@@ -189,6 +213,24 @@ def channel_weights(names: Sequence[str]) -> Float32[np.ndarray, " channel"]:
     """
     weights = [WEIGHTS.get(name, 0.0 if name.startswith("AMBI") else 0.5) for name in names]
     return np.array(weights, np.float32) / np.float32(sum(weights) or 1.0)
+
+
+def mixed_power(frame: Any) -> float | None:
+    """Return the power of a frame's mono mix over that of unrelated channels. None for silence and for one channel."""
+    names, kind = [channel.name for channel in frame.layout.channels], SAMPLE_TYPES[frame.format.packed.name]
+    if len(names) < 2 or (frame.format.is_planar and len(names) > MAX_PLANES):
+        return None
+    if frame.format.is_planar:
+        channels = [np.frombuffer(plane, kind, frame.samples) for plane in frame.planes]
+    else:
+        channels = np.frombuffer(frame.planes[0], kind, frame.samples * len(names)).reshape(-1, len(names)).T
+    full_scale = 1.0 if np.issubdtype(kind, np.floating) else 2.0 ** (frame.format.bits - 1)
+    with np.errstate(all="ignore"):  # Damaged packets decode to any number.
+        audio = np.array([channel[::EVERY_NTH] for channel in channels], np.float32)
+        audio -= audio.mean(axis=1, keepdims=True)
+        audio *= channel_weights(names)[:, None] / np.float32(full_scale)
+        unrelated, mixed = float(np.square(audio).sum()), float(np.square(audio.sum(axis=0)).sum())
+    return mixed / unrelated if SILENT_PEAK**2 * audio.shape[1] < unrelated < np.inf else None
 
 
 def unmixable_channels(codec_context: Any) -> list[str]:
