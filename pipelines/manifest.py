@@ -16,7 +16,17 @@ from gblend.aliases import old_names
 from gblend.errors import InputError
 from gblend.pipelines.settings import is_table
 from gblend.schemas.checks import require_columns
-from gblend.schemas.tables import AUDIO_FILE_COLUMNS, AUDIO_URI, SPLITS, arrow_fields, manifest_schema, own_columns, pc
+from gblend.schemas.tables import (
+    AUDIO_URI,
+    FRAME_RATE,
+    FRAME_RATES_HZ,
+    SOURCE_COLUMNS,
+    SPLITS,
+    arrow_fields,
+    manifest_schema,
+    own_columns,
+    pc,
+)
 from gblend.schemas.task import Task, decode_tasks
 from gblend.storage.files import Store, exists, is_directory
 from gblend.storage.open_file import open_file
@@ -75,11 +85,11 @@ class CheckedManifest:
     """A clip manifest that has passed all checks."""
 
     table: pa.Table
-    """The columns of `gblend.schemas.manifest_schema`, in this order, and `AUDIO_FILE_COLUMNS` if it has them."""
+    """The columns of `gblend.schemas.manifest_schema`, in this order, and the `SOURCE_COLUMNS` that it has."""
     tasks: tuple[Task, ...]
     """Tasks of the label columns."""
     columns: pa.Table = dataclasses.field(default_factory=lambda: pa.table({}))
-    """The user's own columns, such as folds, and `AUDIO_FILE_COLUMNS`. Preprocessing copies them into the dataset."""
+    """The user's own columns, such as folds, and `SOURCE_COLUMNS`. Preprocessing copies them into the dataset."""
     drawn: DrawnSplits = dataclasses.field(default_factory=DrawnSplits)
 
 
@@ -106,8 +116,9 @@ def check_manifest(table: pa.Table, *, what: str, are_paths: bool = True) -> Che
     """Check schema, ids, splits, spans, labels and paths. ``what`` names the manifest in errors."""
     tasks = decode_tasks(table.schema.metadata, what=what)
     schema = manifest_schema(tasks)
-    if AUDIO_URI in table.column_names:
-        schema = pa.schema([*schema, *arrow_fields(AUDIO_FILE_COLUMNS)], metadata=schema.metadata)
+    for group in SOURCE_COLUMNS:
+        if group[0].name in table.column_names:
+            schema = pa.schema([*schema, *arrow_fields(group)], metadata=schema.metadata)
     require_columns(table.schema, schema, what=what, remedy="write it with `gblend manifest`")
     if table.num_rows == 0:
         raise InputError(f"{what} has no rows")
@@ -136,6 +147,12 @@ def check_manifest(table: pa.Table, *, what: str, are_paths: bool = True) -> Che
                 table[name], r"^/|^$|(^|[/\\])\.\.([/\\]|$)|^[A-Za-z][A-Za-z0-9+.-]*://"
             )
             _refuse_rows(table, bad_path, what, f"has a {name} that is not a plain path below the video root")
+    if FRAME_RATE in schema.names:
+        rate_hz, (lowest, highest) = table[FRAME_RATE], FRAME_RATES_HZ
+        is_rate = pc.and_(pc.greater_equal(rate_hz, lowest), pc.less_equal(rate_hz, highest))
+        _refuse_rows(table, pc.invert(is_rate), what, f"has a {FRAME_RATE} that is not in [{lowest:g}, {highest:g}]")
+        of_file = pc.and_not(pc.is_valid(rate_hz), pc.ends_with(table["uri"], "/"))
+        _refuse_rows(table, of_file, what, f"has a {FRAME_RATE}; end the uri of a folder of frames with a slash")
     for task in tasks:
         _check_labels(table, task, what)
     return CheckedManifest(table=table, tasks=tasks, columns=columns, drawn=drawn)

@@ -9,6 +9,8 @@ from functools import partial
 from importlib.metadata import distributions
 from importlib.util import find_spec
 
+from gblend.pipelines.decoding.frame_names import find_frames, is_frame_folder
+from gblend.pipelines.decoding.local_media import remote_files
 from gblend.pipelines.shards.media_digests import digest_media
 from gblend.process.node_check import INSTALL, Expectation, expect, expect_gblend
 from gblend.storage.files import Store
@@ -75,4 +77,6 @@ def expect_media_store(root: str, uri: str) -> list[Expectation]:
     """Expect access to a remote root, by one of its files. Otherwise a node's missing rights would fail clips."""
     if not uri or Store(root).is_local or "::" in root or ".." in uri.split("/"):
         return []
+    if is_frame_folder(uri):
+        uri += next((name for _, name in find_frames(remote_files(Store(root), uri)).frames), "")
     return expect_file(f"{root}/{uri}", role="the media file")

@@ -105,6 +105,23 @@ AUDIO_FILE_COLUMNS = (
 )
 """Further columns of a manifest, and of ``clips.arrow``, if some of its clips have their audio in another file."""
 
+FRAME_RATE = "frames.rate_hz"
+
+FRAME_FOLDER_COLUMNS = (
+    Column(
+        name=FRAME_RATE,
+        type=pa.float64(),
+        meaning="frames per second of a folder of frames, whose `uri` ends with a slash; null for a file",
+    ),
+)
+"""A further column of a manifest, and of ``clips.arrow``, if some of its clips are folders of frames."""
+
+SOURCE_COLUMNS = (AUDIO_FILE_COLUMNS, FRAME_FOLDER_COLUMNS)
+"""The optional groups of columns that say how to decode a clip. A group counts for a row if its first cell is set."""
+
+FRAME_RATES_HZ = (0.001, 100_000.0)
+"""Lowest and highest frame rate of a folder of frames."""
+
 PRESENCE_COLUMNS = (
     Column(name="duration_s", type=pa.float64(), nullable=False, meaning="length in seconds, as found in the file"),
     Column(name="frames", type=pa.int32(), nullable=False, meaning="frames at the stored rate; 0 without video"),

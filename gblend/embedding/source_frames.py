@@ -10,6 +10,7 @@ from gblend.pipelines.decoding.decoder_pool import DecoderPool
 from gblend.pipelines.decoding.subprocess_client import in_order
 from gblend.process.machine_limits import count_cores
 from gblend.schemas import FeatureSpec
+from gblend.schemas.tables import FRAME_RATE
 
 
 class SourceFrames:
@@ -26,7 +27,8 @@ class SourceFrames:
         """Yield the clips of some rows of ``clips.arrow`` that have the same file."""
         names = ("clip_id", "start_s", "end_s", "duration_s")
         clips = tuple(ClipRequest(**{name: row[name] for name in names}, only_frames=only_frames) for row in rows)
-        request = SourceRequest(uri=rows[0]["uri"], clips=clips, modalities=("rgb",))
+        uri, rate_hz = rows[0]["uri"], rows[0].get(FRAME_RATE)
+        request = SourceRequest(uri=uri, clips=clips, modalities=("rgb",), frame_rate_hz=rate_hz)
         with self._decoders.borrow(wait=False) as decoder:
             for clip in (each.outcome for each in in_order(decoder.clips(request, self._job))):
                 yield clip if isinstance(clip, ClipFailure) else decode_clip_rows({"rgb": clip.batches["rgb"]}, {})

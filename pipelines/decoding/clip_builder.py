@@ -3,15 +3,15 @@
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from typing import Any, Protocol, runtime_checkable
 
 import numpy as np
 from av.error import FFmpegError
 
-from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest, ClipResult, DecodeLimits, Medium
+from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest, ClipResult, DecodeLimits, Medium, VideoLength
 from gblend.pipelines.decoding.errors import BadSpanError, DecodeError, TooLongError, at_stage
 from gblend.pipelines.decoding.frame_sampler import MAX_STILL_S, DecodedVideo, FrameSampler, Selection
 from gblend.pipelines.decoding.hdr import NOT_CONVERTED
-from gblend.pipelines.decoding.media_file import MediaFile
 from gblend.pipelines.decoding.mono_audio import AudioJoiner, DecodedAudio
 from gblend.pipelines.decoding.pair_sampler import SAMPLE_RATE_HZ, PairRequest
 from gblend.pipelines.decoding.scaler import Scaler
@@ -61,6 +61,33 @@ class AudioRequest:
     """As in `WaveformSpec`."""
 
 
+@runtime_checkable
+class OpenSource(Protocol):
+    """What a clip needs to know of its `MediaFile` or `FrameFolder`."""
+
+    video: Any
+    audio: Any
+    pixel_shape: Any
+    rules: Any
+
+    @property
+    def length(self) -> VideoLength:
+        """The length that the source states."""
+        ...
+
+    def key_before_s(self, time_s: float) -> float:
+        """Return when the key frame appears at which a seek lands."""
+        ...
+
+    def jumps_before(self, time_s: float) -> int:
+        """Return the number of jumps in the time stamps before a time."""
+        ...
+
+    def notes(self, end_s: float) -> Notes:
+        """Return the notes on the source, for a clip that ends at a time."""
+        ...
+
+
 class ClipBuilder:
     """Collects the frames and the audio of one clip."""
 
@@ -93,7 +120,7 @@ class ClipBuilder:
         self.late_frames = 0  # Frames whose time had passed before they came.
         self.breaks_off = False  # The file could not be read to the end of the clip.
         self._lost_media: list[str] = []
-        self._file: MediaFile | None = None
+        self._file: OpenSource | None = None
 
     @property
     def span_s(self) -> float:
@@ -128,7 +155,7 @@ class ClipBuilder:
         """Whether the clip needs no more frames of any stream."""
         return not self.needs("video") and not self.needs("audio")
 
-    def restart(self, file: MediaFile, scaler: Scaler) -> None:
+    def restart(self, file: OpenSource, scaler: Scaler) -> None:
         """Drop what was collected, and prepare for a new pass over the file."""
         self.damaged_packets = {"video": 0, "audio": 0}
         self.late_frames, self.breaks_off, self._lost_media = 0, False, []
@@ -159,7 +186,7 @@ class ClipBuilder:
                     start_s=self.start_s, span_s=span_s, rate_hz=wanted.rate_hz, other=self.audio, excerpts_s=excerpts_s
                 )
 
-    def _selection(self, file: MediaFile) -> Selection | None:
+    def _selection(self, file: OpenSource) -> Selection | None:
         rgb, pairs = self._rgb, self._pairs
         if rgb.max_frames:
             bursts = plan_bursts(

@@ -142,6 +142,8 @@ class SourceRequest:
     """Threads that decode images. With several, a clip is encoded while the next one is decoded. They help if the
     other cores have no clips of their own to decode."""
     audio: AudioFile | None = None
+    frame_rate_hz: float | None = None
+    """Frames per second, if ``uri`` is a folder of frames."""
 
     @property
     def media(self) -> tuple[Medium, ...]:

@@ -128,21 +128,8 @@ def decode_image(
 
     A clip lasts as long as one stored frame.
     """
-    image = read_image(path, limits, side_px=SPARE * max(rgb.fixed_size_px or (rgb.short_side_px,)))
-    height, width = scaled_size(
-        height=image.pixels.shape[0],
-        width=image.pixels.shape[1],
-        pixel_aspect=1.0,
-        short_side_px=rgb.short_side_px,
-        fixed_size_px=rgb.fixed_size_px,
-    )
-    check_stored_size(1, height, width, limits)
-    source, notes = VideoFrame.from_ndarray(image.pixels, format="rgb24"), image.notes
-    if image.hdr_colors is not None and not format_rules(format_version).converts_hdr_images:
-        notes += (NOT_CONVERTED,)
-    elif image.hdr_colors is not None:
-        source.color_primaries, source.color_trc = image.hdr_colors
-    frame = Scaler(format_version=format_version).scaled(source, (height, width))
+    source, notes = read_frame(path, rgb, limits, format_version=format_version)
+    frame = Scaler(format_version=format_version).scaled(source, _stored_size(source.height, source.width, rgb))
     clip = DecodedClip(
         duration_s=1 / rgb.fps,
         video=DecodedVideo(frames=(frame,), pts_s=np.zeros(1)),
@@ -153,6 +140,24 @@ def decode_image(
     late = ClipFailure.from_error(BadSpanError("an image has no times; leave start and end empty"))
     for index, request in enumerate(clips):
         yield ClipResult(index=index, outcome=late if request.start_s else clip)
+
+
+def read_frame(path: str, rgb: RgbSpec, limits: DecodeLimits, *, format_version: int) -> tuple[Any, tuple[str, ...]]:
+    """Return an image as a frame of PyAV, and notes for the ledger."""
+    image = read_image(path, limits, side_px=SPARE * max(rgb.fixed_size_px or (rgb.short_side_px,)))
+    check_stored_size(1, *_stored_size(image.pixels.shape[0], image.pixels.shape[1], rgb), limits)
+    frame, notes = VideoFrame.from_ndarray(image.pixels, format="rgb24"), image.notes
+    if image.hdr_colors is not None and not format_rules(format_version).converts_hdr_images:
+        notes += (NOT_CONVERTED,)
+    elif image.hdr_colors is not None:
+        frame.color_primaries, frame.color_trc = image.hdr_colors
+    return frame, notes
+
+
+def _stored_size(height: int, width: int, rgb: RgbSpec) -> tuple[int, int]:
+    return scaled_size(
+        height=height, width=width, pixel_aspect=1.0, short_side_px=rgb.short_side_px, fixed_size_px=rgb.fixed_size_px
+    )
 
 
 def read_image(path: str, limits: DecodeLimits, *, side_px: int) -> UprightImage:

@@ -2,15 +2,18 @@
 
 Paths come from manifests, which may be wrong or malicious. They are checked before anything opens them: the real path
 must be a regular file, and below the root unless the user lets links be followed. A remote
-file is downloaded for as long as it is used.
+file is downloaded for as long as it is used. The same holds for every frame of a folder of frames.
 """
 
 import errno
 import os
 import stat
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from typing import Any
+from urllib.parse import unquote
 
 from gblend.errors import StoreError
 from gblend.pipelines.decoding.download_space import DOWNLOAD_PREFIX, HINT, NoSpaceError, reserve
@@ -20,8 +23,10 @@ from gblend.pipelines.decoding.errors import (
     OutsideRootError,
     TooLargeError,
     UnavailableError,
+    UnreadableError,
 )
-from gblend.storage.files import NO_SPACE, Store
+from gblend.pipelines.decoding.frame_names import find_frames, is_frame_folder
+from gblend.storage.files import NO_SPACE, REQUESTS_IN_FLIGHT, Store
 from gblend.storage.open_file import RemoteFile
 from gblend.storage.scratch import process_scratch
 from gblend.storage.store_errors import ObjectError, is_missing, is_object_store, lacks_cause
@@ -41,7 +46,10 @@ def no_root_text(root: Store) -> str:
 
 
 def resolve(root: str, uri: str, *, follow_links: bool = False) -> str:
-    """Return the real path of a manifest's ``uri``: a regular file, below ``root`` unless links are followed."""
+    """Return the real path of a manifest's ``uri``: a regular file, below ``root`` unless links are followed.
+
+    That of a folder of frames ends with a slash, and all its frames are such files.
+    """
     _require_plain_path(uri)
     base = os.path.realpath(root)
     path = os.path.realpath(os.path.join(base, uri))
@@ -57,10 +65,40 @@ def resolve(root: str, uri: str, *, follow_links: bool = False) -> str:
         if error.errno in NO_SUCH_PATH:
             raise MissingFileError(f"{uri!r} cannot be the path of a file: {error.strerror}") from None
         raise UnavailableError(f"{uri!r} cannot be read: {error.strerror}") from None
+    if is_frame_folder(uri) and stat.S_ISDIR(mode):
+        frames = {name for _, name in local_frames(path)}
+        with os.scandir(path) as entries:
+            for entry in sorted(entries, key=lambda entry: entry.name):
+                if entry.name in frames and not entry.is_file(follow_symlinks=False):
+                    resolve(root, uri + entry.name, follow_links=follow_links)
+        return os.path.join(path, "")
     if not stat.S_ISREG(mode):
         # Opening a pipe would block for ever.
         raise NotAFileError(f"{uri!r} is not a regular file")
     return path
+
+
+def local_frames(path: str) -> Sequence[tuple[int, str]]:
+    """Return number and name of the frames in a local folder, or raise a `DecodeError`."""
+    try:
+        with os.scandir(path) as entries:
+            return _require_frames(entry.name for entry in entries if not entry.is_dir())
+    except OSError as error:
+        raise UnavailableError(f"the folder cannot be listed: {error.strerror}") from None
+
+
+def _require_frames(names: Iterable[str]) -> Sequence[tuple[int, str]]:
+    found = find_frames(names)
+    if not found.frames:
+        raise UnreadableError(f"the folder {found.problem}")
+    return found.frames
+
+
+def remote_files(root: Store, folder: str) -> dict[str, dict[str, Any]]:
+    """Return what a store lists of the files in a folder, by name."""
+    entries = root.request(folder.rstrip("/") + "/" * root.is_web, lambda fs, path: fs.ls(path, detail=True))
+    files = {entry["name"].rpartition("/")[2]: entry for entry in entries if entry["type"] != "directory"}
+    return {unquote(name) if root.is_web else name: entry for name, entry in files.items() if name}
 
 
 def _require_plain_path(uri: str) -> None:
@@ -99,7 +137,7 @@ def local_media(
     _require_plain_path(uri)
     if "?versionId=" in uri and is_object_store(root.fs):
         raise OutsideRootError(f"{uri!r} asks for a version of an object; give the path alone")
-    if not uri or uri.endswith("/"):
+    if not uri:
         raise NotAFileError(f"{uri!r} is not a file")
     if is_object_store(root.fs) and len(root.path(uri).partition("/")[2].encode(errors="replace")) > MAX_KEY_BYTES:
         raise MissingFileError(f"{uri!r} cannot be the path of a file: it is too long")
@@ -107,8 +145,9 @@ def local_media(
         # Only the file name extension is kept, because FFmpeg recognizes some containers by it.
         extension = os.path.splitext(uri)[1]
         path = os.path.join(folder, "media" + (extension if extension.isascii() and extension[1:].isalnum() else ""))
+        download = _download_frames if is_frame_folder(uri) else _download
         try:
-            _download(root, uri, path, max_bytes=max_bytes, on_chunk=on_chunk, on_wait=on_wait)
+            download(root, uri, path, max_bytes=max_bytes, on_chunk=on_chunk, on_wait=on_wait)
         except ObjectError as error:
             raise UnavailableError(f"{uri!r} cannot be fetched: {error}") from None
         except NoSpaceError:
@@ -124,7 +163,44 @@ def local_media(
             if is_missing(error):
                 raise MissingFileError(f"{uri!r} does not exist below the video root") from None
             raise
-        yield resolve(folder, os.path.basename(path))
+        yield resolve(folder, os.path.basename(path) + "/" * is_frame_folder(uri))
+
+
+def _download_frames(
+    root: Store,
+    uri: str,
+    target: str,
+    *,
+    max_bytes: int | None,
+    on_chunk: Callable[[], object],
+    on_wait: Callable[[], object] | None,
+) -> None:
+    """Copy the frames of a remote folder into the new folder ``target``, each named by its number."""
+    files = remote_files(root, uri)
+    if not files:
+        raise FileNotFoundError(uri)
+    frames = _require_frames(files)
+    stated, copied = sum(files[name].get("size") or 0 for _, name in frames), 0
+    if max_bytes is not None and stated > max_bytes:
+        raise TooLargeError(f"{uri!r} has {stated:,} bytes, allowed are {max_bytes:,}")
+    os.mkdir(target)
+
+    def copy(frame: tuple[int, str]) -> int:
+        path = os.path.join(target, f"{frame[0]}{os.path.splitext(frame[1])[1]}")
+        _download(root, uri + frame[1], path, max_bytes=max_bytes, on_chunk=on_chunk, on_wait=None, is_reserved=True)
+        return os.path.getsize(path)
+
+    # Other downloads see from the size of this empty file how much is still to come.
+    with open(f"{target}.reserved", "wb") as reserved, ThreadPoolExecutor(REQUESTS_IN_FLIGHT) as pool:
+        reserve(reserved, stated, on_wait=on_wait if stated else None)
+        try:
+            for size in pool.map(copy, frames):
+                copied += size
+                reserved.truncate(max(0, stated - copied))
+                if max_bytes is not None and copied > max_bytes:
+                    raise TooLargeError(f"{uri!r} has more than the {max_bytes:,} bytes that are allowed")
+        finally:
+            pool.shutdown(cancel_futures=True)
 
 
 def _download(
@@ -135,6 +211,7 @@ def _download(
     max_bytes: int | None,
     on_chunk: Callable[[], object],
     on_wait: Callable[[], object] | None,
+    is_reserved: bool = False,
 ) -> None:
     """Copy a remote file to the local path ``target``; fail if it does not arrive whole."""
     with _open(root, uri) as source, open(target, "wb") as file:
@@ -144,7 +221,8 @@ def _download(
         size: int | None = info.get("size")
         if max_bytes is not None and size is not None and size > max_bytes:
             raise TooLargeError(f"{uri!r} has {size:,} bytes, allowed are {max_bytes:,}")
-        reserve(file, size or 0, on_wait=on_wait if size else None)
+        if not is_reserved:
+            reserve(file, size or 0, on_wait=on_wait if size else None)
         copied = 0
         while chunk := source.read_chunk(READ_BYTES):
             on_chunk()

@@ -21,6 +21,8 @@ from gblend.pipelines.decoding.clip_types import (
 )
 from gblend.pipelines.decoding.decode_frames import decode_clips
 from gblend.pipelines.decoding.errors import DecodeError
+from gblend.pipelines.decoding.frame_folder import measure_frames
+from gblend.pipelines.decoding.frame_names import is_frame_folder
 from gblend.pipelines.decoding.local_media import local_media
 from gblend.pipelines.decoding.media_file import MediaFile
 from gblend.schemas.clip_notes import ClipNote, Notes
@@ -61,7 +63,7 @@ def with_paired_audio(
                 if not path:
                     opened = local_media(audio.root or job.videos, audio.uri, follow_links=job.follow_links)
                     path = files.enter_context(opened)
-                    notes = _length_notes(video_path, path)
+                    notes = _length_notes(video_path, path, request.frame_rate_hz)
                 outcome = _add_audio(clip, request.clips[result.index], path, request, job)
             except DecodeError as error:
                 outcome = ClipFailure.from_error(error)
@@ -99,9 +101,14 @@ def _add_audio(
     )
 
 
-def _length_notes(video_path: str, audio_path: str) -> Notes:
-    with MediaFile(video_path, media=("video",)) as video, MediaFile(audio_path, media=("audio",)) as audio:
-        video_s, audio_s = video.length.length_s, audio.length.length_s
+def _length_notes(video_path: str, audio_path: str, frame_rate_hz: float | None) -> Notes:
+    if is_frame_folder(video_path):
+        video_s = measure_frames(video_path, frame_rate_hz).length_s
+    else:
+        with MediaFile(video_path, media=("video",)) as video:
+            video_s = video.length.length_s
+    with MediaFile(audio_path, media=("audio",)) as audio:
+        audio_s = audio.length.length_s
     if video_s is None or audio_s is None or abs(video_s - audio_s) <= MAX_DIFFERENCE_S:
         return ()
     what = "video and audio file differ in length, and may not begin together"

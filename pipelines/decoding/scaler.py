@@ -88,11 +88,13 @@ class Scaler:
 class PixelShape:
     """Follows the shape of the pixels of a video stream, which television changes in the middle of a recording."""
 
-    def __init__(self, stream: Any, *, may_change: bool) -> None:
-        """Start with what the file says."""
-        self.aspect = float(stream.sample_aspect_ratio or 1) or 1.0  # Width by height.
-        self._codec, self._may_change = stream.codec_context, may_change
-        self._coded = self._codec.sample_aspect_ratio
+    def __init__(self, stream: Any, *, may_change: bool = False) -> None:
+        """Start with what the file says. Without a stream, pixels are square."""
+        self.aspect, self._may_change = 1.0, may_change  # Width by height.
+        if stream is not None:
+            self.aspect = float(stream.sample_aspect_ratio or 1) or 1.0
+            self._codec = stream.codec_context
+            self._coded = self._codec.sample_aspect_ratio
 
     def update(self, frame: Any) -> None:
         """Take the next frame into account. The decoder has read ahead of it, but only keyframes change the shape."""

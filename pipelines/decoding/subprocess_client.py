@@ -31,6 +31,7 @@ from gblend.pipelines.decoding.clip_types import (
 )
 from gblend.pipelines.decoding.downloads import hold_download
 from gblend.pipelines.decoding.errors import DecodeError, DecoderCrashError, OutOfMemoryError, TooSlowError
+from gblend.pipelines.decoding.frame_names import split_source
 from gblend.pipelines.decoding.subprocess_pipe import GRACE_S, ChildDiedError, ChildHungError, ChildProcess, pack_json
 from gblend.schemas.clip_notes import ClipNote
 from gblend.schemas.features import StoredModality
@@ -62,7 +63,7 @@ class DecoderClient(ChildProcess):
             audio, has_video = request.audio if "audio" in request.media else None, False
             fetch = partial(download.fetch, job.limits, on_chunk=self._require_not_stopped)
             try:
-                folder, name = os.path.split(fetch())
+                folder, name = split_source(fetch())
                 has_video = True
                 if audio is not None:
                     audio_folder, audio_name = os.path.split(fetch(audio_uri=audio.uri))
@@ -89,24 +90,29 @@ class DecoderClient(ChildProcess):
             hangs += isinstance(result.outcome, ClipFailure) and result.outcome.reason == TooSlowError.reason
 
     @contextmanager
-    def measured(self, uri: str, job: DecodeJob) -> Iterator[VideoLength | ClipFailure]:
+    def measured(
+        self, uri: str, job: DecodeJob, *, frame_rate_hz: float | None = None
+    ) -> Iterator[VideoLength | ClipFailure]:
         """Yield what a file states, or why it cannot be fetched. Requests within the block share its download."""
         if is_local(job.videos):
-            yield self.measure(uri, job.videos, follow_links=job.follow_links)
+            yield self.measure(uri, job.videos, follow_links=job.follow_links, frame_rate_hz=frame_rate_hz)
             return
         with hold_download(job.videos, uri) as download:
             try:
-                folder, name = os.path.split(download.fetch(job.limits, on_chunk=self._require_not_stopped))
+                folder, name = split_source(download.fetch(job.limits, on_chunk=self._require_not_stopped))
             except DecodeError as error:
                 yield ClipFailure.from_error(error)
             else:
-                yield self.measure(name, folder)
+                yield self.measure(name, folder, frame_rate_hz=frame_rate_hz)
 
-    def measure(self, uri: str, videos: str, *, follow_links: bool = False) -> VideoLength:
+    def measure(
+        self, uri: str, videos: str, *, follow_links: bool = False, frame_rate_hz: float | None = None
+    ) -> VideoLength:
         """Return how long a local file is, as it states. It may be damaged, so this needs the child process, too."""
         self.start()
+        message = {"measure": uri, "videos": videos, "follow_links": follow_links, "frame_rate_hz": frame_rate_hz}
         try:
-            self.write(pack_json({"measure": uri, "videos": videos, "follow_links": follow_links}), GRACE_S)
+            self.write(pack_json(message), GRACE_S)
             return VideoLength(**self.read_json(GRACE_S))
         except (ChildDiedError, ChildHungError, TypeError):
             self.close()

@@ -22,6 +22,8 @@ from av.error import FFmpegError
 
 from gblend.pipelines.decoding.clip_types import ClipFailure, ClipResult, DecodeJob, DecodeLimits, EncodedClip
 from gblend.pipelines.decoding.errors import DecodeError
+from gblend.pipelines.decoding.frame_folder import measure_frames
+from gblend.pipelines.decoding.frame_names import is_frame_folder
 from gblend.pipelines.decoding.image_file import is_image, measure_image
 from gblend.pipelines.decoding.local_media import local_media
 from gblend.pipelines.decoding.media_file import MediaFile
@@ -47,7 +49,8 @@ def main() -> None:
 def response(message: dict[str, Any], results: BinaryIO) -> None:
     """Write the results of one request."""
     if "measure" in message:
-        results.write(pack_json(_measure(message["videos"], message["measure"], follow_links=message["follow_links"])))
+        options = {name: message[name] for name in ("follow_links", "frame_rate_hz")}
+        results.write(pack_json(_measure(message["videos"], message["measure"], **options)))
         results.flush()
         return
     job = DecodeJob(
@@ -74,11 +77,13 @@ def response(message: dict[str, Any], results: BinaryIO) -> None:
     results.flush()
 
 
-def _measure(videos: str, uri: str, *, follow_links: bool) -> dict[str, Any]:
+def _measure(videos: str, uri: str, *, follow_links: bool, frame_rate_hz: float | None) -> dict[str, Any]:
     """Return the length of a local file; nothing if it cannot be opened."""
     signal.alarm(math.ceil(2 * GRACE_S))
     try:
         with local_media(videos, uri, follow_links=follow_links) as path:
+            if is_frame_folder(path):
+                return asdict(measure_frames(path, frame_rate_hz))
             if is_image(path, uri):
                 return asdict(measure_image(path))
             with MediaFile(path, media=("video", "audio")) as file:

@@ -43,7 +43,7 @@ from gblend.pipelines.shards.plan import ShardPlan, is_shard_name, plan_shards, 
 from gblend.pipelines.shards.tensors import find_changed_features
 from gblend.schemas.features import FeatureSpec
 from gblend.schemas.layout import DATASET_FILE, DONE_FILE, DatasetInfo
-from gblend.schemas.tables import AUDIO_URI, SPLITS, own_columns, pc
+from gblend.schemas.tables import AUDIO_URI, FRAME_RATE, SPLITS, own_columns, pc
 from gblend.schemas.task import Task, class_names
 from gblend.storage.dataset_files import find_dataset_info, find_done
 from gblend.storage.files import Store
@@ -144,8 +144,9 @@ def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig) -> Dataset
         resumed = set[str]()
     if held and config.on_change == "refuse" and not any((plan.positions >= 0).any() for plan in held):
         audio = " with their audio files" if paired else ""
+        rates = " at their frame rates" if FRAME_RATE in manifest.table.column_names else ""
         raise ChangedDatasetError(
-            f"{config.out} has none of the clips of {config.manifest}{audio}",
+            f"{config.out} has none of the clips of {config.manifest}{audio}{rates}",
             "write to another directory, or replace it with --on-change redo",
         )
     shards = [*held]

@@ -19,8 +19,10 @@ from jaxtyping import Bool, Int
 from gblend.config.settings import setting_differences
 from gblend.pipelines.decoding.clip_types import AudioFile
 from gblend.pipelines.decoding.errors import OutsideRootError
+from gblend.pipelines.decoding.frame_names import is_frame_folder
 from gblend.pipelines.manifest import CheckedManifest
 from gblend.pipelines.settings import PreprocessConfig, is_table
+from gblend.pipelines.shards.media_digests import local_files
 from gblend.schemas.clip_notes import ClipNoteKind
 from gblend.schemas.features import (
     READABLE_FORMATS,
@@ -34,7 +36,16 @@ from gblend.schemas.features import (
     fingerprint_of,
 )
 from gblend.schemas.layout import CLIPS_FILE, SHARD_LEDGER_FILE, ShardDone, feature_file
-from gblend.schemas.tables import AUDIO_REPLACES, AUDIO_URI, REASONS, has_modality, make_clip_id, pc
+from gblend.schemas.tables import (
+    AUDIO_REPLACES,
+    AUDIO_URI,
+    FRAME_RATE,
+    REASONS,
+    SOURCE_COLUMNS,
+    has_modality,
+    make_clip_id,
+    pc,
+)
 from gblend.schemas.task import decode_tasks
 from gblend.storage.dataset_files import read_shard_table
 from gblend.storage.files import Store
@@ -61,9 +72,11 @@ def rows_hash(rows: pa.Table) -> str:
     """Return the SHA-256 of manifest rows and their tasks. It does not depend on the file or the version of Arrow."""
     tasks = decode_tasks(rows.schema.metadata, what="manifest rows")
     values = rows.to_pylist()
-    if AUDIO_URI in rows.column_names:  # Whether other rows of the manifest have an audio file changes nothing.
-        for row in (row for row in values if row[AUDIO_URI] is None):
-            del row[AUDIO_URI], row[AUDIO_REPLACES]
+    for group in SOURCE_COLUMNS:  # Whether other rows of the manifest need these columns changes nothing.
+        if group[0].name in rows.column_names:
+            for row in (row for row in values if row[group[0].name] is None):
+                for column in group:
+                    del row[column.name]
     contents = {"rows": values, "tasks": [[t.name, t.kind, list(t.classes)] for t in tasks]}
     return fingerprint_of(contents)
 
@@ -153,19 +166,21 @@ def _same_clips(
     same = []
     for row, status, uri in zip(rows.to_pylist(), ledger["status"].to_pylist(), ledger["uri"].to_pylist(), strict=True):
         span = {"start_s": row["start_s"], "end_s": row["end_s"]}
-        # The span of a failed clip is only known from its id, if gblend has made that.
-        is_same = _is_stored_as(next(stored), row) if status == "ok" else row["clip_id"] == make_clip_id(uri, **span)
+        # The span of a failed clip is only known from its id, if gblend has made that. Its frame rate is not known.
+        failed_alike = row["clip_id"] == make_clip_id(uri, **span) and row.get(FRAME_RATE) is None
+        is_same = _is_stored_as(next(stored), row) if status == "ok" else failed_alike
         same.append(is_same and row["uri"] == uri)
     return np.where(same, positions, -1)
 
 
 def _is_stored_as(stored: Mapping[str, Any], row: Mapping[str, Any]) -> bool:
-    """Whether a stored clip has the span and the audio of a manifest row. A file that it would not use is no change."""
+    """Whether a stored clip has span, frame rate and audio of a manifest row. An unused audio file is no change."""
     had, has = audio_file(stored), audio_file(row)
     is_unused = (
         had is None and has is not None and not has.replaces_track and stored["has_audio"] and not stored["silent"]
     )
-    return (stored["start_s"], stored["end_s"]) == (row["start_s"], row["end_s"]) and (had == has or is_unused)
+    is_same = all(stored.get(name) == row.get(name) for name in ("start_s", "end_s", FRAME_RATE))
+    return is_same and (had == has or is_unused)
 
 
 def is_made_of(shard: FinishedShard, manifest: CheckedManifest, positions: Int[np.ndarray, " rows"]) -> bool:
@@ -228,7 +243,8 @@ def clips_to_retry(
             retry[index] = tried_again != "with other limits"  # The ledger does not tell whether that file has changed.
         elif row["reason"] == "missing-file" and not is_table(config.videos):
             with suppress(OSError if media.is_local else ObjectError):  # An outage must not leave it missing.
-                retry[index] = media.size(row["uri"]) is not None
+                uri = row["uri"]
+                retry[index] = bool(media.entries(uri[:-1])) if is_frame_folder(uri) else media.size(uri) is not None
         else:
             retry[index] = has_changed or row["uri"] in replaced
     return retry | _lacks_modality(store, shard)
@@ -276,7 +292,9 @@ def changed_files(
     made_s = _made_s(store, shard)
     if is_table(videos):
         return np.full(len(uris), _changed_s(media.path(""), contents) > made_s)
-    changed = {uri: _changed_s(media.path(uri), contents) > made_s for uri in dict.fromkeys(uris)}
+    changed = {
+        uri: any(_changed_s(path, contents) > made_s for path in local_files(media, uri)) for uri in dict.fromkeys(uris)
+    }
     return np.array([changed[uri] for uri in uris], dtype=bool)
 
 

@@ -6,12 +6,14 @@ variable bit rate, whose size changes with an edit, and which take as long to re
 hashed whole. Stored digests may lack the second part, so two are compared by the parts that both have.
 
 For a remote file, it has the size and the ETag or checksum that the store lists.
+
+A folder of frames counts as one file: its samples are the numbers and sizes of all frames, and the bytes of three.
 """
 
 import logging
 import os
 import re
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from hashlib import blake2b, file_digest
@@ -21,8 +23,11 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from gblend.errors import InputError, StoreError
+from gblend.pipelines.decoding.errors import DecodeError
+from gblend.pipelines.decoding.frame_names import find_frames, is_frame_folder
+from gblend.pipelines.decoding.local_media import local_frames, remote_files, resolve
 from gblend.pipelines.settings import is_table
-from gblend.storage.files import Store
+from gblend.storage.files import Store, sha256_of
 from gblend.storage.store_errors import ObjectError, is_refused
 
 logger = logging.getLogger(__name__)
@@ -71,6 +76,17 @@ class ListedFile:
         name, is_cold = next(filter(entry.get, STAMPS), ""), entry.get("StorageClass") in COLD_CLASSES
         return cls(size=entry["size"], stamp_name=name, stamp=str(entry.get(name, "")), is_cold=is_cold)
 
+    @classmethod
+    def of_frames(cls, frames: Sequence[tuple[int, "ListedFile"]]) -> "ListedFile":
+        """Join what is listed of the frames of a folder, given with their numbers."""
+        stamps = " ".join(f"{number} {frame.digest}" for number, frame in frames)
+        return cls(
+            size=sum(frame.size for _, frame in frames),
+            stamp_name=frames[0][1].stamp_name,
+            stamp=blake2b(stamps.encode(), digest_size=16).hexdigest(),
+            is_cold=any(frame.is_cold for _, frame in frames),
+        )
+
     @property
     def digest(self) -> str:
         """Its value in ``media.parquet``. Unlike that of a local file, it has spaces."""
@@ -103,11 +119,13 @@ def digest_media(videos: str, uris: Iterable[str], *, follow_links: bool, only_s
 
     def digest(uri: str) -> str:
         try:
+            if is_frame_folder(uri):
+                return _digest_frames(resolve(root, uri, follow_links=follow_links), only_samples=only_samples)
             path = os.path.realpath(os.path.join(root, uri))
             if not os.path.isfile(path) or not (follow_links or os.path.commonpath([root, path]) == root):
                 return ""
             return _digest_file(path, uri, only_samples=only_samples)
-        except (OSError, ValueError):  # Decoding reports why. A path with a null byte is a ValueError.
+        except (OSError, ValueError, DecodeError):  # Decoding reports why. A path with a null byte is a ValueError.
             return ""
 
     count = min(FILES_PER_TASK, 1 + len(names) // THREADS)
@@ -133,6 +151,27 @@ def _digest_file(path: str, uri: str, *, only_samples: bool) -> str:
         return f"{digest}+{file_digest(file, 'sha256').hexdigest()[:16]}"
 
 
+def _digest_frames(folder: str, *, only_samples: bool) -> str:
+    numbers, names = zip(*local_frames(folder), strict=True)
+    paths = [os.path.join(folder, name) for name in names]
+    sizes = [*map(os.path.getsize, paths)]
+    samples = [_digest_file(paths[at], "", only_samples=True) for at in (0, len(paths) // 2, -1)]
+    digest = blake2b(repr((numbers, sizes, samples)).encode(), digest_size=8).hexdigest()
+    if only_samples or (sum(sizes) > SMALL_BYTES and all(name.lower().endswith(VARIABLE_RATE) for name in names)):
+        return digest
+    return f"{digest}+{blake2b(''.join(map(sha256_of, paths)).encode(), digest_size=8).hexdigest()}"
+
+
+def local_files(root: Store, uri: str) -> list[str]:
+    """Return the path of a file below a local root, or the paths of the frames of a folder."""
+    if not is_frame_folder(uri):
+        return [root.path(uri)]
+    try:
+        return [root.path(uri + name) for _, name in local_frames(root.path(uri))]
+    except (DecodeError, ValueError):  # Decoding reports why.
+        return []
+
+
 def media_versions(videos: str, uris: Iterable[str], *, follow_links: bool) -> dict[str, str]:
     """Return a text for each existing file below a root that changes with the file. Web servers give none.
 
@@ -141,7 +180,10 @@ def media_versions(videos: str, uris: Iterable[str], *, follow_links: bool) -> d
     media = Store(videos)
     if media.is_local:
         digests = digest_media(videos, uris, follow_links=follow_links)
-        return {uri: f"{digest} {os.stat(media.path(uri)).st_mtime_ns}" for uri, digest in digests.items()}
+        return {
+            uri: f"{digest} {max((os.stat(path).st_mtime_ns for path in local_files(media, uri)), default=0)}"
+            for uri, digest in digests.items()
+        }
     return {uri: f"{file.size} {file.stamp}" for uri, file in list_remote_media(videos, uris).items()}
 
 
@@ -150,15 +192,23 @@ def list_remote_media(videos: str, uris: Iterable[str]) -> dict[str, ListedFile]
     media = Store(videos)
     if media.is_local or media.is_web:
         return {}
-    wanted = {media.path(uri).lstrip("/"): uri for uri in uris if ".." not in uri.split("/") and uri[:1] != "/"}
+    plain = [uri for uri in dict.fromkeys(uris) if ".." not in uri.split("/") and uri[:1] != "/"]
+    wanted = {media.path(uri).lstrip("/"): uri for uri in plain if not is_frame_folder(uri)}
     folders, refusals = {uri.rpartition("/")[0] for uri in wanted.values()}, list[StoreError]()
     at_once = len(folders) > MAX_LISTED_FOLDERS
 
     def entries(fs: Any, path: str) -> Iterable[dict[str, Any]]:
         return fs.find(path, detail=True).values() if at_once else fs.ls(path, detail=True)
 
+    def frames(folder: str) -> dict[str, ListedFile]:
+        listed = remote_files(media, folder)
+        numbered = [(number, ListedFile.of(listed[name])) for number, name in find_frames(listed).frames]
+        return {folder: ListedFile.of_frames(numbered)} if numbered else {}
+
     def files(folder: str) -> dict[str, ListedFile]:
         try:
+            if is_frame_folder(folder):
+                return frames(folder)
             listed = media.request(folder, entries)
         except (FileNotFoundError, NotADirectoryError):
             return {}
@@ -169,8 +219,9 @@ def list_remote_media(videos: str, uris: Iterable[str]) -> dict[str, ListedFile]
             return {}
         return {uri: ListedFile.of(entry) for entry in listed if (uri := wanted.get(entry["name"].lstrip("/")))}
 
+    to_list = [*([""] if at_once else folders), *filter(is_frame_folder, plain)]
     with ThreadPoolExecutor(THREADS) as pool:
-        found = {uri: file for part in pool.map(files, [""] if at_once else folders) for uri, file in part.items()}
+        found = {uri: file for part in pool.map(files, to_list) for uri, file in part.items()}
     if refusals:
         logger.warning(f"note: replaced files are not noticed, because their folder cannot be listed: {refusals[0]}")
     return found

@@ -26,10 +26,9 @@ from gblend.schemas.features import STORED_MODALITIES
 from gblend.schemas.indexes import range_index_file
 from gblend.schemas.layout import CLIPS_FILE, DONE_FILE, SHARD_LEDGER_FILE, ShardDone, feature_file
 from gblend.schemas.tables import (
-    AUDIO_FILE_COLUMNS,
-    AUDIO_URI,
     LEDGER_SCHEMA,
     PRESENCE_COLUMNS,
+    SOURCE_COLUMNS,
     Status,
     arrow_fields,
     clips_schema,
@@ -181,8 +180,9 @@ def _clips_table(rows: pa.Table, outcomes: Sequence[EncodedClip | ClipFailure]) 
     presence = {
         column.name: pa.array([clip[column.name] for clip in clips], column.type) for column in PRESENCE_COLUMNS
     }
-    if AUDIO_URI in stored.column_names and stored[AUDIO_URI].null_count < stored.num_rows:
-        schema = pa.schema([*schema, *arrow_fields(AUDIO_FILE_COLUMNS)], metadata=schema.metadata)
+    for group in SOURCE_COLUMNS:
+        if group[0].name in stored.column_names and stored[group[0].name].null_count < stored.num_rows:
+            schema = pa.schema([*schema, *arrow_fields(group)], metadata=schema.metadata)
     return pa.table([presence[name] if name in presence else stored[name] for name in schema.names], schema=schema)
 
 

@@ -31,7 +31,7 @@ from gblend.pipelines.shards.shard_writer import ShardWriter, write_modalities, 
 from gblend.pipelines.shards.tensors import write_tensors
 from gblend.schemas.features import StoredModality
 from gblend.schemas.layout import CLIPS_FILE, SHARD_LEDGER_FILE, ShardDone
-from gblend.schemas.tables import feature_schema, has_modality
+from gblend.schemas.tables import FRAME_RATE, feature_schema, has_modality
 from gblend.storage.dataset_files import find_done, read_shard_table
 from gblend.storage.files import Store
 
@@ -151,7 +151,8 @@ def _decode_clips(
     job = DecodeJob(
         videos=config.videos, features=config.features, limits=config.limits, follow_links=config.follow_links
     )
-    for (uri, audio), group in itertools.groupby(rows, key=lambda row: (row["uri"], audio_file(row))):
+    by_source = itertools.groupby(rows, key=lambda row: (row["uri"], audio_file(row), row.get(FRAME_RATE)))
+    for (uri, audio, rate_hz), group in by_source:
         source_rows = list(group)
         clips = tuple(
             ClipRequest(
@@ -159,6 +160,7 @@ def _decode_clips(
             )
             for row in source_rows
         )
-        responses = shared_decoder().clips(SourceRequest(uri=uri, clips=clips, modalities=modalities, audio=audio), job)
+        request = SourceRequest(uri=uri, clips=clips, modalities=modalities, audio=audio, frame_rate_hz=rate_hz)
+        responses = shared_decoder().clips(request, job)
         for row, response in zip(source_rows, in_order(responses), strict=True):
             yield row, response.outcome
