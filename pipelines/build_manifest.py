@@ -16,16 +16,19 @@ from gblend.pipelines.annotations.audio_files import pair_audio
 from gblend.pipelines.annotations.class_names import class_notes
 from gblend.pipelines.annotations.columns import fill_missing, make_clip_ids, release_memory, to_array
 from gblend.pipelines.annotations.files import (
+    are_audio,
     are_clips,
     are_media,
     clip_paths,
     count_other_files,
     explain_files,
-    explain_frames,
     to_paths,
 )
+from gblend.pipelines.annotations.frame_folders import explain_frames, frame_rates
 from gblend.pipelines.annotations.labels import LABEL_SEPARATOR
+from gblend.pipelines.annotations.lengths import SourceLengths, length_notes
 from gblend.pipelines.annotations.match_files import match_files, similar_files, stems
+from gblend.pipelines.annotations.notes import LeftOutNote
 from gblend.pipelines.annotations.source_names import copy_note, leak_notes
 from gblend.pipelines.annotations.table import FIELDS, OWN_PREFIX
 from gblend.pipelines.annotations.text_files import counted
@@ -33,7 +36,7 @@ from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS
 from gblend.pipelines.manifest import repeated_rows
 from gblend.pipelines.manifest_report import ManifestReport
 from gblend.pipelines.settings import TENSOR_EXTENSIONS, is_table
-from gblend.schemas.tables import AUDIO_REPLACES, AUDIO_URI, SPLITS, manifest_schema, pc
+from gblend.schemas.tables import AUDIO_REPLACES, AUDIO_URI, FRAME_RATE, SPLITS, manifest_schema, pc
 from gblend.schemas.task import Task
 
 
@@ -116,12 +119,15 @@ def build_manifest(
     shared_videos: SharedVideos = "report",
     bad_rows: BadRows = "refuse",
     copies: Mapping[str, str] | None = None,
+    frame_rate: float | None = None,
+    lengths: SourceLengths | None = None,
 ) -> tuple[pa.Table, ManifestReport]:
     """Return the manifest of all annotated clips whose file exists, and a report.
 
     The manifest keeps the order of the annotations. ``files`` are the paths of all files below the video root. The
     report lists clips that are shorter than a training window. ``copies`` are the result of
-    `gblend.pipelines.annotations.source_names.find_copies`: such files count as one source video.
+    `gblend.pipelines.annotations.source_names.find_copies`: such files count as one source video. ``frame_rate`` is
+    that of the folders of frames for which the annotations have none. ``lengths`` are compared with the annotated ones.
 
     A row that repeats an earlier one exactly is left out. A row with the same clip id but other contents is a bad row.
     """
@@ -174,6 +180,12 @@ def build_manifest(
         manifest = manifest.append_column(AUDIO_URI, paths.take(pa.array(audio.position, mask=~has_audio)))
         replaces = pa.array(np.full(len(kept), audio.replace_track), mask=~has_audio)
         manifest = manifest.append_column(AUDIO_REPLACES, replaces)
+    rates = frame_rates(annotations, kept, kept_uri, frame_rate)
+    if rates.null_count < len(rates):
+        manifest = manifest.append_column(FRAME_RATE, rates)
+    source_notes = length_notes(annotations, kept, kept_uri, rates, lengths or SourceLengths())
+    if annotations.sources or has_stems:  # A tree of folders has its own note.
+        source_notes += _unread_frames(paths, missing, kept_uri)
     unused = ~used & are_clips(paths)
     length_s = to_array(table["length_s"]).to_numpy(zero_copy_only=False)[kept]
     histogram = count_clips(annotations.tasks, manifest)
@@ -192,9 +204,23 @@ def build_manifest(
         ambiguous=ambiguous,
         shared_videos=splits_by_video,
         histogram=histogram,
-        notes=(*annotations.notes, *audio.notes, *_notes(annotations, manifest, histogram, copies or {})),
+        notes=(
+            *annotations.notes,
+            *audio.notes,
+            *source_notes,
+            *_notes(annotations, manifest, histogram, copies or {}),
+        ),
     )
     return manifest, report
+
+
+def _unread_frames(paths: Any, missing: tuple[str, ...], uri: Any) -> list[str]:
+    """Return a note about folders of frames with the names of clips that have no video."""
+    if not are_media(paths, IMAGE_EXTENSIONS).any():
+        return []
+    names = pa.concat_arrays([pa.array(missing, pa.string()), stems(uri.filter(pa.array(are_audio(uri))))])
+    frames = explain_frames(paths, names)
+    return [LeftOutNote(f"clips that are missing or have audio alone are there as {frames}")] if frames else []
 
 
 def _replace_copies(uri: Any, copies: Mapping[str, str]) -> Any:
@@ -238,9 +264,10 @@ def _nothing_found_text(names: list[str], total: int, paths: Any, root: str) -> 
     examples = paths if is_table(root) else clip_paths(paths)
     example = f"there is, for example, {examples[0].as_py()}" if len(examples) else "there is no media file"
     others = "" if len(examples) else explain_files(paths)
-    in_folder = pc.starts_with(examples, f"{names[0].rstrip('/')}/") if names else pa.array([], pa.bool_())
-    if pc.any(in_folder).as_py() and are_media(examples, IMAGE_EXTENSIONS).all():
-        example, others = f"{names[0]} is a folder of {explain_frames(examples.filter(in_folder))}", ""
+    wanted = pa.array(names, pa.string())
+    may_be_frames = not are_media(paths).any() and not are_media(wanted, IMAGE_EXTENSIONS).any()
+    if frames := explain_frames(paths, wanted) or (may_be_frames and explain_frames(paths)):
+        similar, example, others = [], f"there are {frames}", ""
     there = similar[0] if similar else f"{example} but {others}" if others else example
     return (
         f"none of the {total} annotated files exists below the video root; looked for {', '.join(names)}"
@@ -257,7 +284,7 @@ def _make_manifest(annotations: Annotations, kept: np.ndarray, *, clip_id: Any, 
     schema = manifest_schema(annotations.tasks)
     manifest = pa.table([columns[name].cast(schema.field(name).type) for name in schema.names], schema=schema)
     for name in table.column_names:
-        if name.startswith(OWN_PREFIX):
+        if name.startswith(OWN_PREFIX) and name != OWN_PREFIX + FRAME_RATE:  # `frame_rates` reads it.
             manifest = manifest.append_column(name.removeprefix(OWN_PREFIX), to_array(table[name]).take(positions))
     return manifest
 

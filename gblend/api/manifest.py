@@ -58,6 +58,7 @@ class Manifest(Tabular):
         seed: int = 0,
         groups: str = "names",
         follow_links: bool = False,
+        frame_rate: float | None = None,
     ) -> "Manifest":
         """List a tree SPLIT/CLASS/FILE or CLASS/SPLIT/FILE, or CLASS/FILE with a random split.
 
@@ -72,9 +73,10 @@ class Manifest(Tabular):
                 below the class (``folders``), clips in whose paths a regular expression finds the same text, or none
                 (``files``).
             follow_links: Follow links that lead out of ``videos``. `preprocess` needs it then, too.
+            frame_rate: Frames per second of folders of numbered images. With it, each such folder is a video.
         """
         options = {"val": val, "test": test, "seed": seed, "groups": groups, "follow_links": follow_links}
-        return cls.from_dataset("folder", videos, out=out, task=task, **options)
+        return cls.from_dataset("folder", videos, out=out, task=task, frame_rate=frame_rate, **options)
 
     @classmethod
     def from_table(cls, table: Any, *, videos: PathLike, out: PathLike | None = None, **options: Any) -> "Manifest":

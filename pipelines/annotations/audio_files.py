@@ -13,7 +13,7 @@ audio, or silence (`gblend.pipelines.decoding.paired_audio`).
 
 import re
 import unicodedata
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -22,13 +22,23 @@ import pyarrow as pa
 
 from gblend.pipelines.annotations.columns import pc, to_array, to_mask
 from gblend.pipelines.annotations.files import VIDEO_EXTENSIONS, are_audio, are_media
-from gblend.pipelines.annotations.match_files import base_names, find_paths, index_in, match_stems
+from gblend.pipelines.annotations.match_files import (
+    base_names,
+    find_paths,
+    index_in,
+    match_stems,
+    parent_folders,
+    without_extensions,
+)
 from gblend.pipelines.annotations.table import OWN_PREFIX, Annotations
 from gblend.pipelines.annotations.text_files import counted
 
 VIDEO_WORD = r"video|mp4|flash|flv|avi"
 MEDIA_FOLDER = rf"((audio|sound|wav|flac|mp3|m4a|{VIDEO_WORD})s?[_ .-]?)+(files?|only|\d+k(hz)?)?"
 """Matches names of folders that only say what kind of media is in them, unless they are classes."""
+
+FRAME_FOLDER = r"((videos?|rgb|raw|frames?|images?|imgs?|jpe?gs?|pngs?|visual)[_ .-]?)+(\d+([_ .-]?(fps|px))?)?"
+"""Matches such names above folders of frames, as ``rgb_frames`` and ``Image-01-FPS``."""
 
 AUDIO_FOLDER = r"([^/]*[_ .-])?((audio|wav|flac|mp3|m4a)s?)+([_ .-][^/]*)?"
 """Matches names of folders for audio. ``sound`` is none of them, because it may as well be a class."""
@@ -44,22 +54,29 @@ def _without_folders(paths: Any, pattern: str = MEDIA_FOLDER) -> Any:
     return pc.replace_substring_regex(paths, rf"(?i)(^|/)(({pattern})/)+", r"\1")
 
 
-def _folders(paths: Any) -> Any:
-    return pc.replace_substring_regex(paths, r"[^/]*$", "")
+def _without_media_folders(names: Any, files: Any) -> Any:
+    """Remove the folders that only name a kind of media. Above a file, ``images`` may be a class."""
+    are_frames = pc.ends_with(files, "/")
+    if pc.any(are_frames).as_py():
+        shorter = pc.replace_substring_regex(_without_folders(names, FRAME_FOLDER), rf"(?i)/{FRAME_FOLDER}$", "")
+        names = pc.if_else(are_frames, shorter, names)
+    return _without_folders(names)
 
 
-def folders_near(paths: Iterable[str]) -> Callable[[str], bool]:
+def folders_near(paths: Sequence[str], *, with_frames: bool = False) -> Callable[[str], bool]:
     """Return a test for the folders that may hold some files, or their audio files.
 
     >>> [*map(folders_near(["video/dog/1.mp4"]), ["video", "audio/dog", "audio/cat", "archive"])]
     [True, True, False, False]
     """
+    kinds = "|".join([MEDIA_FOLDER, AUDIO_FOLDER, *[FRAME_FOLDER] * with_frames])
 
     def key(path: str) -> tuple[str, ...]:
         parts = unicodedata.normalize("NFC", path).split("/")
-        return tuple(part for part in parts if not re.fullmatch(f"{MEDIA_FOLDER}|{AUDIO_FOLDER}", part, re.IGNORECASE))
+        return tuple(part for part in parts if not re.fullmatch(kinds, part, re.IGNORECASE))
 
     stems = [path.rpartition(".")[0] or path for path in paths]  # 1.mp4 may have 1/audio.wav.
+    stems += [path.rstrip("/") for path in paths if with_frames]
     keys = {key(each) for stem in stems for each in (stem, re.sub(SUFFIX, "", stem))}
     near = {each[:depth] for each in keys for depth in range(len(each) + 1)}
     return lambda folder: key(folder) in near
@@ -76,11 +93,11 @@ def _pair_by_path(files: Any, *, by_stem: bool = True) -> np.ndarray:
     is_audio = are_audio(files)
     if not is_audio.any() or not (is_video := _are_videos(files)).any():
         return position
-    names = pc.replace_substring_regex(files, r"\.[^./]*$", "")
+    names = without_extensions(files)
     is_free = is_audio.copy()
     for shorten_names in (
         lambda same: same,
-        _without_folders,
+        lambda text: _without_media_folders(text, files),
         lambda text: pc.replace_substring_regex(text, SUFFIX, ""),
     ):
         names = shorten_names(names)  # Closer names come first.
@@ -92,7 +109,7 @@ def _pair_by_path(files: Any, *, by_stem: bool = True) -> np.ndarray:
     if not by_stem:
         return position
     videos = np.flatnonzero(is_video)
-    folders = _folders(files)
+    folders = parent_folders(files)
     is_free &= to_mask(pc.match_substring_regex(folders, rf"(?i)(^|/){AUDIO_FOLDER}/"))
     audio = np.flatnonzero(is_free & ~to_mask(pc.is_in(folders, folders.take(videos))))
     of_stem = np.append(audio, -1)[_by_unique_stem(names.take(videos), names.take(audio))]
@@ -105,7 +122,7 @@ def _by_unique_stem(videos: Any, audio: Any) -> np.ndarray:
     audio = _without_folders(audio, AUDIO_FOLDER)
     position = np.full(len(videos), -1)
     for depth in sorted(pc.unique(pc.count_substring(audio, "/")).to_pylist()):
-        upper = pc.replace_substring_regex(_folders(videos), rf"^((?:[^/]*/){{{depth}}}).*", r"\1")
+        upper = pc.replace_substring_regex(parent_folders(videos), rf"^((?:[^/]*/){{{depth}}}).*", r"\1")
         names = pc.binary_join_element_wise(upper, base_names(videos), pa.scalar("", upper.type))
         index = index_in(names, audio)
         is_unique = _are_unique(names) & np.append(_are_unique(audio), False)[index]
@@ -127,7 +144,7 @@ def _are_paired_audio(files: Any, position: np.ndarray) -> np.ndarray:
     """Tell which files are the audio of a video, or the same audio in another format or folder for it."""
     if not (position >= 0).any():
         return np.zeros(len(files), bool)
-    names = _without_folders(pc.replace_substring_regex(files, r"\.[^./]*$", ""))
+    names = _without_folders(without_extensions(files))
     return are_audio(files) & to_mask(pc.is_in(names, names.take(position[position >= 0])))
 
 
@@ -139,17 +156,18 @@ def clips_and_folders(files: Any) -> tuple[Any, Any]:
     [['video/sound/1.mp4', 'audio/owl/2.wav'], ['sound/', 'owl/']]
     """
     position = _pair_by_path(files)
-    paired, folders = np.flatnonzero(position >= 0), _folders(files)
+    paired, folders = np.flatnonzero(position >= 0), parent_folders(files)
     if not len(paired):
         return files, folders
-    pairs = pa.table({"video": folders.take(paired), "audio": folders.take(position[paired])})
+    are_frames = pc.ends_with(files.take(paired), "/")
+    pairs = pa.table({"video": folders.take(paired), "audio": folders.take(position[paired]), "frames": are_frames})
     of_videos, of_audio = set[tuple[int, str]](), set[tuple[int, str]]()  # Level and name of each folder.
-    for pair in pairs.group_by(["video", "audio"]).aggregate([]).to_pylist():
+    for pair in pairs.group_by(["video", "audio", "frames"]).aggregate([]).to_pylist():
         video, audio = pair["video"].split("/"), pair["audio"].split("/")
         of_videos |= {
             (level, name)
             for level, name in enumerate(video)
-            if name not in audio and re.search(VIDEO_WORD, name, re.I) and re.fullmatch(MEDIA_FOLDER, name, re.I)
+            if name not in audio and _names_videos(name, of_frames=pair["frames"])
         }
         of_audio |= {(level, name) for level, name in enumerate(audio) if name not in video}
     encoded = folders.dictionary_encode()  # Few, even of millions of files.
@@ -162,6 +180,12 @@ def clips_and_folders(files: Any) -> tuple[Any, Any]:
     folders = pc.if_else(pa.array(are_audio(files)), without(of_videos | of_audio), without(of_videos))
     is_clip = pa.array(~_are_paired_audio(files, position))
     return files.filter(is_clip), folders.filter(is_clip)
+
+
+def _names_videos(folder: str, *, of_frames: bool) -> bool:
+    if of_frames and re.fullmatch(FRAME_FOLDER, folder, re.I):
+        return True
+    return bool(re.search(VIDEO_WORD, folder, re.I) and re.fullmatch(MEDIA_FOLDER, folder, re.I))
 
 
 def audio_beside(videos: Any, files: Any) -> dict[str, str]:

@@ -15,6 +15,7 @@ import pyarrow as pa
 from gblend.errors import InputError
 from gblend.pipelines.annotations.columns import pc, release_memory, to_array
 from gblend.pipelines.annotations.files import MEDIA_EXTENSIONS, are_audio, explain_files, media_paths
+from gblend.pipelines.annotations.frame_folders import explain_frames
 from gblend.pipelines.annotations.match_files import stems
 from gblend.pipelines.annotations.table import Annotations
 
@@ -101,7 +102,7 @@ def _fitting_template(table: pa.Table, existing: Any, templates: Sequence[str]) 
 def _best_template(table: pa.Table, paths: Any, templates: Sequence[str]) -> str:
     existing = stems(media_paths(paths))
     best = _fitting_template(table, existing, templates)
-    if not len(existing) and (others := explain_files(paths)):
+    if not len(existing) and (others := explain_frames(paths) or explain_files(paths)):
         raise InputError(f"the video root holds no media file but {others}")
     if not best:
         raise InputError(

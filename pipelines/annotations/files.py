@@ -1,7 +1,7 @@
 """List the files below the video root, and tell media files from others by their names.
 
-Images are clips, too, but only where there are no videos: beside these, they are covers or previews. If they are the
-frames of videos, they have to be joined.
+Images are clips, too, but only where there are no videos: beside these, they are covers or previews. A folder of
+frames is a video whose path ends with a slash (frame_folders.py).
 
 Manifest and prediction use this one list of extensions. Files that operating systems and archives hide are no media,
 whatever their extension: the resource forks of macOS (``._a.mp4``, ``__MACOSX/``), hidden folders, and the thumbnails
@@ -79,17 +79,26 @@ IMAGES_AND_GIF = (*IMAGE_EXTENSIONS, ".gif")
 ARCHIVE_EXTENSIONS = (".zip", ".tar", ".gz", ".tgz", ".bz2", ".xz", ".zst", ".rar", ".7z", ".001", ".z01", ".partaa")
 """Extensions of archives, and of the first part of one that is split."""
 
+UNPACK_FRAMES = ", each into a folder of its own if it holds the frames of one video"
+
+FLOW_IS_COMPUTED = "gblend reads no precomputed flow, and computes its own from videos or frames"
+
 OTHER_FILES = {
     "images of other formats": (
         ".jxl .svg .psd .dcm .dicom .dng .cr2 .nef .arw",
         "save them as .jpg or .png",
     ),
-    "archives": (" ".join(ARCHIVE_EXTENSIONS), "unpack them"),
+    "archives": (" ".join(ARCHIVE_EXTENSIONS), f"unpack them{UNPACK_FRAMES}"),
     "files of PyTorch, pickle, HDF5 or MATLAB": (
         ".pt .pth .pkl .pickle .h5 .hdf5 .mat .safetensors",
-        "save the features of each clip as .npy or .npz",
+        "save the features of each clip as .npy or .npz, or its media as a file or a folder of frames",
     ),
     "unfinished downloads": (".part .crdownload .ytdl", "download them again"),
+    "files of optical flow": (".flo", f"{FLOW_IS_COMPUTED}: name the root that has those"),
+    "Parquet, Arrow, TFRecord or LMDB files": (
+        ".parquet .arrow .tfrecord .tfrecords .mdb",
+        "media inside them are not read: write the bytes of each clip to a file with its name",
+    ),
 }
 """Files that people take for clips -> their extensions, and what to do."""
 
@@ -144,7 +153,7 @@ def explain_left_out(paths: Any) -> list[str]:
     >>> explain_left_out(pa.array(["a.mov", "a.jpg", "b.jpg", "c.jpg"]))
     ['3 images are left out, because 1 files are video or audio, such as a.mov; to use the images, move those away']
     """
-    media = paths.filter(pa.array(are_media(paths, MEDIA_EXTENSIONS - {".gif"})))
+    media = paths.filter(pa.array(are_media(paths) & ~are_media(paths, [".gif"])))
     if not 0 < 2 * len(media) < len(paths):
         return []
     return [
@@ -187,27 +196,14 @@ def explain_files(paths: Any) -> str:
     return ""
 
 
-def explain_frames(images: Any) -> str:
-    """Describe what to do with images that are the frames of videos.
-
-    >>> explain_frames(pa.array(["run/v1/img_00001.jpg"]))
-    'images (.jpg: 1) that are the frames of videos; join those of each, such as: ffmpeg ... img_%05d.jpg video.mp4'
-    """
-    name = images[0].as_py().rpartition("/")[2]
-    pattern = re.sub(r"\d+(?=\.\w+$)", lambda number: f"%0{len(number[0])}d", name)
-    return (
-        f"images ({_count_text(images)}) that are the frames of videos; join those of each, such as: "
-        f"ffmpeg -framerate 25 -i {pattern} video.mp4"
-    )
-
-
 def _count_text(files: Any) -> str:
     return f".{files[0].as_py().rpartition('.')[2]}: {len(files)}"
 
 
 def _pattern(extensions: Iterable[str]) -> str:
     endings = "|".join(re.escape(extension.removeprefix(".")) for extension in sorted(extensions))
-    return rf"(?i)[^/]\.({endings})$"
+    folders = "|/$" if {*VIDEO_EXTENSIONS} <= {*extensions} else ""  # Whoever means all videos means these, too.
+    return rf"(?i)[^/]\.({endings})${folders}"
 
 
 def list_files(
@@ -217,12 +213,14 @@ def list_files(
     follow_links: bool = False,
     passed: PassedOver | None = None,
     enters: Callable[[str], bool] | None = None,
+    shorten_paths: Callable[[list[str]], list[str]] = lambda paths: paths,
 ) -> pa.Array:
     """List all files below a video root, relative to it and sorted. The "files" of a table of features are its clips.
 
     Links to directories may lead out of the root, so they need ``follow_links``. Folders that cannot be read are left
     out, and so are names that are not UTF-8, because Arrow cannot store them. ``note`` gets a line about each kind, and
     ``passed`` the paths. ``enters`` chooses the folders to list, for which a store gets one request each.
+    ``shorten_paths`` returns what to list of the paths of some whole folders.
     """
     if is_table(videos):
         names = _clip_names(videos)
@@ -236,7 +234,7 @@ def list_files(
     else:
         directories = [store.find_files()] if enters is None or store.is_web else _walk_store(store, "", enters)
     chunks, not_utf8 = [], list[str]()
-    for paths in directories:
+    for paths in map(shorten_paths, directories):
         not_utf8 += [path for path in paths if not is_utf8(path)]
         chunks.append(pa.array([path for path in paths if is_utf8(path)], pa.string()))
     if links := sorted(passed.folder_links):

@@ -18,20 +18,23 @@ from gblend.pipelines.annotations.audio_files import clips_and_folders
 from gblend.pipelines.annotations.class_names import class_names
 from gblend.pipelines.annotations.columns import pc
 from gblend.pipelines.annotations.files import (
+    are_audio,
     are_media,
     clip_paths,
     count_other_files,
     explain_files,
-    explain_frames,
     explain_left_out,
     to_paths,
 )
+from gblend.pipelines.annotations.frame_folders import ADD_RATE, explain_frames, lie_beside_flow
+from gblend.pipelines.annotations.match_files import parent_folders, stems
 from gblend.pipelines.annotations.notes import LeftOutNote, SplitNote
 from gblend.pipelines.annotations.source_names import are_frames, join_groups, source_names, unclear_name
 from gblend.pipelines.annotations.splits import check_shares, draw_splits, splits_of_folders
 from gblend.pipelines.annotations.table import Annotations, clip_table, draw_validation
 from gblend.pipelines.annotations.text_files import counted
 from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS
+from gblend.pipelines.decoding.frame_names import split_source
 from gblend.pipelines.settings import TENSOR_EXTENSIONS
 from gblend.schemas.tables import SPLITS
 from gblend.schemas.task import Task
@@ -84,12 +87,19 @@ def from_folder(
     files, folders = clips_and_folders(media)
     beside_video = len(media) - len(files)
     folders = folders.dictionary_encode()  # Few, even of millions of files.
-    levels = find_levels(folders.dictionary.to_pylist())
+    # Only beside audio of the same name, because previews of videos are numbered images, too.
+    unread = explain_frames(every_file, stems(media.filter(pa.array(are_audio(media)))))
+    try:
+        levels = find_levels(folders.dictionary.to_pylist())
+    except InputError as error:
+        if unread:
+            raise InputError(f"beside the audio files are {unread}") from error
+        raise
     label = pa.array(levels.label, pa.string()).take(folders.indices)
     in_class = pc.not_equal(label, "")
     if not pc.any(in_class).as_py():
         if beside_video:
-            find_levels(pc.unique(pc.replace_substring_regex(media, r"[^/]*$", "")).to_pylist())  # Names the cause.
+            find_levels(pc.unique(parent_folders(media)).to_pylist())  # Names the cause.
         count = len(media)
         found_text = f"{count} media file{'s lie' if count > 1 else ' lies'} in it without a class"
         if not count:
@@ -100,12 +110,14 @@ def from_folder(
             "class into a folder named for it, or list them in a table: gblend manifest csv"
         )
     files, label = files.filter(in_class), label.filter(in_class)
-    if groups == "names":
-        _refuse_frames(files, label)
-    notes = list(levels.notes) if groups == "names" else []
+    notes = [*levels.notes, *_check_frames(files, label)] if groups == "names" else []
     notes += counted(beside_video, "audio files beside a video of the same name are no clips")
     left_out = explain_left_out(every_file)
     left_out += _folders_of_images(every_file, pc.unique(label).to_pylist(), has_splits=levels.split is not None)
+    if unread:
+        left_out = [f"the clips have audio alone, although there are {unread}"]
+    elif left_out and (frames := explain_frames(every_file)):
+        left_out.append(f"the images may be {frames}")
     notes += map(LeftOutNote, left_out)
     names = class_names(pc.unique(label).to_pylist())
     labels = [names[folder] for folder in label.to_pylist()]
@@ -156,20 +168,24 @@ def _folders_of_images(paths: Any, classes: Sequence[str], *, has_splits: bool) 
     ]
 
 
-def _refuse_frames(files: Any, labels: Any) -> None:
+def _check_frames(files: Any, labels: Any) -> list[str]:
+    """Raise `InputError` if images are frames, and return a note if they may be."""
     if not are_media(files, IMAGE_EXTENSIONS).any():
-        return
+        return []
     paths = files.to_pylist()
     parents = [path.rpartition("/")[0].rpartition("/")[2] for path in paths]
     splits = splits_of_folders(sorted(set(parents)))
     in_own_folders = [
         parent != label and parent not in splits for parent, label in zip(parents, labels.to_pylist(), strict=True)
     ]
-    if are_frames(paths, in_own_folders=in_own_folders):
+    frames = explain_frames(files.filter(pa.array(in_own_folders)))
+    if are_frames(paths, in_own_folders=in_own_folders) or (frames and lie_beside_flow(paths)):
+        frames = frames or f"frames, such as {paths[0]}; put those of each video into a folder, and {ADD_RATE}"
         raise InputError(
-            f"the folder holds no video but {explain_frames(files)}; if each is an image of its own, add --groups "
-            "folders or --groups files"
+            f"the folder holds no video but {frames}; if each is an image of its own, add --groups folders or "
+            "--groups files"
         )
+    return [f"every image is a clip, but there may be {frames}"] if frames else []
 
 
 def _groups(uris: Sequence[str], folders: Sequence[str], groups: str) -> list[str]:
@@ -178,7 +194,7 @@ def _groups(uris: Sequence[str], folders: Sequence[str], groups: str) -> list[st
     if groups == "names":
         return source_names(uris)
     if groups == "folders":
-        parents = [uri.rpartition("/")[0].rpartition("/")[2] for uri in uris]
+        parents = [split_source(uri)[0].rpartition("/")[2] for uri in uris]
         return [
             uri if parent == folder or splits_of_folders([parent]) else parent
             for uri, parent, folder in zip(uris, parents, folders, strict=True)

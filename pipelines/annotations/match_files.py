@@ -12,8 +12,8 @@ files have this stem, the best one is the first in this order:
 3. in a folder that is not named after a split
 4. in a folder named after another split
 
-Any video is preferred to audio, which is then paired with it (audio_files.py). If several files are equally good, the
-first path is used and the clip is reported as ambiguous.
+A video file is preferred to a folder of frames, and both to audio, which is then paired with them (audio_files.py). If
+several files are equally good, the first path is used and the clip is reported as ambiguous.
 """
 
 import os
@@ -34,10 +34,10 @@ from gblend.schemas.tables import SPLITS
 def stems(paths: Any) -> Any:
     """Return the file names in a column of paths, without folder and extension.
 
-    >>> stems(pa.array(["train/a b/-x_1.y.mp4", "z"])).to_pylist()
-    ['-x_1.y', 'z']
+    >>> stems(pa.array(["train/a b/-x_1.y.mp4", "z", "a/1.5/", "a/b.mp4/"])).to_pylist()
+    ['-x_1.y', 'z', '1.5', 'b']
     """
-    return pc.replace_substring_regex(base_names(paths), r"\.[^.]*$", "")
+    return without_extensions(base_names(paths))
 
 
 def media_names(paths: Any) -> list[str]:
@@ -47,7 +47,17 @@ def media_names(paths: Any) -> list[str]:
 
 def base_names(paths: Any) -> Any:
     """Return the file names in a column of paths, without folder."""
-    return pc.replace_substring_regex(paths, r"^.*/", "")
+    return pc.replace_substring_regex(paths, r"^.*/([^/]+/?)$", r"\1")
+
+
+def parent_folders(paths: Any) -> Any:
+    """Return the folders in which some files, or folders of frames, lie. They end with a slash, or are empty."""
+    return pc.replace_substring_regex(paths, r"[^/]+/?$", "")
+
+
+def without_extensions(paths: Any) -> Any:
+    """Remove the extensions of files, and the slash of folders of frames, which may have that of their video, too."""
+    return pc.replace_substring_regex(paths, r"(?i)\.[^./]*$|(\.(mp4|avi|mkv|mov|webm|flv))?/$", "")
 
 
 def index_in(values: Any, value_set: Any) -> np.ndarray:
@@ -66,10 +76,12 @@ def find_paths(names: Any, paths: Any, *, root: str = "") -> np.ndarray:
     missing = np.flatnonzero(position < 0)
     if not len(missing):
         return position
-    existing = pc.utf8_normalize(paths, "NFC")
+    existing, has_folders = pc.utf8_normalize(paths, "NFC"), pc.any(pc.ends_with(paths, "/")).as_py()
     wanted = pc.utf8_normalize(to_plain_paths(names.take(pa.array(missing))), "NFC")
     for spelling in (without_root(wanted, root), wanted):
         index = index_in(spelling, existing)
+        if has_folders:  # Tables name a folder of frames without its slash.
+            index = np.where(index >= 0, index, index_in(spelling, pc.utf8_rtrim(existing, "/")))
         position[missing] = np.where(index >= 0, index, position[missing])
     return position
 
@@ -122,7 +134,7 @@ def similar_files(missing: Sequence[str], paths: Any) -> dict[str, str]:
     similar: dict[str, str] = {}
     wanted = _folded(to_plain_paths(pa.array(missing, pa.string())))
     existing = _folded(paths)
-    for key in (lambda text: text, _without_extension, base_names, _without_zeros):
+    for key in (lambda text: text, without_extensions, base_names, _without_zeros):
         files = key(existing)
         first = index_in(key(wanted), files)
         last = len(files) - 1 - index_in(key(wanted), files[::-1])
@@ -136,12 +148,8 @@ def _folded(text: Any) -> Any:
     return pc.utf8_lower(pc.utf8_normalize(text, "NFC"))
 
 
-def _without_extension(paths: Any) -> Any:
-    return pc.replace_substring_regex(paths, r"\.[^./]*$", "")
-
-
 def _without_zeros(paths: Any) -> Any:
-    return pc.replace_substring_regex(base_names(_without_extension(paths)), r"(^|\D)0+(\d)", r"\1\2")
+    return pc.replace_substring_regex(base_names(without_extensions(paths)), r"(^|\D)0+(\d)", r"\1\2")
 
 
 REPLACEMENT = r"(?i)(^|/)replacements?[^/]*/"
@@ -187,17 +195,17 @@ def _best_matches(names: Any, splits: Any, candidate_stems: Any, paths: Any, can
     encoded = candidate_stems.dictionary_encode()
     codes = encoded.indices.to_numpy()
     stem_of_clip = index_in(names, encoded.dictionary)
-    folders = pc.replace_substring_regex(paths, r"[^/]*$", "")
+    folders = parent_folders(paths)
     in_replacement = to_mask(pc.match_substring_regex(folders, REPLACEMENT))
     in_split = {split: to_mask(pc.match_substring_regex(folders, _folder_pattern(split))) for split in SPLITS}
     in_any_split = np.logical_or.reduce(list(in_split.values()))
-    is_audio = are_audio(paths)
+    kind = np.where(are_audio(paths), 2, to_mask(pc.ends_with(paths, "/")))
     position = np.full(len(names), -1, np.int64)
     ambiguous = np.zeros(len(names), bool)
     for split in SPLITS:
         rows = np.flatnonzero(to_mask(pc.equal(to_array(splits), split)) & (stem_of_clip >= 0))
         folder = np.where(in_replacement, 0, np.where(in_split[split], 1, np.where(in_any_split, 3, 2)))
-        rank = folder + 4 * is_audio
+        rank = folder + 4 * kind
         order = np.lexsort((np.arange(len(codes)), rank, codes))
         best = order[np.flatnonzero(np.diff(codes[order], prepend=-1))]  # The best file of every stem.
         ties = np.bincount(codes[rank == rank[best][codes]], minlength=len(best)) > 1

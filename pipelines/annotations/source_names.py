@@ -21,6 +21,7 @@ from typing import Any
 
 import numpy as np
 
+from gblend.pipelines.decoding.frame_names import is_frame_folder, split_source, without_extension
 from gblend.pipelines.settings import is_table
 from gblend.storage.files import Store, sha256_of
 
@@ -62,8 +63,8 @@ def source_names(paths: Sequence[str]) -> list[str]:
     sources = list(paths)
     numbered: dict[str, list[tuple[int, str, int]]] = defaultdict(list)
     for at, path in enumerate(paths):
-        folder, _, file = path.rpartition("/")
-        stem = file.rpartition(".")[0] or file
+        folder, file = split_source(path)
+        stem = without_extension(file) or file
         if part := PART.fullmatch(stem):
             name = part["source"] or part["youtube"] or part["name"]
             sources[at] = _in_folder(name, folder)
@@ -78,11 +79,11 @@ def source_names(paths: Sequence[str]) -> list[str]:
             for at, name, _ in clips:
                 sources[at] = _in_folder(name, folder)
     # Files of one name with several extensions are copies of one video. Numbers take less memory than names.
-    hashes = np.fromiter((hash(path.rpartition(".")[0]) for path in paths), np.int64, len(paths))
+    hashes = np.fromiter((hash(without_extension(path)) for path in paths), np.int64, len(paths))
     values, counts = np.unique(hashes, return_counts=True)
     for at in np.flatnonzero(np.isin(hashes, values[counts > 1])).tolist():
         if sources[at] == paths[at]:
-            sources[at] = paths[at].rpartition(".")[0] or paths[at]
+            sources[at] = without_extension(paths[at]) or paths[at]
     return sources
 
 
@@ -129,10 +130,10 @@ def unclear_name(paths: Sequence[str], sources: Sequence[str]) -> str | None:
     """
     single = [path for path, source in zip(paths, sources, strict=True) if source == path]
     for path in single:
-        match = NUMBERED.fullmatch(path.rpartition("/")[2].rpartition(".")[0])
+        match = NUMBERED.fullmatch(without_extension(split_source(path)[1]))
         if match and not re.fullmatch(f"(?i)(?:{CAMERA})*", match["name"]):
             return path
-    stems = [path.rpartition(".")[0] for path in single]
+    stems = [*map(without_extension, single)]
     names = [match["name"] if (match := VERSION.fullmatch(stem)) else stem for stem in stems]
     counts = Counter(names)
     versions = [path for path, name in zip(single, names, strict=True) if counts[name] > 1]
@@ -175,7 +176,7 @@ def find_copies(videos: str, paths: Sequence[str]) -> dict[str, str]:
     """Map each of the files below a video root that is a copy of an earlier one to the first of its kind."""
     if is_table(videos) or len(paths) > MAX_FILES or not (root := Store(videos)).is_local:
         return {}
-    groups = [sorted(set(paths))]
+    groups = [sorted(path for path in set(paths) if not is_frame_folder(path))]
     for key in (os.path.getsize, _middle, sha256_of):
         groups = [same for group in groups for same in _split(group, key, root.root)]
     return {copy: first for first, *copies in groups for copy in copies}

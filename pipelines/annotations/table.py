@@ -67,6 +67,8 @@ class Annotations:
     - ``source``, ``line``: index of the annotation file in ``sources``, and line number
     - ``label.TASK``: class indices of each task
     - ``audio_name``, optional: stem of the audio file, if it is not ``name``
+    - ``frame_rate_hz``, optional: frames per second, if the clip's video is a folder of frames
+    - ``video_s``, optional: length of the clip's whole video
     - ``own.NAME``: text of the user's own columns
     """
     tasks: tuple[Task, ...]

@@ -15,6 +15,7 @@ from gblend.pipelines.annotations.files import are_hidden
 from gblend.pipelines.annotations.table import OWN_PREFIX, Annotations
 from gblend.pipelines.annotations.text_files import find_encoding
 from gblend.pipelines.decoding.errors import DecodeError, MissingFileError
+from gblend.pipelines.decoding.frame_names import without_extension
 from gblend.pipelines.decoding.local_media import local_media
 
 ENDINGS = (".txt", ".srt", ".vtt")
@@ -34,7 +35,7 @@ def read_text_beside(videos: str, uri: str, *, follow_links: bool = False) -> st
     """Return the text beside a file; None if there is none. One that cannot be read is an `InputError`."""
     for ending in ENDINGS:
         try:
-            return _read(videos, f"{uri.rpartition('.')[0]}{ending}", follow_links=follow_links)
+            return _read(videos, f"{without_extension(uri)}{ending}", follow_links=follow_links)
         except MissingFileError:
             continue
     return None
@@ -49,7 +50,7 @@ def add_texts_beside(
         name: text
         for name in names
         for ending in reversed(ENDINGS)  # The preferred one comes last, and replaces the others.
-        if (text := f"{name.rpartition('.')[0]}{ending}") in existing
+        if (text := f"{without_extension(name)}{ending}") in existing
     }
     if not there:
         return annotations

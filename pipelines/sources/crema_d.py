@@ -12,7 +12,8 @@ from typing import Any, Literal
 
 from gblend.errors import InputError
 from gblend.pipelines.annotations.clip_list import ClipList, ListedClip
-from gblend.pipelines.annotations.files import pick_files
+from gblend.pipelines.annotations.files import pick_files, to_paths
+from gblend.pipelines.annotations.frame_folders import explain_frames
 from gblend.pipelines.annotations.match_files import media_names
 from gblend.pipelines.annotations.splits import split_from_filename, splits_of_actors
 from gblend.pipelines.annotations.table import Annotations, BadRows
@@ -78,7 +79,9 @@ def parse(
             match for name, match in names.items() if match and not (name.endswith("_X") and f"{name}X" in names)
         ]
         if not matches:
-            raise InputError("no media file below the video root is named like 1001_DFA_ANG_XX.flv")
+            frames = explain_frames(to_paths(paths))
+            problem = "no media file below the video root is named like 1001_DFA_ANG_XX.flv"
+            raise InputError(f"{problem}; there are {frames}" if frames else problem)
         actors = {int(match["actor"]) for match in matches}
         splits = splits_of_actors(val_actors, test_actors, defaults=defaults, known=actors)
         clips.clips = [_clip(match, splits.get(int(match["actor"]), "train")) for match in matches]

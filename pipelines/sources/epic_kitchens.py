@@ -6,7 +6,7 @@ participant form a group.
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Literal
 
@@ -15,7 +15,8 @@ import pyarrow as pa
 
 from gblend.errors import InputError
 from gblend.pipelines.annotations.class_names import check_classes, read_small_table, spellings
-from gblend.pipelines.annotations.columns import pc, to_mask
+from gblend.pipelines.annotations.columns import pc, to_array, to_mask
+from gblend.pipelines.annotations.frame_folders import FrameFolders
 from gblend.pipelines.annotations.labels import single_labels
 from gblend.pipelines.annotations.table import AnnotationRows, Annotations, BadRows, Labels
 from gblend.pipelines.annotations.text_files import (
@@ -30,6 +31,7 @@ from gblend.pipelines.annotations.text_files import (
     whole_number,
 )
 from gblend.pipelines.annotations.times import to_seconds
+from gblend.pipelines.decoding.frame_names import split_source
 from gblend.pipelines.sources.build import BuiltManifest, SpanFlags, build
 
 Edition = Literal["55", "100"]
@@ -97,6 +99,31 @@ def read_durations(text: Text, *, what: str) -> dict[str, float]:
     return durations_s
 
 
+def read_frame_rates(
+    text: Text, *, what: str, durations_s: Mapping[str, float], frames: FrameFolders
+) -> dict[str, float]:
+    """Return the frame rate of each video that is a folder of frames, from the file of `read_durations`.
+
+    That file has the rate of the recording, at which users extract frames. The authors extracted ``rgb_frames`` at 60
+    per second, and at 50 for the videos with three digits, whatever the recording has. The length tells which it is.
+    """
+    recorded = {
+        row.get("videoid") or row.get("video", ""): row.get("fps", "") for row in read_small_table(text, what=what)[1]
+    }
+    rates_hz = {}
+    for folder, count in frames.lengths.items():
+        if (video := split_source(folder)[1][:-1]) in durations_s:
+            stated_hz = filter(None, (to_seconds(recorded[video]), 50.0 if len(video) > len("P01_01") else 60.0))
+            rates_hz[video] = min((abs(count / each - durations_s[video]), each) for each in stated_hz)[1]
+    return rates_hz
+
+
+def _with_column(clips: Annotations, name: str, by_video: Mapping[str, float]) -> Annotations:
+    position = pc.index_in(to_array(clips.table["video"]), pa.array(list(by_video), pa.string()))
+    column = pa.array(list(by_video.values()), pa.float64()).take(position)
+    return replace(clips, table=clips.table.append_column(name, column))
+
+
 def parse(
     texts: Mapping[str, Text],
     *,
@@ -156,7 +183,8 @@ def parse(
         "group": participants,
         "video": videos,
     }
-    return rows.to_annotations(columns, labels, matched_by="stem", notes=notes)
+    clips = rows.to_annotations(columns, labels, matched_by="stem", notes=notes)
+    return _with_column(clips, "video_s", durations_s) if durations_s else clips
 
 
 def _read_file(text: Text, *, what: str, source: int, bad: list[BadRow], editions: dict[str, Edition]) -> pa.Table:
@@ -291,7 +319,8 @@ def manifest(
     """Make a manifest from the files of EPIC-KITCHENS-55 or -100, with the tasks verb and noun.
 
     The participant is the group. Give files of one edition only, because class ids differ. Start and end come from the
-    time stamps, not from frame numbers. Videos are found by name, such as P01/videos/P01_01.MP4.
+    time stamps, not from frame numbers. Videos are found by name, such as P01/videos/P01_01.MP4, or as folders of
+    frames, such as P01/rgb_frames/P01_01/, which need --video-info or --frame-rate.
 
     Args:
         annotations: One or more annotation files of one edition. Paths or fsspec URLs.
@@ -299,17 +328,19 @@ def manifest(
         nouns: Noun classes of the same edition.
         flags: Paths and checks.
         video_info: EPIC_video_info.csv or EPIC_100_video_info.csv, to keep clips within the length of their video.
+            The report names local videos and folders of frames that have another length.
         short: Whether to keep segments shorter than a window, or to expand them around their centre.
         val_participants: Participants whose training segments become validation. Edition 55 has no validation file.
         splits: Split of each annotation file, in order. Default: taken from the file name.
     """
     beside = [verbs, nouns, *([video_info] if video_info else [])]
     with open_texts(annotations) as texts, open_texts(beside) as lists:
+        durations_s = read_durations(lists[video_info], what=video_info) if video_info else None
         clips = parse(
             texts,
             verbs=read_classes(lists[verbs], what=verbs, head="verb"),
             nouns=read_classes(lists[nouns], what=nouns, head="noun"),
-            durations_s=read_durations(lists[video_info], what=video_info) if video_info else None,
+            durations_s=durations_s,
             durations_from=video_info or "",
             window_s=flags.window_s,
             short=short,
@@ -317,4 +348,11 @@ def manifest(
             splits=splits,
             bad_rows=flags.bad_rows,
         )
-    return build(clips, flags)
+    # The download has some frames of each video once more, for object detection.
+    frames = FrameFolders(lambda folder: "object_detection_images/" not in folder)
+    listing = flags.list_videos(frames if video_info or flags.frame_rate is not None else None)
+    if video_info and durations_s and flags.frame_rate is None and frames.lengths:
+        with open_texts([video_info]) as lists:
+            rates_hz = read_frame_rates(lists[video_info], what=video_info, durations_s=durations_s, frames=frames)
+        clips = _with_column(clips, "frame_rate_hz", rates_hz)
+    return build(clips, flags, listing=listing)

@@ -16,8 +16,10 @@ from gblend.pipelines.annotations.files import (
     is_utf8,
     list_files,
 )
+from gblend.pipelines.annotations.frame_folders import FrameFolders
 from gblend.pipelines.annotations.local_tree import PassedOver, walk
-from gblend.pipelines.annotations.match_files import base_names, stems
+from gblend.pipelines.annotations.match_files import base_names, parent_folders, stems
+from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS
 from gblend.pipelines.manifest_report import ManifestReport
 from gblend.pipelines.settings import TENSOR_EXTENSIONS, is_table
 from gblend.process.progress import progress
@@ -39,6 +41,8 @@ class Listing:
     videos: str
     files: pa.Array
     passed: PassedOver
+    frames: FrameFolders | None = None
+    """The folders of frames among the files. None: images are files like others."""
 
     def require_no_linked_clips(self, wanted: tuple[str, ...] | None = None) -> None:
         """Raise `InputError` if a link to a folder hides files with the ``wanted`` names; by default, any clips."""
@@ -51,7 +55,12 @@ class Listing:
             behind = behind.filter(pa.array(are_clips(behind) | are_media(behind, TENSOR_EXTENSIONS)))
             if wanted is not None:
                 missing = pa.array(wanted, pa.string())
-                behind = behind.filter(pc.is_in(stems(behind), pa.concat_arrays([stems(missing), base_names(missing)])))
+                names = pa.concat_arrays([stems(missing), base_names(missing)])
+                is_wanted = pc.is_in(stems(behind), names)
+                if self.frames is not None:
+                    folders = parent_folders(pc.binary_join_element_wise(link, behind, "/"))
+                    is_wanted = pc.or_(is_wanted, pc.is_in(stems(folders), names))
+                behind = behind.filter(is_wanted)
             if len(behind):
                 raise InputError(
                     f"{link} in the video root is a link to a folder with clips, such as {behind[0]}; {FOLLOW}"
@@ -65,6 +74,10 @@ class Listing:
         if report.missing:
             self.require_no_linked_clips(report.missing)
         links = pa.array(filter(is_utf8, self.passed.outside_links), pa.string())
+        if self.frames is not None:  # Such a link fails the whole folder.
+            links = pa.concat_arrays(
+                [links, parent_folders(links.filter(pa.array(are_media(links, IMAGE_EXTENSIONS))))]
+            )
         for column in (name for name in manifest.column_names if name in ("uri", AUDIO_URI) and len(links)):
             outside = manifest[column].filter(pc.is_in(manifest[column], links))
             if 2 * len(outside) >= manifest.num_rows:
@@ -83,13 +96,14 @@ class Listing:
         return [f"missing clips may be in archives, which are not read; unpack them: {shorten(archives.to_pylist())}"]
 
 
-def list_videos(videos: str, *, follow_links: bool = False) -> Listing:
+def list_videos(videos: str, *, follow_links: bool = False, frames: FrameFolders | None = None) -> Listing:
     """List the files below the video root, with a progress bar."""
     notes, passed = list[str](), PassedOver()
     with progress(f"list {videos}", "files") as bar:
-        files = list_files(videos, note=notes.append, follow_links=follow_links, passed=passed)
+        list_all = list_files if frames is None else frames.list_files
+        files = list_all(videos, note=notes.append, follow_links=follow_links, passed=passed)
         bar.step(len(files), None, "")
-    listing = Listing(videos=videos, files=files, passed=passed)
+    listing = Listing(videos=videos, files=files, passed=passed, frames=frames)
     is_packed = not is_table(videos) and are_media(files, ARCHIVE_EXTENSIONS).any()
     if (passed.folder_links or is_packed) and not (len(clip_paths(files)) or are_media(files, TENSOR_EXTENSIONS).any()):
         listing.require_no_linked_clips()

@@ -18,6 +18,7 @@ from gblend.pipelines.annotations.files import media_paths, pick_files, to_paths
 from gblend.pipelines.annotations.splits import named_split
 from gblend.pipelines.annotations.table import Annotations, BadRows
 from gblend.pipelines.annotations.text_files import Text, open_texts, whole_number
+from gblend.pipelines.decoding.frame_names import without_extension
 from gblend.pipelines.sources.build import BuiltManifest, ListFlags, build
 
 LISTS = ("train_sent_emo.csv", "dev_sent_emo.csv", "test_sent_emo.csv")
@@ -99,9 +100,9 @@ def _part(name: str) -> str:
 
 def _key(path: str, parts: list[str]) -> tuple[str, str]:
     """Return official split and name of a media file. If no folder tells the split, it is that of the only list."""
-    *folders, file = path.split("/")
+    *folders, name = without_extension(path).split("/")
     named = [part for folder in reversed(folders) if (part := _part(folder))]
-    return (named[0] if named else parts[0] if len(parts) == 1 else "", file.rpartition(".")[0])
+    return (named[0] if named else parts[0] if len(parts) == 1 else "", name)
 
 
 def manifest(

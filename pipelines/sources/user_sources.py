@@ -13,6 +13,7 @@ from gblend.pipelines.annotations import (
     read_events,
 )
 from gblend.pipelines.annotations.csv_cells import format_csv
+from gblend.pipelines.annotations.frame_folders import FrameFolders, folders_of_table, require_frame_rate
 from gblend.pipelines.annotations.table import OWN_PREFIX, Annotations, draw_all_splits
 from gblend.pipelines.annotations.text_beside import add_texts_beside
 from gblend.pipelines.sources.build import (
@@ -23,6 +24,7 @@ from gblend.pipelines.sources.build import (
     look_for_copies,
     measured_videos,
 )
+from gblend.pipelines.sources.listing import list_videos
 from gblend.process.progress import progress
 from gblend.schemas.tables import SPLITS
 from gblend.schemas.task import UNCLEAR_EVENT
@@ -39,7 +41,8 @@ def _csv(
     """Make a manifest from your own table: CSV with a header, JSON lines, Parquet or Arrow (Feather).
 
     Columns: path, split, label, and optionally start and end (in seconds), id and group. For several tasks, use a
-    column label.TASK for each. Separate several labels in a cell by "|", or use a list.
+    column label.TASK for each. Separate several labels in a cell by "|", or use a list. A path may be a folder
+    of frames, whose rate is in a column fps, or in --frame-rate.
 
     Args:
         annotations: The table, path or fsspec URL.
@@ -54,7 +57,7 @@ def _csv(
         clips = draw_all_splits(clips, val=val, test=test, known=flags.earlier_splits(drawn) | _drawn_before(clips))
     else:
         clips = draw_validation(clips, val, seed=0, known=_drawn_before(clips))
-    listing = flags.list_videos()
+    listing = flags.list_videos(folders_of_table(clips, flags.frame_rate))
     files = listing.files
     return build(clips, flags, listing=listing, copies=look_for_copies(flags.videos, files), drawn=drawn)
 
@@ -80,8 +83,8 @@ def _folder(
 ) -> BuiltManifest:
     """Make a manifest from a tree SPLIT/CLASS/FILE or CLASS/SPLIT/FILE, or from CLASS/FILE with a random split.
 
-    The files are videos or, if there are none, images. Texts beside them, such as a.txt beside a.jpg, become the
-    column "text".
+    The files are videos or, if there are none, images. With --frame-rate, folders of numbered images are videos. Texts
+    beside them, such as a.txt beside a.jpg, become the column "text".
 
     Args:
         flags: Paths. The videos are the root directory of the tree.
@@ -112,7 +115,6 @@ def _events(
     flags: SpanFlags,
     cut: CutConfig = CUT,
     tiers: tuple[str, ...] = (),
-    frame_rate: float | None = None,
     task: str = "event",
 ) -> BuiltManifest:
     """Make a manifest of events in videos, and of what lies between them, which has the class "none".
@@ -125,11 +127,10 @@ def _events(
         flags: Paths and checks. No clip is shorter than a training window.
         cut: How videos become clips.
         tiers: Tiers of ELAN or Praat to read. Default: all.
-        frame_rate: Frames per second, where annotations count frames. Default: for Label Studio, the "fps" of each
-            task, or 24 as it has itself; for CVAT, the rate of each video.
         task: Name of the task.
     """
-    listing = flags.list_videos()
+    require_frame_rate(frame_rate := flags.frame_rate)  # Annotations may need it, so there need be no folder of frames.
+    listing = list_videos(flags.videos, follow_links=flags.follow_links, frames=FrameFolders() if frame_rate else None)
     files = listing.files
     videos = measured_videos(flags.videos, files.to_pylist(), frame_rate=frame_rate, follow_links=flags.follow_links)
     found = read_events(annotations, videos=videos, tiers=tiers, bad_rows=flags.bad_rows)

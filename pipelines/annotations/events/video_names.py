@@ -23,6 +23,7 @@ from urllib.parse import parse_qs, unquote
 
 from gblend.errors import shorten
 from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS, MEDIA_EXTENSIONS, is_media
+from gblend.pipelines.decoding.frame_names import is_frame_folder, split_source
 
 UPLOADED = r"[0-9a-f]{8}-(?=.)"
 """Matches what Label Studio writes before the name of an uploaded file, and dates such as ``20240131-``."""
@@ -78,7 +79,7 @@ class VideoNames:
         self.ambiguous: dict[str, tuple[str, str]] = {}  # Names that two files fit equally well.
         self.refused: dict[str, str] = {}  # Names whose most similar file is another video -> the reason.
         self.annotation_files: set[str] = set()  # Names that are their paths, so the folders are not the video's.
-        self._root = _folders(f"{root}/")
+        self._root = _folders(f"{root}/video")
         self._matches: dict[str, Match | None] = {}
         self._by_stem: dict[str, list[str]] = defaultdict(list)
         self._by_upload: dict[str, list[str]] = defaultdict(list)
@@ -168,7 +169,7 @@ class VideoNames:
         _, agreeing, has_same_case, has_same_extension, _ = rank(path)
         is_complete = not is_upload and re.fullmatch(OF_SAME_VIDEO, whole[len(stem) :]) is not None
         is_segment = re.fullmatch(SEGMENT, stem) is not None  # A whole video can have several.
-        is_in_other_folder = agreeing < min(len(folders), path.count("/"))
+        is_in_other_folder = agreeing < min(len(folders), path.count("/") - is_frame_folder(path))
         differences = {
             "in another folder": is_in_other_folder,
             "without the prefix of an upload": is_upload,
@@ -234,7 +235,7 @@ def is_other_format(name: str, other: str) -> bool:
 
 def _split_name(path: str) -> tuple[str, str]:
     """Return the name of a file without its extension, and the extension. Only those of media files count."""
-    name = normalize("NFC", path.rpartition("/")[2])
+    name = normalize("NFC", split_source(path)[1].removesuffix("/"))
     stem, dot, ending = name.rpartition(".")
     extension = f"{dot}{ending}".lower()
     return (stem, extension) if extension in MEDIA_EXTENSIONS else (name, "")
@@ -265,7 +266,11 @@ def _folded(name: str) -> str:
 
 def _folders(path: str) -> tuple[str, ...]:
     """Return the folders of a file, the innermost first."""
-    return tuple(folder for folder in reversed(_folded(path).split("/")[:-1]) if folder not in ("", ".", "file:"))
+    return tuple(
+        folder
+        for folder in reversed(_folded(path).removesuffix("/").split("/")[:-1])
+        if folder not in ("", ".", "file:")
+    )
 
 
 def _common(one: tuple[str, ...], other: tuple[str, ...]) -> int:

@@ -134,7 +134,7 @@ def test_media_files_of_any_case_are_found_in_a_tree():
 @pytest.mark.parametrize(
     ("files", "message"),
     [
-        (["run/v0/img_00001.jpg"], r"images \(.jpg: 1\) .* ffmpeg -framerate 25 -i img_%05d.jpg video.mp4"),
+        (["run/v0/img_00001.jpg"], "folders of frames, such as run/v0/; add --frame-rate"),
         (["run/a.jxl"], r"images of other formats \(.jxl: 1\); save them as .jpg or .png"),
         (["run/a.pt"], r"files of PyTorch.* \(.pt: 1\); save the features of each clip as .npy or .npz"),
         (["run.zip"], r"archives \(.zip: 1\); unpack them"),

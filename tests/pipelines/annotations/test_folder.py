@@ -228,9 +228,7 @@ def test_frames_of_videos_are_refused_unless_the_user_says_what_belongs_together
     paths = sorted(
         {name.format(label=c, video=f, at=a) for c in ("run", "sit") for f in range(3) for a in range(0, 60, 5)}
     )
-    with pytest.raises(
-        ValueError, match=r"the frames of videos; join those of each, such as: ffmpeg .* --groups folders"
-    ):
+    with pytest.raises(ValueError, match=r"frames, such as .* add --frame-rate .* --groups folders"):
         from_folder(paths)
     assert clips(paths, groups="folders") == paths
 

@@ -1,0 +1,71 @@
+"""Compare the lengths of videos with what their annotations say.
+
+A video that was joined at another frame rate, or a folder of frames with a wrong one, decodes without a fault and
+shows other moments than were annotated. Only its length tells.
+"""
+
+import math
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+
+from gblend.pipelines.annotations.columns import pc, to_array, to_mask
+from gblend.pipelines.annotations.table import Annotations
+
+TOLERANCE_S, TOLERANCE = 1.0, 0.005
+"""Lengths differ if they do so by more than both. Annotations round, and 60 frames per second often are 59.94."""
+
+MAX_VIDEOS, MAX_CLIPS = 1000, 100
+"""Files that are opened, spread evenly: of whole videos, and of clips that were all cut by one program."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class SourceLengths:
+    """How long the sources below a root are."""
+
+    frame_counts: Mapping[str, int] = field(default_factory=dict)
+    """As `FrameFolders.lengths`."""
+    measure_s: Callable[[str], float | None] | None = None
+    """Returns the length that a file states. None: files are not opened."""
+
+
+def length_notes(annotations: Annotations, rows: np.ndarray, uri: Any, rates: Any, lengths: SourceLengths) -> list[str]:
+    """Return a note if sources of some rows, with these paths and frame rates, last otherwise than annotated."""
+    table = annotations.table
+    are_videos = "video_s" in table.column_names
+    stated_s = to_array(table["video_s" if are_videos else "length_s"]).take(rows).to_numpy(zero_copy_only=False)
+    is_stated = ~np.isnan(stated_s)
+    if not are_videos:  # The length of a span says nothing of its file.
+        is_stated &= to_mask(pc.and_(pc.is_null(table["start_s"]), pc.is_null(table["end_s"])))[rows]
+    else:
+        is_stated &= pc.index_in(uri, uri).to_numpy() == np.arange(len(uri))  # Each video once.
+    is_folder = to_mask(pc.is_valid(rates))
+    folders, files = np.flatnonzero(is_stated & is_folder), np.flatnonzero(is_stated & ~is_folder)
+    counts = [lengths.frame_counts.get(path, math.nan) for path in uri.take(pa.array(folders)).to_pylist()]
+    found_s = np.full(len(rows), np.nan)
+    found_s[folders] = np.array(counts, float) / rates.to_numpy(zero_copy_only=False)[folders]
+    if lengths.measure_s is not None and len(files):
+        for at in files[:: math.ceil(len(files) / (MAX_VIDEOS if are_videos else MAX_CLIPS))].tolist():
+            found_s[at] = lengths.measure_s(uri[at].as_py()) or np.nan
+    compared = np.count_nonzero(~np.isnan(found_s))
+    differs = np.abs(found_s - stated_s) > np.maximum(TOLERANCE_S, TOLERANCE * stated_s)
+    if not are_videos and 2 * np.count_nonzero(differs) <= compared:
+        differs &= found_s > stated_s  # Some clips end early, with the video that they were cut from.
+    if not differs.any():
+        return []
+    at = int(np.flatnonzero(differs)[0])
+    cause = (
+        f"is {rates[at].as_py():g} its frame rate, and are all its frames there?"
+        if is_folder[at]
+        else "if it was joined from frames, give their folder instead"
+    )
+    effect = "their clips may show other moments than were annotated"
+    if not are_videos and not is_folder[at] and found_s[at] > stated_s[at]:
+        cause = f"if the files are whole videos, add --files sources; {cause}"
+    return [
+        f"{np.count_nonzero(differs)} of {compared} measured videos have another length than annotated, so {effect}: "
+        f"{uri[at]} lasts {found_s[at]:.1f} s, not {stated_s[at]:.1f} s; {cause}"
+    ]
