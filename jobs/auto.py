@@ -31,6 +31,7 @@ def auto(
     device: Literal["auto", "cpu", "cuda"] = "auto",
     max_error_rate: float = 0.05,
     follow_links: bool = False,
+    frame_rate: float | None = None,
     compare: bool = True,
     images: bool = True,
 ) -> Result:
@@ -56,6 +57,7 @@ def auto(
         device: Device of the encoders.
         max_error_rate: The job stops if a larger fraction of the clips cannot be decoded.
         follow_links: Follow links that lead out of the folder, or of --videos.
+        frame_rate: Frames per second of folders of numbered images. With it, each such folder is a video.
         compare: Also compare other methods, after the model and its score are there.
         images: Show frames and spectrograms in the report. Leave them out to pass it on.
     """
@@ -72,6 +74,7 @@ def auto(
         device=device,
         max_error_rate=max_error_rate,
         follow_links=follow_links,
+        frame_rate=frame_rate,
         compare=compare,
         images=images,
     )

@@ -38,6 +38,7 @@ def evaluate(
     groups: str = "",
     images: bool = True,
     follow_links: bool = False,
+    frame_rate: float | None = None,
     bad_rows: Literal["refuse", "report"] = "refuse",
     every: StrideFlag[float] = 1.0,
     threshold: float | None = None,
@@ -75,6 +76,7 @@ def evaluate(
         groups: For a folder of files, which of them have the same source, as for `gblend auto`.
         images: For files, whether the report has frames and spectrograms.
         follow_links: For files and for --events, follow links that lead out of their directory.
+        frame_rate: For files and for --events, the frames per second of folders of frames, as for `gblend manifest`.
         bad_rows: For --events, refuse annotations with unusable events, or leave these events, and their time, out.
         every: For --events, the step in seconds.
         threshold: For --events, the smallest probability of an event. Without this flag and the next two, all three
@@ -116,6 +118,7 @@ def evaluate(
             annotations,
             videos=videos,
             follow_links=follow_links,
+            frame_rate=frame_rate,
             split=split,
             stride_s=every,
             threshold=threshold,
@@ -151,6 +154,7 @@ def evaluate(
     if exists(f"{absolute(run)}/{AUTO_FILE}"):  # As a comparison, it would get a report without its model.
         raise InputError(f"{run} is a directory of `gblend auto`; its model is --run {run.rstrip('/')}/model")
     of_files: dict[str, Any] = {"videos": videos, "groups": groups, "follow_links": follow_links, "images": images}
+    of_files["frame_rate"] = frame_rate
     if is_directory(f"{absolute(run)}/runs"):
         refuse_unused(evaluate, "for a comparison", missing=missing, without=without, out=out, **of_files)
         if split == "train":

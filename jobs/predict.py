@@ -44,7 +44,7 @@ def predict(
     shortest: MinDurationFlag = None,
     page: str = "",
     format: Literal["auto", "jsonl", "table", "csv", "srt", "vtt", "audacity", "label-studio"] = "auto",
-    frame_rate: float = LABEL_STUDIO_RATE,
+    frame_rate: float | None = None,
     out: str = "",
     device: Literal["cpu", "cuda"] = "cpu",
     raft_weights: str | None = None,
@@ -79,8 +79,8 @@ def predict(
         format: JSON lines, or text (table): the prediction for each file, and for a single file those of all heads.
             auto prints text on a terminal. --json prints one document instead. The others are for events; by default,
             the ending of --out decides: .csv, .jsonl, .srt, .vtt, .txt (Audacity) or .json (Label Studio).
-        frame_rate: Frames per second that Label Studio counts: the `frameRate` of the tag <Video> in your project, if
-            it has one.
+        frame_rate: Frames per second of folders of numbered images. With it, each such folder is a video. It is also
+            the rate that Label Studio counts: the `frameRate` of the tag <Video> in your project, by default 24.
         out: File for the JSON lines, instead of standard output. For a name that ends with .csv, a table with a row for
             each file: the most likely class, and the probability of every class. For a name that ends with .parquet, a
             directory of such tables, which a cluster writes in parallel, and which the same command continues. With
@@ -93,7 +93,7 @@ def predict(
     """
     # Not at the top, so that `--help` responds at once.
     from gblend.detection.event_writer import EventWriter, event_format
-    from gblend.inference.sources import find_sources, is_folder
+    from gblend.inference.sources import UNUSED_RATE, find_sources, is_folder
     from gblend.jobs.predict_output import print_events, print_predictions
 
     if not run and files:
@@ -108,8 +108,8 @@ def predict(
     if every is None:
         _require_flags_for_files(page=page, format=format, out=out)
         refuse_unused(predict, "without --stride-s", threshold=threshold, smooth=smooth, shortest=shortest)
-        refuse_unused(predict, "without --format label-studio", frame_rate=frame_rate)
         options |= {"videos": videos or None, "views": clips, "crops": crops, "follow_links": follow_links}
+        options["frame_rate"] = frame_rate
         if _is_parquet(out):
             refuse_unused(predict, "for Parquet, which has all classes", top=top, format=format)
             with gblend.load_run(run) as model:
@@ -127,13 +127,13 @@ def predict(
             return print_predictions(
                 predictions, top=top, out=out and absolute(out), format=format, is_single=is_single
             )
-    sources, total = find_sources(given, follow_links=follow_links)
+    sources, total = find_sources(given, follow_links=follow_links, frame_rate=frame_rate)
     require(0 < every < float("inf"), "stride_s", "a positive number of seconds", every)
     events_as = event_format(out, format, videos=total)
     refuse_unused(predict, "with --stride-s", top=top, clips=clips, crops=crops, videos=videos)
-    require(0 < frame_rate < float("inf"), "frame_rate", "positive", frame_rate)
-    if events_as != "label-studio":
-        refuse_unused(predict, "without --format label-studio", frame_rate=frame_rate)
+    if frame_rate and events_as != "label-studio" and total and not any(each.frame_rate_hz for each in sources):
+        raise InputError(UNUSED_RATE)
+    frame_rate = frame_rate or LABEL_STUDIO_RATE
     writer = EventWriter(out, format, videos=total, frame_rate=frame_rate) if out else None
     if format == "auto":
         events_as = "" if page else "table" if sys.stdout.isatty() else events_as

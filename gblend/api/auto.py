@@ -87,6 +87,7 @@ def auto(
     device: Device = "auto",
     max_error_rate: float = MAX_ERROR_RATE,
     follow_links: bool = False,
+    frame_rate: float | None = None,
     compare: bool = True,
     images: bool = True,
 ) -> AutoResult:
@@ -110,6 +111,7 @@ def auto(
         device: Device of the encoders.
         max_error_rate: It is a `JobError` if a larger fraction of the clips cannot be decoded.
         follow_links: Follow links that lead out of the folder, or of ``videos``.
+        frame_rate: Frames per second of folders of numbered images. With it, each such folder is a video.
         compare: Also compare other methods, after the model and its score are there.
         images: Show frames and spectrograms in the report.
     """
@@ -123,6 +125,8 @@ def auto(
         raise InputError(
             "a Dataset has its features and groups already; leave out videos, groups, max_frames and the encoders"
         )
+    if isinstance(source, Dataset) and frame_rate is not None:
+        raise InputError("frame_rate is for folders of frames, and a Dataset is decoded already; leave it out")
     chosen = choose_encoders(preset or "fast", visual=visual_encoder, audio=audio)
     started = started_settings(root, chosen, is_chosen=is_chosen)
     encoders = started.encoders
@@ -142,7 +146,9 @@ def auto(
             unread = f"The labels are the Dataset's, so corrections in {HELD_OUT_FILE} count only if it has them."
             notes = [unread] if is_table_edited(root) else []
         else:
-            manifest = list_clips(source, videos, groups=groups, out=out, follow_links=follow_links)
+            manifest = list_clips(
+                source, videos, groups=groups, out=out, follow_links=follow_links, frame_rate=frame_rate
+            )
             data, videos = f"{out}/{AUTO_DATA}", manifest.videos
             read = partial(read_source, videos=videos, groups="", follow_links=follow_links)
             notes = check_corrections(root, source, manifest.table, lambda path: read(path)[0].table)

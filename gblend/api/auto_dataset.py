@@ -57,12 +57,21 @@ def log_command(*words: str) -> None:
 
 
 def read_source(
-    source: Any, videos: PathLike | None, *, groups: str, follow_links: bool, val: float = FRACTION, file: str = ""
+    source: Any,
+    videos: PathLike | None,
+    *,
+    groups: str,
+    follow_links: bool,
+    frame_rate: float | None = None,
+    val: float = FRACTION,
+    file: str = "",
 ) -> tuple[Manifest, list[str]]:
     """Return the manifest of a folder or a table, and the command that writes it to ``file``. It logs nothing."""
     path = path_text(source) if isinstance(source, str | os.PathLike) else None
     flags = ["--out", file or MANIFEST_FILE, *(["--follow-links"] if follow_links else [])]
     options: dict[str, Any] = {"out": file, "val": val, "test": FRACTION, "follow_links": follow_links}
+    if frame_rate is not None:
+        flags, options = [*flags, "--frame-rate", f"{frame_rate}"], {**options, "frame_rate": frame_rate}
     if path is not None and not exists(absolute(path)):
         raise InputError(f"{path} does not exist; give a folder with a folder for each class, or a table of clips")
     if path is not None and is_directory(absolute(path)):
@@ -88,10 +97,14 @@ def read_source(
         raise InputError(f"{error}; --bad-rows is a flag of `{shlex.join(['gblend', *words])}`") from error
 
 
-def list_clips(source: Any, videos: PathLike | None, *, groups: str, out: str, follow_links: bool) -> Manifest:
+def list_clips(
+    source: Any, videos: PathLike | None, *, groups: str, out: str, follow_links: bool, frame_rate: float | None = None
+) -> Manifest:
     """Write the manifest of a folder or a table."""
     file = f"{out}/{MANIFEST_FILE}"
-    manifest, command = read_source(source, videos, groups=groups, follow_links=follow_links, file=file)
+    manifest, command = read_source(
+        source, videos, groups=groups, follow_links=follow_links, frame_rate=frame_rate, file=file
+    )
     log_command(*command)
     table, report = manifest.table, manifest.report
     assert report is not None, "it was not loaded"

@@ -99,9 +99,11 @@ class FileEvaluation(Tabular):
         return "\n\n".join(map(str, self.expected)) + (files if self.path else "")
 
 
-def list_files(source: Any, *, videos: Any, groups: str, split: str, follow_links: bool) -> Manifest:
+def list_files(
+    source: Any, *, videos: Any, groups: str, split: str, follow_links: bool, frame_rate: float | None = None
+) -> Manifest:
     """Return the clips of a split if the user has given it. Without a test split, that is val, or else all clips."""
-    manifest, _ = read_source(source, videos, groups=groups, follow_links=follow_links, val=0.0)
+    manifest, _ = read_source(source, videos, groups=groups, follow_links=follow_links, frame_rate=frame_rate, val=0.0)
     table = manifest.table
     given = {*table["split"].unique().to_pylist()} - {*DrawnSplits.of(table.schema).splits}
     split = "val" if split == "test" and given == {"train", "val"} else split
@@ -264,7 +266,13 @@ def _read_preview(source: Source | None, model: LoadedModel, job: DecodeJob) -> 
     if source is None:
         return None
     clip = ClipRequest(clip_id="clip", start_s=source.start_s, end_s=source.end_s)
-    request = SourceRequest(uri=source.uri, clips=(clip,), modalities=PREVIEW.modalities, audio=source.audio)
+    request = SourceRequest(
+        uri=source.uri,
+        clips=(clip,),
+        modalities=PREVIEW.modalities,
+        audio=source.audio,
+        frame_rate_hz=source.frame_rate_hz,
+    )
     with model.decoders.borrow() as decoder:
         (result,) = decoder.clips(request, source.in_job(replace(job, features=PREVIEW)))
     if isinstance(result.outcome, ClipFailure):

@@ -20,7 +20,8 @@ from gblend.inference.feature_prediction import (
     modalities_in,
     open_table_in_memory,
 )
-from gblend.inference.sources import Source, find_sources
+from gblend.inference.sources import UNUSED_RATE, Source, find_sources
+from gblend.pipelines.annotations.frame_folders import require_frame_rate
 from gblend.pipelines.annotations.table_files import open_table
 from gblend.pipelines.annotations.user_table import Cells, read_cells, unlabelled_cells
 from gblend.pipelines.decoding.clip_types import DecodeLimits
@@ -43,13 +44,20 @@ class Inputs:
 
 
 def open_inputs(
-    given: Any, trained: TrainedNetwork, *, videos: PathLike | None, limits: DecodeLimits, follow_links: bool
+    given: Any,
+    trained: TrainedNetwork,
+    *,
+    videos: PathLike | None,
+    limits: DecodeLimits,
+    follow_links: bool,
+    frame_rate: float | None = None,
 ) -> Inputs:
     """Return the clips of any form that `Run.iter_predictions` takes."""
     if isinstance(given, list | tuple) and len(given) == 1 and _is_table_file(given[0]):
         (given,) = given
+    require_frame_rate(frame_rate)
     is_records = isinstance(given, list | tuple) and bool(given) and all(isinstance(row, Mapping) for row in given)
-    reader = _TableReader(trained=trained, limits=limits, follow_links=follow_links)
+    reader = _TableReader(trained=trained, limits=limits, follow_links=follow_links, frame_rate=frame_rate)
     if isinstance(given, Manifest):
         inputs = reader.of_table(given.table, videos or given.videos, "the manifest", is_matched=True)
     elif _is_table_file(given):
@@ -62,12 +70,16 @@ def open_inputs(
     elif isinstance(given, Mapping) or _is_numbers(given):
         inputs = _of_arrays(given, trained)
     else:
-        sources, total = find_sources(given, follow_links=follow_links, tensors=bool(trained.inputs.not_in_videos))
+        sources, total = find_sources(
+            given, follow_links=follow_links, tensors=bool(trained.inputs.not_in_videos), frame_rate=frame_rate
+        )
         inputs = Inputs(sources=sources, total=total)
-    if inputs.sources is None:
-        return inputs
-    checked = _readable(inputs.sources, trained)
-    return Inputs(sources=checked if inputs.total is None else [*checked], total=inputs.total)
+    if inputs.sources is not None:
+        checked = _readable(inputs.sources, trained)
+        inputs = Inputs(sources=checked if inputs.total is None else [*checked], total=inputs.total)
+    if frame_rate is not None and inputs.total and not any(each.frame_rate_hz for each in inputs.sources or ()):
+        raise InputError(UNUSED_RATE)
+    return inputs
 
 
 def _is_table_file(given: Any) -> bool:
@@ -132,6 +144,7 @@ class _TableReader:
     trained: TrainedNetwork
     limits: DecodeLimits
     follow_links: bool
+    frame_rate: float | None
 
     def of_file(self, path: str, videos: PathLike | None) -> Inputs:
         if is_table(path):  # JSON has no features.
@@ -160,7 +173,13 @@ class _TableReader:
         text = next((each.column for each in encoders if each is not None and each.reads == "text"), "")
         root = absolute(videos or ".")
         sources = sources_of_table(
-            cells, videos=root, what=what, text_column=text, follow_links=self.follow_links, is_matched=is_matched
+            cells,
+            videos=root,
+            what=what,
+            text_column=text,
+            follow_links=self.follow_links,
+            is_matched=is_matched,
+            frame_rate=self.frame_rate,
         )
         if is_table(root):  # The paths of such a manifest are the ids of a table of features.
             _feature_specs(self.trained)

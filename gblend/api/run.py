@@ -129,6 +129,7 @@ class Run:
         videos: PathLike | None = None,
         groups: str = "",
         follow_links: bool = False,
+        frame_rate: float | None = None,
         images: bool = True,
     ) -> "Evaluation | gblend.api.file_evaluation.FileEvaluation":
         """Score every head and predictor on a split, averaged over several windows of each clip.
@@ -150,6 +151,7 @@ class Run:
             videos: For a table of files, their root. Default: the folder of the table.
             groups: For a folder, which files have the same source, as for `gblend.auto`. The interval depends on it.
             follow_links: For files, follow links that lead out of their root.
+            frame_rate: For files, the frames per second of folders of frames, as for `gblend.auto`.
             images: For files, whether the report has frames and spectrograms.
         """
         require_suffix(os.fspath(out or ""), ".json", holds="JSON")
@@ -160,12 +162,16 @@ class Run:
             from gblend.api.file_evaluation import default_path, evaluate_files, list_files
 
             require_device(device := device_for_files(compute, missing=missing, without=without), may_be_remote=False)
-            files = list_files(data, videos=videos, groups=groups, split=split, follow_links=follow_links)
+            files = list_files(
+                data, videos=videos, groups=groups, split=split, follow_links=follow_links, frame_rate=frame_rate
+            )
             out = choose_output(out, default_path(self.path, data, files, split=split, views=windows))
             model = LoadedModel(replace(self._read_model(""), predicts_alone=True), device=device)
             job = replace(decode_job(model.trained, limits=LIMITS), follow_links=follow_links)
             with closing(model.decoders):
                 return evaluate_files(files, model, job, self.config, views=windows, out=out, images=images)
+        if frame_rate is not None:
+            raise InputError("--frame-rate needs a --data that names labelled folders of frames")
         if videos or groups or follow_links or not images:
             raise InputError(
                 "--videos, --groups, --follow-links and --no-images need a --data that names labelled files"
@@ -202,6 +208,7 @@ class Run:
         limits: DecodeLimits = LIMITS,
         raft_weights: PathLike | None = None,
         follow_links: bool = False,
+        frame_rate: float | None = None,
     ) -> Iterator[Prediction]:
         """Yield the prediction for each clip as soon as it is there.
 
@@ -218,11 +225,14 @@ class Run:
             limits: Limits for one file. A file that exceeds one fails.
             raft_weights: RAFT's weights, for a run on RAFT flow if this machine cannot download them.
             follow_links: Follow links that lead out of a folder.
+            frame_rate: Frames per second of folders of numbered images. With it, each such folder is a video.
         """
         windows = Views(windows_in_time=views, crops=crops)
         require_device(device, may_be_remote=False)
         model, job = self._load(device, data, limits, raft_weights)
-        inputs = open_inputs(files, model.trained, videos=videos, limits=limits, follow_links=follow_links)
+        inputs = open_inputs(
+            files, model.trained, videos=videos, limits=limits, follow_links=follow_links, frame_rate=frame_rate
+        )
         return predict_inputs(inputs, model, job, windows)
 
     def write_predictions(
@@ -238,6 +248,7 @@ class Run:
         limits: DecodeLimits = LIMITS,
         raft_weights: PathLike | None = None,
         follow_links: bool = False,
+        frame_rate: float | None = None,
         max_error_rate: float | None = None,
     ) -> PredictionFiles:
         """Write a row for every clip into a directory of Parquet files: with Ray Data if a cluster is connected.
@@ -249,7 +260,9 @@ class Run:
         windows = Views(windows_in_time=views, crops=crops)
         require_device(device, may_be_remote=True)
         model, job = self._load(device, data, limits, raft_weights)
-        inputs = open_inputs(files, model.trained, videos=videos, limits=limits, follow_links=follow_links)
+        inputs = open_inputs(
+            files, model.trained, videos=videos, limits=limits, follow_links=follow_links, frame_rate=frame_rate
+        )
         return write_predictions(inputs, model, job, windows, out=absolute(out), max_error_rate=max_error_rate)
 
     def detect_events(self, files: Files, **options: Any) -> "gblend.api.detections.Detections":
@@ -275,6 +288,7 @@ class Run:
         limits: DecodeLimits = LIMITS,
         raft_weights: PathLike | None = None,
         follow_links: bool = False,
+        frame_rate: float | None = None,
     ) -> Iterator["gblend.detection.event_detection.Detection"]:
         """Slide a window over each video, and yield its events. On a cluster, videos are predicted in parallel.
 
@@ -291,6 +305,7 @@ class Run:
             limits: As for `iter_predictions`.
             raft_weights: As for `iter_predictions`.
             follow_links: As for `iter_predictions`.
+            frame_rate: As for `iter_predictions`.
         """
         from gblend.detection.curves import window_s
         from gblend.detection.event_detection import detect_events
@@ -302,7 +317,7 @@ class Run:
         if page:
             require_writable_file(absolute(page))
         require_device(device, may_be_remote=True)
-        sources, total = find_sources(files, follow_links=follow_links)
+        sources, total = find_sources(files, follow_links=follow_links, frame_rate=frame_rate)
         model, job = self._load(device, data, limits, raft_weights)
         window_s(model.trained)  # Rejects runs that read whole texts, before any encoder is loaded.
         rules, text = rules_for(
@@ -326,6 +341,7 @@ class Run:
         device: Literal["cpu", "cuda"] = "cpu",
         out: PathLike | None = None,
         follow_links: bool = False,
+        frame_rate: float | None = None,
     ) -> "gblend.detection.event_evaluation.EventEvaluation":
         """Detect events in the annotated videos of a split, and score them by average precision.
 
@@ -344,6 +360,7 @@ class Run:
             device: Device of the model.
             out: JSON file to write. Default: in ``evaluation/`` of the run directory.
             follow_links: Follow links that lead out of ``videos``.
+            frame_rate: Frames per second of folders of frames, and of annotations that count frames.
         """
         from gblend.detection.event_evaluation import evaluate_events
 
@@ -355,6 +372,7 @@ class Run:
             videos=path_text(videos),
             bad_rows=bad_rows,
             follow_links=follow_links,
+            frame_rate=frame_rate,
             split=split,
             stride_s=stride_s,
             threshold=threshold,

@@ -79,6 +79,7 @@ def predict_curves(
     every_s: float = 1.0,
     name: str = "",
     audio: AudioFile | None = None,
+    frame_rate_hz: float | None = None,
     report: Callable[[float, float | None], object] = lambda *_: None,
     watch: Callable[[VideoPart], object] | None = None,
 ) -> Curves | ClipFailure:
@@ -100,7 +101,7 @@ def predict_curves(
     predictions: dict[int, StepPrediction] = {}
     notes, failures = dict[str, None](), dict[float, ClipFailure]()
     try:
-        for part in decode_video(uri, job, window, audio=audio):
+        for part in decode_video(uri, job, window, audio=audio, frame_rate_hz=frame_rate_hz):
             if isinstance(part.outcome, ClipFailure):
                 failures[part.start_s] = part.outcome
                 continue

@@ -18,6 +18,7 @@ from gblend.inference.file_prediction import LIMITS, decode_job
 from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.sources import sources_below
 from gblend.pipelines.annotations import BadRows, events_by_video, read_events
+from gblend.pipelines.annotations.frame_folders import FrameFolders, require_frame_rate
 from gblend.pipelines.annotations.text_files import counted
 from gblend.pipelines.decoding.clip_types import ClipFailure
 from gblend.pipelines.sources.build import measured_videos
@@ -67,6 +68,7 @@ def evaluate_events(
     device: Literal["cpu", "cuda"],
     out: str,
     follow_links: bool = False,
+    frame_rate: float | None = None,
 ) -> EventEvaluation:
     """Let a run predict the events of all annotated videos of a split, and compare them with the annotations.
 
@@ -78,8 +80,9 @@ def evaluate_events(
     if device == "cuda" and not (torch.cuda.is_available() or is_on_cluster()):
         raise InputError("gpus_per_worker: there is no GPU here that CUDA can use; leave it out")
     flags: Any = {"threshold": threshold, "smooth": smooth, "shortest_s": min_duration_s}
-    files = list_videos(videos, follow_links=follow_links).files
-    source_videos = measured_videos(videos, files.to_pylist(), follow_links=follow_links)
+    require_frame_rate(frame_rate)
+    files = list_videos(videos, follow_links=follow_links, frames=FrameFolders() if frame_rate else None).files
+    source_videos = measured_videos(videos, files.to_pylist(), frame_rate=frame_rate, follow_links=follow_links)
     found = read_events(annotations, videos=source_videos, bad_rows=bad_rows)
     has_splits = any(found.videos.values())
     out = choose_output(out, f"{run}/evaluation/{split if has_splits else 'all'}-over-time.json")
@@ -127,7 +130,9 @@ def evaluate_events(
     }
     model = LoadedModel(trained, device=device)
     predictor = VideoPredictor(model=model, job=decode_job(trained, limits=LIMITS), every_s=stride_s)
-    sources = list(sources_below(absolute(videos), list(truth), files, follow_links=follow_links))
+    sources = list(
+        sources_below(absolute(videos), list(truth), files, follow_links=follow_links, frame_rate=frame_rate)
+    )
     curves: dict[str, Curves] = {}
     failed: dict[str, str] = {}
     with progress("evaluate", "videos", total=len(sources)) as bar:

@@ -78,6 +78,7 @@ class VideoPredictor:
                 every_s=self.every_s,
                 name=source.name,
                 audio=source.audio,
+                frame_rate_hz=source.frame_rate_hz,
                 report=report,
                 watch=None if timeline is None else timeline.add,
             )

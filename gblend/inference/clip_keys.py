@@ -51,7 +51,8 @@ def clip_key(source: Source, versions: Sequence[str | None]) -> str:
     """Return the key of a clip with these versions of its files."""
     paths = [_identity(*file) for file in source.files(with_text=True)[: len(versions)]]  # Texts come last.
     replaces = source.audio and source.audio.replaces_track
-    decisive = json.dumps([paths, versions, replaces, source.start_s, source.end_s, source.text])
+    rate = [] if source.frame_rate_hz is None else [source.frame_rate_hz]  # Files keep their stored keys.
+    decisive = json.dumps([paths, versions, replaces, source.start_s, source.end_s, source.text, *rate])
     return sha256(decisive.encode()).hexdigest()[:16]
 
 

@@ -17,6 +17,7 @@ from gblend.pipelines.annotations.audio_files import folders_near, pair_audio, p
 from gblend.pipelines.annotations.column_names import COMMON_NAMES
 from gblend.pipelines.annotations.columns import empty_to_null, pc, to_array
 from gblend.pipelines.annotations.files import list_files
+from gblend.pipelines.annotations.frame_folders import FrameFolders, explain_frames, folders_of_table, frame_rates
 from gblend.pipelines.annotations.match_files import match_files, to_plain_paths, without_root
 from gblend.pipelines.annotations.table import OWN_PREFIX, AnnotationRows, Annotations
 from gblend.pipelines.annotations.text_files import plain_name
@@ -40,7 +41,14 @@ def find_column(schema: pa.Schema, meaning: str) -> str | None:
 
 
 def sources_of_table(
-    cells: Cells, *, videos: str, what: str, text_column: str = "", follow_links: bool = False, is_matched: bool = False
+    cells: Cells,
+    *,
+    videos: str,
+    what: str,
+    text_column: str = "",
+    follow_links: bool = False,
+    is_matched: bool = False,
+    frame_rate: float | None = None,
 ) -> list[Source]:
     """Return a source for every row. Its path is below ``videos``, and ``what`` names the table in errors.
 
@@ -56,8 +64,9 @@ def sources_of_table(
         audio = [uri and AudioFile(uri=uri, replaces_track=str(flag).lower() in ("true", "1")) for uri, flag in pairs]
         uris = column("name")
     else:
-        uris, audio = _match_files(clips, follow_links=follow_links)
-    rows = zip(uris, audio, *map(column, ("clip_id", "start_s", "end_s", OWN_PREFIX + text_column)), strict=True)
+        uris, audio = _match_files(clips, follow_links=follow_links, frame_rate=frame_rate)
+    rates = frame_rates(clips, np.arange(len(uris)), pa.array(uris, pa.string()), frame_rate).to_pylist()
+    rows = zip(uris, audio, rates, *map(column, ("clip_id", "start_s", "end_s", OWN_PREFIX + text_column)), strict=True)
     return [
         Source(
             name=f"{videos.rstrip('/')}/{uri}",
@@ -69,8 +78,9 @@ def sources_of_table(
             start_s=start_s,
             end_s=end_s,
             text=text,
+            frame_rate_hz=rate_hz,
         )
-        for at, (uri, paired, clip_id, start_s, end_s, text) in enumerate(rows)
+        for at, (uri, paired, rate_hz, clip_id, start_s, end_s, text) in enumerate(rows)
     ]
 
 
@@ -98,26 +108,29 @@ def _relative(paths: Any, root: str) -> Any:
     return without_root(paths, root) if root.strip("/") else pc.utf8_ltrim(paths, "/")
 
 
-def _match_files(clips: Annotations, *, follow_links: bool) -> tuple[list[Any], list[Any]]:
+def _match_files(clips: Annotations, *, follow_links: bool, frame_rate: float | None) -> tuple[list[Any], list[Any]]:
     """Return the path of every clip as it is stored, and its audio file or None."""
-    names, files = to_array(clips.table["name"]), _files_below(clips, follow_links=follow_links)
+    names, files = to_array(clips.table["name"]), _files_below(clips, follow_links=follow_links, frame_rate=frame_rate)
     position = match_files(clips, files).position
     uris = pc.coalesce(files.take(pa.array(position, mask=position < 0)), names)
     paired = pair_audio(clips, np.arange(len(uris)), uris, files)
-    for note in paired.notes:
+    frames = explain_frames(files, names.filter(pa.array(position < 0)))
+    for note in (*paired.notes, *([f"the table names {frames}"] if frames else [])):
         logger.warning(f"note: {note}")
     audio = files.take(pa.array(paired.position, mask=paired.position < 0)).to_pylist()
     return uris.to_pylist(), [uri and AudioFile(uri=uri, replaces_track=paired.replace_track) for uri in audio]
 
 
-def _files_below(clips: Annotations, *, follow_links: bool) -> Any:
+def _files_below(clips: Annotations, *, follow_links: bool, frame_rate: float | None) -> Any:
     """List the root near the clips. If that is not possible, as on most web servers, return the files of the table."""
     columns = [name for name in ("name", OWN_PREFIX + clips.audio_column) if name in clips.table.column_names]
     named = pc.unique(pa.concat_arrays([to_array(clips.table[name]) for name in columns]).drop_null())
     problem = "it is the whole file system"
     if clips.root.strip("/"):
         try:
-            if len(files := _list_near(named, clips.root, follow_links=follow_links)):
+            if len(
+                files := _list_near(named, clips.root, folders_of_table(clips, frame_rate), follow_links=follow_links)
+            ):
                 return files
             problem = "it shows no files in the folders of the clips"
         except OSError as error:
@@ -128,11 +141,12 @@ def _files_below(clips: Annotations, *, follow_links: bool) -> Any:
     return named
 
 
-def _list_near(named: Any, root: str, *, follow_links: bool) -> Any:
+def _list_near(named: Any, root: str, frames: FrameFolders | None, *, follow_links: bool) -> Any:
+    list_all = list_files if frames is None else frames.list_files
     plain = to_plain_paths(named)
     paths = pc.unique(pa.concat_arrays([named, plain, without_root(plain, root)])).to_pylist()
     if len({path.rpartition("/")[0] for path in paths}) <= MAX_LISTED_FOLDERS:
-        files = list_files(root, follow_links=follow_links, enters=folders_near(paths))
+        files = list_all(root, follow_links=follow_links, enters=folders_near(paths, with_frames=frames is not None))
         if not pairs_by_stem(files):
             return files
-    return list_files(root, follow_links=follow_links)
+    return list_all(root, follow_links=follow_links)

@@ -177,7 +177,9 @@ def _decode_ahead(
     The consecutive segments of a file are requested together, so that it is read once. With ``only_remote``, local
     files are not decoded ahead: without a spare core, that takes a quarter more CPU time and ends no sooner.
     """
-    by_file = groupby(sources, key=lambda each: (each.root, each.uri, each.audio) if each.is_segment else object())
+    by_file = groupby(
+        sources, key=lambda each: (each.root, each.uri, each.audio, each.frame_rate_hz) if each.is_segment else object()
+    )
     files = ([*clips] for _, clips in by_file) if most else ([source] for source in sources)
     waiting = deque[tuple[Source, Future[Decoded]]]()
 

@@ -19,21 +19,25 @@ import pyarrow as pa
 
 from gblend.errors import InputError, StoreError, shorten
 from gblend.pipelines.annotations.audio_files import audio_beside, lie_beside_video
-from gblend.pipelines.annotations.columns import pc
 from gblend.pipelines.annotations.files import (
     IMAGES_AND_GIF,
     MEDIA_EXTENSIONS,
     VIDEO_EXTENSIONS,
+    are_audio,
     are_hidden,
     are_media,
     clip_paths,
     explain_files,
     is_utf8,
     list_files,
+    media_paths,
 )
-from gblend.pipelines.annotations.match_files import index_in
+from gblend.pipelines.annotations.frame_folders import FrameFolders, explain_frames, lie_beside_flow, require_frame_rate
+from gblend.pipelines.annotations.match_files import index_in, without_extensions
+from gblend.pipelines.annotations.source_names import are_frames
 from gblend.pipelines.annotations.text_beside import ENDINGS
 from gblend.pipelines.decoding.clip_types import AudioFile, ClipFailure, DecodeJob
+from gblend.pipelines.decoding.frame_names import is_frame_folder, split_source, without_extension
 from gblend.pipelines.settings import TENSOR_EXTENSIONS
 from gblend.storage.files import is_directory, list_directory, one_line_no_space
 from gblend.storage.paths import absolute
@@ -45,6 +49,8 @@ logger = logging.getLogger(__name__)
 
 EMPTY_FOLDER = ClipFailure(stage="open", reason="missing-file", message="the folder holds no media file")
 """Outcome of a `Source` without ``uri``."""
+
+UNUSED_RATE = "--frame-rate changes nothing without --format label-studio or a folder of frames; leave it out"
 
 UNNAMED = "<bytes>"
 """Name of contents that come without one."""
@@ -86,6 +92,8 @@ class Source:
     end_s: float | None = None
     text: str | None = None
     """The text that its table has for an encoder of text. None: that of a file beside it."""
+    frame_rate_hz: float | None = None
+    """Frames per second, if ``uri`` is a folder of frames."""
 
     @property
     def is_tensors(self) -> bool:
@@ -100,7 +108,7 @@ class Source:
     def files(self, *, with_text: bool) -> list[tuple[str, str]]:
         """Return root and path of the file, of its audio file, and of the texts that may lie beside it."""
         root, name = self.root_and_name
-        texts = [(root, name.rpartition(".")[0] + ending) for ending in ENDINGS if with_text]
+        texts = [(root, without_extension(name) + ending) for ending in ENDINGS if with_text]
         audio = [(self.audio.root or self.root, self.audio.uri)] if self.audio else []
         return [(self.root, self.uri), *audio, *texts]
 
@@ -138,7 +146,7 @@ class Source:
         if "://" in self.name or self.name == f"{self.root.rstrip('/')}/{self.uri}":
             return self.root, self.uri
         folder, name = os.path.split(os.path.abspath(self.name))
-        return folder, name
+        return folder, name + "/" * is_frame_folder(self.uri)
 
     def error_text(self, failure: ClipFailure) -> str:
         """Explain why the file cannot be predicted."""
@@ -146,13 +154,21 @@ class Source:
         return f"there is no file {self.name}" if is_missing else failure.message
 
 
-def sources_below(root: str, uris: list[str], files: pa.Array, *, follow_links: bool) -> Iterator[Source]:
+def sources_below(
+    root: str, uris: list[str], files: pa.Array, *, follow_links: bool, frame_rate: float | None = None
+) -> Iterator[Source]:
     """Yield some of the files below a root, named by their paths there, each with its audio among ``files``."""
     audio = {uri: AudioFile(uri=path) for uri, path in audio_beside(pa.array(uris, pa.string()), files).items()}
-    return (Source(name=uri, root=root, uri=uri, audio=audio.get(uri), follow_links=follow_links) for uri in uris)
+    for uri in uris:
+        rate_hz = float(frame_rate) if frame_rate and is_frame_folder(uri) else None
+        yield Source(
+            name=uri, root=root, uri=uri, audio=audio.get(uri), follow_links=follow_links, frame_rate_hz=rate_hz
+        )
 
 
-def sources_of(files: Iterable[Any], *, follow_links: bool = False, tensors: bool = False) -> Iterator[Source]:
+def sources_of(
+    files: Iterable[Any], *, follow_links: bool = False, tensors: bool = False, frame_rate: float | None = None
+) -> Iterator[Source]:
     """Yield every file, those of a folder in the order of their paths. ``tensors``: folders may have features."""
     audio_in_store = cache(_audio_in_store)
     for file in files:
@@ -168,7 +184,7 @@ def sources_of(files: Iterable[Any], *, follow_links: bool = False, tensors: boo
         check_url(name)
         remote = "://" in name
         if is_folder(name):
-            yield from _sources_in(name, follow_links=follow_links, tensors=tensors)
+            yield from _sources_in(name, follow_links=follow_links, tensors=tensors, frame_rate=frame_rate)
             continue
         if name.startswith(WEB):
             yield _source_on_web(name)
@@ -225,27 +241,62 @@ def _extension_by_content(head: bytes) -> str:
     return next((extension for pattern, extension in EXTENSIONS if re.match(pattern, head, re.DOTALL)), "")
 
 
-def _sources_in(folder: str, *, follow_links: bool, tensors: bool) -> Iterator[Source]:
-    notes: list[str] = []
-    files = list_files(folder, note=notes.append, follow_links=follow_links)
+def _sources_in(folder: str, *, follow_links: bool, tensors: bool, frame_rate: float | None) -> Iterator[Source]:
+    notes, frames = list[str](), FrameFolders()
+    files = (frames.list_files if frame_rate else list_files)(folder, note=notes.append, follow_links=follow_links)
+    notes += [*frames.flow_notes, *frames.unclear_notes]
+    if frame_rate and frames.root_has_frames and not frames.lengths:
+        for note in notes:
+            logger.warning(f"note: {note}")
+        yield _source_of_frames(folder, files, frame_rate=float(frame_rate), follow_links=follow_links)
+        return
     has_tensors = tensors and are_media(files, TENSOR_EXTENSIONS).any()
     clips = files.filter(pa.array(are_media(files, TENSOR_EXTENSIONS))) if has_tensors else clip_paths(files)
     beside_video = lie_beside_video(clips)  # As for `gblend manifest folder`, these are no clips.
     if beside_video.any():
         notes.append(f"{beside_video.sum()} audio files beside a video of the same name are used where it has no audio")
+    if not frame_rate:
+        notes += _frame_notes(folder, files, clips)
     for note in (*notes, *_left_out_notes(folder, files, clips)):
         logger.warning(f"note: {note}")
     uris = clips.filter(pa.array(~beside_video)).to_pylist()
     if not uris:
         yield Source(name=folder, root=folder, uri="")
-    for source in sources_below(folder, uris, clips, follow_links=follow_links):
+    for source in sources_below(folder, uris, clips, follow_links=follow_links, frame_rate=frame_rate):
         yield replace(source, name=f"{folder.rstrip('/')}/{source.uri}")
+
+
+def _source_of_frames(folder: str, files: Any, *, frame_rate: float, follow_links: bool) -> Source:
+    """Return the source of a folder of frames that the user names, with the audio file in it or beside it."""
+    is_remote = "://" in folder
+    root, uri = split_source((folder.rstrip("/") if is_remote else os.path.realpath(folder)) + "/")
+    parent, name = (root, uri) if is_remote else split_source(os.path.abspath(folder) + "/")
+    beside = _names_in_store(parent) if is_remote else filter(is_utf8, os.listdir(parent))
+    near = pa.array([name, *beside, *(name + path for path in media_paths(files).to_pylist())], pa.string())
+    paired = audio_beside(pa.array([name]), near).get(name)
+    audio = AudioFile(uri=paired, root="" if is_remote else parent) if paired else None
+    return Source(name=folder, root=root, uri=uri, audio=audio, follow_links=follow_links, frame_rate_hz=frame_rate)
+
+
+def _frame_notes(folder: str, files: Any, clips: Any) -> list[str]:
+    """Return a note if images are probably frames: they are left out beside audio, or are counted as frames are."""
+    images = files.filter(pa.array(are_media(files, IMAGES_AND_GIF)))
+    if len(images) < 2:
+        return []
+    name = os.path.basename(os.path.abspath(folder)).lstrip(".")
+    paths = [f"{name}/{path}" for path in images.to_pylist()]
+    if are_media(clips, IMAGES_AND_GIF).all():
+        is_likely = are_frames(paths, in_own_folders=[True] * len(paths)) or lie_beside_flow(paths)
+    else:
+        is_likely = are_audio(clips).all()
+    frames = is_likely and explain_frames(pa.array(paths))
+    return [f"the images may be {frames}"] if frames else []
 
 
 def _left_out_notes(folder: str, files: Any, clips: Any) -> list[str]:
     """Count the files of a folder that get no prediction, except hidden ones and the texts beside clips."""
     others = files.filter(pa.array(~are_hidden(files) & (index_in(files, clips) < 0)))
-    stems = [pc.replace_substring_regex(paths, r"\.[^./]*$", "") for paths in (others, clips)]
+    stems = [without_extensions(paths) for paths in (others, clips)]
     others = others.filter(pa.array(~(are_media(others, ENDINGS) & (index_in(*stems) >= 0))))
     if not len(others):
         return []
@@ -259,14 +310,18 @@ def _left_out_notes(folder: str, files: Any, clips: Any) -> list[str]:
 
 def _audio_in_store(folder: str) -> dict[str, AudioFile]:
     """Return the audio file of each video in a remote folder."""
+    names = pa.array(_names_in_store(folder), pa.string())
+    return {video: AudioFile(uri=audio) for video, audio in audio_beside(names, names).items()}
+
+
+def _names_in_store(folder: str) -> list[str]:
     try:
-        names = pa.array([*list_directory(folder)], pa.string())
+        return [*list_directory(folder)]
     except StoreError as error:
         if not is_refused(error):  # Otherwise, reading a file may be allowed all the same.
             raise
         logger.warning(f"note: audio files beside the videos are not looked for: {error}")
-        return {}
-    return {video: AudioFile(uri=audio) for video, audio in audio_beside(names, names).items()}
+        return []
 
 
 @lru_cache(maxsize=16)
@@ -277,14 +332,15 @@ def _audio_in(folder: str, changed_ns: int) -> dict[str, AudioFile]:
 
 
 def find_sources(
-    files: Any, *, follow_links: bool = False, tensors: bool = False
+    files: Any, *, follow_links: bool = False, tensors: bool = False, frame_rate: float | None = None
 ) -> tuple[Iterable[Source], int | None]:
     """Return the files and their number. An iterator may have no end, so it is not read ahead, and has no number."""
     if isinstance(files, Mapping) or (getattr(files, "ndim", 1) > 1):
         raise InputError(f"files must be media files, got a {type(files).__name__}; `predict` also takes features")
     if isinstance(files, str | os.PathLike) or _has_contents(files) or not isinstance(files, Iterable):
         files = [files]
-    found = sources_of(files, follow_links=follow_links, tensors=tensors)
+    require_frame_rate(frame_rate)
+    found = sources_of(files, follow_links=follow_links, tensors=tensors, frame_rate=frame_rate)
     if isinstance(files, Iterator):
         return found, None
     sources = list(found)

@@ -12,7 +12,6 @@ decoder reads the video once and gives every frame to all parts that need it.
 """
 
 import math
-import os
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
@@ -41,6 +40,7 @@ from gblend.pipelines.decoding.clip_types import (
     SourceRequest,
 )
 from gblend.pipelines.decoding.errors import DecoderCrashError, OutOfMemoryError, TooSlowError
+from gblend.pipelines.decoding.frame_names import is_frame_folder, split_source
 from gblend.pipelines.decoding.local_media import local_media
 from gblend.pipelines.decoding.stored_shape import TOLERANCE_S
 from gblend.pipelines.decoding.subprocess_client import DecoderClient, shared_decoder
@@ -49,6 +49,7 @@ from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas import FeatureSpec
 from gblend.schemas.bursts import plan_bursts, spread
 from gblend.schemas.flow import PAIR_RATE_HZ
+from gblend.storage.files import is_local
 from gblend.storage.flac import to_flac, to_waveform
 
 PART_S = 10.0
@@ -114,7 +115,12 @@ class VideoPart:
 
 
 def decode_video(
-    uri: str, job: DecodeJob, window: SlidingWindow, *, audio: AudioFile | None = None
+    uri: str,
+    job: DecodeJob,
+    window: SlidingWindow,
+    *,
+    audio: AudioFile | None = None,
+    frame_rate_hz: float | None = None,
 ) -> Iterator[VideoPart]:
     """Yield the parts of a video, each while the next one is decoded. A remote video is downloaded once.
 
@@ -127,23 +133,34 @@ def decode_video(
 
         def fetch(root: str, path: str) -> tuple[str, str]:
             file = local_media(root, path, max_bytes=job.limits.max_file_bytes, follow_links=job.follow_links)
-            return os.path.split(files.enter_context(file))
+            local = files.enter_context(file)
+            # Frames may be links to anywhere below the root, so that stays.
+            return (root, path) if is_frame_folder(path) and is_local(root) else split_source(local)
 
         folder, name = fetch(job.videos, uri)
         if audio is not None:
             audio_folder, audio_name = fetch(audio.root or job.videos, audio.uri)
             audio = replace(audio, root=audio_folder, uri=audio_name)
         job = replace(job, videos=folder, features=job.features.as_dense())  # Windows begin anywhere.
-        yield from read_ahead(_decode_local(shared_decoder(), name, job, window, audio))
+        source = SourceRequest(
+            uri=name,
+            clips=(),
+            modalities=job.features.modalities,
+            threads=DECODER_THREADS,
+            audio=audio,
+            frame_rate_hz=frame_rate_hz,
+        )
+        yield from read_ahead(_decode_local(shared_decoder(), source, job, window))
 
 
 def _decode_local(
-    decoder: DecoderClient, uri: str, job: DecodeJob, window: SlidingWindow, audio: AudioFile | None
+    decoder: DecoderClient, source: SourceRequest, job: DecodeJob, window: SlidingWindow
 ) -> Iterator[VideoPart]:
-    video_s, seen_s, longest_s = decoder.measure(uri, job.videos).length_s, 0.0, job.limits.max_duration_s
+    stated = decoder.measure(source.uri, job.videos, follow_links=job.follow_links, frame_rate_hz=source.frame_rate_hz)
+    video_s, seen_s, longest_s = stated.length_s, 0.0, job.limits.max_duration_s
     if window.every_s > longest_s and (video_s is None or video_s < window.every_s / 2):
         # The video may end before the first window, and no part is long enough to tell. Shorter steps show about where.
-        for part in _decode_local(decoder, uri, job, replace(window, every_s=longest_s / 2), audio):
+        for part in _decode_local(decoder, source, job, replace(window, every_s=longest_s / 2)):
             if isinstance(part.outcome, EncodedClip):
                 video_s = seen_s = part.start_s + part.outcome.presence["duration_s"]
     steps = max(1, round(max(PART_S, WINDOWS_PER_PART * window.length_s) / window.every_s))
@@ -152,11 +169,8 @@ def _decode_local(
     while goes_on:
         parts = [range(at * steps, (at + 1) * steps) for at in range(first, first + count)]
         clips = tuple(_request(part, job, window, video_s=video_s, seen_s=seen_s) for part in parts)
-        request = SourceRequest(
-            uri=uri, clips=clips, modalities=job.features.modalities, threads=DECODER_THREADS, audio=audio
-        )
         goes_on = False
-        for result in decoder.clips(request, job):
+        for result in decoder.clips(replace(source, clips=clips), job):
             clip, outcome = clips[result.index], result.outcome
             yield VideoPart(steps=parts[result.index], start_s=clip.start_s or 0.0, outcome=outcome, video_s=video_s)
             costly += isinstance(outcome, ClipFailure) and outcome.reason in COSTLY

@@ -2,10 +2,12 @@
 
 import shutil
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
 import pytest
+from PIL import Image
 
 import gblend
 from tests.support.camera_videos import TEXTURE, passing_object, write_frames
@@ -89,3 +91,17 @@ def test_silent_copies_with_other_key_frames_are_near_duplicates_and_takes_are_s
     assert warnings["near-duplicates"].startswith("4 clips")
     assert all(name in warnings["near-duplicates"] for name in ("againback", "againpan"))
     assert "fixed camera" in warnings["similar"]
+
+
+def test_folders_of_frames_give_a_model_further_embeddings_and_a_table_with_their_rate(encoders):
+    for at, name in enumerate("abcdefgh"):
+        (folder := Path(f"media/class{at % 2}/{name}")).mkdir(parents=True)
+        for number in range(20):
+            Image.new("RGB", (32, 32), (20 + 10 * number + 3 * at,) * 3).save(folder / f"{number}.png")
+    options: Any = {"out": "out", "visual_encoder": "frame_encoders:layout", "compare": False, "images": False}
+    made = gblend.auto("media", frame_rate=2, **options)
+    encoders.seen.clear()
+    made.dataset.embed("frame_encoders:brightness", name="mine")
+    assert len(encoders.seen) >= 8 * 20
+    again = gblend.auto(made.held_out, videos="media", **options).dataset
+    assert again.counts["kept_shards"] == again.counts["shards"]

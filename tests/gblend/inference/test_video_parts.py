@@ -56,7 +56,7 @@ def test_after_the_end_of_a_video_no_more_than_one_part_is_looked_for(tmp_path):
 @pytest.mark.parametrize("stated_s", [None, 40.0])
 def test_steps_may_be_longer_than_any_clip_and_than_the_video(tmp_path, monkeypatch, stated_s):
     write_media(tmp_path / "a.mp4", pts_s=steady(40, FPS), image=lambda i: moving_square(i % 12))
-    monkeypatch.setattr(video_parts.DecoderClient, "measure", lambda *_: VideoLength(length_s=stated_s))
+    monkeypatch.setattr(video_parts.DecoderClient, "measure", lambda *_, **__: VideoLength(length_s=stated_s))
     job = DecodeJob(videos=str(tmp_path), features=FEATURES, limits=DecodeLimits(max_duration_s=12.0))
     first, *others = decode_video("a.mp4", job, SlidingWindow(every_s=100.0, length_s=0.8))
     assert isinstance(first.outcome, EncodedClip)

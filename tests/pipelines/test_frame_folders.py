@@ -1,0 +1,267 @@
+"""Folders of frames from the manifest to the dataset and to predictions."""
+
+import os
+from pathlib import Path
+
+import pyarrow.parquet as pq
+import pytest
+
+import gblend as gb
+from gblend.recipes import small_cpu
+from gblend.schemas import RgbSpec
+from gblend.storage.files import Store
+from tests.support.frame_folders import noise, write_frames, write_wav
+from tests.support.media import write_media
+
+RGB = RgbSpec(fps=10.0, short_side_px=16)
+
+
+def touch(root, *patterns):
+    for pattern in patterns:
+        for label, take, number in ((label, take, n) for label in "ab" for take in range(3) for n in range(1, 13)):
+            path = root / pattern.format(c=label, v=f"{label}{take}", n=number)
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.touch()
+
+
+def first_row(manifest):
+    return manifest.table.to_pylist()[0]
+
+
+def notes_of(manifest, word):
+    return [note for note in manifest.report.notes if word in note]
+
+
+@pytest.mark.parametrize(
+    ("frames", "others", "audio"),
+    [
+        ("{c}/{v}/img_{n:05}.jpg", ["{c}/{v}/flow_x_{n:05}.jpg", "{c}/{v}/flow_y_{n:05}.jpg"], None),
+        ("{c}/{v}/rgb/{n}.jpg", ["{c}/{v}/flow/u/{n}.jpg", "{c}/{v}/flow/v/{n}.jpg"], "{c}/{v}/audio.wav"),
+        ("frames/{c}/{v}/{n:06}.jpg", [], "audio/{c}/{v}.wav"),
+        ("train/{c}/{v}.1/{n}.png", [], "train/{c}/{v}.1.wav"),
+        ("{c}/{v}/{n}.png", [], "{c}/{v}/audio.wav"),
+    ],
+)
+def test_a_folder_is_one_clip_with_its_audio_and_without_its_flow(frames, others, audio, tmp_path):
+    touch(tmp_path, frames, *others, *([audio] if audio else []))
+    manifest = gb.Manifest.from_folder(tmp_path, frame_rate=8)
+    row, names = first_row(manifest), {"c": "a", "v": "a0", "n": 1}
+    assert (len(manifest), manifest.tasks[0].classes, row["frames.rate_hz"]) == (6, ("a", "b"), 8.0)
+    assert row["uri"] == f"{Path(frames.format(**names)).parent}/"
+    assert row.get("audio.uri") == (audio and audio.format(**names))
+    assert len(notes_of(manifest, "144 flow images")) == bool(others)
+    try:
+        told = " ".join(notes_of(gb.Manifest.from_folder(tmp_path), "frames"))
+    except gb.InputError as error:
+        told = str(error)
+    assert "--frame-rate" in told
+
+
+def test_numbered_photos_stay_photos(tmp_path):
+    touch(tmp_path, "{c}/{n:04}.jpg")
+    manifest = gb.Manifest.from_folder(tmp_path)
+    assert (len(manifest), notes_of(manifest, "--frame-rate")) == (24, [])
+    rows = [{"path": f"a/{n:04}.jpg", "label": "a", "split": "train", "fps": "unknown"} for n in (1, 2)]
+    assert first_row(gb.Manifest.from_table(rows, videos=tmp_path))["uri"] == "a/0001.jpg"
+    with pytest.raises(gb.InputError, match="--frame-rate is for folders of numbered images"):
+        gb.Manifest.from_table(rows, videos=tmp_path, frame_rate=5)
+
+
+def test_a_table_gives_the_rate_in_a_column_or_by_the_flag(tmp_path):
+    touch(tmp_path, "{v}/{n}.jpg", "{v}.mp4")
+
+    def rates(*cells, **flags):
+        paths = ("a0", "./a1/", "a2.mp4")
+        rows = [
+            {"path": path, "label": "a", "split": "train", "FPS": cell}
+            for path, cell in zip(paths, cells, strict=False)
+        ]
+        return gb.Manifest.from_table(rows, videos=tmp_path, **flags).table["frames.rate_hz"].to_pylist()
+
+    assert rates("25", "30000/1001", "?") == [25.0, 30000 / 1001, None]
+    assert rates("25", "", frame_rate=5) == [25.0, 5.0]
+    for cells, flags, problem in (
+        (("25", ""), {}, "a1/ is a folder of frames .* add --frame-rate"),
+        (("25", "0"), {}, "FPS of a1/ must be between"),
+        (("25",), {"frame_rate": 5}, "--frame-rate 5 changes nothing"),
+        (("",), {"frame_rate": float("nan")}, "must be between"),
+    ):
+        with pytest.raises(gb.InputError, match=problem):
+            rates(*cells, **flags)
+    with pytest.raises(gb.InputError, match="folders of frames, such as a0/; add --frame-rate"):
+        gb.Manifest.from_table([{"path": "a0", "label": "a", "split": "train"}], videos=tmp_path)
+
+
+def kinetics(root, **flags):
+    (root / "train.csv").write_text("label,youtube_id,time_start,time_end,split\nrun,madeUpClip0,10,20,train\n")
+    return gb.Manifest.from_dataset("kinetics", root / "v", annotations=root / "train.csv", **flags)
+
+
+def test_kinetics_is_read_from_frames_whose_length_is_compared(tmp_path):
+    write_frames(tmp_path / "v/run/madeUpClip0_000010_000020", range(1, 21))
+    assert not notes_of(kinetics(tmp_path, frame_rate=2), "length")
+    assert notes_of(kinetics(tmp_path, frame_rate=1), "lasts 20.0 s, not 10.0 s")
+    with pytest.raises(gb.InputError, match=r"folders of frames, .* add --frame-rate"):
+        kinetics(tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("name", "step"),
+    [
+        ("00.parquet", "Parquet.* write the bytes of each clip to a file"),
+        ("all.h5", "HDF5.* its media as a file"),
+        ("P01_01.tar", "unpack them, each into a folder"),
+        ("a/flow_x_00001.jpg", "computes its own"),
+        ("a/1.flo", "computes its own"),
+    ],
+)
+def test_what_is_not_read_gets_the_step_that_helps(name, step, tmp_path):
+    touch(tmp_path / "v", name)
+    with pytest.raises(gb.InputError, match=step):
+        kinetics(tmp_path)
+
+
+def test_crema_d_pairs_frames_with_audio_and_names_the_flag_without_it(tmp_path):
+    touch(tmp_path, "Image-01-FPS/1001_DFA_ANG_XX/{n:05}.jpg", "AudioWAV/1001_DFA_ANG_XX.wav")
+    row = first_row(gb.Manifest.from_dataset("crema-d", tmp_path, frame_rate=1))
+    assert (row["uri"], row["audio.uri"]) == ("Image-01-FPS/1001_DFA_ANG_XX/", "AudioWAV/1001_DFA_ANG_XX.wav")
+    assert notes_of(gb.Manifest.from_dataset("crema-d", tmp_path), "--frame-rate")
+
+
+def test_events_are_cut_from_frames(tmp_path):
+    write_frames(tmp_path / "v/day/match", range(1, 21))
+    (tmp_path / "e.csv").write_text("file,start,end,label\nday/match.mp4,2,4,goal\n")
+    manifest = gb.Manifest.from_dataset("events", tmp_path / "v", annotations=tmp_path / "e.csv", frame_rate=2)
+    assert {*manifest.table["uri"].to_pylist()} == {"day/match/"}
+    assert 4 < max(manifest.table["end_s"].to_pylist()) <= 10
+
+
+def epic(root, video):
+    header = "narration_id,participant_id,video_id,start_timestamp,stop_timestamp,verb,verb_class,noun,noun_class"
+    texts = {
+        "annotations": f"{header}\n0,P01,{video},00:00:01.00,00:00:02.00,take,0,cup,0\n",
+        "verbs": "id,key\n0,take\n",
+        "nouns": "id,key\n0,cup\n",
+        "video_info": f"video_id,duration,fps\n{video},4.0,29.97\n",
+    }
+    for name, text in texts.items():
+        (root / f"{name}_train.csv").write_text(text)
+    return gb.Manifest.from_dataset("epic-kitchens", root / "v", **{name: root / f"{name}_train.csv" for name in texts})
+
+
+@pytest.mark.parametrize(
+    ("video", "last", "rate_hz", "fits"),
+    [
+        ("P01_01", 240, 60.0, True),
+        ("P01_101", 200, 50.0, True),
+        ("P01_01", 120, 29.97, True),
+        ("P01_01", 40, 29.97, False),
+    ],
+)
+def test_epic_frames_have_the_rate_of_the_download_or_of_the_recording(video, last, rate_hz, fits, tmp_path):
+    for folder in (f"rgb_frames/{video}", f"flow_frames/{video}/u", f"object_detection_images/{video}"):
+        write_frames(tmp_path / "v/P01" / folder, [1, last], "frame_{:010}.jpg")
+    manifest = epic(tmp_path, video)
+    assert (first_row(manifest)["uri"], first_row(manifest)["frames.rate_hz"]) == (f"P01/rgb_frames/{video}/", rate_hz)
+    assert bool(notes_of(manifest, "another length")) != fits
+
+
+@pytest.mark.parametrize(("frames", "notes"), [(100, 0), (240, 1)])
+def test_a_video_that_was_joined_at_another_rate_is_named(frames, notes, tmp_path):
+    write_media(tmp_path / "v/P01_01.mkv", pts_s=[at / 25 for at in range(frames)])
+    write_frames(tmp_path / "v/P01_01", [1, 240])
+    manifest = epic(tmp_path, "P01_01")
+    assert first_row(manifest)["uri"] == "P01_01.mkv"
+    assert (
+        len(notes_of(manifest, "P01_01.mkv lasts 9.6 s, not 4.0 s")) == notes == len(notes_of(manifest, "length than"))
+    )
+
+
+@pytest.fixture
+def root(tmp_path):
+    """Two classes of folders of 2 s at 10 frames per second, each with an audio file."""
+    for at, name in enumerate(f"{label}/take{take}" for label in "ab" for take in range(3)):
+        write_frames(tmp_path / "v" / name, range(1, 21), "{}.png")
+        write_frames(tmp_path / "v" / name, [1, 2], "flow_x_{}.png")
+        write_wav(tmp_path / f"v/{name}.wav", noise(2.0, seed=at))
+    return tmp_path / "v"
+
+
+def preprocess(videos, out, *, frame_rate=10, modalities=("rgb", "logmel"), **options):
+    manifest = gb.Manifest.from_folder(videos, frame_rate=frame_rate, val=0.3, test=0.3)
+    return gb.preprocess(manifest, out=out, modalities=modalities, rgb=RGB, **options)
+
+
+def shards(data):
+    return {str(path.relative_to(data)): path.read_bytes() for path in data.glob("*/*/*.arrow")}
+
+
+def upload(root, url):
+    for path in root.rglob("*.*"):
+        Store(url).put(str(path.relative_to(root)), path.read_bytes())
+
+
+def test_a_dataset_of_frames_grows_and_follows_its_frames_and_their_rate(root, tmp_path, one_process):
+    data = tmp_path / "data"
+    preprocess(root, tmp_path / "whole")
+    preprocess(root, data, modalities=("rgb",))
+    assert preprocess(root, data).counts["present"] == {"rgb": 6, "logmel": 6}
+    assert shards(data) == shards(tmp_path / "whole")
+    (root / "a/take0/flow_x_1.png").unlink()
+    assert preprocess(root, data).counts["kept_shards"] == 3
+    (root / "a/take0/7.png").write_bytes((root / "a/take0/8.png").read_bytes())
+    os.utime(root / "a/take0/7.png", (0, 0))
+    with pytest.raises(gb.InputError, match="other files with the same names: 1, such as a/take0/"):
+        preprocess(root, data)
+    assert preprocess(root, data, on_change="redo").counts["kept_shards"] == 2
+    with pytest.raises(gb.InputError, match="at their frame rates"):
+        preprocess(root, data, frame_rate=5)
+    preprocess(root, data, frame_rate=5, on_change="redo")
+    assert all("differ in length" in note for note in pq.read_table(data / "ledger.parquet")["message"].to_pylist())
+
+
+def test_ray_writes_the_same_shards_from_a_bucket_and_notices_a_replaced_frame(root, tmp_path, s3_bucket, ray_session):
+    upload(root, url := f"s3://{s3_bucket}/v")
+    preprocess(root, tmp_path / "local")
+    preprocess(url, tmp_path / "remote")
+    assert shards(tmp_path / "remote") == shards(tmp_path / "local")
+    Store(url).put("a/take0/7.png", (root / "a/take0/8.png").read_bytes())
+    with pytest.raises(gb.InputError, match="other files with the same names: 1, such as a/take0/"):
+        preprocess(url, tmp_path / "remote")
+
+
+@pytest.mark.in_process
+def test_a_folder_of_frames_is_predicted_however_it_is_named(root, tmp_path, one_process, caplog):
+    manifest = gb.Manifest.from_folder(root, frame_rate=10, val=0.0, test=0.0)
+    dataset = gb.preprocess(manifest, out=tmp_path / "data", modalities=("rgb", "logmel"), rgb=RGB)
+    config = small_cpu().with_settings(
+        {
+            "epochs": 1,
+            "min_epoch_steps": 1,
+            "input.crop_px": 16,
+            "input.scale_px": 16,
+            "blend.holdout_share": 0.34,
+            "predict_by": "fused",
+        }
+    )
+    gb.fit(dataset, config, out=tmp_path / "run", method="naive")
+    upload(root, url := f"memory://{tmp_path.name}")
+    with gb.load_run(tmp_path / "run") as run:
+        (alone,) = run.predict(root / "a/take0", frame_rate=10)
+        assert (alone.duration_s, alone.missing) == (2.0, {})
+        ways = [
+            run.predict(root, frame_rate=10),
+            run.predict(f"{url}/a/take0", frame_rate=10),
+            run.predict([{"path": "a/take0", "fps": 10}], videos=root),
+            run.predict(gb.Manifest.from_folder(root, frame_rate=10)),
+        ]
+        assert [each[0].probability for each in ways] == [alone.probability] * 4
+        assert len(ways[0]) == len(run.evaluate(root, frame_rate=10, images=False).to_arrow()) == 6
+        assert run.detect_events(root / "a/take0", frame_rate=10)[0].duration_s == 2.0
+        for rate_hz in (10, 5):
+            run.write_predictions(root / "a/take0", frame_rate=rate_hz, out=tmp_path / "p.parquet")
+            assert pq.read_table(tmp_path / "p.parquet")["duration_s"].to_pylist() == [20 / rate_hz]
+        run.predict(root / "a")
+        assert "add --frame-rate" in caplog.text
+        with pytest.raises(gb.InputError, match="--frame-rate changes nothing"):
+            run.predict(root / "a/take0.wav", frame_rate=10)
