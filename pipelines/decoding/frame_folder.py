@@ -162,7 +162,9 @@ class _FolderPass:
         except OSError as error:
             raise UnavailableError(f"frame {folder.numbers[at]} cannot be opened now: {error.strerror}") from None
         try:
-            frame, notes = read_frame(folder.paths[at], self._rgb, self._limits, format_version=folder.format_version)
+            frame, notes = read_frame(
+                folder.paths[at], self._rgb, self._limits, format_version=folder.format_version, keeps_gray=True
+            )
         except UnreadableError as error:
             self._damaged.append(f"frame {folder.numbers[at]}: {error}")
             return None

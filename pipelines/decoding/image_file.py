@@ -101,6 +101,7 @@ class UprightImage:
     """For the ledger."""
     hdr_colors: tuple[int, int] | None
     """FFmpeg's values for the primaries and the transfer function; None for SDR."""
+    is_gray: bool = False
 
 
 def is_image(path: str, uri: str, *, format_version: int = FORMAT_VERSION) -> bool:
@@ -142,11 +143,17 @@ def decode_image(
         yield ClipResult(index=index, outcome=late if request.start_s else clip)
 
 
-def read_frame(path: str, rgb: RgbSpec, limits: DecodeLimits, *, format_version: int) -> tuple[Any, tuple[str, ...]]:
-    """Return an image as a frame of PyAV, and notes for the ledger."""
+def read_frame(
+    path: str, rgb: RgbSpec, limits: DecodeLimits, *, format_version: int, keeps_gray: bool = False
+) -> tuple[Any, tuple[str, ...]]:
+    """Return an image as a frame of PyAV, and notes for the ledger.
+
+    FFmpeg rounds gray otherwise than RGB when it scales, so frames must stay gray to equal those of their video.
+    """
     image = read_image(path, limits, side_px=SPARE * max(rgb.fixed_size_px or (rgb.short_side_px,)))
     check_stored_size(1, *_stored_size(image.pixels.shape[0], image.pixels.shape[1], rgb), limits)
-    frame, notes = VideoFrame.from_ndarray(image.pixels, format="rgb24"), image.notes
+    pixels, kind = (image.pixels[..., 0].copy(), "gray") if keeps_gray and image.is_gray else (image.pixels, "rgb24")
+    frame, notes = VideoFrame.from_ndarray(pixels, format=kind), image.notes
     if image.hdr_colors is not None and not format_rules(format_version).converts_hdr_images:
         notes += (NOT_CONVERTED,)
     elif image.hdr_colors is not None:
@@ -172,7 +179,7 @@ def read_image(path: str, limits: DecodeLimits, *, side_px: int) -> UprightImage
             image.draft(None, (side_px, side_px))
             # Phones store a second image, such as one of the depth, in what is a JPEG to everyone else.
             is_series = image.format != "MPO" and getattr(image, "is_animated", False)
-            hdr_colors = _hdr_colors(image, path)
+            hdr_colors, is_gray = _hdr_colors(image, path), image.mode == "L"
             is_large = image.width * image.height > LARGE_PIXELS and image.mode in REDUCIBLE_MODES
             pixels, notes = _to_rgb(image.reduce(max(1, min(image.size) // side_px)) if is_large else image)
             turn = TURNS.get(_orientation(image))
@@ -186,7 +193,7 @@ def read_image(path: str, limits: DecodeLimits, *, side_px: int) -> UprightImage
     if turn is not None:
         pixels = np.asarray(Image.fromarray(pixels).transpose(turn))
     notes += ("only the first image of several in a file stored",) if is_series else ()
-    return UprightImage(pixels=pixels, notes=notes, hdr_colors=hdr_colors)
+    return UprightImage(pixels=pixels, notes=notes, hdr_colors=hdr_colors, is_gray=is_gray)
 
 
 def _hdr_colors(image: Any, path: str) -> tuple[int, int] | None:

@@ -31,20 +31,20 @@ def numbers_in(clip):
     return [round(frame[0] / 5) for frame in clip.batches["rgb"]["frames"][0].as_py()]
 
 
-@pytest.fixture(scope="module", params=[Fraction(25), Fraction(30000, 1001)])
+@pytest.fixture(scope="module", params=[(Fraction(25), "L", "gray"), (Fraction(30000, 1001), "RGB", "rgb24")])
 def twins(request, tmp_path_factory):
     """A root with a lossless video and its frames, and their rate."""
-    root = tmp_path_factory.mktemp("twins")
+    root, (rate, mode, kind) = tmp_path_factory.mktemp("twins"), request.param
     (root / "v").mkdir()
     scene = Image.fromarray(np.random.default_rng(0).integers(0, 256, (6, 8, 3), np.uint8)).resize((64, 48))
     with av.open(str(root / "v.mov"), "w") as file:
-        stream = file.add_stream("png", rate=request.param, width=64, height=48, pix_fmt="rgb24")
+        stream = file.add_stream("png", rate=rate, width=64, height=48, pix_fmt=kind)
         for at in range(75):
-            pixels = np.roll(np.asarray(scene), at, axis=1)
+            pixels = np.roll(np.asarray(scene.convert(mode)), at, axis=1)
             Image.fromarray(pixels).save(root / f"v/{at + 1}.png")
-            file.mux(stream.encode(av.VideoFrame.from_ndarray(pixels, format="rgb24")))
+            file.mux(stream.encode(av.VideoFrame.from_ndarray(pixels, format=kind)))
         file.mux(stream.encode())
-    return root, float(request.param)
+    return root, float(rate)
 
 
 @pytest.mark.parametrize(
