@@ -21,7 +21,7 @@ from jaxtyping import Bool, Float32, Float64, Int
 
 from gblend.errors import InputError
 from gblend.pipelines.annotations.column_names import TableColumns, find_table_columns
-from gblend.pipelines.annotations.table_files import TableFile, open_table, to_text
+from gblend.pipelines.annotations.table_files import MEDIA_INSIDE, TableFile, open_table, to_text
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.pipelines.decoding.errors import DecodeError, MissingFileError, TooLargeError, UnreadableError
 from gblend.pipelines.tensor_files import PART_BYTES, CheckedClips, TensorColumn, modality_name, other_form_text
@@ -140,7 +140,7 @@ class FeatureTable:
             if not columns.features:
                 raise InputError(
                     f"{path} has no features; write a column of lists for each modality, or columns such as audio_0, "
-                    "audio_1, ... with a number each"
+                    f"audio_1, ... with a number each; {MEDIA_INSIDE}"
                 )
             modalities = [modality_name(name) for name in columns.features]
             if len(set(modalities)) < len(modalities):

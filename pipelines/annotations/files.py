@@ -21,7 +21,7 @@ from gblend.errors import InputError, shorten
 from gblend.pipelines.annotations.column_names import find_table_columns
 from gblend.pipelines.annotations.columns import pc, to_mask
 from gblend.pipelines.annotations.local_tree import PassedOver, walk
-from gblend.pipelines.annotations.table_files import open_table, to_text
+from gblend.pipelines.annotations.table_files import MEDIA_INSIDE, open_table, to_text
 from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS
 from gblend.pipelines.decoding.local_media import no_root_text
 from gblend.pipelines.settings import TENSOR_EXTENSIONS, is_table
@@ -97,7 +97,7 @@ OTHER_FILES = {
     "files of optical flow": (".flo", f"{FLOW_IS_COMPUTED}: name the root that has those"),
     "Parquet, Arrow, TFRecord or LMDB files": (
         ".parquet .arrow .tfrecord .tfrecords .mdb",
-        "media inside them are not read: write the bytes of each clip to a file with its name",
+        MEDIA_INSIDE,
     ),
 }
 """Files that people take for clips -> their extensions, and what to do."""

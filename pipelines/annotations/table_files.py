@@ -29,6 +29,8 @@ from gblend.pipelines.annotations.text_files import (
 )
 from gblend.storage.open_file import open_file
 
+MEDIA_INSIDE = "media inside a table are not read: write the bytes of each clip to a file with its name"
+
 BATCH_BYTES = 64 << 20
 """About how many bytes of a Parquet file are in memory at a time."""
 
@@ -239,6 +241,8 @@ def annotation_cells(table: TableFile, columns: Columns, *, what: str) -> pa.Tab
     for field, name in zip(table.schema, columns.kept, strict=True):
         stored = field.type.value_type if pa.types.is_dictionary(field.type) else field.type
         stored = getattr(stored, "storage_type", stored)  # Of an extension type, such as a UUID or a tensor.
+        if name == "path" and pa.types.is_nested(stored):
+            raise InputError(f"{what}: the column {field.name!r} holds no paths; {MEDIA_INSIDE}, and list these")
         if pa.types.is_nested(stored):
             is_read = name in columns.tasks
         else:

@@ -121,6 +121,12 @@ def test_what_is_not_read_gets_the_step_that_helps(name, step, tmp_path):
         kinetics(tmp_path)
 
 
+def test_a_table_with_its_media_inside_gets_the_step_that_helps(tmp_path):
+    rows = [{"audio": {"bytes": b"RIFF", "path": "a.wav"}, "label": "a", "split": "train"}]
+    with pytest.raises(gb.InputError, match=r"'audio' holds no paths; .* write the bytes of each clip to a file"):
+        gb.Manifest.from_table(rows, videos=tmp_path)
+
+
 def test_crema_d_pairs_frames_with_audio_and_names_the_flag_without_it(tmp_path):
     touch(tmp_path, "Image-01-FPS/1001_DFA_ANG_XX/{n:05}.jpg", "AudioWAV/1001_DFA_ANG_XX.wav")
     row = first_row(gb.Manifest.from_dataset("crema-d", tmp_path, frame_rate=1))
@@ -261,7 +267,8 @@ def test_a_folder_of_frames_is_predicted_however_it_is_named(root, tmp_path, one
         for rate_hz in (10, 5):
             run.write_predictions(root / "a/take0", frame_rate=rate_hz, out=tmp_path / "p.parquet")
             assert pq.read_table(tmp_path / "p.parquet")["duration_s"].to_pylist() == [20 / rate_hz]
-        run.predict(root / "a")
+        with pytest.raises(gb.JobError):  # Without the rate, only the audio files are clips.
+            run.predict(root / "a")
         assert "add --frame-rate" in caplog.text
         with pytest.raises(gb.InputError, match="--frame-rate changes nothing"):
             run.predict(root / "a/take0.wav", frame_rate=10)
