@@ -271,9 +271,10 @@ def _source_of_frames(folder: str, files: Any, *, frame_rate: float, follow_link
     is_remote = "://" in folder
     root, uri = split_source((folder.rstrip("/") if is_remote else os.path.realpath(folder)) + "/")
     parent, name = (root, uri) if is_remote else split_source(os.path.abspath(folder) + "/")
-    beside = _names_in_store(parent) if is_remote else filter(is_utf8, os.listdir(parent))
-    near = pa.array([name, *beside, *(name + path for path in media_paths(files).to_pylist())], pa.string())
-    paired = audio_beside(pa.array([name]), near).get(name)
+    beside = _names_in_store(parent) if is_remote else os.listdir(parent) if os.access(parent, os.R_OK) else []
+    near = filter(is_utf8, [name, *beside, *(name + path for path in media_paths(files).to_pylist())])
+    paths = pa.array(near, pa.string())
+    paired = audio_beside(paths[:1], paths).get(name)
     audio = AudioFile(uri=paired, root="" if is_remote else parent) if paired else None
     return Source(name=folder, root=root, uri=uri, audio=audio, follow_links=follow_links, frame_rate_hz=frame_rate)
 

@@ -58,7 +58,7 @@ def _without_media_folders(names: Any, files: Any) -> Any:
     """Remove the folders that only name a kind of media. Above a file, ``images`` may be a class."""
     are_frames = pc.ends_with(files, "/")
     if pc.any(are_frames).as_py():
-        shorter = pc.replace_substring_regex(_without_folders(names, FRAME_FOLDER), rf"(?i)/{FRAME_FOLDER}$", "")
+        shorter = pc.replace_substring_regex(_without_folders(names, FRAME_FOLDER), rf"(?i)(^|/){FRAME_FOLDER}$", "")
         names = pc.if_else(are_frames, shorter, names)
     return _without_folders(names)
 
