@@ -26,6 +26,8 @@ from gblend.pipelines.decoding.clip_types import (
 )
 from gblend.pipelines.decoding.decode_frames import decode_clips
 from gblend.pipelines.decoding.errors import DecodeError, OutOfMemoryError, at_stage
+from gblend.pipelines.decoding.frame_folder import FrameFolder, decode_folder
+from gblend.pipelines.decoding.frame_names import is_frame_folder
 from gblend.pipelines.decoding.frame_sampler import DecodedVideo
 from gblend.pipelines.decoding.image_file import decode_image, is_image
 from gblend.pipelines.decoding.local_media import local_media
@@ -52,10 +54,21 @@ def make_clips(request: SourceRequest, job: DecodeJob) -> Iterator[ClipResult[En
     if audio is not None and audio.replaces_track:
         media.remove("audio")
     has_pairs = "flow" in request.modalities and features.flow.pairs is not None
+    pairs = PairRequest(flow=features.flow, window_s=job.window_s) if has_pairs else None
     try:
         file = local_media(job.videos, request.uri, max_bytes=limits.max_file_bytes, follow_links=job.follow_links)
         with file as path, at_stage("video"):
-            if is_image(path, request.uri, format_version=features.format_version):
+            is_folder = is_frame_folder(path)
+            is_still = not is_folder and is_image(path, request.uri, format_version=features.format_version)
+            if is_folder:
+                folder = FrameFolder(
+                    path,
+                    rate_hz=request.frame_rate_hz,
+                    has_video="video" in media,
+                    format_version=features.format_version,
+                )
+                decoded = decode_folder(folder, request.clips, rgb=features.rgb, limits=limits, pairs=pairs)
+            elif is_still:
                 decoded = decode_image(
                     path, request.clips, rgb=features.rgb, limits=limits, format_version=features.format_version
                 )
@@ -69,10 +82,10 @@ def make_clips(request: SourceRequest, job: DecodeJob) -> Iterator[ClipResult[En
                     media=media,
                     format_version=features.format_version,
                     threads=request.threads,
-                    pairs=PairRequest(flow=features.flow, window_s=job.window_s) if has_pairs else None,
+                    pairs=pairs,
                 )
-                if audio is not None:
-                    decoded = with_paired_audio(decoded, request, job, video_path=path)
+            if audio is not None and not is_still:
+                decoded = with_paired_audio(decoded, request, job, video_path=path)
             # With a single thread, other clips need the cores.
             for result in read_ahead(decoded) if request.threads > 1 else decoded:
                 waiting.discard(result.index)
