@@ -41,8 +41,8 @@ METHODS = ("uni:rgb", "uni:flow", "uni:logmel", "naive", "equal", "offline")
 STEPS = ("play", "manifest", "preprocess", "train and compare")
 """Steps of the demo, in order."""
 
-FLOW = FlowSpec(bound_px=16.0, codec="raw")
-"""Range for displacements between frames 1/10 s apart, at 48 px."""
+FLOW = FlowSpec(preset="fast", bound_px=16.0, codec="raw")
+"""Range for displacements between frames 1/10 s apart, at 48 px. The preset keeps the demo short."""
 
 
 @prints_log

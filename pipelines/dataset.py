@@ -163,6 +163,11 @@ def _plan(config: PreprocessConfig) -> DatasetPlan:
         if config.on_change == "redo":
             then = "their shards are made again"
         logger.warning(f"preprocess: media files newer than their clips: {len(files)}, such as {files[0]}; {then}")
+    if "flow" in config.features.modalities and config.features.flow.preset != dataset_plan.features.flow.preset:
+        logger.info(
+            f"preprocess: {config.out} has format {dataset_plan.features.format_version}, and so --flow.preset fast; "
+            "for flow that keeps small objects, write to another directory"
+        )
     if not dataset_plan.features.rules.is_kept_by_redo:
         logger.info(
             f"preprocess: {config.out} keeps the media format {dataset_plan.features.format_version}; for format "

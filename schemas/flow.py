@@ -13,7 +13,7 @@ from gblend.errors import InputError
 from gblend.schemas.checks import require, require_number, require_one_of, require_whole
 
 Algorithm = Literal["dis", "farneback", "tvl1", "raft"]
-Preset = Literal["ultrafast", "fast", "medium"]
+Preset = Literal["auto", "ultrafast", "fast", "medium"]
 
 _DIS_COMMON = {
     "patch_size": 8,
@@ -25,6 +25,13 @@ _DIS_COMMON = {
 }
 
 DIS: dict[Preset, dict[str, Any]] = {
+    "auto": {
+        "finest_scale": 0,
+        "patch_stride": 4,
+        "gradient_descent_iterations": 12,
+        "variational_refinement_iterations": 0,
+        **_DIS_COMMON,
+    },
     "ultrafast": {
         "finest_scale": 2,
         "patch_stride": 4,
@@ -47,7 +54,11 @@ DIS: dict[Preset, dict[str, Any]] = {
         **_DIS_COMMON,
     },
 }
-"""Parameters of OpenCV's presets. OpenCV derives the coarsest scale from the frame size, which may lower the finest."""
+"""Parameters of the presets; all but ``auto`` are OpenCV's. OpenCV derives the coarsest scale from the frame size,
+which may lower the finest."""
+
+AUTO_SIDE_PX = 128
+"""The preset ``auto`` scales frames to this short side. A patch must be smaller than an object to follow it."""
 
 FARNEBACK: dict[str, Any] = {
     "num_levels": 5,
@@ -118,8 +129,10 @@ class FlowSpec:
 
     algorithm: Algorithm = "dis"
     """``dis`` (dense inverse search), ``farneback`` and ``tvl1`` of OpenCV, or torchvision's model ``raft``."""
-    preset: Preset = "fast"
-    """Speed setting of ``dis``."""
+    preset: Preset = "auto"
+    """Setting of ``dis``. ``auto`` computes at a short side of 128 px, whatever the stored size. OpenCV's ``ultrafast``
+    and ``fast`` compute at a quarter of the stored size, which loses small objects, and ``medium`` at half of it.
+    With ``pairs``, and in a dataset of format 9 or less, ``auto`` means ``fast``."""
     raft_model: Literal["small", "large"] = "small"
     """Model of ``raft``."""
     raft_weights: str | None = field(default=None, compare=False)
@@ -128,7 +141,7 @@ class FlowSpec:
     raft_weights_sha256: str | None = None
     """Checksum that these weights must have. By default any weights are accepted."""
     stride: int = 1
-    """Distance between the two frames of a pair, in stored frames."""
+    """Distance between the two frames of a pair, in stored frames. Flow is the motion in ``stride / rgb.fps`` s."""
     bound_px: float = 20.0
     """Largest displacement that is stored, in pixels of the stored frame; larger ones are clipped."""
     codec: Literal["jpeg", "raw"] = "jpeg"
@@ -137,7 +150,7 @@ class FlowSpec:
     """1 to 100, for the codec ``jpeg``."""
     downscale: int = 1
     """Flow is stored with sides this many times shorter than a frame's, and enlarged when it is read. Displacements
-    stay in pixels of the frame. 4 loses little with ``dis``, whose default preset computes at that size."""
+    stay in pixels of the frame. Keep a short side of about 128 px, as with 2 for frames of 256 px."""
     pairs: int | None = None
     """Store at most this number of fields, spread over the clip, instead of one for each stored frame. Each is the
     displacement in 0.1 s, whatever the frame rates, and is computed at its stored size. Extractors read such flow;
@@ -145,6 +158,8 @@ class FlowSpec:
 
     def __post_init__(self) -> None:
         require_one_of("flow.algorithm", self.algorithm, get_args(Algorithm))
+        if self.preset in ("auto", "fast") and (self.algorithm != "dis" or self.pairs):  # ``fast`` was the default.
+            object.__setattr__(self, "preset", "fast" if self.algorithm == "dis" else "auto")
         for item in fields(self):
             algorithm = _ALGORITHM_OF_OPTION.get(item.name, self.algorithm)
             value = getattr(self, item.name)
@@ -181,6 +196,11 @@ class FlowSpec:
         if self.pairs and self.algorithm == "dis":
             return {**DIS[self.preset], "finest_scale": 0}  # The decoder has shrunk the frames.
         return {"dis": DIS[self.preset], "farneback": FARNEBACK, "tvl1": TVL1, "raft": RAFT}[self.algorithm]
+
+    @property
+    def working_side_px(self) -> int | None:
+        """Short side to which frames are scaled for the algorithm. None: it gets the stored frames."""
+        return AUTO_SIDE_PX if (self.algorithm, self.preset) == ("dis", "auto") else None
 
     @property
     def wants_gpu(self) -> bool:
@@ -221,4 +241,4 @@ class FlowSpec:
             )
         described = {**self.to_json(), "parameters": self.parameters, **MEANING}
         described.pop("raft_weights", None)
-        return described
+        return described | ({"working_side_px": self.working_side_px} if self.working_side_px else {})

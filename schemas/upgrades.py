@@ -1,6 +1,7 @@
 """What the formats, scores and checksums of former releases mean."""
 
 from dataclasses import dataclass
+from functools import cache
 from hashlib import sha256
 from typing import Any, Literal
 
@@ -35,8 +36,17 @@ class FormatRules:
     converts_hdr_images: bool
     has_fast_h264: bool
     """Otherwise, it has `FORMER_H264`."""
+    has_fine_flow: bool
+    """Otherwise, the preset ``auto`` of flow means ``fast``."""
+    has_steady_flow: bool
+    """Otherwise, flow is the displacement between stored frames, whatever the time between their source frames."""
+    pads_with_still_flow: bool
+    """Otherwise, a window that is longer than its clip repeats the last flow field."""
+    averages_mel: bool
+    """Otherwise, a window that is shortened by much skips frames of the log-mel."""
 
 
+@cache  # Every window asks.
 def format_rules(version: int) -> FormatRules:
     """Return the rules of a format. Format 3 is that of release 0.1.0."""
     return FormatRules(
@@ -51,6 +61,10 @@ def format_rules(version: int) -> FormatRules:
         tone_mapping="bt2390" if version >= 9 else "clip" if version == 8 else "none",
         converts_hdr_images=version >= 9,
         has_fast_h264=version >= 10,
+        has_fine_flow=version >= 10,
+        has_steady_flow=version >= 10,
+        pads_with_still_flow=version >= 10,
+        averages_mel=version >= 10,
     )
 
 

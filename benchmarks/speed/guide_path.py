@@ -2,9 +2,9 @@
 
 Both releases preprocess the same videos with the guide's flags. The CPU time of a clip is the difference between a job
 with `COPIES` of each video and a job with one. Then all readers take turns at the training windows of ``paper-r3d50``:
-16 frames from a random start, a short side of 256 or 320 px, a random crop of 224 px, and a flip. Only gblend also reads
-log-mel. From S3, the time is that of the worker and its two loader processes, with the copy that pins a batch, and
-without the server. Each ratio is the median over the rounds.
+16 frames from a random start, a short side of 256 or 320 px, a random crop of 224 px, and a flip. Only gblend also
+reads log-mel. From S3, the time is that of the worker and its two loader processes, with the copy that pins a batch,
+and without the server. Each ratio is the median over the rounds.
 """
 
 import importlib.util

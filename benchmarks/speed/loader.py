@@ -52,7 +52,7 @@ from gblend.data.shared_loader import LoaderSettings
 from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.data.windows import frame_indices, mel_positions
 from gblend.recipes import small_cpu
-from gblend.schemas import FeatureSpec, RgbSpec
+from gblend.schemas import FeatureSpec, FlowSpec, RgbSpec
 from gblend.workers.ray_loader import feed_from_ray
 from gblend.workers.session import connect
 from tests.support.shards import Clip, write_dataset
@@ -106,7 +106,8 @@ def write_clips(folder: Path, count: int) -> str:
     Only four clips are distinct, because encoding takes long.
     """
     rng = np.random.default_rng(0)
-    spec = FeatureSpec(rgb=RgbSpec(fps=FPS, short_side_px=HEIGHT), format_version=4)  # Earlier checkouts read it.
+    rgb = RgbSpec(fps=FPS, short_side_px=HEIGHT)
+    spec = FeatureSpec(rgb=rgb, flow=FlowSpec(preset="fast"), format_version=4)  # Earlier checkouts read it.
     frames = int(FPS * SECONDS)
 
     def images(height: int, channels: int) -> np.ndarray:

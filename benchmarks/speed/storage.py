@@ -25,7 +25,7 @@ FPS, FRAMES, WIDTH_PX, HEIGHT_PX = 30, 300, 340, 256
 
 JPEG = FeatureSpec(modalities=("rgb", "flow"), rgb=RgbSpec(fps=FPS, short_side_px=HEIGHT_PX))
 COMPACT = FeatureSpec(
-    modalities=("rgb", "flow"), rgb=RgbSpec(fps=FPS, short_side_px=HEIGHT_PX, codec="h264"), flow=FlowSpec(downscale=4)
+    modalities=("rgb", "flow"), rgb=RgbSpec(fps=FPS, short_side_px=HEIGHT_PX, codec="h264"), flow=FlowSpec(downscale=2)
 )
 
 

@@ -29,7 +29,7 @@ from gblend.aliases import old_names
 from gblend.config import InputConfig
 from gblend.data.resized_crop import Box, draw_box
 from gblend.data.stored_clip import StoredClip
-from gblend.data.windows import audio_mask, frame_indices, mel_positions, segment_indices, start_count
+from gblend.data.windows import audio_mask, frame_indices, mel_positions, segment_indices, spread_positions, start_count
 from gblend.schemas import FeatureSpec
 from gblend.schemas.checks import require, require_choices
 from gblend.schemas.features import key_frame_before
@@ -223,6 +223,15 @@ def window_mel_positions(
     )
 
 
+def window_mel_samples(
+    window: Window, config: InputConfig, spec: FeatureSpec, *, stored: int
+) -> Float[np.ndarray, "mel_frames samples"]:
+    """Return the positions in the stored log-mel whose mean is each frame of a window."""
+    is_averaged = config.mel_alignment == "stretch" and spec.rules.averages_mel
+    hops = audio_length_s(config, spec) / spec.logmel.hop_s / config.mel_frames if is_averaged else 1.0
+    return spread_positions(window_mel_positions(window, config, spec, stored=stored), hops=hops)
+
+
 def window_parts(
     clip: StoredClip, windows: Sequence[Window], config: InputConfig, spec: FeatureSpec, modalities: Collection[str]
 ) -> dict[str, range]:
@@ -245,7 +254,7 @@ def window_parts(
             parts[name] = range(first, indices.max() + 1)
     if clip.logmel is not None and "logmel" in modalities:
         positions = np.concatenate(
-            [window_mel_positions(window, config, spec, stored=len(clip.logmel)) for window in windows]
+            [window_mel_samples(window, config, spec, stored=len(clip.logmel)) for window in windows]
         )
         # A position is interpolated between its frame and the next.
         parts["logmel"] = range(len(clip.logmel))[int(positions.min()) : int(positions.max()) + 2]

@@ -49,6 +49,9 @@ def cut_images(
             _fill(crop, images.pixels(decoded[at], box.rows, box.columns), mirrored=box.mirrored)
         else:
             _fill(crop, resize(images.pixels(decoded[at]), size)[box.rows, box.columns], mirrored=box.mirrored)
+    if modality == "flow" and spec.rules.pads_with_still_flow and not window.offsets:
+        last_frame = len(images) + spec.flow.stride - 1
+        crops[window.start_frame + config.frame_step * np.arange(config.frames) >= last_frame] = STILL_LEVEL
     if modality == "flow" and window.mirrored:
         # Mirroring reverses the sign of horizontal displacements, so level u becomes 255 - u.
         np.subtract(255, crops[:, 0], out=crops[:, 0])

@@ -15,7 +15,7 @@ from jaxtyping import Float, Float32
 from torch import Tensor
 
 from gblend.config import InputConfig
-from gblend.data.choose_window import Window, apply_masks, cut_audio, window_mel_positions
+from gblend.data.choose_window import Window, apply_masks, cut_audio, window_mel_samples
 from gblend.data.crops import crops_shape, cut_images, short_side_px
 from gblend.data.stored_clip import StoredClip
 from gblend.data.transforms import transform_window
@@ -248,9 +248,10 @@ def flow_to_levels(pixels: np.ndarray, bound_px: float) -> np.ndarray:
 def _cut_logmel(clip: StoredClip, window: Window, config: InputConfig, spec: FeatureSpec) -> np.ndarray:
     if clip.logmel is None:
         return np.zeros((config.mel_frames, spec.logmel.mels), dtype=np.float32)
-    logmel = mel_window(
-        clip.logmel, window_mel_positions(window, config, spec, stored=len(clip.logmel)), silence=spec.logmel.silence
-    )
+    positions = window_mel_samples(window, config, spec, stored=len(clip.logmel))
+    logmel = mel_window(clip.logmel, positions.ravel(), silence=spec.logmel.silence)
+    if positions.shape[1] > 1:
+        logmel = logmel.reshape(*positions.shape, -1).mean(axis=1)
     if not (window.time_masks or window.band_masks):
         return logmel
     return apply_masks(

@@ -6,10 +6,11 @@
     log-mel            |========================|          the same seconds, at the frame rate of the log-mel
 
 Log-mel frame i belongs to the hop that starts at ``i * hop_s``. If a clip is shorter than its window, the last frame is
-repeated, and the log-mel continues with the value that its recipe stores for digital silence. An audio track that
+repeated, flow is zero, and the log-mel continues with the value that its recipe stores for silence. An audio track that
 starts late or ends early is also stored as silence there; `audio_mask` tells such padding from audio.
 """
 
+import math
 from collections.abc import Sequence
 from typing import Literal
 
@@ -17,6 +18,9 @@ import numpy as np
 from jaxtyping import Bool, Float, Int
 
 Alignment = Literal["stretch", "exact"]
+
+AVERAGED_HOPS = 2.0
+"""If the frames of a window are this many stored frames apart, interpolation would leave some of those unread."""
 
 
 def start_count(stored: int, *, frames: int, step: int) -> int:
@@ -70,6 +74,17 @@ def mel_positions(
         return np.round(first) + np.arange(frames)
     hops = window_s / hop_s
     return first + np.arange(frames) * hops / frames
+
+
+def spread_positions(positions: Float[np.ndarray, " frames"], *, hops: float) -> Float[np.ndarray, "frames samples"]:
+    """Return the positions to average for each frame of a window, whose frames are ``hops`` stored frames apart.
+
+    >>> spread_positions(np.array([0.0, 3.0]), hops=3.0).tolist(), spread_positions(np.array([0.0]), hops=1.5).tolist()
+    ([[0.0, 1.0, 2.0], [3.0, 4.0, 5.0]], [[0.0]])
+    """
+    hops = round(hops, 9)
+    samples = math.ceil(hops) if hops >= AVERAGED_HOPS else 1
+    return positions[:, None] + np.arange(samples) * (hops / samples)
 
 
 def mel_window(

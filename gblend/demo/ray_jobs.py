@@ -23,7 +23,7 @@ WORKERS = 2
 JOBS = {
     "preprocess on Ray Data: frames, optical flow and log-mel": (
         "gblend preprocess --manifest {out}/clips.parquet --videos {out}/videos --out {out}/data "
-        "--rgb.fps 10 --rgb.fixed-size-px 48 48 --flow.bound-px 16 --flow.codec raw"
+        "--rgb.fps 10 --rgb.fixed-size-px 48 48 --flow.preset fast --flow.bound-px 16 --flow.codec raw"
     ),
     "search schedules of online Gradient-Blending on Ray Tune": (
         "gblend tune demo --data {out}/data --out {out}/search "

@@ -119,7 +119,7 @@ class FileDecoder:
         else:
             read = self._frames_of_views(stored)
         if "flow" in features.modalities and not features.flow.pairs:
-            read = {frame for field in read if field >= 0 for frame in frames_for_field(field, features.flow)}
+            read = {frame for field in read if field >= 0 for frame in frames_for_field(field, features)}
         frames = sorted(at for at in read if 0 <= at < stored)
         return frames if 0 < len(frames) < MAX_READ * stored else None
 

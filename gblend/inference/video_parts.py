@@ -44,6 +44,7 @@ from gblend.pipelines.decoding.frame_names import is_frame_folder, split_source
 from gblend.pipelines.decoding.local_media import local_media
 from gblend.pipelines.decoding.stored_shape import TOLERANCE_S
 from gblend.pipelines.decoding.subprocess_client import DecoderClient, shared_decoder
+from gblend.pipelines.features.flow_timing import frames_ahead
 from gblend.pipelines.read_ahead import read_ahead
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas import FeatureSpec
@@ -195,7 +196,9 @@ def _request(
     if steps[0] == 0 and (video_s is None or video_s < first_s):
         # The video may be much shorter than a step, and still has one.
         start_s = max(0.0, float(math.floor(seen_s - window.length_s)))
-    end_s = last_s + window.length_s / 2 + (1 + job.features.flow.stride) / fps  # The last frames have no flow.
+    has_fields = "flow" in job.features.modalities and not job.features.flow.pairs
+    ahead = frames_ahead(job.features) if has_fields else job.features.flow.stride
+    end_s = last_s + window.length_s / 2 + (1 + ahead) / fps  # The last frames have no flow.
     if seen_s:
         end_s = min(end_s, start_s + job.limits.max_duration_s)
     frames = None

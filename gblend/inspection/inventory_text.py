@@ -32,6 +32,9 @@ NO_FINDINGS_BETWEEN_SPLITS = ", no drift beyond chance, no group in two splits"
 IF_EMPTY = {"val": "methods cannot be chosen", "test": "final scores cannot be measured"}
 """Consequences of a split without clips."""
 
+CLIPPED_PERCENT, CLIPPED_CLIPS = 5.0, 0.05
+"""Clipped flow is a finding from this percentage of a field in this fraction of the clips. Cuts alone stay below."""
+
 
 def to_text(inventory: Inventory) -> str:
     """Format the inventory. Each table is a paragraph, and the last line lists the findings."""
@@ -208,7 +211,8 @@ def _indented(titles: list[str], rows: list[list[str]]) -> list[str]:
 
 def findings(inventory: Inventory) -> tuple[str, ...]:
     """Return one sentence per problem."""
-    return (*_clip_findings(inventory), *_label_findings(inventory), *_split_findings(inventory), *inventory.notes)
+    kinds = (_clip_findings, _flow_findings, _label_findings, _split_findings)
+    return (*(finding for kind in kinds for finding in kind(inventory)), *inventory.notes)
 
 
 def _status_counts(inventory: Inventory) -> list[int]:
@@ -226,6 +230,16 @@ def _clip_findings(inventory: Inventory) -> Iterator[str]:
     for split, consequence in IF_EMPTY.items():
         if filled and split not in filled:
             yield f"no clip in {split}: {consequence}"
+
+
+def _flow_findings(inventory: Inventory) -> Iterator[str]:
+    percents = [percent for media in inventory.media.values() for percent in media.values.get("clipped_flow", ())]
+    clipped = sum(percent >= CLIPPED_PERCENT for percent in percents)
+    if clipped and clipped >= CLIPPED_CLIPS * len(percents):
+        yield (
+            f"flow is clipped in {clipped} of {len(percents)} measured clips, in up to {max(percents):.0f} % of the "
+            "pixels; preprocess into another directory with a higher --flow.bound-px or --rgb.fps"
+        )
 
 
 def _label_findings(inventory: Inventory) -> Iterator[str]:

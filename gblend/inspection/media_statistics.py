@@ -25,9 +25,13 @@ MAX_CLIPS = 256
 MAX_SHARDS = 32
 """Maximum number of shards of each split that these clips come from."""
 
+CLIPPED = 0.98
+"""Flow from this fraction of its bound on counts as clipped, because JPEG moves levels by one or two."""
+
 QUANTITIES = {
     "brightness": "mean level of the middle frame, 0 to 255",
     "motion_px": "mean displacement in the middle flow field, in stored pixels",
+    "clipped_flow": "percent of the pixels of that field that reach --flow.bound-px",
     "loudness": "mean log-mel of the recorded audio, natural logarithm",
     "source_fps": "different source frames per second, at most the stored rate",
 }
@@ -61,8 +65,10 @@ def measure_media(data: str, info: DatasetInfo, index: ClipIndex) -> MediaStatis
         if clip.rgb is not None:
             values["brightness"].append(float(decode_frame(clip, len(clip.rgb) // 2, info.features).mean()))
         if clip.flow is not None:
-            lengths_px = np.linalg.norm(decode_flow(clip, len(clip.flow) // 2, info.features), axis=-1)
-            values["motion_px"].append(float(lengths_px.mean()))
+            flow_px = decode_flow(clip, len(clip.flow) // 2, info.features)
+            values["motion_px"].append(float(np.linalg.norm(flow_px, axis=-1).mean()))
+            is_clipped = np.abs(flow_px).max(axis=-1) >= CLIPPED * info.features.flow.bound_px
+            values["clipped_flow"].append(100 * float(is_clipped.mean()))
         if clip.logmel is not None:
             values["loudness"].append(float(recorded_logmel(clip, info.features).mean()))
         if clip.height:

@@ -1,8 +1,8 @@
 """Byte ranges of S3 objects through presigned URLs, in a fraction of the CPU time that s3fs takes for a request.
 
 botocore builds, signs and parses every request anew, which takes longer than decoding several frames. Here the client
-of s3fs signs one URL for each object, with its credentials, region and endpoint, and `http.client` requests ranges of it
-over connections that stay open. urllib3 would escape the long URL again for every request. No URL leaves the process.
+of s3fs signs one URL for each object, with its credentials, region and endpoint, and `http.client` requests ranges of
+it over connections that stay open. urllib3 would escape the long URL again for each request. No URL leaves the process.
 
 This is only a shortcut. After any failure, s3fs makes the request, so its retries and errors apply. s3fs makes all
 requests if the user has a proxy, or settings of fsspec that a presigned URL does not carry.

@@ -4,10 +4,11 @@ Displacements are measured in pixels of the stored frame. They are clipped to [-
 0..255, as in TSN, I3D and denseflow. With a bound of 20 px one level is 0.157 px, and no motion is level 128. N frames
 give N - stride flow images, because the last frames have no partner. OpenCV's algorithms read gray frames, RAFT color.
 
-DIS shrinks both frames of a pair, matches patches, refines the flow with a variational method and enlarges it. OpenCV
-does this for pair after pair. Here each frame is shrunk once. If the frames are small, the refinement mostly prepares
-its work. So several pairs are then refined side by side, as one wide image, which saves a quarter of the time.
-Neighbours change the flow by 0.01 to 0.02 px on average, as much as another video decoder does.
+The preset ``auto`` of DIS scales the frames to 128 px and matches patches there. With OpenCV's presets, DIS shrinks
+both frames of a pair, matches patches, refines the flow with a variational method and enlarges it. OpenCV does this for
+pair after pair. Here each frame is shrunk once. If the frames are small, the refinement mostly prepares its work. So
+several pairs are then refined side by side, as one wide image, which saves a quarter of the time. Neighbours change the
+flow by 0.01 to 0.02 px on average, as much as another video decoder does.
 """
 
 import math
@@ -22,12 +23,17 @@ from jaxtyping import Float32, UInt8
 
 from gblend.errors import InputError
 from gblend.pipelines.decoding.pair_sampler import FramePair
+from gblend.pipelines.features.flow_timing import FieldPair, frames_ahead
+from gblend.schemas.features import FeatureSpec
 from gblend.schemas.flow import PAIR_RATE_HZ, FlowSpec
 
 Frames = Sequence[UInt8[np.ndarray, "height width 3"]]
 """Frames whose channels are blue, green, red."""
 FlowPx = Float32[np.ndarray, "height width 2"]
 """Displacement to the right and downwards, in pixels."""
+
+MAX_ENLARGEMENT = 2
+"""In frames that are enlarged more, a patch of DIS has too few pixels of the stored frame to be matched."""
 
 
 def quantise(flow_px: Float32[np.ndarray, "*shape"], *, bound_px: float) -> UInt8[np.ndarray, "*shape"]:
@@ -51,21 +57,32 @@ def dequantise(levels: UInt8[np.ndarray, "*shape"], *, bound_px: float) -> Float
 
 
 def flow_images(
-    frames: Frames, spec: FlowSpec, starts: Sequence[int] | None = None
+    frames: Frames, spec: FlowSpec, pairs: Sequence[FieldPair] | None = None
 ) -> list[UInt8[np.ndarray, "height2 width"]]:
     """Return one gray image for each pair of frames, 2 height x width: the horizontal component above the vertical one.
 
-    Both components share an image, so that a reader decodes one JPEG for each pair. ``starts`` are the numbers of the
-    first frames of the pairs, in order. None: all pairs. Height and width are those of `FlowSpec.stored_size`.
+    Both components share an image, so that a reader decodes one JPEG for each pair. ``pairs`` are in the order of their
+    first frames. None: all frames that are ``spec.stride`` apart. Height and width are those of `FlowSpec.stored_size`.
     """
-    starts = range(len(frames) - spec.stride) if starts is None else starts
-    if not starts:
+    if pairs is None:
+        pairs = [FieldPair(first=at, second=at + spec.stride) for at in range(len(frames) - spec.stride)]
+    if not pairs:
         return []
-    flows_px = _flows_px(frames, spec, starts)
-    if spec.downscale > 1:
-        size = spec.stored_size(*frames[0].shape[:2])[::-1]
-        flows_px = (cv2.resize(flow_px, size, interpolation=cv2.INTER_AREA) for flow_px in flows_px)
-    return [_to_image(flow_px, spec) for flow_px in flows_px]
+    height, width = frames[0].shape[:2]
+    images = []
+    for pair, flow_px in zip(pairs, _flows_px(frames, spec, pairs), strict=True):
+        to_frame = (width / flow_px.shape[1], height / flow_px.shape[0])
+        if (to_frame, pair.scale) != ((1, 1), 1):
+            flow_px = cv2.transform(flow_px, np.diag(to_frame) * pair.scale)
+        images.append(_to_image(_resize(flow_px, spec.stored_size(height, width)), spec))
+    return images
+
+
+def _resize(image: np.ndarray, size: tuple[int, int]) -> np.ndarray:
+    if image.shape[:2] == size:
+        return image
+    is_smaller = min(size) < min(image.shape[:2])
+    return cv2.resize(image, size[::-1], interpolation=cv2.INTER_AREA if is_smaller else cv2.INTER_LINEAR)
 
 
 def flow_of_pairs(pairs: Sequence[FramePair], spec: FlowSpec) -> list[UInt8[np.ndarray, "height2 width"]]:
@@ -73,18 +90,20 @@ def flow_of_pairs(pairs: Sequence[FramePair], spec: FlowSpec) -> list[UInt8[np.n
     images = []
     for _, group in groupby(pairs, key=lambda pair: pair.pts_s):  # At low frame rates, instants share their frames.
         pair, *repeats = group
-        (flow_px,) = _flows_px([cv2.cvtColor(each, cv2.COLOR_GRAY2BGR) for each in pair.exposures()], spec, [0])
+        exposures = [cv2.cvtColor(each, cv2.COLOR_GRAY2BGR) for each in pair.exposures()]
+        (flow_px,) = _flows_px(exposures, spec, [FieldPair(first=0, second=1)])
         scale = np.float32(spec.downscale / (pair.interval_s * PAIR_RATE_HZ))
         images += [_to_image(flow_px * scale, spec)] * (1 + len(repeats))
     return images
 
 
-def _flows_px(frames: Frames, spec: FlowSpec, starts: Sequence[int]) -> Iterator[FlowPx]:
+def _flows_px(frames: Frames, spec: FlowSpec, pairs: Sequence[FieldPair]) -> Iterator[FlowPx]:
+    """Yield the flow of each pair in the size, and so in the pixels, that the algorithm has worked with."""
     if spec.algorithm != "raft":
-        return _opencv(frames, spec, starts)
+        return _opencv(frames, spec, pairs)
     from gblend.pipelines.features.raft import raft_flow  # Importing torchvision takes a second.
 
-    return raft_flow(frames, spec, starts)
+    return raft_flow(frames, spec, pairs)
 
 
 def _to_image(flow_px: FlowPx, spec: FlowSpec) -> UInt8[np.ndarray, "height2 width"]:
@@ -117,23 +136,38 @@ def warm_up(spec: FlowSpec) -> None:
         _solver(spec.algorithm)
 
 
-def _opencv(frames: Frames, spec: FlowSpec, starts: Sequence[int]) -> Iterator[FlowPx]:
+def _opencv(frames: Frames, spec: FlowSpec, pairs: Sequence[FieldPair]) -> Iterator[FlowPx]:
     cv2.setNumThreads(1)
     solver = _solver(spec.algorithm)
     # DIS needs contiguous arrays, which the conversion to gray returns.
-    used = {at + ahead for at in (0, *starts) for ahead in (0, spec.stride)}
+    used = {at for pair in pairs for at in (pair.first, pair.second)}
     gray = {at: cv2.cvtColor(frames[at], cv2.COLOR_BGR2GRAY) for at in sorted(used)}
-    _set_parameters(solver, spec)
-    first_px = solver.calc(gray[0], gray[spec.stride], None)  # Always, because it shows the finest scale.
-    if starts[0] == 0:
-        yield first_px
-        starts = starts[1:]
-    if starts and spec.algorithm == "dis" and solver.getFinestScale() == spec.parameters["finest_scale"]:
-        yield from _dis_flow(gray, starts, solver, spec)
-        return
-    for at in starts:
+    if spec.working_side_px:
+        size = working_size(*frames[0].shape[:2], side_px=spec.working_side_px)
+        gray = {at: _resize(frame, size) for at, frame in gray.items()}
+    images = [(gray[pair.first], gray[pair.second]) for pair in pairs]
+    if spec.algorithm == "dis" and not spec.working_side_px:
+        _set_parameters(solver, spec)
+        first_px = solver.calc(*images[0], None)  # Always, because it shows the finest scale.
+        if pairs[0].first == 0:
+            yield first_px
+            pairs, images = pairs[1:], images[1:]
+        if pairs and solver.getFinestScale() == spec.parameters["finest_scale"]:
+            yield from _dis_flow(gray, pairs, solver)
+            return
+    for first, second in images:
         _set_parameters(solver, spec)  # DIS lowers its finest scale for a small frame and keeps it.
-        yield solver.calc(gray[at], gray[at + spec.stride], None)
+        yield solver.calc(first, second, None)
+
+
+def working_size(height: int, width: int, *, side_px: int) -> tuple[int, int]:
+    """Return the size at which flow is computed. Frames are enlarged at most `MAX_ENLARGEMENT` times.
+
+    >>> [working_size(*size, side_px=128) for size in ((256, 454), (96, 72), (32, 32))]
+    [(128, 227), (171, 128), (64, 64)]
+    """
+    factor = min(MAX_ENLARGEMENT, side_px / min(height, width))
+    return round(height * factor), round(width * factor)
 
 
 def _set_parameters(solver: Any, spec: FlowSpec) -> None:
@@ -170,28 +204,29 @@ _MARGIN_PX = 2
 _Gray = UInt8[np.ndarray, "height width"]
 
 
-def frames_for_field(field: int, spec: FlowSpec) -> range:
+def frames_for_field(field: int, features: FeatureSpec) -> range:
     """Return the frames that give a flow field the values that it has among all fields of its clip.
 
-    >>> frames_for_field(0, FlowSpec()), frames_for_field(12, FlowSpec())
-    (range(0, 2), range(9, 18))
+    >>> former = FeatureSpec(flow=FlowSpec(preset="fast"), format_version=9)
+    >>> frames_for_field(0, former), frames_for_field(12, former), frames_for_field(12, FeatureSpec())
+    (range(0, 2), range(9, 18), range(12, 30))
     """
-    count = _PAIRS if field and spec.algorithm == "dis" else 1
+    count = _PAIRS if field and features.flow.algorithm == "dis" and not features.flow.working_side_px else 1
     first = field - (field - 1) % count
-    return range(first, first + count + spec.stride)
+    return range(first, first + count + frames_ahead(features))
 
 
-def _dis_flow(gray: Mapping[int, _Gray], starts: Sequence[int], solver: Any, spec: FlowSpec) -> Iterator[FlowPx]:
-    """Yield the flow between some gray frames and those ``spec.stride`` later, in pixels.
+def _dis_flow(gray: Mapping[int, _Gray], fields: Sequence[FieldPair], solver: Any) -> Iterator[FlowPx]:
+    """Yield the flow between some gray frames, in pixels.
 
-    ``solver`` is OpenCV's object, with the parameters of ``spec``. The frames are large enough for its finest scale.
+    ``solver`` is OpenCV's object, with the parameters of a preset. The frames are large enough for its finest scale.
     """
-    height, width = gray[0].shape
+    height, width = gray[fields[0].first].shape
     scale = 1 << solver.getFinestScale()
     small = {at: _shrink(frame, scale) for at, frame in gray.items()}
-    has_one_scale = _coarsest_scale(*small[0].shape, patch_px=solver.getPatchSize()) == 0
+    pairs = [(small[field.first], small[field.second]) for field in fields]
+    has_one_scale = _coarsest_scale(*pairs[0][0].shape, patch_px=solver.getPatchSize()) == 0
     solver.setFinestScale(0)
-    pairs = [(small[at], small[at + spec.stride]) for at in starts]
     iterations = solver.getVariationalRefinementIterations()
     if has_one_scale and iterations:
         solver.setVariationalRefinementIterations(0)

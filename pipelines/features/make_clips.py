@@ -35,10 +35,11 @@ from gblend.pipelines.decoding.mono_audio import DecodedAudio
 from gblend.pipelines.decoding.pair_sampler import PairRequest
 from gblend.pipelines.decoding.paired_audio import audio_arguments, is_silent, with_paired_audio
 from gblend.pipelines.features.flow import flow_images, flow_of_pairs
+from gblend.pipelines.features.flow_timing import field_pair, frames_ahead
 from gblend.pipelines.features.logmel import logmel
 from gblend.pipelines.read_ahead import read_ahead
 from gblend.schemas.clip_notes import ClipNote
-from gblend.schemas.features import FeatureSpec, FlowSpec, LogmelSpec, StoredModality, WaveformSpec
+from gblend.schemas.features import FeatureSpec, LogmelSpec, StoredModality, WaveformSpec
 from gblend.schemas.flow import PAIR_RATE_HZ
 from gblend.schemas.tables import Stage, feature_schema
 from gblend.storage.flac import to_flac
@@ -163,14 +164,17 @@ def encode_clip(
     stored = 0 if video is None else len(video.frames)
     frames, moving = (clip.wanted_frames(decoded.duration_s, stored=stored, stills=stills) for stills in (True, False))
     if clip.only_frames is not None:
-        moving = sorted({*frames} & {at - features.flow.stride for at in frames})
+        decoded_frames, ahead = {*frames}, frames_ahead(features)
+        moving = [
+            at for at in frames if decoded_frames.issuperset((at + features.flow.stride, min(at + ahead, stored - 1)))
+        ]
     batches: dict[StoredModality, pa.RecordBatch] = {}
     for modality in modalities:
         with at_stage(STAGES[modality]):
             if modality == "rgb":
                 row = None if video is None else _rgb_row(video, features, frames)
             elif modality == "flow":
-                row = None if video is None else _flow_row(video, features.flow, moving)
+                row = None if video is None else _flow_row(video, features, moving)
             elif modality == "waveform":
                 row = None if decoded.waveform is None else _waveform_row(decoded.waveform, features.waveform)
             else:
@@ -216,8 +220,9 @@ def _rgb_row(video: DecodedVideo, features: FeatureSpec, wanted: Sequence[int]) 
     return {"height": height, "width": width, "pts_s": video.pts_s, "frames": frames}
 
 
-def _flow_row(video: DecodedVideo, spec: FlowSpec, wanted: Sequence[int]) -> Row | None:
+def _flow_row(video: DecodedVideo, features: FeatureSpec, wanted: Sequence[int]) -> Row | None:
     """Return None if the clip has too few frames for a pair."""
+    spec = features.flow
     count = len(video.frames) - spec.stride
     if count <= 0 and (not spec.pairs or video.is_still):
         return None
@@ -226,7 +231,7 @@ def _flow_row(video: DecodedVideo, spec: FlowSpec, wanted: Sequence[int]) -> Row
         starts, images = range(len(pts_s)), flow_of_pairs(video.pairs, spec)
     else:
         pts_s, starts = video.pts_s[:count], [i for i in wanted if i < count]
-        images = flow_images(video.frames, spec, starts)
+        images = flow_images(video.frames, spec, [field_pair(at, video.pts_s, features) for at in starts])
     fields = [b""] * len(pts_s)
     height, width = video.frames[0].shape[:2]
     with at_stage("encode"):

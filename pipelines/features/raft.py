@@ -22,6 +22,7 @@ from torch.nn import Module
 from torchvision.models import optical_flow
 
 from gblend.errors import InputError
+from gblend.pipelines.features.flow_timing import FieldPair
 from gblend.schemas.flow import RAFT, FlowSpec
 from gblend.storage.files import read_bytes
 from gblend.storage.paths import absolute
@@ -55,9 +56,9 @@ def load_network(spec: FlowSpec) -> Module:
 
 
 def raft_flow(
-    frames: Sequence[UInt8[np.ndarray, "height width 3"]], spec: FlowSpec, starts: Sequence[int]
+    frames: Sequence[UInt8[np.ndarray, "height width 3"]], spec: FlowSpec, pairs: Sequence[FieldPair]
 ) -> Iterator[Float32[np.ndarray, "height width 2"]]:
-    """Yield the displacement in pixels from each of the frames ``starts`` to the frame ``spec.stride`` later.
+    """Yield the displacement in pixels from the first frame of each pair to the second.
 
     The channels of the frames are blue, green, red.
     """
@@ -66,14 +67,15 @@ def raft_flow(
     top, bottom = _padding(height)
     left, right = _padding(width)
     batch = max(1, PIXELS_PER_BATCH // ((height + top + bottom) * (width + left + right)))
-    for begin in range(0, len(starts), batch):
+    for begin in range(0, len(pairs), batch):
+        some = pairs[begin : begin + batch]
         first, second = (
             torch.nn.functional.pad(
-                _normalised([frames[at + ahead] for at in starts[begin : begin + batch]]),
+                _normalised([frames[at] for at in numbers]),
                 (left, right, top, bottom),
                 mode="replicate",
             )
-            for ahead in (0, spec.stride)
+            for numbers in ([pair.first for pair in some], [pair.second for pair in some])
         )
         flow_px = _run(network, first, second)[:, :, top : top + height, left : left + width]
         yield from flow_px.permute(0, 2, 3, 1).contiguous().numpy()

@@ -116,7 +116,10 @@ def adopt_format(features: FeatureSpec, finished: Iterable[ShardDone]) -> Featur
     """
     formats = [done.sampling.get("format_version") for done in finished]
     readable = [version for version in READABLE_FORMATS if version in formats]
-    return replace(features, format_version=readable[-1]) if readable else features
+    features = replace(features, format_version=readable[-1]) if readable else features
+    if features.flow.working_side_px and not features.rules.has_fine_flow:
+        return replace(features, flow=replace(features.flow, preset="fast"))
+    return features
 
 
 def find_differences(done: ShardDone, features: FeatureSpec) -> list[str]:
