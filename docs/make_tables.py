@@ -13,6 +13,7 @@ from pathlib import Path
 from gblend.schemas.layout import DatasetInfo
 from gblend.schemas.tables import (
     AUDIO_FILE_COLUMNS,
+    FRAME_FOLDER_COLUMNS,
     IDENTITY_COLUMNS,
     LEDGER_COLUMNS,
     LOGMEL_COLUMNS,
@@ -67,6 +68,7 @@ def escape(text: str) -> str:
 
 TABLES = {
     "manifest": lambda: columns_table(IDENTITY_COLUMNS),
+    "frames": lambda: columns_table(FRAME_FOLDER_COLUMNS),
     "audio": lambda: columns_table(AUDIO_FILE_COLUMNS),
     "clips": lambda: columns_table(PRESENCE_COLUMNS),
     "rgb": lambda: feature_table(RGB_COLUMNS),

@@ -9,9 +9,10 @@ import numpy as np
 from gblend.data.stored_clip import StoredClip
 from gblend.errors import InputError
 from gblend.schemas import FeatureSpec
+from gblend.storage.planes import Planes
 
 if TYPE_CHECKING:
-    from gblend.storage.h264 import H264Decoder, Planes
+    from gblend.storage.h264 import H264Decoder
 
 Image = TypeVar("Image")
 
@@ -41,7 +42,7 @@ class ImageReader:
         decoded = self.decode(at)
         return np.ascontiguousarray(self.pixels(decoded)) if self._modality == "rgb" else self.field(decoded)
 
-    def decode(self, at: int) -> "np.ndarray | Planes":
+    def decode(self, at: int) -> np.ndarray | Planes:
         """Return an image as its codec gives it."""
         if self._modality == "flow":
             size = self._spec.flow.stored_size(self._height, self._width)
@@ -54,13 +55,13 @@ class ImageReader:
             self._h264 = H264Decoder(self._images)
         return _require_decoded(self._h264.planes(at))
 
-    def pixels(self, frame: "np.ndarray | Planes", rows: slice = WHOLE, columns: slice = WHOLE) -> np.ndarray:
+    def pixels(self, frame: np.ndarray | Planes, rows: slice = WHOLE, columns: slice = WHOLE) -> np.ndarray:
         """Return a part of a decoded frame as red, green, blue. Of H.264, only this part is converted."""
         if isinstance(frame, np.ndarray):
             return frame[rows, columns]
         return frame.to_rgb(range(self._height)[rows], range(self._width)[columns])
 
-    def field(self, levels: "np.ndarray | Planes") -> np.ndarray:
+    def field(self, levels: np.ndarray | Planes) -> np.ndarray:
         """Return a decoded flow image in the size of a frame."""
         assert isinstance(levels, np.ndarray)
         if self._spec.flow.downscale == 1:

@@ -17,6 +17,7 @@ from jaxtyping import UInt8
 
 from gblend.errors import InputError
 from gblend.schemas.features import H264, key_frame_before
+from gblend.storage.planes import Planes
 
 ENCODER = "libx264"
 
@@ -25,9 +26,6 @@ NOMINAL_FPS = 30
 
 LAYOUT = {"scenecut": 0, "bframes": 0, "repeat-headers": 1, "cpu-independent": 1, "colormatrix": "smpte170m"}
 """Parameters of x264 in every format."""
-
-VECTOR_PX = 64
-"""OpenCV converts so many pixels of a row at once, and the rest one by one. Padding a crop to this halves the time."""
 
 
 def require_encoder() -> None:
@@ -69,27 +67,6 @@ def encode_h264(
     layout = [(number, key_frame_before(number) == number) for number in range(len(frames))]
     assert [(packet.pts, packet.is_keyframe) for packet in packets] == layout, "readers rely on this layout"
     return [bytes(packet) for packet in packets]
-
-
-class Planes:
-    """A decoded frame, in the memory of the decoder."""
-
-    def __init__(self, frame: av.VideoFrame) -> None:
-        self._frame = frame
-
-    def to_rgb(self, rows: range, columns: range) -> UInt8[np.ndarray, "rows columns 3"]:
-        """Convert a part of the frame. Its pixels are those of the whole frame, because chroma is not interpolated."""
-        top, left = rows.start & ~1, columns.start & ~1
-        height, width = (rows.stop - top + 1) & ~1, (columns.stop - left + 1) & ~1
-        padded = width + -width % VECTOR_PX
-        part = np.empty((height * 3 // 2, padded), np.uint8)
-        targets = part[:height], *part[height:].reshape(2, height // 2, padded // 2)
-        for plane, target, step in zip(self._frame.planes, targets, (1, 2, 2), strict=True):
-            lines = np.frombuffer(plane, np.uint8).reshape(plane.height, -1)
-            area = np.s_[top // step : (top + height) // step, left // step : (left + width) // step]
-            target[:, : width // step] = lines[area]
-        image = cv2.cvtColor(part, cv2.COLOR_YUV2RGB_I420)
-        return image[rows.start - top : rows.stop - top, columns.start - left : columns.stop - left]
 
 
 class H264Decoder:

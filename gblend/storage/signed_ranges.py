@@ -49,7 +49,7 @@ FOLLOWED_SETTINGS = frozenset(
 
 def read_range(fs: Any, path: str, start: int, end: int) -> bytes:
     """Return the bytes [start, end) of a file, as ``fs.cat_file`` does."""
-    reader = _reader_of(fs, os.getpid()) if isinstance(fs.protocol, tuple) and fs.protocol[0] in S3 else None
+    reader = _reader_of(fs, id(fs), os.getpid()) if isinstance(fs.protocol, tuple) and fs.protocol[0] in S3 else None
     return fs.cat_file(path, start=start, end=end) if reader is None else reader.read(fs, path, start, end)
 
 
@@ -67,8 +67,11 @@ def follows_settings(options: Mapping[str, Any]) -> bool:
 
 
 @lru_cache(maxsize=16)
-def _reader_of(fs: Any, process: int) -> "_SignedReader | None":
-    """Return the reader for the settings of a file system, if they allow one. A fork needs its own connections."""
+def _reader_of(fs: Any, identity: int, process: int) -> "_SignedReader | None":
+    """Return the reader of a file system, if its settings allow one.
+
+    One that replaces it, with new credentials, is equal to it but needs new URLs. A fork needs its own connections.
+    """
     from botocore.utils import get_environ_proxies  # Only S3 needs botocore.
 
     is_plain = follows_settings(fs.storage_options) and not get_environ_proxies(fs.s3.meta.endpoint_url)

@@ -96,7 +96,7 @@ def test_one_worker_that_adds_modalities_one_by_one_writes_the_same_bytes(folder
     for features in (*steps, FeatureSpec(modalities=("logmel",), rgb=RGB)):
         run(config(folder / "videos", tmp_path, NAMES, features=features, clips_per_shard=1))
     assert contents(tmp_path / "data") == contents(folder / "data")
-    assert json.loads((tmp_path / "data/dataset.json").read_text())["format_version"] == 9
+    assert json.loads((tmp_path / "data/dataset.json").read_text())["format_version"] == 10
 
 
 def test_the_bytes_do_not_depend_on_the_instruction_set(monkeypatch):
@@ -127,13 +127,14 @@ def test_frames_are_the_same_in_any_order_and_a_window_decodes_each_packet_once(
             return super().__getitem__(at)
 
     read: list[int] = []
-    decoder = H264Decoder(Packets(encode_h264([*map(pan, range(FRAMES))], crf=23)), height=HEIGHT, width=WIDTH)
+    decoder = H264Decoder(Packets(encode_h264([*map(pan, range(FRAMES))], crf=23)))
     for number in (20, 22, 30, 33, 33):
-        decoder.frame(number)
+        decoder.planes(number)
     assert read == [*range(16, 31), 32, 33]
-    in_order = [decoder.frame(number) for number in range(FRAMES)]
+    whole = range(HEIGHT), range(WIDTH)
+    in_order = [decoder.planes(number).to_rgb(*whole) for number in range(FRAMES)]
     for number in np.random.default_rng(0).integers(FRAMES, size=60).tolist():
-        np.testing.assert_array_equal(decoder.frame(number), in_order[number])
+        np.testing.assert_array_equal(decoder.planes(number).to_rgb(*whole), in_order[number])
 
 
 @pytest.mark.parametrize("kept", [0.0, 0.5])

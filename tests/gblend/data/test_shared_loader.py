@@ -203,4 +203,4 @@ def test_missing_shared_memory_is_a_one_line_error_with_a_hint(data):
     with pytest.raises(
         RuntimeError, match=r"^a batch could not be handed over .*/dev/shm; use fewer --loader-processes, or a .*$"
     ):
-        list(loop)
+        epoch(run)  # Its batches are larger than the slots so far.

@@ -57,17 +57,27 @@ def test_size_and_cost_are_the_published_ones(block, depth, side, millions, gflo
     assert round(counter.get_total_flops() / 2e9, 1) == gflops
 
 
+@pytest.mark.parametrize(("pooling", "giga"), [(PAPER.visual_pooling, 58.9), ("none", 218.7)])
+def test_multiply_adds_of_a_window_of_the_recipe(pooling, giga):
+    window = paper_r3d50().input
+    with torch.device("meta"):
+        trunk = resnet3d(replace(PAPER, visual_pooling=pooling), in_channels=3)
+        with FlopCounterMode(display=False) as counter:
+            trunk(torch.empty(1, 3, window.frames, window.crop_px, window.crop_px))
+    assert round(counter.get_total_flops() / 2e9, 1) == giga
+
+
 def test_r3d_50_halves_the_sizes_the_paper_halves():
-    """For 16 x 224 x 224: the stem halves height and width, and each stage after the first halves all axes."""
+    """For 16 x 224 x 224: the stem quarters height and width, and each stage after the first halves all axes."""
     with torch.device("meta"):
         trunk = resnet3d(PAPER, in_channels=3)
     x = trunk.stem(torch.empty(1, 3, 16, 224, 224, device="meta"))
-    assert tuple(x.shape) == (1, 64, 16, 112, 112)
+    assert tuple(x.shape) == (1, 64, 16, 56, 56)
     shapes = []
     for stage in trunk.stages:
         x = stage(x)
         shapes.append(tuple(x.shape[1:]))
-    assert shapes == [(256, 16, 112, 112), (512, 8, 56, 56), (1024, 4, 28, 28), (2048, 2, 14, 14)]
+    assert shapes == [(256, 16, 56, 56), (512, 8, 28, 28), (1024, 4, 14, 14), (2048, 2, 7, 7)]
 
 
 @pytest.mark.parametrize("block", BLOCKS)

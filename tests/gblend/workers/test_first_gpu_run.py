@@ -36,7 +36,7 @@ def test_a_small_dev_shm_gets_fewer_loaders_which_leave_no_semaphore(data, tmp_p
     line += " --input.frames 4 --loader-processes 4 --memory-gib 0"
     done = subprocess.run([*mounted, sys.executable, *line.split()], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
-    assert "1 of 4 loader processes are used" in done.stdout + done.stderr
+    assert "2 of 4 loader processes are used" in done.stdout + done.stderr
     assert "leaked" not in done.stderr
     assert gb.load_run(tmp_path).scores["test"] >= 0.875
 

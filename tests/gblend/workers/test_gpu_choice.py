@@ -54,14 +54,15 @@ def test_an_encoder_that_reads_values_is_counted_on_the_cpu():
     ("gpus", "settings", "expected"),
     [
         ([H100] * 8, {}, ("bf16", 1, "local")),
-        ([A10G] * 8, {}, ("bf16", 4, "sync")),
-        ([A4000] * 8, {}, ("bf16", 7, "sync")),
-        ([H100] * 7 + [A10G], {}, ("bf16", 4, "sync")),
-        ([A10G], {}, ("bf16", 28, "local")),
+        ([A10G] * 8, {}, ("bf16", 1, "local")),
+        ([A4000] * 8, {}, ("bf16", 2, "local")),
+        ([T4] * 8, {}, ("fp32", 4, "sync")),
+        ([H100] * 7 + [A4000], {}, ("bf16", 2, "local")),
+        ([A10G], {}, ("bf16", 8, "local")),
         ([H100] * 64, {}, ("bf16", 1, "sync")),
-        ([H100] * 8, {"precision": "fp32"}, ("fp32", 2, "local")),
+        ([A10G] * 8, {"precision": "fp32"}, ("fp32", 2, "local")),
         ([H100] * 8, {"micro_batches": 6}, ("bf16", 6, "sync")),
-        ([A10G] * 8, {"batch_norm": "local"}, ("bf16", 4, "local")),
+        ([T4] * 8, {"batch_norm": "local"}, ("fp32", 4, "local")),
     ],
 )
 def test_settings_follow_the_smallest_gpu_and_the_flags(gpus, settings, expected, lines):
@@ -70,7 +71,7 @@ def test_settings_follow_the_smallest_gpu_and_the_flags(gpus, settings, expected
 
 
 def test_a_model_that_may_not_fit_gets_the_smallest_micro_batches_and_a_warning(lines):
-    gpus, memory = [T4, *[H100] * 7], counted(AUDIO_VISUAL)
+    gpus, memory = [T4, *[H100] * 7], counted(("rgb", "flow", "logmel"))
     assert chosen(paper_r3d50(), gb.ComputeConfig(gpus=8), gpus, memory) == ("fp32", 12, "sync")
     assert "and has 15.0" in lines[0]
 

@@ -1,0 +1,31 @@
+"""A decoded H.264 frame as its planes of luma and chroma, of which a window converts only its crop."""
+
+from typing import Any
+
+import cv2
+import numpy as np
+from jaxtyping import UInt8
+
+VECTOR_PX = 64
+"""OpenCV converts so many pixels of a row at once, and the rest one by one. Padding a crop to this halves the time."""
+
+
+class Planes:
+    """A frame of PyAV in I420, in the memory of the decoder."""
+
+    def __init__(self, frame: Any) -> None:
+        self._frame = frame
+
+    def to_rgb(self, rows: range, columns: range) -> UInt8[np.ndarray, "rows columns 3"]:
+        """Convert a part of the frame. Its pixels are those of the whole frame, because chroma is not interpolated."""
+        top, left = rows.start & ~1, columns.start & ~1
+        height, width = (rows.stop - top + 1) & ~1, (columns.stop - left + 1) & ~1
+        padded = width + -width % VECTOR_PX
+        part = np.empty((height * 3 // 2, padded), np.uint8)
+        targets = part[:height], *part[height:].reshape(2, height // 2, padded // 2)
+        for plane, target, step in zip(self._frame.planes, targets, (1, 2, 2), strict=True):
+            lines = np.frombuffer(plane, np.uint8).reshape(plane.height, -1)
+            area = np.s_[top // step : (top + height) // step, left // step : (left + width) // step]
+            target[:, : width // step] = lines[area]
+        image = cv2.cvtColor(part, cv2.COLOR_YUV2RGB_I420)
+        return image[rows.start - top : rows.stop - top, columns.start - left : columns.stop - left]
