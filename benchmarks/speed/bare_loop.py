@@ -38,7 +38,8 @@ class Loop:
     def __init__(self) -> None:
         self.spent_s: defaultdict[str, float] = defaultdict(float)
         self.stored: Counter[str] = Counter()
-        self._dis: Any = cv2.DISOpticalFlow.create(cv2.DISOPTICAL_FLOW_PRESET_FAST)
+        self._dis: Any = cv2.DISOpticalFlow.create(cv2.DISOPTICAL_FLOW_PRESET_ULTRAFAST)
+        self._dis.setFinestScale(0)
         self._power = torchaudio.transforms.Spectrogram(
             n_fft=WINDOW, hop_length=HOP, power=2.0, center=True, pad_mode="constant"
         )

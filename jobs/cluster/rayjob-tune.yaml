@@ -10,8 +10,8 @@
 # write (ReadWriteMany); or s3:// in place of the paths, no volumes, and in every pod the service account that may use
 # the bucket (the lines with serviceAccountName).
 #
-# GPUs of 24 GB or more, such as A10G or L4, four to a node of 48 CPUs, with NVIDIA's driver 580 or newer. What fits them
-# is said in docs/gpus.md.
+# GPUs of 24 GB or more, such as A10G or L4, four to a node of 48 CPUs, with NVIDIA's driver 580 or newer. docs/gpus.md has
+# the settings that --gpus chooses for them; BatchNorm needs no synchronization between the nodes.
 apiVersion: ray.io/v1
 kind: RayJob
 metadata:
