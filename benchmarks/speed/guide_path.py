@@ -19,6 +19,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -98,7 +99,7 @@ def start_reader(stack: ExitStack, root: str, data: str, *, processes: int, cach
     """Start `benchmarks.speed.window_reader` with the code of a checkout."""
     script = str(Path(__file__).with_name("window_reader.py"))
     command = [sys.executable, "-P", script, data, str(processes), str(cache)]
-    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    pipes: dict[str, Any] = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     reader = stack.enter_context(subprocess.Popen(command, env=environment(root=root), cwd=root, text=True, **pipes))
 
     def timer(seed: int) -> float:

@@ -106,7 +106,7 @@ PEERS: dict[str, tuple[str, Reader]] = {
 
 def write_mp4(packets: Sequence[bytes], path: Path) -> str:
     """Put the packets of a stored clip into an MP4 file without decoding them, and return its path."""
-    with av.open(BytesIO(b"".join(packets)), format="h264") as raw, av.open(path, "w") as file:
+    with av.open(BytesIO(b"".join(packets)), "r", format="h264") as raw, av.open(path, "w") as file:
         stream = file.add_stream_from_template(raw.streams.video[0])
         for number, packet in enumerate(each for each in raw.demux() if each.size):
             packet.pts, packet.dts, packet.duration = number, number, 1

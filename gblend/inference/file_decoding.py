@@ -18,6 +18,7 @@ from gblend.pipelines.decoding.pair_sampler import HELD_S
 from gblend.pipelines.decoding.stored_shape import stored_count
 from gblend.pipelines.decoding.subprocess_client import DecoderClient, in_order
 from gblend.pipelines.features.flow import frames_for_field
+from gblend.pipelines.features.flow_timing import frames_ahead
 from gblend.runs.trained_network import TrainedNetwork
 
 SAME_LENGTH_S = 0.1
@@ -119,7 +120,10 @@ class FileDecoder:
         else:
             read = self._frames_of_views(stored)
         if "flow" in features.modalities and not features.flow.pairs:
-            read = {frame for field in read if field >= 0 for frame in frames_for_field(field, features)}
+            spans = (
+                frames_for_field(field, features.flow, ahead=frames_ahead(features)) for field in read if field >= 0
+            )
+            read = {frame for span in spans for frame in span}
         frames = sorted(at for at in read if 0 <= at < stored)
         return frames if 0 < len(frames) < MAX_READ * stored else None
 

@@ -255,7 +255,8 @@ def _compare_splits(
             drifts.append(class_drift(f"classes of {task.task}", pair, *counts))
     drifts.append(number_drift("duration_s", pair, *(columns[split]["duration_s"] for split in pair)))
     first, second = (media[split].values for split in pair)
-    return drifts + [number_drift(name, pair, first[name], second[name]) for name in first if name in second]
+    names = [name for name in first if name in second and name != "clipped_flow"]  # It follows the motion.
+    return drifts + [number_drift(name, pair, first[name], second[name]) for name in names]
 
 
 def _contradictions(info: DatasetInfo, summary: DatasetCounts, splits: tuple[SplitCounts, ...]) -> list[str]:

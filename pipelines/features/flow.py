@@ -23,8 +23,7 @@ from jaxtyping import Float32, UInt8
 
 from gblend.errors import InputError
 from gblend.pipelines.decoding.pair_sampler import FramePair
-from gblend.pipelines.features.flow_timing import FieldPair, frames_ahead
-from gblend.schemas.features import FeatureSpec
+from gblend.pipelines.features.flow_timing import FieldPair
 from gblend.schemas.flow import PAIR_RATE_HZ, FlowSpec
 
 Frames = Sequence[UInt8[np.ndarray, "height width 3"]]
@@ -57,15 +56,21 @@ def dequantise(levels: UInt8[np.ndarray, "*shape"], *, bound_px: float) -> Float
 
 
 def flow_images(
-    frames: Frames, spec: FlowSpec, pairs: Sequence[FieldPair] | None = None
+    frames: Frames, spec: FlowSpec, starts: Sequence[int] | None = None
 ) -> list[UInt8[np.ndarray, "height2 width"]]:
     """Return one gray image for each pair of frames, 2 height x width: the horizontal component above the vertical one.
 
-    Both components share an image, so that a reader decodes one JPEG for each pair. ``pairs`` are in the order of their
-    first frames. None: all frames that are ``spec.stride`` apart. Height and width are those of `FlowSpec.stored_size`.
+    Both components share an image, so that a reader decodes one JPEG for each pair. ``starts`` are the numbers of the
+    first frames of the pairs, in order. None: all pairs. Height and width are those of `FlowSpec.stored_size`.
     """
-    if pairs is None:
-        pairs = [FieldPair(first=at, second=at + spec.stride) for at in range(len(frames) - spec.stride)]
+    starts = range(len(frames) - spec.stride) if starts is None else starts
+    return flow_of_fields(frames, spec, [FieldPair(first=at, second=at + spec.stride) for at in starts])
+
+
+def flow_of_fields(
+    frames: Frames, spec: FlowSpec, pairs: Sequence[FieldPair]
+) -> list[UInt8[np.ndarray, "height2 width"]]:
+    """Return the same for frames that are not evenly spaced in time (`gblend.pipelines.features.flow_timing`)."""
     if not pairs:
         return []
     height, width = frames[0].shape[:2]
@@ -103,7 +108,7 @@ def _flows_px(frames: Frames, spec: FlowSpec, pairs: Sequence[FieldPair]) -> Ite
         return _opencv(frames, spec, pairs)
     from gblend.pipelines.features.raft import raft_flow  # Importing torchvision takes a second.
 
-    return raft_flow(frames, spec, pairs)
+    return raft_flow(frames, spec, [pair.first for pair in pairs], [pair.second for pair in pairs])
 
 
 def _to_image(flow_px: FlowPx, spec: FlowSpec) -> UInt8[np.ndarray, "height2 width"]:
@@ -204,16 +209,18 @@ _MARGIN_PX = 2
 _Gray = UInt8[np.ndarray, "height width"]
 
 
-def frames_for_field(field: int, features: FeatureSpec) -> range:
+def frames_for_field(field: int, spec: FlowSpec, *, ahead: int | None = None) -> range:
     """Return the frames that give a flow field the values that it has among all fields of its clip.
 
-    >>> former = FeatureSpec(flow=FlowSpec(preset="fast"), format_version=9)
-    >>> frames_for_field(0, former), frames_for_field(12, former), frames_for_field(12, FeatureSpec())
+    ``ahead`` is `gblend.pipelines.features.flow_timing.frames_ahead`. None is the stride, as for evenly spaced frames.
+
+    >>> fast = FlowSpec(preset="fast")
+    >>> frames_for_field(0, fast), frames_for_field(12, fast), frames_for_field(12, FlowSpec(), ahead=17)
     (range(0, 2), range(9, 18), range(12, 30))
     """
-    count = _PAIRS if field and features.flow.algorithm == "dis" and not features.flow.working_side_px else 1
+    count = _PAIRS if field and spec.algorithm == "dis" and not spec.working_side_px else 1
     first = field - (field - 1) % count
-    return range(first, first + count + frames_ahead(features))
+    return range(first, first + count + (ahead or spec.stride))
 
 
 def _dis_flow(gray: Mapping[int, _Gray], fields: Sequence[FieldPair], solver: Any) -> Iterator[FlowPx]:

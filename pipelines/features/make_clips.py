@@ -34,7 +34,7 @@ from gblend.pipelines.decoding.local_media import local_media
 from gblend.pipelines.decoding.mono_audio import DecodedAudio
 from gblend.pipelines.decoding.pair_sampler import PairRequest
 from gblend.pipelines.decoding.paired_audio import audio_arguments, is_silent, with_paired_audio
-from gblend.pipelines.features.flow import flow_images, flow_of_pairs
+from gblend.pipelines.features.flow import flow_of_fields, flow_of_pairs
 from gblend.pipelines.features.flow_timing import field_pair, frames_ahead
 from gblend.pipelines.features.logmel import logmel
 from gblend.pipelines.read_ahead import read_ahead
@@ -231,7 +231,7 @@ def _flow_row(video: DecodedVideo, features: FeatureSpec, wanted: Sequence[int])
         starts, images = range(len(pts_s)), flow_of_pairs(video.pairs, spec)
     else:
         pts_s, starts = video.pts_s[:count], [i for i in wanted if i < count]
-        images = flow_images(video.frames, spec, [field_pair(at, video.pts_s, features) for at in starts])
+        images = flow_of_fields(video.frames, spec, [field_pair(at, video.pts_s, features) for at in starts])
     fields = [b""] * len(pts_s)
     height, width = video.frames[0].shape[:2]
     with at_stage("encode"):

@@ -22,7 +22,6 @@ from torch.nn import Module
 from torchvision.models import optical_flow
 
 from gblend.errors import InputError
-from gblend.pipelines.features.flow_timing import FieldPair
 from gblend.schemas.flow import RAFT, FlowSpec
 from gblend.storage.files import read_bytes
 from gblend.storage.paths import absolute
@@ -56,26 +55,29 @@ def load_network(spec: FlowSpec) -> Module:
 
 
 def raft_flow(
-    frames: Sequence[UInt8[np.ndarray, "height width 3"]], spec: FlowSpec, pairs: Sequence[FieldPair]
+    frames: Sequence[UInt8[np.ndarray, "height width 3"]],
+    spec: FlowSpec,
+    starts: Sequence[int],
+    ends: Sequence[int] | None = None,
 ) -> Iterator[Float32[np.ndarray, "height width 2"]]:
-    """Yield the displacement in pixels from the first frame of each pair to the second.
+    """Yield the displacement in pixels from each of the frames ``starts`` to its frame in ``ends``.
 
-    The channels of the frames are blue, green, red.
+    By default, that is ``spec.stride`` later. The channels of the frames are blue, green, red.
     """
+    ends = [at + spec.stride for at in starts] if ends is None else ends
     network = load_network(spec)
     height, width = frames[0].shape[:2]
     top, bottom = _padding(height)
     left, right = _padding(width)
     batch = max(1, PIXELS_PER_BATCH // ((height + top + bottom) * (width + left + right)))
-    for begin in range(0, len(pairs), batch):
-        some = pairs[begin : begin + batch]
+    for begin in range(0, len(starts), batch):
         first, second = (
             torch.nn.functional.pad(
-                _normalised([frames[at] for at in numbers]),
+                _normalised([frames[at] for at in numbers[begin : begin + batch]]),
                 (left, right, top, bottom),
                 mode="replicate",
             )
-            for numbers in ([pair.first for pair in some], [pair.second for pair in some])
+            for numbers in (starts, ends)
         )
         flow_px = _run(network, first, second)[:, :, top : top + height, left : left + width]
         yield from flow_px.permute(0, 2, 3, 1).contiguous().numpy()

@@ -12,6 +12,7 @@ from gblend.jobs.cli import main
 from gblend.pipelines.decoding.clip_types import ClipRequest
 from gblend.pipelines.decoding.decode_frames import decode_clips
 from gblend.pipelines.features.flow import frames_for_field
+from gblend.pipelines.features.flow_timing import frames_ahead
 from gblend.pipelines.features.make_clips import encode_clip
 from gblend.schemas import FeatureSpec, FlowSpec, RgbSpec
 from tests.support.media import steady, write_media
@@ -97,7 +98,12 @@ def test_a_field_is_the_same_if_only_its_frames_are_decoded(tmp_path, fps):
 
     whole = fields(None)
     for field in (0, 9, len(whole) - 4):
-        assert fields([at for at in frames_for_field(field, features) if at <= len(whole)])[field] == whole[field]
+        assert (
+            fields(
+                [at for at in frames_for_field(field, features.flow, ahead=frames_ahead(features)) if at <= len(whole)]
+            )[field]
+            == whole[field]
+        )
 
 
 @pytest.mark.parametrize(("version", "frame_step", "moving"), [(10, 1, 5), (10, 2, 3), (9, 1, 8)])

@@ -159,7 +159,7 @@ def test_the_descriptions_of_the_defaults_have_not_changed():
         "first_centre_s": 0.0,
         "silence": 0.0,
     }
-    flow = FeatureSpec().describe("flow")["flow"]
+    flow = FeatureSpec(flow=FlowSpec(preset="fast")).describe("flow")["flow"]  # The default up to format 9.
     named = {"algorithm": "dis", "preset": "fast", "stride": 1, "bound_px": 20.0, "codec": "jpeg", "jpeg_quality": 95}
     assert {name: flow[name] for name in named} == named
     assert set(flow) == {*named, "parameters", "unit", "level", "image"}

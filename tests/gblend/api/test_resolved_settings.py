@@ -13,6 +13,7 @@ import torch
 
 import gblend as gb
 from benchmarks.shared.media import write_two_classes
+from gblend.config.versions import VERSION
 from gblend.data.run_data import load_run_data
 from gblend.jobs.cli import main
 from gblend.methods.own_settings import with_own_settings
@@ -112,8 +113,8 @@ def source(data):
     return gb.fit(data, config, out=f"{data}-source", compute=gb.ComputeConfig(in_process=True))
 
 
-def schedule(settings, **about):
-    write_schedule("best.json", gb.TrialConfig(method="online", settings=settings), about=about)
+def schedule(settings, version=VERSION, **about):
+    write_schedule("best.json", gb.TrialConfig(method="online", settings=settings), about=about, version=version)
 
 
 FEATURES = {
@@ -165,7 +166,7 @@ def test_gpus_choose_for_the_batch_of_one_method(plan):
     [({}, "--gpus 1", "local"), ({}, "", "sync"), ({"gpu_choices": {}}, "--gpus 1", "sync")],
 )
 def test_gpus_choose_again_unless_a_schedule_tells_the_users_choices_apart(about, flags, expected, plan):
-    schedule({"batch_norm": "sync"}, trial=0, **about)
+    schedule({"batch_norm": "sync"}, version=4, trial=0, **about)
     assert plan(f"--schedule best.json {flags}")[0].batch_norm == expected
 
 

@@ -31,7 +31,7 @@ def noise(seed, frames=20):
 @pytest.mark.parametrize("scale_px", [None, 70, 100])
 @pytest.mark.parametrize("crop_px", [33, 64])
 def test_a_crop_has_the_pixels_of_the_whole_frame(crop_px, scale_px):
-    packets, decoder = encode_h264(noise(0), crf=23), av.CodecContext.create("h264", "r")
+    packets, decoder = encode_h264([*noise(0)], crf=23), av.CodecContext.create("h264", "r")
     planes = [decoder.decode(av.Packet(packet))[0].to_ndarray() for packet in packets]
     whole = [cv2.cvtColor(each, cv2.COLOR_YUV2RGB_I420)[:HEIGHT, :WIDTH] for each in planes[14:18]]
     if scale_px:

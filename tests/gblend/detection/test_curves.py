@@ -117,7 +117,7 @@ def test_a_video_that_states_a_wrong_length_is_predicted_to_its_end(trained, vid
     monkeypatch.setattr(video_parts, "PART_S", 2.0)
     for stated_s in (None, 3.0, 4000.0):
         monkeypatch.setattr(
-            video_parts.DecoderClient, "measure", lambda *_, stated_s=stated_s: VideoLength(length_s=stated_s)
+            video_parts.DecoderClient, "measure", lambda *_, stated_s=stated_s, **__: VideoLength(length_s=stated_s)
         )
         curves = curves_of(trained, video, every_s=0.5)
         assert isinstance(curves, Curves)

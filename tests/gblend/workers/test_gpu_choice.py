@@ -30,8 +30,8 @@ def test_settings_consist_of_plain_values_that_users_can_store():
 
 
 def test_the_count_agrees_with_the_recipe():
-    """A clip keeps about 3 GiB for the backward pass."""
-    assert 3 < counted(AUDIO_VISUAL).training_bytes / 2**30 < 4
+    """A clip keeps about 1 GiB for the backward pass."""
+    assert 0.8 < counted(AUDIO_VISUAL).training_bytes / 2**30 < 1.1
 
 
 class ReadsValues(torch.nn.Linear):

@@ -8,7 +8,6 @@ import numpy as np
 import pytest
 
 from gblend.pipelines.features.flow import dequantise, flow_images, quantise
-from gblend.pipelines.features.flow_timing import FieldPair
 from gblend.schemas.features import SPEC_KEY, FeatureSpec, RgbSpec
 from gblend.schemas.flow import DIS, FARNEBACK, TVL1, FlowSpec
 from gblend.schemas.tables import feature_schema
@@ -175,11 +174,10 @@ def test_pairs_keep_their_flow_if_others_are_left_out(width, apart_px):
     """Small frames are refined side by side, and neighbours change the flow a little."""
     frames = moving_texture(20, height=128, width=width, step_px=(2, 1))
     spec, starts = FlowSpec(preset="fast"), [3, 5, 7, 12]
-    pairs = [FieldPair(first=at, second=at + 1) for at in range(19)]
     together = flow_images(frames, spec)
     flow_px, expected_px = (
         np.stack([dequantise(image, bound_px=spec.bound_px) for image in images])
-        for images in (flow_images(frames, spec, [pairs[at] for at in starts]), [together[at] for at in starts])
+        for images in (flow_images(frames, spec, starts), [together[at] for at in starts])
     )
     assert np.abs(flow_px - expected_px).mean() <= apart_px
-    np.testing.assert_array_equal(flow_images(frames, spec, pairs), together)
+    np.testing.assert_array_equal(flow_images(frames, spec, range(19)), together)

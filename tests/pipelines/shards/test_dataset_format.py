@@ -14,7 +14,7 @@ from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.dataset_plan import ChangedDatasetError, plan_dataset
 from gblend.pipelines.shards.plan import plan_shards
 from gblend.pipelines.shards.write_shard import write_shard
-from gblend.schemas.features import FORMAT_VERSION, MODALITIES, FeatureSpec, RgbSpec
+from gblend.schemas.features import FORMAT_VERSION, MODALITIES, FeatureSpec, FlowSpec, RgbSpec
 from gblend.schemas.layout import DatasetInfo
 from gblend.schemas.task import decode_tasks
 from gblend.storage.dataset_files import find_done, read_dataset_info
@@ -23,7 +23,7 @@ from tests.support.media import ordinary_clip
 from tests.support.paths import SHARED
 
 NEW = FeatureSpec(rgb=RgbSpec(fps=10.0, fixed_size_px=(48, 64)))
-OLD = replace(NEW, format_version=3)
+OLD = replace(NEW, flow=FlowSpec(preset="fast"), format_version=3)
 STORED = SHARED / "compat" / "stored" / "data"
 
 
@@ -75,14 +75,14 @@ def test_redo_makes_a_dataset_again_in_the_present_format(manifest, tmp_path):
 
 
 def test_redo_does_not_decode_a_dataset_of_format_5_again(manifest, tmp_path):
-    write(manifest, config(tmp_path, replace(NEW, format_version=5)))
+    write(manifest, config(tmp_path, replace(OLD, format_version=5)))
     assert [plan.work for plan in scan(manifest, config(tmp_path, NEW, on_change="redo")).shards] == ["keep", "keep"]
 
 
 def test_a_dataset_that_was_replaced_only_in_part_is_refused(manifest, tmp_path):
     write(manifest, config(tmp_path, OLD))
     write(manifest, config(tmp_path, NEW), shards=[0])
-    with pytest.raises(ChangedDatasetError, match=r"train/00001: format_version: 3 there, 9 now; .*--on-change redo"):
+    with pytest.raises(ChangedDatasetError, match=r"train/00001: format_version: 3 there, 10 now; .*--on-change redo"):
         scan(manifest, config(tmp_path, NEW))
 
 
