@@ -1,9 +1,10 @@
 """Settings for the holdout clips and for the estimation of loss weights."""
 
 import math
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Literal
 
+from gblend.config.roles import Role, roles
 from gblend.errors import InputError
 from gblend.schemas.checks import require, require_choices
 
@@ -21,24 +22,24 @@ PAPER: dict[str, Any] = {"probe_end": "last", "overfitting_floor": "none", "shri
 class BlendConfig:
     """Holdout clips and estimation of loss weights. The defaults are those of the paper."""
 
-    holdout_share: float = 0.2
+    holdout_share: float = field(default=0.2, metadata=roles(Role.CLIPS | Role.HOLDOUT))
     """Share of the training clips that are held out as V. No run trains on them, whatever its method.
     With 0, runs train on all training clips, and V is the split val. Without val, see ``train_on``."""
-    train_on: Literal["auto", "rest", "all"] = "auto"
+    train_on: Literal["auto", "rest", "all"] = field(default="auto", metadata=roles(Role.LATER | Role.SOLVER))
     """Training clips if ``holdout_share`` is 0 and there is no val: the ``rest`` after V, a share of 0.2, or ``all``.
     ``train`` and ``compare`` take the rest if a method needs holdout clips; otherwise, their ``auto`` is ``all``."""
-    holdout_max_clips: int = 20_000
+    holdout_max_clips: int = field(default=20_000, metadata=roles(Role.CLIPS | Role.HOLDOUT | Role.NO_IDENTITY))
     """Limit on the size of V and of T', which are measured after every epoch; the other clips are trained on.
     Whole groups may exceed it a little. 0: no limit. The paper's V on Kinetics has about 19,000 clips."""
-    holdout_seed: int = 0
+    holdout_seed: int = field(default=0, metadata=roles(Role.CLIPS | Role.HOLDOUT))
     """Seed for the choice of V. It is separate from the seed of a run, so that all runs hold out the same clips."""
     first_epochs: int = 10
     """Length of the first super-epoch of ``online`` and ``tracked``, in epochs."""
     next_epochs: int = 5
     """Length of the following super-epochs. The last one gets the epochs that remain."""
-    track_since: Literal["super-epoch", "start"] = "super-epoch"
+    track_since: Literal["super-epoch", "start"] = field(default="super-epoch", metadata=roles(Role.LATER))
     """Since when ``tracked`` takes O and G: the beginning of the last ``super-epoch``, or the ``start`` of the run."""
-    encoder_rates: Literal["equal", "weighted"] = "equal"
+    encoder_rates: Literal["equal", "weighted"] = field(default="equal", metadata=roles(Role.LATER))
     """Learning rates of the encoders with ``online``, ``tracked`` and ``fixed``. The paper has ``equal``.
     ``weighted`` multiplies each by the loss weight of its modality, over the largest weight of a modality."""
     measure: Literal["loss", "accuracy"] = "loss"
@@ -53,23 +54,25 @@ class BlendConfig:
     """``standard-error`` subtracts its standard error from G. The paper has ``none``."""
     overfitting_floor: Literal["none", "standard-error"] = "none"
     """``standard-error`` replaces O^2 by max(O^2, SE^2), with the standard error SE of O. The paper has ``none``."""
-    shrinkage: float | Literal["noise"] = 0.0
+    shrinkage: float | Literal["noise"] = field(default=0.0, metadata=roles(Role.CHANGEABLE))
     """Share s of equal weights in the loss weights: (1 - s) w + s / (k + 1). The paper has 0.
     ``noise`` estimates s as the share of the distance to equal weights that is noise."""
-    smoothing: float = 0.0
+    smoothing: float = field(default=0.0, metadata=roles(Role.CHANGEABLE))
     """Share of the previous estimate in the weights of ``online`` and ``tracked``. The paper has 0."""
-    weight_cap: float = 1.0
+    weight_cap: float = field(default=1.0, metadata=roles(Role.CHANGEABLE))
     """Largest weight of a head, at least 1 / (k + 1). The other heads share the excess equally. The paper has 1."""
     fused_floor: float = 0.0
     """Smallest weight of the fused head, useful if it is the head that predicts. The paper has 0."""
-    scale: Literal["one", "heads"] = "one"
+    scale: Literal["one", "heads"] = field(default="one", metadata=roles(Role.CHANGEABLE))
     """Sum of the loss weights of a task: 1 (``one``) or the number of its heads (``heads``).
     The sum acts as a step size. With SGD and equal weights, ``heads`` trains each modality as fast as on its own.
     The method ``fixed`` ignores this setting, and ``uncertainty`` only starts from this sum."""
-    fixed_weights: tuple[float, ...] = ()
+    fixed_weights: tuple[float, ...] = field(default=(), metadata=roles(Role.CHANGEABLE))
     """Weights of the method ``fixed``: one per modality, then the fused head; with several tasks, task by task.
     They are not normalized, because their sum is a step size that you choose."""
-    probes: Literal["shared", "sequential", "spread"] = "shared"
+    probes: Literal["shared", "sequential", "spread"] = field(
+        default="shared", metadata=roles(Role.SHARED | Role.NO_IDENTITY)
+    )
     """Where the k + 1 probes of a super-epoch train. The weights are the same in all cases.
     ``shared``: on the workers of the run, all at once on the same batches.
     ``sequential``: on the workers of the run, one after another. This needs the least memory.
@@ -79,7 +82,7 @@ class BlendConfig:
     With 1, probes train at the same time as the run. The first two super-epochs then share the first estimate."""
     probe_epochs: int = 0
     """Largest length of the probes of ``online``, in epochs. 0, as in the paper, means as long as the super-epoch."""
-    probe_fraction: float = 1.0
+    probe_fraction: float = field(default=1.0, metadata=roles(Role.SAMPLING))
     """Share of the training clips that the probes of ``online`` train on. Whole groups are chosen, stratified by class.
     T' is part of them, because O compares V with clips that the probe has trained on."""
     reuse: Literal["none", "offline"] = "none"
@@ -93,13 +96,13 @@ class BlendConfig:
     """Epochs to train a new fused head on the frozen encoders after a run of all heads. 0 turns this off."""
     ogm_alpha: float = 0.5
     """Strength alpha of ``ogm-ge``, which multiplies the gradient of the leading modality by 1 - tanh(alpha ratio)."""
-    ogm_last_epoch: int = 50
+    ogm_last_epoch: int = field(default=50, metadata=roles(Role.LATER))
     """Last epoch in which ``ogm-ge`` modulates, counted from 0 as in the authors' code."""
-    ogm_noise: float = 1.0
+    ogm_noise: float = field(default=1.0, metadata=roles(Role.LATER))
     """Noise of ``ogm-ge``, in standard deviations of a gradient. 0 is the paper's OGM."""
     rivals: Literal["published", "former"] = "published"
     """``former`` is for runs of ``ogm-ge`` and ``mmpareto`` that 0.3.0 or an earlier release has started."""
-    refit_on: Literal["none", "val", "val+test"] = "none"
+    refit_on: Literal["none", "val", "val+test"] = field(default="none", metadata=roles(Role.SHARED))
     """Splits that ``linear+equal`` adds to train for its second fit. The run has no score on them."""
     pareto_gain: float = 1.5
     """Factor gamma of ``mmpareto`` for the gradients of encoders. Adam cancels it."""

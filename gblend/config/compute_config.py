@@ -9,11 +9,13 @@ import math
 from dataclasses import dataclass
 from typing import Any, Literal, LiteralString
 
+from gblend.config.roles import Role, names_with
+from gblend.config.train_config import TrainConfig
 from gblend.errors import InputError
 from gblend.schemas.checks import require, require_choices, require_one_of
 
 GPU_RESOURCES = ("workers", "gpus_per_worker", "cpus_per_worker", "loader_processes")
-GPU_SETTINGS = ("precision", "micro_batches", "batch_norm")
+GPU_SETTINGS = names_with(TrainConfig, Role.GPU)
 """What ``gpus`` chooses: fields of `ComputeConfig`, and fields of `TrainConfig`, which affect the result."""
 
 

@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field, fields
 from typing import Literal, get_args
 
+from gblend.config.roles import Role, names_with, roles
 from gblend.errors import InputError
 from gblend.schemas import MODALITIES
 from gblend.schemas.checks import require, require_choices
@@ -33,9 +34,6 @@ Trained = Literal["none", "norms", "last-blocks", "all"]
 
 POOLING = "model.visual_pooling"
 """Pooling has no parameters, so weights fit a network with any value, and only their run knows the right one."""
-
-FINE_TUNING = ("trained", "last_blocks", "learning_rate_factor")
-"""Fields of `EncodersConfig` on how pre-trained encoders are trained."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -60,15 +58,17 @@ class EncodersConfig:
     (batch, 1, samples)."""
     other: dict[str, str] = field(default_factory=dict)
     """Encoders of your own modalities: the name of the modality, then ``module:callable``."""
-    trained: Trained = "last-blocks"
+    trained: Trained = field(default="last-blocks", metadata=roles(Role.FINE_TUNING))
     """What is trained of pre-trained models: nothing, all norms, the last blocks, or everything.
     Some hundred clips are too few to train everything. Without training, `gblend embed` gives the same features faster.
     """
-    last_blocks: int = 1
+    last_blocks: int = field(default=1, metadata=roles(Role.FINE_TUNING))
     """Number of residual or transformer blocks that ``last-blocks`` trains, with the layers after them."""
-    learning_rate_factor: float = 0.1
+    learning_rate_factor: float = field(default=0.1, metadata=roles(Role.FINE_TUNING))
     """Learning rate of pre-trained models, relative to that of everything else."""
-    applies_to: Literal["auto", "named", "loaded"] = "auto"
+    applies_to: Literal["auto", "named", "loaded"] = field(
+        default="auto", metadata=roles(Role.LATER | Role.NOT_INHERITED)
+    )
     """Encoders that these three settings apply to: pre-trained models by name, or all that have ``loaded`` parameters.
     ``auto`` is ``loaded`` with ``init``, and if you set one of the three and name no pre-trained model."""
     size_px: int | None = None
@@ -125,6 +125,10 @@ class EncodersConfig:
         return tuple(name for name, path in self.paths().items() if path.partition(":")[0] in LIBRARIES)
 
 
+FINE_TUNING = names_with(EncodersConfig, Role.FINE_TUNING)
+"""Fields of `EncodersConfig` on how pre-trained encoders are trained."""
+
+
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ModelConfig:
     """Encoders, fusion and fused head."""
@@ -145,10 +149,10 @@ class ModelConfig:
     visual_grid: int = 1
     """Average the last features over a grid of N x N cells. 1 is global average pooling, as in the paper.
     A finer grid keeps positions, which helps with small frames."""
-    visual_pooling: Literal["auto", "max", "none"] = "auto"
+    visual_pooling: Literal["auto", "max", "none"] = field(default="auto", metadata=roles(Role.LATER))
     """Max pooling after the stem, which halves height and width and saves up to three quarters of the cost.
     ``auto`` is ``max`` for ``ip_csn``, ``ir_csn`` and ``r2d``, and ``none`` for the others."""
-    visual_weights: str | None = None
+    visual_weights: str | None = field(default=None, metadata=roles(Role.WEIGHTS))
     """Pre-trained weights of the encoders of frames and flow: a run, or a state dict with torchvision's names."""
     r2plus1d_middle: Literal["convolution", "block"] = "convolution"
     """Number of inner channels in the second (2+1)D convolution of a basic block.
@@ -165,18 +169,18 @@ class ModelConfig:
     """Type of the residual blocks. None is the type that belongs to the depth, or basic without a depth."""
     audio_width: int = 8
     """Channels of the first stage. Each stage doubles them. Published models have 64."""
-    audio_weights: str | None = None
+    audio_weights: str | None = field(default=None, metadata=roles(Role.WEIGHTS))
     """Pre-trained weights of the encoder of log-mel: a run, or a state dict with torchvision's names."""
     encoders: EncodersConfig = field(default_factory=EncodersConfig)
     """Encoders instead of the built-in ones."""
-    tensor_encoder: Literal["conv", "mlp", "none"] = "conv"
+    tensor_encoder: Literal["conv", "mlp", "none"] = field(default="conv", metadata=roles(Role.LATER))
     """Built-in encoder of added modalities, such as embeddings; see ``gblend.networks.tensor_encoders``.
     ``conv``: two layers, which are convolutions for sequences, and the mean over time.
     ``mlp``: pooling over time, then one hidden layer.
     ``none``: that pooling alone."""
-    tensor_width: int = 64
+    tensor_width: int = field(default=64, metadata=roles(Role.LATER))
     """Width of the layers of ``tensor_encoder``."""
-    tensor_dropout: tuple[float, float] = (0.0, 0.0)
+    tensor_dropout: tuple[float, float] = field(default=(0.0, 0.0), metadata=roles(Role.LATER))
     """For ``mlp``: dropout on its input, and on its hidden layer."""
     fusion: Fusion | str = "concat"
     """How the features of the modalities are joined; see ``gblend.networks.fusion``.
@@ -194,7 +198,7 @@ class ModelConfig:
     """For ``tokens``: number of layers of the Transformer."""
     token_heads: int = 4
     """For ``tokens``: number of attention heads in each layer. ``fused_hidden`` must be a multiple of it."""
-    fused_layers: int = 2
+    fused_layers: int = field(default=2, metadata=roles(Role.LATER))
     """Number of hidden layers of the fused head. The paper has 2; with 0, the head is linear."""
     fused_hidden: int = 64
     """Width of the hidden layers of the fused head, and of the output of ``lmf`` and ``tokens``."""

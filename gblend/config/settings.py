@@ -21,6 +21,7 @@ from operator import attrgetter, getitem
 from typing import Any
 
 from gblend.config.dotted_names import Settings, checked_name, setting_names, with_settings
+from gblend.config.roles import Role, names_with
 from gblend.config.train_config import Auto, TrainConfig
 from gblend.errors import InputError
 from gblend.storage.urls import hide_signature
@@ -64,26 +65,7 @@ def with_defaults(settings: Settings, defaults: Settings | None = None) -> dict[
     return complete
 
 
-LATER_SETTINGS = (
-    "min_epoch_steps",
-    "model.tensor_encoder",
-    "model.tensor_width",
-    "model.tensor_dropout",
-    "model.fused_layers",
-    "sampling",
-    "input.frame_sampling",
-    "input.crop",
-    "blend.train_on",
-    "blend.ogm_last_epoch",
-    "blend.ogm_noise",
-    "blend.track_since",
-    "blend.encoder_rates",
-    "input.transforms",
-    "input.mixup_alpha",
-    "init",
-    "model.encoders.applies_to",
-    "model.visual_pooling",
-)
+LATER_SETTINGS = names_with(TrainConfig, Role.LATER, whole_sections=True)
 """Settings that were added after names of directories had been made from hashes of all settings."""
 
 
@@ -164,14 +146,7 @@ def setting_differences(before: Settings, now: Settings, *, places: tuple[str, s
     return [f"{name}: {old.get(name)} {places[0]}, {new.get(name)} {places[1]}" for name in differing]
 
 
-CHANGEABLE = (
-    "optim.learning_rate",
-    "blend.fixed_weights",
-    "blend.smoothing",
-    "blend.shrinkage",
-    "blend.weight_cap",
-    "blend.scale",
-)
+CHANGEABLE = names_with(TrainConfig, Role.CHANGEABLE)
 """Settings that can change. None of them decides which epochs, clips or models a run has."""
 
 

@@ -19,15 +19,13 @@ from typing import Any, Literal, LiteralString
 from gblend.config.blend_config import BlendConfig
 from gblend.config.dotted_names import with_settings
 from gblend.config.model_config import ModelConfig
+from gblend.config.roles import Role, roles
 from gblend.config.transforms_config import TransformsConfig
 from gblend.errors import InputError
 from gblend.schemas.checks import require, require_choices, require_one_of
 from gblend.schemas.features import STORED_MODALITIES
 from gblend.schemas.tensor import is_custom_name
 from gblend.storage.paths import path_text
-
-AUGMENTATION = ("input.transforms.", "input.mixup_alpha")
-"""Starts of the names of the settings of ``input`` that belong to a training, and not to its model."""
 
 
 class Auto(int):
@@ -45,7 +43,7 @@ class InputConfig:
     """Number of frames in a window, and of flow fields."""
     frame_step: int = 1
     """Distance between the frames of a window, in stored frames."""
-    frame_sampling: Literal["consecutive", "segments"] = "consecutive"
+    frame_sampling: Literal["consecutive", "segments"] = field(default="consecutive", metadata=roles(Role.LATER))
     """``segments`` divides the clip into ``frames`` equal segments, and takes one frame from each.
     That is a random one in training, with a crop of its own if crops are ``resized``, and else the central one."""
     scale_px: int | None = None
@@ -54,7 +52,7 @@ class InputConfig:
     """Resize the short side of training windows to one of these lengths, at random. Empty uses ``scale_px``."""
     crop_px: int = 40
     """Side of the square crop. It is at a random place in training and central in measurements."""
-    crop: Literal["square", "resized"] = "square"
+    crop: Literal["square", "resized"] = field(default="square", metadata=roles(Role.LATER))
     """Crop in training. ``resized`` is torchvision's RandomResizedCrop: 8 to 100 % of the frame's area."""
     mel_frames: int = 100
     """Number of log-mel frames in a window."""
@@ -68,9 +66,11 @@ class InputConfig:
     """Hide spans of log-mel frames in training windows: the number of spans and their largest width in frames."""
     band_masks: tuple[int, int] = (0, 0)
     """Hide spans of mel bands in training windows: the number of spans and their largest width in bands."""
-    transforms: TransformsConfig = field(default_factory=TransformsConfig)
+    transforms: TransformsConfig = field(
+        default_factory=TransformsConfig, metadata=roles(Role.LATER | Role.AUGMENTATION)
+    )
     """Your own augmentation of each modality, after the crops, flips and masks."""
-    mixup_alpha: float = 0.0
+    mixup_alpha: float = field(default=0.0, metadata=roles(Role.LATER | Role.AUGMENTATION))
     """Mixup: mix every training clip and its labels with another one, by a weight from Beta(alpha, alpha). 0 is off."""
 
     def __post_init__(self) -> None:
@@ -126,7 +126,9 @@ class LossConfig:
 
     label_smoothing: float = 0.0
     """Share of the target that is spread evenly over all classes, or over yes and no for multi-label tasks."""
-    class_weights: Literal["equal", "balanced"] | tuple[float, ...] = "equal"
+    class_weights: Literal["equal", "balanced"] | tuple[float, ...] = field(
+        default="equal", metadata=roles(Role.SHARED | Role.SOLVER)
+    )
     """Weight of the clips of each class in the training loss.
     ``balanced`` weights classes in inverse proportion to their training clips.
     With one task, you can also give a number per class, in the order of the dataset. Only their proportions count."""
@@ -166,7 +168,7 @@ class OptimConfig:
 
     name: Literal["sgd", "adamw", "adam", "adagrad"] = "sgd"
     """Optimizer. ``sgd`` has momentum."""
-    learning_rate: float = 0.01
+    learning_rate: float = field(default=0.01, metadata=roles(Role.CHANGEABLE))
     """Peak learning rate. It applies to the whole batch, so it does not depend on the number of workers."""
     momentum: float | None = None
     """Momentum of ``sgd``. None is 0.9. Other optimizers have no such setting."""
@@ -207,25 +209,26 @@ class OptimConfig:
 class TrainConfig:
     """All settings of an experiment except method and seed."""
 
-    name: str
+    name: str = field(metadata=roles(Role.SHARED))
     """A label for these settings."""
-    base_recipe: LiteralString = ""  # tyro makes no flag of this type.
+    # tyro makes no flag of this type.
+    base_recipe: LiteralString = field(default="", metadata=roles(Role.SHARED | Role.NO_IDENTITY))
     """The built-in recipe that they were made from, if any. It tells which of them the user has changed."""
-    init: str = ""
+    init: str = field(default="", metadata=roles(Role.LATER | Role.SHARED | Role.WEIGHTS))
     """A finished run or search to start from. It brings its architecture, its input settings, and all parameters that
     fit. ``model.encoders.trained`` says how much of its encoders is trained."""
-    modalities: tuple[str, ...] = ()
+    modalities: tuple[str, ...] = field(default=(), metadata=roles(Role.CLIPS | Role.HOLDOUT))
     """Modalities of the model: rgb, flow, logmel, waveform or your own columns.
     Empty uses all modalities of the dataset but waveform, which needs ``model.encoders.waveform``."""
-    fold: str = ""
+    fold: str = field(default="", metadata=roles(Role.CLIPS | Role.HOLDOUT | Role.CHOICE_OF_CLIPS))
     """Test on one fold of the dataset, as COLUMN=VALUE. The next fold is val, the others train.
     Empty uses the splits of the dataset."""
-    annotations_file: str = ""
+    annotations_file: str = field(default="", metadata=roles(Role.CLIPS | Role.CHOICE_OF_CLIPS | Role.NO_IDENTITY))
     """Former annotations of the dataset to train with, such as annotations-0a1b.parquet.
     Empty uses the current ones."""
     epochs: int = 12
     """Epochs of a run. Full-length probes have the same number."""
-    min_epoch_steps: int = 0
+    min_epoch_steps: int = field(default=0, metadata=roles(Role.LATER))
     """An epoch repeats the training clips until it has at least this many steps, so that a small dataset trains long
     enough without being measured and saved after every few steps. With 0, an epoch is one pass."""
     patience: int = 0
@@ -234,27 +237,27 @@ class TrainConfig:
     0 trains all epochs and keeps the last one."""
     batch_size: int = 32
     """Clips per step, over all workers together."""
-    sampling: Literal["uniform", "balanced"] = "uniform"
+    sampling: Literal["uniform", "balanced"] = field(default="uniform", metadata=roles(Role.LATER | Role.SAMPLING))
     """Which training clips an epoch has. ``uniform``: every clip once.
     ``balanced``: as many clips, drawn so that rare classes come about as often as frequent ones."""
-    micro_batches: int = 1
-    """Number of pieces into which each worker cuts its share of a batch, to save memory.
-    The gradient stays the same except for rounding, BatchNorm and dropout."""
-    precision: Literal["fp32", "bf16"] = "fp32"
+    precision: Literal["fp32", "bf16"] = field(default="fp32", metadata=roles(Role.GPU))
     """Precision of the forward and backward passes in training. ``bf16`` is PyTorch's automatic mixed precision.
     Parameters, losses, the optimizer and all measurements stay in fp32."""
-    batch_norm: Literal["local", "sync"] = "local"
+    micro_batches: int = field(default=1, metadata=roles(Role.GPU))
+    """Number of pieces into which each worker cuts its share of a batch, to save memory.
+    The gradient stays the same except for rounding, BatchNorm and dropout."""
+    batch_norm: Literal["local", "sync"] = field(default="local", metadata=roles(Role.GPU))
     """Clips from which BatchNorm computes its statistics in training: those of each worker, or those of all workers."""
-    missing: Literal["drop", "zero"] = "drop"
+    missing: Literal["drop", "zero"] = field(default="drop", metadata=roles(Role.CLIPS | Role.HOLDOUT))
     """What to do with clips that lack a modality.
     ``drop`` leaves them out.
     ``zero`` keeps them and trains only the heads that have an input."""
-    modality_dropout: float = 0.0
+    modality_dropout: float = field(default=0.0, metadata=roles(Role.SAMPLING))
     """Share of the training clips of which the fused head gets all modalities but one, chosen at random.
     So it also learns to predict for clips that lack one. The heads of the modalities see all clips."""
-    input: InputConfig = field(default_factory=InputConfig)
+    input: InputConfig = field(default_factory=InputConfig, metadata=roles(Role.CLIPS | Role.NETWORK))
     """Windows that the model sees."""
-    model: ModelConfig = field(default_factory=ModelConfig)
+    model: ModelConfig = field(default_factory=ModelConfig, metadata=roles(Role.NETWORK))
     """Network."""
     optim: OptimConfig = field(default_factory=OptimConfig)
     """Optimizer and learning rate."""
@@ -265,9 +268,13 @@ class TrainConfig:
     later: tuple[str, ...] = ()
     """Settings that change during runs with several heads, each as "EPOCH NAME VALUE" with a JSON value.
     "4 optim.learning_rate 0.02" applies after epoch 4. `gblend.config.settings.CHANGEABLE` lists the names."""
-    predict_by: Literal["fused", "best-head", "mean", "stack"] = "fused"
+    predict_by: Literal["fused", "best-head", "mean", "stack"] = field(
+        default="fused", metadata=roles(Role.SHARED | Role.SOLVER)
+    )
     """Predictor by which models with several heads are compared. The paper has ``fused``. All are scored."""
-    measure_by: Literal["auto", "accuracy", "balanced-accuracy", "f1"] = "auto"
+    measure_by: Literal["auto", "accuracy", "balanced-accuracy", "f1"] = field(
+        default="auto", metadata=roles(Role.SHARED | Role.SOLVER)
+    )
     """Metric by which methods are compared and chosen if clips have one label. All metrics are reported.
     ``balanced-accuracy`` and ``f1`` (macro) count every class the same, however rare it is.
     ``auto`` is ``accuracy``, or ``balanced-accuracy`` with ``loss.class_weights`` or balanced ``sampling``."""

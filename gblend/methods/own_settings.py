@@ -8,28 +8,17 @@ from typing import Any
 
 from gblend.config import TrainConfig
 from gblend.config.custom_code import accepted_keywords, format_call, parse_keywords
+from gblend.config.roles import Role, names_with
 from gblend.config.settings import setting_names
-from gblend.config.train_config import AUGMENTATION
 from gblend.errors import InputError
 from gblend.methods.base import UNIMODAL_PREFIX
 
 TRAIN_ON = "blend.train_on"
 
-CLIP_SETTINGS = ("modalities", "fold", "annotations_file", "missing", "input.", "blend.holdout_")
-DATA_SETTINGS = (*CLIP_SETTINGS, "sampling", "modality_dropout", "blend.probe_fraction")
-"""Starts of the names of the settings that decide the clips and windows of a run."""
+DATA_SETTINGS = names_with(TrainConfig, Role.CLIPS | Role.SAMPLING)
+"""The settings that decide the clips and windows of a run."""
 
-SHARED_SETTINGS = (
-    *DATA_SETTINGS,
-    "name",
-    "init",
-    "base_recipe",
-    "predict_by",
-    "measure_by",
-    "loss.class_weights",
-    "blend.refit_on",
-    "blend.probes",
-)
+SHARED_SETTINGS = names_with(TrainConfig, Role.CLIPS | Role.SAMPLING | Role.SHARED)
 """Those that all methods of a comparison share, because they decide its clips, its scores or its workers."""
 
 DEFAULTS = TrainConfig(name="")
@@ -101,7 +90,9 @@ def _matches(key: str) -> list[str]:
     """Return the settings that a key may mean: by their whole name, their last part, or their last words."""
     patterns = (re.escape(key), rf".*\.{re.escape(key)}", rf".*_{re.escape(key)}")
     matches = next(filter(None, ([name for name in SETTINGS if re.fullmatch(each, name)] for each in patterns)), [])
-    return [name for name in matches if not name.startswith(AUGMENTATION)] or matches  # No method has its own.
+    return [
+        name for name in matches if not name.startswith(names_with(TrainConfig, Role.AUGMENTATION))
+    ] or matches  # No method has its own.
 
 
 def _setting(key: str, method: str) -> str:

@@ -6,8 +6,8 @@ from dataclasses import fields
 from gblend.config import BlendConfig, TrainConfig
 from gblend.config.blend_config import ROBUST
 from gblend.config.overrides import callback, check_overrides, overrides
+from gblend.config.roles import Role, names_with
 from gblend.config.settings import change_epochs, changes_of, check_later, config_at, settings_to_repeat
-from gblend.config.train_config import AUGMENTATION
 from gblend.errors import InputError
 from gblend.methods.base import Method, Unimodal, declares_holdout, fits_predictor, unimodal_methods
 from gblend.methods.baselines import Dropout, Ensemble, EnsembleWithNaive, Equal, Naive, PretrainEqual
@@ -15,7 +15,6 @@ from gblend.methods.gradient_blending import Offline, Online
 from gblend.methods.linear import Linear, reads_features
 from gblend.methods.names import BUILT_IN, RunSpec, all_methods, find_method, is_custom, method_of_row
 from gblend.methods.own_settings import (
-    CLIP_SETTINGS,
     DATA_SETTINGS,
     TRAIN_ON,
     join_settings,
@@ -33,8 +32,8 @@ METHOD_SETTINGS = tuple(
 RECIPE_VALUES = {item.name: (item.default, ROBUST.get(item.name)) for item in fields(BlendConfig)}
 """Values that come from a recipe, not from the user. They are accepted even if no chosen method reads the setting."""
 
-SOLVER_SETTINGS = (*CLIP_SETTINGS, TRAIN_ON, "loss.class_weights", "measure_by", "predict_by")
-"""Starts of the names of the settings that matter to a method without gradient steps."""
+SOLVER_SETTINGS = {*names_with(TrainConfig, Role.CLIPS | Role.SOLVER)} - {*names_with(TrainConfig, Role.AUGMENTATION)}
+"""The settings that matter to a method without gradient steps."""
 
 ONE_TASK: Mapping[str, Task] = {}
 
@@ -216,7 +215,7 @@ def ignored_by_solver(method: str, changed: Iterable[str]) -> list[str]:
     found = find_method(method)
     if is_custom(method) or not found.has_solver:
         return []
-    return [name for name in changed if name.startswith(AUGMENTATION) or not name.startswith(SOLVER_SETTINGS)]
+    return [name for name in changed if name not in SOLVER_SETTINGS]
 
 
 def has_fused_head(methods: Sequence[str]) -> bool:

@@ -8,8 +8,9 @@ from typing import Any, TypeVar
 from gblend.config import TrainConfig
 from gblend.config.code_checksum import checksum_of_code, checksum_of_imports
 from gblend.config.custom_code import import_object
+from gblend.config.roles import Role, names_with
 from gblend.config.settings import changed_settings, flatten_settings, setting_differences, with_defaults
-from gblend.config.versions import BASE_RECIPE, VERSION, VERSION_KEY, unchosen_settings
+from gblend.config.versions import VERSION, VERSION_KEY, unchosen_settings
 from gblend.data.run_data import RunData
 from gblend.errors import InputError
 from gblend.methods import RunSpec, find_method, is_custom
@@ -35,9 +36,8 @@ ANNOTATIONS = "annotations"
 ANNOTATIONS_FILE = "annotations_file"
 """Name of the table with them in the dataset directory. A stopped run can go on with it after a correction."""
 
-PROBES = ("probes", "probe_pass")
-"""Current and earlier name of a setting of ``blend`` that does not identify a run: where probes train does not change
-the result."""
+NO_IDENTITY = (*names_with(TrainConfig, Role.NO_IDENTITY), "blend.probe_pass", VERSION_KEY, ANNOTATIONS)
+"""Entries of ``config.json`` that do not identify a run. ``probe_pass`` is the former name of ``probes``."""
 
 METHOD_CODE = "method_code"
 """Checksums of a custom method and its imports. A comparison must not show the runs from before an edit."""
@@ -82,23 +82,18 @@ def checksum_of_method(name: str) -> str:
 def identifying_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
     """Return the settings that identify a run.
 
-    These are all but `PREDICT_BY`, `MEASURE_BY`, `PROBES`, `HOLDOUT_LIMIT`, the version and details of the annotations.
+    These are all but `NO_IDENTITY`, `PREDICT_BY` and `MEASURE_BY`.
 
     >>> identifying_settings({"epochs": 3, "blend": {"probes": "spread", "smoothing": 0.5}, "predict_by": "stack"})
     {'epochs': 3, 'blend': {'smoothing': 0.5}}
     """
-    others = (
-        VERSION_KEY,
-        BASE_RECIPE,
-        ANNOTATIONS,
-        ANNOTATIONS_FILE,
-        *(() if settings.get("patience") else (PREDICT_BY, MEASURE_BY)),
-    )
-    identifying = {key: value for key, value in settings.items() if key not in others}
-    if "blend" in identifying:
-        blend = identifying["blend"]
-        identifying["blend"] = {key: value for key, value in blend.items() if key not in (*PROBES, HOLDOUT_LIMIT)}
-    return identifying
+    others = (*NO_IDENTITY, *(() if settings.get("patience") else (PREDICT_BY, MEASURE_BY)))
+
+    def identifying(section: Mapping[str, Any], prefix: str) -> dict[str, Any]:
+        kept = {key: value for key, value in section.items() if prefix + key not in others}
+        return {key: identifying(v, f"{prefix}{key}.") if isinstance(v, Mapping) else v for key, v in kept.items()}
+
+    return identifying(settings, "")
 
 
 def settings_to_keep(directory: str, settings: dict[str, Any]) -> dict[str, Any]:

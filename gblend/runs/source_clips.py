@@ -5,6 +5,7 @@ from hashlib import sha256
 from typing import Any
 
 from gblend.config import TrainConfig
+from gblend.config.roles import Role, names_with
 from gblend.config.settings import flatten_settings, with_defaults
 from gblend.data.annotations import with_annotations
 from gblend.data.run_data import RunData, load_run_data
@@ -19,14 +20,7 @@ from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.files import Store
 from gblend.storage.shard_files import ShardFiles
 
-HOLDOUT_SETTINGS = (
-    "modalities",
-    "missing",
-    "fold",
-    "blend.holdout_share",
-    "blend.holdout_seed",
-    "blend.holdout_max_clips",
-)
+HOLDOUT_SETTINGS = names_with(TrainConfig, Role.HOLDOUT)
 """Settings that decide the holdout set of a dataset."""
 
 Count = Callable[[StoredClipDataset], int]

@@ -3,9 +3,8 @@
 from dataclasses import dataclass, replace
 
 from gblend.config import TrainConfig
-from gblend.config.model_config import FINE_TUNING
-from gblend.config.settings import setting_differences, setting_names
-from gblend.config.train_config import AUGMENTATION
+from gblend.config.roles import Role, names_with
+from gblend.config.settings import setting_differences
 from gblend.data.run_data import RunData
 from gblend.data.run_dataset_info import RunDatasetInfo
 from gblend.errors import InputError
@@ -13,7 +12,6 @@ from gblend.networks.average import BothLogits
 from gblend.networks.backbones.encoder import PretrainedEncoder
 from gblend.networks.model import BlendModel, make_model
 from gblend.networks.transfer import Transfer, class_rows, transfer
-from gblend.runs.starting_weights import FILE_SETTINGS
 from gblend.runs.trained_network import TrainedNetwork, load_source
 from gblend.schemas.features import STORED_MODALITIES
 from gblend.schemas.heads import FUSED
@@ -21,13 +19,9 @@ from gblend.training.feature_pass import start_at_class_frequencies
 
 APPLIES_TO = "model.encoders.applies_to"
 
-OF_TRAINING = (*FILE_SETTINGS, *AUGMENTATION, APPLIES_TO, *(f"model.encoders.{name}" for name in FINE_TUNING))
+OF_TRAINING = names_with(TrainConfig, Role.AUGMENTATION | Role.FINE_TUNING | Role.WEIGHTS | Role.NOT_INHERITED)
 
-INHERITED = [
-    name
-    for name in setting_names(TrainConfig(name=""))
-    if name.startswith(("model.", "input.")) and not name.startswith(OF_TRAINING)
-]
+INHERITED = [name for name in names_with(TrainConfig, Role.NETWORK) if name not in OF_TRAINING]
 """The settings that a source run brings: its architecture and its inputs."""
 
 

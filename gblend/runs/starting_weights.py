@@ -7,6 +7,7 @@ from hashlib import file_digest
 from typing import Any
 
 from gblend.config import TrainConfig
+from gblend.config.roles import Role, names_with
 from gblend.networks.backbones.hub import WEIGHTS, hub_model, local_folder
 from gblend.networks.pretrained import readable_path
 from gblend.schemas.features import fingerprint_of
@@ -20,7 +21,7 @@ WEIGHT_CHECKSUMS = "weight_checksums"
 
 MODEL_FILES = (".safetensors", ".bin", ".pt", ".pth")
 
-FILE_SETTINGS = ("model.visual_weights", "model.audio_weights", "init")
+FILE_SETTINGS = names_with(TrainConfig, Role.WEIGHTS)
 
 
 def describe_weights(config: TrainConfig) -> dict[str, Any]:

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from gblend.config import BlendConfig, TrainConfig
+from gblend.config.roles import Role, names_with
 from gblend.config.settings import with_settings
 from gblend.config.versions import VERSION, VERSION_KEY
 from gblend.errors import InputError
@@ -30,7 +31,7 @@ FORMAT = 1
 GPU_CHOICES = "gpu_choices"
 """Key in ``about`` for what ``--gpus`` chose in the search. That is no part of the schedule, which is for any GPUs."""
 
-CHOICE_OF_CLIPS = ("fold", "annotations_file")
+CHOICE_OF_CLIPS = names_with(TrainConfig, Role.CHOICE_OF_CLIPS)
 """Settings that a schedule leaves out, because it is also for other clips than those of its search."""
 
 

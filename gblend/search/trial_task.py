@@ -15,6 +15,7 @@ from typing import Any
 import ray
 
 from gblend.config import BlendConfig, TrainConfig
+from gblend.config.roles import Role, names_with
 from gblend.config.settings import settings_to_hash
 from gblend.data.run_data import load_run_data, without_test
 from gblend.methods import Online, RunSpec, needed_runs
@@ -211,14 +212,8 @@ def shared_config(config: TrainConfig) -> TrainConfig:
 
     `probe_fraction` stays, because T' is part of the clips that probes train on, and shared runs measure on T' too.
     """
-    blend, defaults = config.blend, BlendConfig()
-    shared_blend = BlendConfig(
-        holdout_share=blend.holdout_share,
-        holdout_max_clips=blend.holdout_max_clips,
-        holdout_seed=blend.holdout_seed,
-        probe_fraction=blend.probe_fraction,
-        refit_epochs=defaults.refit_epochs,
-    )
+    kept = names_with(BlendConfig, Role.CLIPS | Role.SAMPLING)
+    shared_blend = BlendConfig(**{name: getattr(config.blend, name) for name in kept})
     return replace(config, blend=shared_blend, later=(), predict_by="fused")
 
 
