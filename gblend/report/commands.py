@@ -19,7 +19,8 @@ from gblend.methods.planning import METHOD_SETTINGS, has_fused_head, unread_sett
 from gblend.process.invocation import current_invocation
 from gblend.recipes import RECIPES, UNTIL_LEARNED, small_cpu
 from gblend.runs.finished_runs import FinishedRun
-from gblend.runs.run_files import ANNOTATIONS, ANNOTATIONS_FILE, METHOD_CODE, PREDICT_BY, TRANSFORM_CODE
+from gblend.runs.run_files import ANNOTATIONS, ANNOTATIONS_FILE, PREDICT_BY
+from gblend.runs.same_work import CODE_KEYS
 from gblend.runs.source_clips import HOLDOUT_SETTINGS
 from gblend.runs.source_run import INHERITED
 from gblend.runs.starting_weights import WEIGHT_CHECKSUMS
@@ -42,8 +43,7 @@ ABOUT_THE_RUN = (
     "data",
     "data_fingerprint",
     ANNOTATIONS,
-    METHOD_CODE,
-    TRANSFORM_CODE,
+    *CODE_KEYS,
     WEIGHT_CHECKSUMS,
     VERSION_KEY,
 )

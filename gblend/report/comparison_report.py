@@ -1,6 +1,7 @@
 """Gather what the report on finished runs shows besides their scores: data, sample clips, notes and commands."""
 
 from collections.abc import Sequence
+from itertools import combinations
 
 from gblend.config import ComputeConfig, InputConfig
 from gblend.config.settings import differing_settings, with_settings
@@ -16,7 +17,8 @@ from gblend.report.sample_clips import load_predictions, load_samples, predictin
 from gblend.results.comparison import ComparisonResult
 from gblend.runs.dataset_location import find_dataset
 from gblend.runs.finished_runs import FinishedRun
-from gblend.runs.run_files import ANNOTATIONS, ANNOTATIONS_FILE, MEASURE_BY, METHOD_CODE, PREDICT_BY
+from gblend.runs.run_files import ANNOTATIONS, ANNOTATIONS_FILE, MEASURE_BY, PREDICT_BY
+from gblend.runs.same_work import CODE, CODE_KEYS, code_changes, stored_code
 from gblend.runs.starting_weights import WEIGHT_CHECKSUMS
 from gblend.schemas.run import OUTPUTS_FILE
 from gblend.storage.files import exists
@@ -117,7 +119,7 @@ def _difference_notes(runs: Sequence[FinishedRun]) -> list[str]:
         "seed",
         "blend",
         "fold",
-        METHOD_CODE,
+        *CODE_KEYS,
         *([] if all(WEIGHT_CHECKSUMS in run.config for run in runs) else [WEIGHT_CHECKSUMS]),
         VERSION_KEY,
         BASE_RECIPE,
@@ -127,6 +129,8 @@ def _difference_notes(runs: Sequence[FinishedRun]) -> list[str]:
         ANNOTATIONS_FILE,
     } | of_data
     differing = [name for name in differing_settings([run.config for run in runs]) if name not in ignored]
+    if any(code_changes(*pair) for pair in combinations([stored_code(run.config) for run in runs], 2)):
+        differing.append(CODE)
     folds: dict[int, set[str]] = {}
     for run in runs:
         folds.setdefault(run.result.seed, set()).add(run.result.fold)

@@ -17,12 +17,14 @@ from gblend.results.text_format import join_words
 from gblend.runs.divergence import TRY_AGAIN, can_try_again
 from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.run_files import ANNOTATIONS, identifying_settings
+from gblend.runs.same_work import CODE, CODE_KEYS, code_changes, stored_code
 from gblend.runs.starting_weights import WEIGHT_CHECKSUMS
+from gblend.schemas.features import fingerprint_of
 from gblend.schemas.heads import FUSED, branches_of, heads_by_task
 from gblend.schemas.run import RunResult, ScoresBySplit
 from gblend.scoring.compared_by import change_scores
 
-NO_SETTINGS = ("name", "method", "seed", "fold", "data", "data_fingerprint", WEIGHT_CHECKSUMS)
+NO_SETTINGS = ("name", "method", "seed", "fold", "data", "data_fingerprint", WEIGHT_CHECKSUMS, *CODE_KEYS)
 """Entries of ``config.json`` in which runs of one row may differ."""
 
 
@@ -124,20 +126,27 @@ def name_by_settings(runs: Sequence[FinishedRun]) -> list[FinishedRun]:
         settings = [_settings(other) for other in alike]
         mine = _settings(run)
         differing = [name for name in mine if any(other.get(name) != mine[name] for other in settings)]
-        data = _data_text(run, alike)
+        data = _version_text(run, alike)
         texts = [*(f"{name} {flag_text(mine[name])}" for name in differing), *data]
         twins = {
             other.directory
             for other, its in zip(alike, settings, strict=True)
             if its == mine
             and (other.result.seed, other.result.fold) == (run.result.seed, run.result.fold)
-            and _data_text(other, alike) == data
+            and _version_text(other, alike) == data
         }
         if len(twins) > 1:
             texts.append(run.name)
         method = f"{run.result.method} ({', '.join(texts)})" if texts else run.result.method
         named.append(replace(run, result=replace(run.result, method=method)))
     return named
+
+
+def _version_text(run: FinishedRun, alike: Sequence[FinishedRun]) -> list[str]:
+    """Name the data and the custom code of a run, where others had other versions."""
+    mine, others = stored_code(run.config), [stored_code(other.config) for other in alike]
+    is_edited = any(code_changes(mine, other) for other in others)
+    return [*_data_text(run, alike), *[f"{CODE} {fingerprint_of(mine)[:8]}"] * is_edited]
 
 
 def _data_text(run: FinishedRun, alike: Sequence[FinishedRun]) -> list[str]:

@@ -10,8 +10,8 @@
 
 Meanwhile, ``saver.py`` writes ``run_state.py`` to ``checkpoints.py``, and ``recorder.py`` hands the curves to
 ``loggers.py``, every few steps of ``step_monitor.py`` to ``step_log.py``, and the time left to ``progress.py``.
-``history.py`` measures every epoch, and ``run_scores.py`` the result. ``run_files.py`` and
-``dataset_location.py`` recognize a run and its dataset.
+``history.py`` measures every epoch, and ``run_scores.py`` the result. ``run_files.py``, ``same_work.py``
+and ``dataset_location.py`` recognize a run and its dataset.
 
 ``finished_runs.py`` reads the records of a run back, and ``trained_network.py`` its model. ``evaluation.py`` scores
 that with several views, for ``evaluation_files.py``. ``learning_check.py`` warns of a run that does not learn.

@@ -6,17 +6,15 @@ from dataclasses import dataclass
 from typing import Any, TypeVar
 
 from gblend.config import TrainConfig
-from gblend.config.code_checksum import checksum_of_code, checksum_of_imports
-from gblend.config.custom_code import import_object
 from gblend.config.roles import Role, names_with
-from gblend.config.settings import changed_settings, flatten_settings, setting_differences, with_defaults
-from gblend.config.versions import VERSION, VERSION_KEY, unchosen_settings
+from gblend.config.settings import flatten_settings
+from gblend.config.versions import VERSION, VERSION_KEY, version_of
 from gblend.data.run_data import RunData
 from gblend.errors import InputError
-from gblend.methods import RunSpec, find_method, is_custom
+from gblend.methods import RunSpec
 from gblend.runs.dataset_location import DatasetLocation, describe_other_dataset, warn_of_replaced_contents
-from gblend.runs.starting_weights import compare_weights, describe_weights
-from gblend.runs.upgrades import is_same_method_code
+from gblend.runs.same_work import CODE, code_checksums, work_changes
+from gblend.runs.starting_weights import describe_weights
 from gblend.schemas.run import CONFIG_FILE, RESULT_FILE, RunResult, run_result
 from gblend.scoring.compared_by import as_compared
 from gblend.storage.documents import read_object
@@ -39,19 +37,13 @@ ANNOTATIONS_FILE = "annotations_file"
 NO_IDENTITY = (*names_with(TrainConfig, Role.NO_IDENTITY), "blend.probe_pass", VERSION_KEY, ANNOTATIONS)
 """Entries of ``config.json`` that do not identify a run. ``probe_pass`` is the former name of ``probes``."""
 
-METHOD_CODE = "method_code"
-"""Checksums of a custom method and its imports. A comparison must not show the runs from before an edit."""
-
-TRANSFORM_CODE = "transform_code"
-"""The same for custom transforms."""
-
 HOLDOUT_LIMIT = "holdout_max_clips"
 """Setting of ``blend`` that does not identify a run: where it changes V, it also changes ``data_fingerprint``."""
 
 
 def run_settings(spec: RunSpec, config: TrainConfig, data: RunData, data_path: str) -> dict[str, Any]:
     """Return the contents of ``config.json``: everything that decides the run."""
-    transforms = [_checksum_of_transform(*each) for each in config.input.transforms.custom_code().items()]
+    code = code_checksums(config, spec.method)
     return {
         **config.to_json(),
         VERSION_KEY: VERSION,
@@ -62,21 +54,8 @@ def run_settings(spec: RunSpec, config: TrainConfig, data: RunData, data_path: s
         ANNOTATIONS: data.annotations,
         ANNOTATIONS_FILE: data.annotations_file,
         **describe_weights(config),
-        **({TRANSFORM_CODE: "+".join(transforms)} if transforms else {}),
-        **({METHOD_CODE: checksum_of_method(spec.method)} if is_custom(spec.method) else {}),
+        **({CODE: [[*each] for each in code.items()]} if code else {}),
     }
-
-
-def _checksum_of_transform(setting: str, name: str) -> str:
-    import_object(setting, name)
-    return checksum_of_code(name)[:12] + checksum_of_imports(name)[:12]
-
-
-def checksum_of_method(name: str) -> str:
-    """Return `METHOD_CODE` of a custom method."""
-    find_method(name)  # Imports it.
-    own, imported = checksum_of_code(name)[:12], checksum_of_imports(name)[:12]
-    return f"{own}+{imported}" if imported else own
 
 
 def identifying_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
@@ -171,23 +150,16 @@ def finished_run(
     if not finished and not exists(f"{directory}/{CONFIG_FILE}"):
         return None
     written = read_object(f"{directory}/{CONFIG_FILE}")
-    stored = with_defaults(written)
-    before, now = flatten_settings(identifying_settings(stored)), flatten_settings(identifying_settings(settings))
     # If only one of the two runs has patience, only its identity names these settings.
-    ignored = () if stored.get("patience") and settings.get("patience") else (PREDICT_BY, MEASURE_BY)
-    weight_changes, compared = compare_weights(before, now)
-    for flat in (before, now):
-        for name in ("data", "data_fingerprint", *ignored, *compared, *unchosen_settings(written)):
-            flat.pop(name, None)
-    if now.get("micro_batches", 0) > before["micro_batches"]:  # So work can continue after a GPU was out of memory.
-        now["micro_batches"] = before["micro_batches"]
-    if METHOD_CODE in now and is_same_method_code(before.get(METHOD_CODE), now[METHOD_CODE]):
-        before[METHOD_CODE] = now[METHOD_CODE]
+    ignored = () if written.get("patience") and settings.get("patience") else (PREDICT_BY, MEASURE_BY)
+    before, now = (
+        {name: value for name, value in identifying_settings(each).items() if name not in ignored}
+        for each in (written, settings)
+    )
+    changes, names = work_changes({**before, VERSION_KEY: version_of(written)}, now)
     data_change, hint = describe_data_change(directory, written, settings, checksums or {})
-    changes = [*setting_differences(before, now), *weight_changes, *data_change]
-    if changes:
-        names = tuple(changed_settings(before, now))
-        other = OtherRun(directory=directory, is_finished=finished, changes=tuple(changes), hint=hint, settings=names)
+    if changes := (*changes, *data_change):
+        other = OtherRun(directory=directory, is_finished=finished, changes=changes, hint=hint, settings=tuple(names))
         raise OtherRunsError([other])
     return as_compared(read_result(f"{directory}/{RESULT_FILE}"), settings) if finished else None
 

@@ -7,6 +7,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
+from gblend.config import TransformsConfig
+from gblend.config.settings import Settings
 from gblend.methods import Method
 from gblend.methods.average import Average
 from gblend.runs.checkpoints import CheckpointManager
@@ -20,6 +22,9 @@ logger = logging.getLogger(__name__)
 
 UNRECORDED = {"gblend": "0.3.0 or earlier"}
 """The environment of these releases, which recorded none."""
+
+FORMER_CODE = ("method_code", "transform_code")
+"""Keys of ``config.json`` up to 0.6.0, which had no checksums of other custom code."""
 
 
 def state_to_resume(checkpoints: CheckpointManager, method: Method, *, title: str) -> State | None:
@@ -46,9 +51,14 @@ def with_one_metric(records: Sequence[EpochRecord]) -> Sequence[EpochRecord]:
     return [replace(each, heldout=scores, val=each.val and measured_by(each.val, ACCURACY)) for each, scores in pairs]
 
 
-def is_same_method_code(stored: str | None, now: str) -> bool:
-    """Compare checksums of a custom method. Up to 0.2.0, they lacked the part after ``+``, that of its imports."""
-    return stored in (now, now.partition("+")[0])
+def former_code_checksums(settings: Settings) -> dict[str, str]:
+    """Return the checksums under `FORMER_CODE` in the contents of ``config.json``, by the name of their code."""
+    method, transforms = (settings.get(key) for key in FORMER_CODE)
+    checksums = {} if method is None else {settings["method"].partition("(")[0]: method.replace("+", "")}
+    if transforms is not None:
+        names = TransformsConfig(**settings["input"]["transforms"]).custom_code().values()
+        checksums |= zip(names, transforms.split("+"), strict=True)
+    return checksums
 
 
 def with_same_metric(results: Sequence[RunResult]) -> list[RunResult]:

@@ -12,13 +12,14 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from gblend.config import BlendConfig, ComputeConfig, TrainConfig
-from gblend.config.settings import parse_change, settings_to_hash, settings_to_repeat, with_defaults
-from gblend.config.versions import upgrade_settings
+from gblend.config.settings import parse_change, settings_to_hash, settings_to_repeat
+from gblend.config.versions import VERSION_KEY, upgrade_settings
 from gblend.methods import Equal, Online, RunSpec, find_method
 from gblend.methods.names import is_custom
 from gblend.methods.planning import METHOD_SETTINGS
 from gblend.runs.plan import Plan, make_plan
 from gblend.runs.run_files import identifying_settings
+from gblend.runs.same_work import work_changes
 from gblend.schedule import super_epochs
 from gblend.schemas.run import CONFIG_FILE
 from gblend.search.trial_config import TrialConfig
@@ -156,9 +157,10 @@ def _row_directory(final: str, name: str, method: str, config: TrainConfig) -> s
     for row in sorted(folders, key=lambda each: each.rpartition("-")[0] != prefix):
         for file in filter(exists, (f"{final}/{row}/{run}/{CONFIG_FILE}" for run in list_directory(f"{final}/{row}"))):
             upgraded = upgrade_settings(read_object(file), has_multi_label=config.loss.multi_label == "mean")
-            stored = identifying_settings(with_defaults(upgraded))
-            stored["micro_batches"] = max(stored["micro_batches"], config.micro_batches)  # Runs continue with more.
-            if all(stored.get(key) == value for key, value in wanted.items()):
+            # Without the checksums: planning refuses the row if its code or its weights have changed.
+            stored = {name: value for name, value in identifying_settings(upgraded).items() if name in wanted}
+            changes, _ = work_changes({**stored, VERSION_KEY: upgraded[VERSION_KEY]}, wanted)
+            if not changes:
                 return f"{final}/{row}"
     settings = json.dumps(settings_to_hash(config), sort_keys=True)
     return f"{final}/{prefix}-{hashlib.sha256(f'{method} {settings}'.encode()).hexdigest()[:8]}"

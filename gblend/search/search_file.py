@@ -5,12 +5,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass, fields, replace
 from typing import Any
 
-from gblend.config.settings import flatten_settings, setting_differences, with_defaults
-from gblend.config.versions import BASE_RECIPE, VERSION, VERSION_KEY, unchosen_settings
+from gblend.config.versions import VERSION, VERSION_KEY
 from gblend.errors import InputError
 from gblend.runs.dataset_location import DatasetLocation, write_location
-from gblend.runs.run_files import ANNOTATIONS_FILE, HOLDOUT_LIMIT, describe_data_change
-from gblend.runs.starting_weights import WEIGHT_CHECKSUMS, compare_weights
+from gblend.runs.run_files import describe_data_change
+from gblend.runs.same_work import work_changes
+from gblend.runs.starting_weights import WEIGHT_CHECKSUMS
 from gblend.search.cuts import default_rung_fraction
 from gblend.search.recipe_spaces import RECIPE_SPACES
 from gblend.search.search_config import Search
@@ -18,6 +18,9 @@ from gblend.search.trial_config import SEARCH_FILE
 from gblend.search.upgrades import upgrade_search
 from gblend.storage.documents import read_object, write_json
 from gblend.storage.files import exists
+
+NOT_CHOSEN = ("starts_from_recipe", "scales_paper_schedule")
+"""Entries of ``search.json`` that no flag sets."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -72,20 +75,13 @@ def require_same_search(out: str, settings: Mapping[str, Any], checksums: Mappin
     if (begun := read_search(out)) is None:
         return
     current = json.loads(json.dumps(dict(settings)))  # Tuples become lists, as in the file.
-    stored = {name: value for name, value in flatten_settings(with_defaults({})).items() if name in current}
-    stored |= begun.settings
     data_change, hint = describe_data_change(out.rstrip("/"), begun.settings, current, checksums or {})
-    ignored = ("data", "data_fingerprint", ANNOTATIONS_FILE, f"blend.{HOLDOUT_LIMIT}", VERSION_KEY, BASE_RECIPE)
-    ignored += ("starts_from_recipe", "scales_paper_schedule")  # No flag sets them.
-    weight_changes, compared = compare_weights(stored, current)
-    if WEIGHT_CHECKSUMS in stored:  # Weights may not move, because their paths are in the hashes that name directories.
-        compared = [WEIGHT_CHECKSUMS]
-    for each in (stored, current):
-        for name in (*ignored, *compared, *unchosen_settings(begun.settings)):
-            each.pop(name, None)
-    if current.get("micro_batches", 0) > stored.get("micro_batches", 1):  # As for a run.
-        current["micro_batches"] = stored["micro_batches"]
-    if differences := [*setting_differences(stored, current), *weight_changes, *data_change]:
+    before, now = (
+        {name: value for name, value in each.items() if name not in NOT_CHOSEN} for each in (begun.settings, current)
+    )
+    # The paths of weights are in the hashes that name directories. Each trial has the checksums of its own code.
+    changes, _ = work_changes(before, now, weights_may_move=False)
+    if differences := [*changes, *data_change]:
         raise InputError(
             f"{out} holds another search ({'; '.join(differences)}); choose another --out or delete it{hint}"
         )

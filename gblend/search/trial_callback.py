@@ -12,6 +12,7 @@ import ray
 from ray import tune
 
 from gblend.process.durations import LINE_EVERY_S, Step, Timer
+from gblend.runs.same_work import code_checksums
 from gblend.scoring.head_metrics import metric_text
 from gblend.search.budget import Budget
 from gblend.search.near_recipe import UNCUT_TRIALS, with_optimizer_of
@@ -21,7 +22,6 @@ from gblend.search.search_config import Search, SearchOptions
 from gblend.search.trial_files import (
     TRIALS_FILE,
     begin_trial,
-    code_checksums,
     delete_checkpoints,
     end_trial,
     load_trial,
@@ -103,7 +103,7 @@ class TrialCallback(tune.Callback):
                     best.point, self.points[number], search.draw_trial, search.recipe, known=known
                 )
             point, config = self.points[number].point, self.points[number].output
-            code = code_checksums(config.config(search.recipe))
+            code = code_checksums(config.config(search.recipe), config.method)
             begin_trial(directory, number=number, point=point, trial_config=config, seed=search.seed, code=code)
         trial = self._load(number)
         self.lengths[number] = search.epochs_of(trial.trial_config)

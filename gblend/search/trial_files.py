@@ -19,14 +19,12 @@ from dataclasses import replace
 from typing import Any, Literal
 
 from gblend.config import TrainConfig
-from gblend.config.code_checksum import checksum_of_code, checksum_of_imports
-from gblend.config.custom_code import import_object
 from gblend.runs.checkpoints import copy_checkpoint
 from gblend.runs.divergence import can_try_again, return_to_last_finite
 from gblend.runs.evaluation_files import DIRECTORY as EVALUATION_DIRECTORY
 from gblend.runs.loggers import LOGS_FILE, TENSORBOARD_DIRECTORY
-from gblend.runs.run_files import METHOD_CODE, checksum_of_method, delete_ray_directories, identifying_settings
-from gblend.runs.upgrades import is_same_method_code
+from gblend.runs.run_files import delete_ray_directories, identifying_settings
+from gblend.runs.same_work import code_changes, code_checksums, stored_code
 from gblend.schemas.run import CHECKPOINT_FILE, CONFIG_FILE, RUN_FILES, STATE_DIRECTORY
 from gblend.search.sampling import Point, plain_value
 from gblend.search.trial_config import TrialConfig
@@ -58,27 +56,18 @@ def begin_trial(
     seed: int,
     code: Mapping[str, str] | None = None,
 ) -> None:
-    """Write ``trial.json``. ``code`` has the `code_checksums` of its settings."""
+    """Write ``trial.json``. ``code`` has its `gblend.runs.same_work.code_checksums`."""
     values = {"number": number, "point": point, **trial_config.to_json(), "seed": seed, "code": code or {}}
     write_json(f"{directory}/{TRIAL_FILE}", values)
 
 
-def code_checksums(config: TrainConfig) -> dict[str, str]:
-    """Return a checksum of each custom encoder, fusion and loss, by its name. A run stores that of its method."""
-    for setting, name in config.custom_code().items():
-        import_object(setting, name)
-    return {
-        name: checksum_of_code(name)[:12] + checksum_of_imports(name)[:12] for name in config.custom_code().values()
-    }
-
-
-def edited_code(trial: Trial, recipe: TrainConfig) -> list[str]:
-    """Return the names of the custom code of a trial that has changed since it began."""
-    stored, method = read_json(f"{trial.directory}/{TRIAL_FILE}").get("code", {}), trial.trial_config.method
-    now = code_checksums(trial.trial_config.config(recipe)) if stored else {}
-    edited = [name for name in stored if now.get(name) != stored[name]]
-    began = (_read(f"{trial.directory}/{RUN_DIRECTORY}/{CONFIG_FILE}") or {}).get(METHOD_CODE)
-    return [*edited, method] if began and not is_same_method_code(began, checksum_of_method(method)) else edited
+def code_edits(trial: Trial, recipe: TrainConfig) -> list[str]:
+    """Describe which custom code of a trial has changed since it began."""
+    # Up to 0.6.0, only its run had the checksum of the method.
+    stored = stored_code(_read(f"{trial.directory}/{RUN_DIRECTORY}/{CONFIG_FILE}") or {})
+    stored |= read_json(f"{trial.directory}/{TRIAL_FILE}").get("code", {})
+    config = trial.trial_config
+    return code_changes(stored, code_checksums(config.config(recipe), config.method)) if stored else []
 
 
 def take_over(directory: str, source: str, *, epoch: int, point: Point, trial_config: TrialConfig) -> bool:
@@ -141,7 +130,8 @@ def retry_trial(directory: str) -> None:
 
 def discard_trial(trial: Trial, *, shared: str) -> None:
     """Delete a trial that starts anew. If it has custom code, the ``shared`` runs may have its former version."""
-    if read_json(f"{trial.directory}/{TRIAL_FILE}").get("code"):
+    code = read_json(f"{trial.directory}/{TRIAL_FILE}").get("code", {})
+    if code.keys() - {trial.trial_config.method.partition("(")[0]}:  # They are runs of built-in methods.
         _delete_runs(shared)
     _delete_runs(trial.directory)
 

@@ -19,7 +19,7 @@ from gblend.search.search_config import Search, SearchOptions, require_usable_se
 from gblend.search.search_file import read_search
 from gblend.search.search_spaces import DRAWN_AROUND_RECIPE
 from gblend.search.trial_config import TrialConfig
-from gblend.search.trial_files import edited_code
+from gblend.search.trial_files import code_edits
 from gblend.search.trial_results import Trial
 from gblend.search.upgrades import count_repeats
 
@@ -76,7 +76,7 @@ def _changes(search: Search, options: SearchOptions, points: Sequence[Sample], t
         is_listed = options.search != "optuna" and not options.follows_best(search) and trial.number < len(points)
         changes = _differences(trial.point, points[trial.number].point) if is_listed else []
         changes = changes or _differences(trial.trial_config.to_json(), sample.output.to_json())
-    return changes or [f"{name} was edited" for name in edited_code(trial, search.recipe)]
+    return changes or code_edits(trial, search.recipe)
 
 
 def _differences(before: Mapping[str, Any], now: Mapping[str, Any]) -> list[str]:

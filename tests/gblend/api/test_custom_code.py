@@ -94,7 +94,7 @@ def test_runs_of_edited_code_are_not_reused_and_can_be_compared_without_it(tmp_p
     train_run(tmp_path / "run", "edited_lab:Mine", config=tiny_config(epochs=1))
     module.write_text(source.format("the second"))
     importlib.reload(sys.modules["edited_lab"])
-    with pytest.raises(gb.InputError, match=r"other settings \(method_code"):
+    with pytest.raises(gb.InputError, match=r"other settings \(edited_lab:Mine was edited"):
         train_run(tmp_path / "run", "edited_lab:Mine", config=tiny_config(epochs=1))
     module.unlink()
     del sys.modules["edited_lab"]

@@ -134,7 +134,7 @@ def test_a_class_of_a_notebook_trains_in_process_and_an_edit_is_noticed(data, tm
         return gb.fit(data, CONFIG, out=tmp_path, method=notebook.Mine, compute=HERE)
 
     assert fit(1.0).scores == fit(1.0).scores
-    with pytest.raises(gb.InputError, match="method_code"):
+    with pytest.raises(gb.InputError, match="Mine was edited"):
         fit(2.0)
     with pytest.raises(gb.InputError, match="in_process=True"):
         gb.fit(data, CONFIG, out=tmp_path / "other", method=notebook.Mine)
@@ -149,11 +149,12 @@ def test_an_edit_of_an_imported_module_is_noticed_and_unused_code_is_not(data, l
     lab("K = 1.0  # a comment\nOTHER = 5\n", name="my_constants", method="")
     gb.fit(data, CONFIG, out="run", method=method, compute=HERE)
     lab("K = -1.0\n", name="my_constants", method="")
-    with pytest.raises(gb.InputError, match="method_code"):
+    with pytest.raises(gb.InputError, match="Mine was edited"):
         gb.fit(data, CONFIG, out="run", method=method, compute=HERE)
     # Release 0.2.0 stored the checksum of the first module alone.
     settings = json.loads((tmp_path / "run/config.json").read_text())
-    (tmp_path / "run/config.json").write_text(json.dumps({**settings, "method_code": settings["method_code"][:12]}))
+    ((_, checksum),) = settings.pop("code")
+    (tmp_path / "run/config.json").write_text(json.dumps({**settings, "method_code": checksum[:12]}))
     assert gb.fit(data, CONFIG, out="run", method=method, compute=HERE).scores
 
 

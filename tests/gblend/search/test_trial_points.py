@@ -1,19 +1,17 @@
 """What is checked before the first trial: the points of a space, and whether begun trials still belong to it."""
 
 import importlib
-import json
 import math
 import sys
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
 from gblend.errors import InputError
-from gblend.runs.run_files import checksum_of_method
+from gblend.runs.same_work import code_checksums
 from gblend.schemas import Task
 from gblend.search.search_config import SearchOptions
-from gblend.search.trial_files import begin_trial, code_checksums, end_trial, load_trials, trial_directory
+from gblend.search.trial_files import begin_trial, end_trial, load_trials, trial_directory
 from gblend.search.trial_points import draw_points, require_same_trials, require_usable_points
 from gblend.storage.documents import write_json
 from tests.support.tiny_search import make_search
@@ -56,10 +54,8 @@ def begin(search, state):
     """Write the first trial, as from a processor whose last digits differ."""
     point = {name: math.nextafter(value, 0) for name, value in draw_points(search, OPTIONS)[0].point.items()}
     trial, directory = search.at(point).output, trial_directory(search.out, 0)
-    code = code_checksums(trial.config(search.recipe))
+    code = code_checksums(trial.config(search.recipe), trial.method)
     begin_trial(directory, number=0, point=point, trial_config=trial, seed=0, code=code)
-    Path(directory, "run").mkdir()
-    Path(directory, "run/config.json").write_text(json.dumps({"method_code": checksum_of_method(trial.method)}))
     end_trial(directory, state)
 
 
