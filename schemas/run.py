@@ -41,12 +41,16 @@ STATE_DIRECTORY, LAST_FINITE_FILE = "state", "last_finite.pt"
 LOSSES_FILE, REPORT_FILE = "losses.npz", "report.html"
 TABLE_FILE, FIGURE_FILE = "table.json", "comparison.svg"
 
+SEEN_FILE = "seen_clips.parquet"
+"""Digests of the clips that a run and its sources have trained on."""
+
 AUTO_DATA = "data"
 """The dataset in the directory of `auto`."""
 
 RUN_FILES = frozenset(
     {CONFIG_FILE, RESULT_FILE, HOLDOUT_FILE, INPUTS_FILE, DATA_FILE, HISTORY_FILE, WEIGHTS_FILE, STEPS_FILE}
     | {CHECKPOINT_FILE, REFIT_FILE, OUTPUTS_FILE, LOSSES_FILE, LAST_FINITE_FILE, STATE_DIRECTORY, REPORT_FILE}
+    | {SEEN_FILE}
 )
 """What training without a tracker writes into the directory of a run."""
 

@@ -37,10 +37,8 @@ from gblend.report.model_report import ModelReport
 from gblend.results.comparison import compare_runs
 from gblend.results.model_score import ModelScore
 from gblend.runs.finished_runs import read_run
-from gblend.runs.training_files import files_of_splits
 from gblend.schemas.checks import require_one_of
 from gblend.schemas.run import AUTO_DATA, REPORT_FILE
-from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.outputs import claim_output
 from gblend.storage.paths import PathLike, absolute
 from gblend.workers.cross_validation import all_clips
@@ -236,8 +234,7 @@ def _train(
     else:
         unseen = validation.cross_validate(train_run, on_val=given == "val")
     scores = with_checks(model_scores(unseen, final, clips.tasks), unseen, checks)
-    files = files_of_splits(data, read_dataset_info(data), final.blend.refit_splits)
-    scores = write_model(root, unseen, scores, files=files, masks_silence=masks_silence)
+    scores = write_model(root, unseen, scores, masks_silence=masks_silence)
     logger.info("\n".join([f"The model is ready: {training.out}/{MODEL}", *(score.headline for score in scores)]))
     for warning in [*notes, *(score.caution for score in scores if score.is_unlike_worse)]:
         logger.warning(warning)

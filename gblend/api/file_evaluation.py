@@ -41,8 +41,8 @@ from gblend.report.previews import FRAME_PX, FRAMES, Previews
 from gblend.results.model_score import ModelScore, ScoreWarning
 from gblend.results.text_format import capitalize, decimal
 from gblend.runs.evaluation_files import evaluation_path
+from gblend.runs.leaks import seen_by
 from gblend.runs.trained_network import TrainedNetwork
-from gblend.runs.training_files import known_files, training_files
 from gblend.schemas import SPLITS, Task
 from gblend.schemas.features import FeatureSpec, RgbSpec, WaveformSpec, fingerprint_of
 from gblend.schemas.heads import branch_of, head_name
@@ -71,7 +71,7 @@ class FileEvaluation(Tabular):
     expected: tuple[ModelScore, ...]
     """The score of each task, with its interval and warnings."""
     clips: pa.Table
-    """A row for every clip, with its label, its prediction, and whether the run was trained on its file."""
+    """A row for every clip, with its label, its prediction, and whether the run or a source was trained on its file."""
     path: str
     """The JSON file; empty if the run directory is read-only and no other file was named."""
 
@@ -136,7 +136,7 @@ def evaluate_files(
     predictions = [*predict_inputs(inputs, model, job, views)]
     unseen = _unseen_clips(table, given, predictions, trained)
     errors = [_why_not_predicted(each) for each in predictions]
-    is_known, notes = _are_trained_on(manifest, trained.directory, follow_links=job.follow_links)
+    is_known, by_sources, notes = _known_files(manifest, trained.directory, follow_links=job.follow_links)
 
     score = partial(model_scores, config=config, tasks=tasks)
     only_new = {key: replace(each, counted=each.counted & ~is_known) for key, each in unseen.outputs.items()}
@@ -144,7 +144,7 @@ def evaluate_files(
     expected = []
     for each in score(unseen):
         warnings = (
-            *_trained_on_warnings(table, is_known, of_new.get(each.task)),
+            *_trained_on_warnings(table, is_known, by_sources, of_new.get(each.task)),
             *_class_warnings(table, given[each.task], tasks[each.task]),
             *_failure_warnings(manifest, errors),
         )
@@ -218,29 +218,35 @@ def _why_not_predicted(prediction: Prediction) -> str:
     return prediction.error or next(reasons, "")
 
 
-def _are_trained_on(manifest: Manifest, run: str, *, follow_links: bool) -> tuple[np.ndarray, list[str]]:
-    """Return which clips have the contents of a training file, and notes on those for which that is unknown."""
-    uris = manifest.table["uri"].to_pylist()
-    try:
-        trained_on = training_files(run)
-    except InputError:
-        return np.zeros(len(uris), bool), [
-            "Whether the model was trained on some of these files is unknown: its dataset is gone."
-        ]
+def _known_files(manifest: Manifest, run: str, *, follow_links: bool) -> tuple[np.ndarray, list[str], list[str]]:
+    """Return which clips have the contents of a training file, the source runs with some, and notes on unsure ones."""
+    uris, runs = manifest.table["uri"].to_pylist(), seen_by(run)
     digests = digest_media(manifest.videos, uris, follow_links=follow_links)
     digests |= {uri: file.digest for uri, file in list_remote_media(manifest.videos, uris).items()}
-    same, unsure = known_files({uri: digests.get(uri, "") for uri in uris}, trained_on)
-    note = (
-        f"{len(unsure)} of these files may be training files, but their contents cannot be compared in full: "
-        f"{shorten(sorted(unsure))}. If they are the same, the score is too high."
-    )
-    return np.array([uri in same for uri in uris]), [note] if unsure else []
+    matches = [seen.match_files({uri: digests.get(uri, "") for uri in uris}) for seen in runs]
+    same = {uri for files, _ in matches for uri in files}
+    notes = [
+        f"Whether {'the model' if seen is runs[0] else f'the source run {seen.run}'} was trained on some of these "
+        "files is unknown: its dataset is gone."
+        for seen in runs
+        if not seen.is_known
+    ]
+    if unsure := {uri for _, files in matches for uri in files} - same:
+        notes.append(
+            f"{len(unsure)} of these files may be training files, but their contents cannot be compared in full: "
+            f"{shorten(sorted(unsure))}. If they are the same, the score is too high."
+        )
+    sources = [seen.run for seen, (files, _) in zip(runs[1:], matches[1:], strict=True) if files]
+    return np.array([uri in same for uri in uris]), sources, notes
 
 
-def _trained_on_warnings(table: pa.Table, is_known: np.ndarray, of_new: ModelScore | None) -> Iterator[ScoreWarning]:
+def _trained_on_warnings(
+    table: pa.Table, is_known: np.ndarray, sources: Sequence[str], of_new: ModelScore | None
+) -> Iterator[ScoreWarning]:
     if files := table["uri"].filter(pa.array(is_known)).unique().to_pylist():
         rest = "" if of_new is None else f" On the other {of_new.clips} clips, it is {decimal(of_new.value)}."
         text = f"The model was trained on {len(files)} of these files, which may raise the score: {shorten(files)}."
+        text += "".join(f" That includes the training of its source run {source}." for source in sources)
         yield ScoreWarning(kind="trained-on", text=text + rest)
 
 

@@ -21,18 +21,20 @@ from gblend.search.budget import Budget
 from gblend.search.final_comparison import FINAL_DIRECTORY, FINAL_FILE, plan_rows
 from gblend.search.race import RACE_DIRECTORY, Race, entrants, plan_race, race_scores
 from gblend.search.search_config import Search, SearchOptions
+from gblend.search.search_file import LEAKS
 from gblend.search.trial_config import (
     BEST_FILE,
     CHEAPEST_FILE,
     CHOICE_OF_CLIPS,
     GPU_CHOICES,
+    SEARCH_FILE,
     TrialConfig,
     write_schedule,
 )
 from gblend.search.trial_results import Trial, count_unfinished, pareto_trials, require_storage, search_notes
 from gblend.search.verdict import compare_rows
 from gblend.search.winner import Selection, final_runs, read_about, read_selection, select
-from gblend.storage.documents import write_json
+from gblend.storage.documents import read_optional, write_json
 from gblend.storage.files import delete
 from gblend.workers.run_queue import TimeLimitError
 from gblend.workers.train_runs import train_plans
@@ -60,6 +62,7 @@ class Conclusion:
         if unfinished and not budget.is_over_for_trials:
             raise JobError(f"{unfinished} of {options.samples} trials have not ended; the same command continues them")
         selection, notes = _required(read_selection(out, trials), trials), search_notes(trials, options.samples)
+        notes += read_optional(f"{out}/{SEARCH_FILE}").get(LEAKS, ())
         details: dict[str, Any] = {}
         if not why_no_importance(trials, options.search):
             domains = {trial.number: search.at(trial.point).domains for trial in trials}

@@ -14,9 +14,9 @@ from gblend.methods.own_settings import TRAIN_ON
 from gblend.networks.pretrained import trained_pooling
 from gblend.recipes import features
 from gblend.results.run_notes import require_useful
+from gblend.runs.dataset_location import is_copy_of_dataset
 from gblend.runs.finished_runs import read_run
-from gblend.runs.source_clips import HOLDOUT_SETTINGS, is_dataset_of
-from gblend.runs.source_run import APPLIES_TO, INHERITED
+from gblend.runs.source_run import APPLIES_TO, HOLDOUT_SETTINGS, INHERITED
 from gblend.runs.trained_network import network_config
 from gblend.schemas import DatasetInfo
 from gblend.schemas.features import STORED_MODALITIES
@@ -45,7 +45,7 @@ def with_source_run(
     else:
         require_useful(run)
         path = run.directory
-        stored, keeps_holdout = with_defaults(run.config), is_dataset_of(path, run.config, data)
+        stored, keeps_holdout = with_defaults(run.config), is_copy_of_dataset(path, run.config, data)
         source = find_method(run.result.method).configure(network_config(stored))
     settings = {name: setting_of(source, name) for name in INHERITED}
     if traced.config.model.encoders.applies_to == "auto":

@@ -37,7 +37,7 @@ from gblend.search.search_config import (
     require_usable_flags,
     search_options,
 )
-from gblend.search.search_file import read_search, require_same_search, with_rules, write_search
+from gblend.search.search_file import LEAKS, read_search, require_same_search, with_rules, write_search
 from gblend.search.search_spaces import SearchSpace, find_space
 from gblend.search.trial_config import is_search
 from gblend.search.trial_files import collect_trials, discard_trial, load_trials
@@ -144,6 +144,7 @@ def tune(  # pyright: ignore[reportInconsistentOverload]
             searched = replace(searched, race_seeds=race_seeds(seed, final_seeds, read_race(out)))
         options = search_options(searched, search, scheduler, num_samples)
         points, identity = draw_points(searched, options), identifying_settings(searched, options)
+        identity |= {LEAKS: plan.leaks} if plan.leaks else {}
         require_not_drawn(replace(searched, recipe=config()), points, recipe=config.recipe)
         require_same_search(out, identity, searched.checksums)
         begun = load_trials(out)

@@ -13,8 +13,8 @@ from gblend.data.run_data import RunData
 from gblend.errors import shorten
 from gblend.methods import RunSpec
 from gblend.methods.planning import default_methods
+from gblend.runs.leaks import FORMER_FILE
 from gblend.runs.run_files import OtherRunsError
-from gblend.runs.training_files import TRAINING_FILES
 from gblend.schemas.run import FIGURE_FILE, RUN_FILES, TABLE_FILE
 from gblend.storage.files import CLAIM, TEMPORARY, Store, delete, list_directory
 from gblend.storage.own_files import delete_own
@@ -51,7 +51,7 @@ def files_of_user(directory: str) -> list[str]:
     return [
         name
         for name in list_directory(directory)
-        if name not in {*RUN_FILES, TRAINING_FILES} and not name.startswith((TEMPORARY, CLAIM))
+        if name not in {*RUN_FILES, FORMER_FILE} and not name.startswith((TEMPORARY, CLAIM))
     ]
 
 

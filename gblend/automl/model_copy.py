@@ -1,7 +1,7 @@
 """The model of `auto`: a copy of the final run with its held-out score. Replaced models are kept."""
 
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -10,8 +10,9 @@ from gblend.automl.folds import UnseenClips
 from gblend.errors import shorten
 from gblend.results.model_score import ModelScore
 from gblend.runs.finished_runs import read_run
-from gblend.runs.training_files import TRAINING_FILES
-from gblend.schemas.run import CHECKPOINT_FILE, INPUTS_FILE, REPORT_FILE, RESULT_FILE, RUN_FILES
+from gblend.runs.leaks import seen_by
+from gblend.runs.seen_clips import write_seen
+from gblend.schemas.run import CHECKPOINT_FILE, INPUTS_FILE, REPORT_FILE, RESULT_FILE, RUN_FILES, SEEN_FILE
 from gblend.storage.documents import read_object, to_json, write_json
 from gblend.storage.files import Store, exists, list_directory
 
@@ -19,9 +20,9 @@ logger = logging.getLogger(__name__)
 
 
 def write_model(
-    root: str, unseen: UnseenClips, scores: Sequence[ModelScore], *, files: Mapping[str, str], masks_silence: bool
+    root: str, unseen: UnseenClips, scores: Sequence[ModelScore], *, masks_silence: bool
 ) -> tuple[ModelScore, ...]:
-    """Copy the final run with its training ``files``, and return its scores beside those of the former model."""
+    """Copy the final run, and return its scores beside those of the former model."""
     final, model = Store(f"{root}/{FINAL}"), Store(f"{root}/{MODEL}")
     inputs = read_object(f"{final.url}/{INPUTS_FILE}") | ({"masks_silence": True} if masks_silence else {})
     has_model = model.size(RESULT_FILE) is not None or files_of_user(model.url)  # Its copying may have been stopped.
@@ -34,10 +35,12 @@ def write_model(
     result["notes"] = [*map(str, scores)]  # The run's own are about its first fit, on a drawn split.
     if kept := _read(model, RESULT_FILE):  # It has the same weights, and open runs know it by this number.
         result["seconds"] = kept["seconds"]
-    documents = {TRAINING_FILES: dict(files), INPUTS_FILE: inputs, RESULT_FILE: result}  # The last marks the end.
+    documents = {INPUTS_FILE: inputs, RESULT_FILE: result}  # The last marks the end.
     for name, kind in list_directory(final.url).items():
         if kind == "file" and name in RUN_FILES - {*documents, REPORT_FILE}:
             model.write(name, final.read(name) or b"")
+    if final.size(SEEN_FILE) is None:  # An earlier release has trained it, and the model outlives its dataset.
+        write_seen(f"{model.url}/{SEEN_FILE}", seen_by(final.url))
     for name, values in documents.items():
         if _read(model, name) != values:  # Files that are the same stay untouched.
             write_json(f"{model.url}/{name}", values)

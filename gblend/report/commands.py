@@ -21,8 +21,7 @@ from gblend.recipes import RECIPES, UNTIL_LEARNED, small_cpu
 from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.run_files import ANNOTATIONS, ANNOTATIONS_FILE, PREDICT_BY
 from gblend.runs.same_work import CODE_KEYS
-from gblend.runs.source_clips import HOLDOUT_SETTINGS
-from gblend.runs.source_run import INHERITED
+from gblend.runs.source_run import HOLDOUT_SETTINGS, INHERITED
 from gblend.runs.starting_weights import WEIGHT_CHECKSUMS
 from gblend.runs.trained_network import stored_inputs
 from gblend.schedule import late_changes

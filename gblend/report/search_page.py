@@ -25,6 +25,7 @@ from gblend.scoring.head_metrics import metric_text
 from gblend.search.budget import planned_trials
 from gblend.search.final_comparison import EQUAL, UNSEARCHED
 from gblend.search.race import Race
+from gblend.search.search_file import LEAKS
 from gblend.search.trial_config import SEARCH_FILE
 from gblend.search.trial_files import RUN_DIRECTORY, load_trials
 from gblend.search.trial_results import Trial, pareto_trials, scored_split, search_notes
@@ -50,6 +51,7 @@ def write_search_report(directory: str, *, out: str, title: str = "") -> str:
     """Write the report of a search from its files, also while it runs, and return its path."""
     trials, config = load_trials(directory), read_object(f"{directory}/{SEARCH_FILE}")
     selection, notes = read_selection(directory, trials), search_notes(trials, planned_trials(directory))
+    notes += config.pop(LEAKS, ())
     best, about = selection and selection.winner, read_about(directory)
     final = compare_rows(final_runs(directory, best))
     if final is None:

@@ -15,5 +15,6 @@ and ``dataset_location.py`` recognize a run and its dataset.
 
 ``finished_runs.py`` reads the records of a run back, and ``trained_network.py`` its model. ``evaluation.py`` scores
 that with several views, for ``evaluation_files.py``. ``learning_check.py`` warns of a run that does not learn.
+``seen_clips.py`` records what a run has trained on, and ``leaks.py`` words the notes on it.
 ``average_trainer.py`` trains ``linear+equal``. `gblend.estimation` has the way of a loss weight.
 """

@@ -114,6 +114,16 @@ def is_dataset_of(run: str, settings: Mapping[str, Any], data: str) -> bool:
     return data == before.path or (_has_contents(data, before) and not _is_dataset(before.path))
 
 
+def is_copy_of_dataset(run: str, settings: Mapping[str, Any], data: str) -> bool:
+    """Whether a dataset is that of a run, or has the same contents in the modalities that both have."""
+    before, info = read_location(run, settings), read_dataset_info(data)
+    if before.path == data.rstrip("/"):
+        return True
+    shared = tuple(name for name in before.checksums if name in info.stored_modalities)
+    now = ShardFiles.by_checked_ranges(data).modality_checksums(info, shared)
+    return bool(now) and now.items() <= before.checksums.items()
+
+
 def _nearby(run: str, former: str) -> Iterator[str]:
     """Yield the ends of a former path below the directories above a run.
 

@@ -29,8 +29,10 @@ from gblend.errors import InputError
 from gblend.networks import distributed
 from gblend.networks.model import BlendModel
 from gblend.process.durations import PROGRESS_INTERVAL_S, Report, Timer
+from gblend.runs.dataset_location import is_dataset_of
 from gblend.runs.evaluation_files import SplitScores, clip_scores_path, read_evaluation
-from gblend.runs.finished_runs import FinishedRun, main_prediction
+from gblend.runs.finished_runs import FinishedRun, main_prediction, read_run
+from gblend.runs.leaks import own_leaks, seen_by, source_leaks
 from gblend.runs.run_scores import scores_of_first_worker
 from gblend.runs.trained_network import TrainedNetwork, load_trained
 from gblend.schemas import DatasetInfo, FeatureSpec
@@ -108,10 +110,6 @@ def open_evaluation(
         notes += (f"{len(muted)} {split} clips are muted videos, which count as videos without audio.",)
     if unlabelled := int((~opened.clips.labelled()).sum()):
         notes += (f"{unlabelled} of {len(opened.clips)} {split} clips have no label: they are predicted, not scored.",)
-    if split != "train" and (leak := trained.leak_note(data, info, opened.clips.clip_ids)):
-        notes += (leak,)
-    if split in trained.config.blend.refit_splits and trained.knows_clips_of(data, info):
-        notes += (f"The run was also trained on {split} (--blend.refit-on), so these scores are too high.",)
     notes += _embedding_notes(trained, info, views)
     notes += unknown_class_notes(tasks_by_key(info.tasks), inputs.by_key)
     for key, count in trained.result.untrained_classes.items():
@@ -129,6 +127,8 @@ def open_evaluation(
         memory=ClipMemory(files, info, None if loader is None else loader.memory_bytes),
         views=views,
     )
+    if split != "train":
+        notes += _leak_notes(trained, clips, info, data=data, split=split)
     if loader is not None:
         feed_from_loader({split: clips}, loader)
     return trained, SplitData(
@@ -140,6 +140,25 @@ def open_evaluation(
         left_out_ids=tuple(each for clips in opened.left_out if clips.reason != "unscored" for each in clips.clip_ids),
         annotations_file=info.annotations,
         notes=notes,
+    )
+
+
+def _leak_notes(
+    trained: TrainedNetwork, clips: StoredClipDataset, info: DatasetInfo, *, data: str, split: str
+) -> tuple[str, ...]:
+    """Count the clips that the run or its sources have trained on."""
+    settings = read_run(trained.directory).config
+    refitted_on = split if split in trained.config.blend.refit_splits else ""
+    has_same_splits = trained.annotations_file in ("", info.annotations) and is_dataset_of(
+        trained.directory, settings, data
+    )
+    may_know = bool(refitted_on) or not has_same_splits
+    if not (may_know or settings.get("init")):
+        return ()
+    own, *sources = seen_by(trained.directory, data=data)
+    return (
+        *(own_leaks(own, clips, refitted_on=refitted_on) if may_know else ()),
+        *source_leaks(sources, {split: clips}),
     )
 
 

@@ -26,11 +26,11 @@ from gblend.networks.prepare import prepare_for_training, require_audio_rate
 from gblend.runs.checkpoints import delete_checkpoints, require_workers, saved_by
 from gblend.runs.dataset_location import DatasetLocation, read_location, write_location
 from gblend.runs.divergence import can_try_again
+from gblend.runs.leaks import seen_by, training_leaks
 from gblend.runs.loggers import require_packages
 from gblend.runs.memory_count import MEASURED_CLIPS, empty_inputs
 from gblend.runs.progress import branch_epochs, network_epochs
 from gblend.runs.run_files import finished_run, identifying_settings, join_refusals, run_settings, settings_to_keep
-from gblend.runs.source_clips import leak_notes
 from gblend.runs.source_run import describe_start, start_model
 from gblend.schemas.run import CONFIG_FILE, RESULT_FILE, STATE_DIRECTORY
 from gblend.storage.documents import read_object
@@ -82,6 +82,8 @@ class Plan:
     """Splits that the runs can be scored on."""
     notes: tuple[str, ...] = ()
     """What users should know about the clips (`gblend.data.run_data.RunData.notes`)."""
+    leaks: tuple[str, ...] = ()
+    """Those of the notes that count clips that a source run has trained on."""
     start: str = ""
     """A line on what its runs take from ``config.init``."""
     label: str = ""
@@ -178,6 +180,7 @@ def make_plan(
         test=test,
         splits=tuple(loaded.splits),
         notes=(*loaded.notes, *leaks),
+        leaks=tuple(leaks),
         start=start,
     )
 
@@ -252,9 +255,9 @@ def _with_workers_so_far(compute: ComputeConfig, runs: Sequence[PlannedRun]) -> 
 def _describe_source(loaded: RunData, config: TrainConfig, data: str) -> tuple[str, list[str]]:
     """Return `Plan.start`, and notes on the clips that the source run has trained on."""
     start = start_model(loaded, config, seed=0)
-    assert start.source is not None
     assert loaded.inputs is not None
-    return describe_start(start, config, loaded.inputs.with_encoders(data)), leak_notes(start.source, loaded, data)
+    leaks = training_leaks(seen_by(config.init, data=data), loaded)
+    return describe_start(start, config, loaded.inputs.with_encoders(data)), leaks
 
 
 def _check_transforms(loaded: RunData, config: TrainConfig) -> None:

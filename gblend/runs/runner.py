@@ -42,6 +42,7 @@ from gblend.runs.divergence import (
 )
 from gblend.runs.environment import describe_environments
 from gblend.runs.gpu_memory import using_gpu_memory
+from gblend.runs.leaks import seen_by
 from gblend.runs.loggers import open_log
 from gblend.runs.make_learner import make_learner
 from gblend.runs.progress import ProgressReporter, with_label
@@ -50,6 +51,7 @@ from gblend.runs.run_files import finished_run, identifying_settings, read_resul
 from gblend.runs.run_scores import RunScores, join_runs, score_run
 from gblend.runs.run_state import read_records
 from gblend.runs.saver import RunSaver
+from gblend.runs.seen_clips import seen_in_training, write_seen
 from gblend.runs.step_log import StepLog
 from gblend.runs.trainer import Trainer
 from gblend.runs.upgrades import state_to_resume
@@ -64,6 +66,7 @@ from gblend.schemas.run import (
     OUTPUTS_FILE,
     REFIT_FILE,
     RESULT_FILE,
+    SEEN_FILE,
     STATE_DIRECTORY,
     RunResult,
     run_result,
@@ -185,6 +188,9 @@ class Runner:
                 result = replace(result, notes=(*result.notes, note))
             if trainer is not None and not trainer.has_failed:
                 delete_checkpoints(f"{directory}/{FINITE_DIRECTORY}")
+            if trainer is not None:
+                sources = seen_by(self.config.init, data=self.data_path) if self.config.init else []
+                write_seen(f"{directory}/{SEEN_FILE}", [seen_in_training(self.data, self._refitted(spec)), *sources])
             _write_run(directory, self.data, scores, trainer, result)
             text = json.dumps(asdict(result))
         checkpoints.delete()

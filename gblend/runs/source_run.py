@@ -24,6 +24,9 @@ OF_TRAINING = names_with(TrainConfig, Role.AUGMENTATION | Role.FINE_TUNING | Rol
 INHERITED = [name for name in names_with(TrainConfig, Role.NETWORK) if name not in OF_TRAINING]
 """The settings that a source run brings: its architecture and its inputs."""
 
+HOLDOUT_SETTINGS = names_with(TrainConfig, Role.HOLDOUT)
+"""Those that it also brings on its own dataset, so that the holdout set stays."""
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Start:

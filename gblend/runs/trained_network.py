@@ -4,8 +4,7 @@
 ``inputs.json`` its inputs and classes, and ``result.json`` what was chosen on V: the best head and the stack's weights.
 """
 
-import itertools
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -13,7 +12,7 @@ import torch
 
 from gblend.config import TrainConfig
 from gblend.config.settings import with_settings
-from gblend.data.annotations import fold_of_run, read_annotations
+from gblend.data.annotations import fold_of_run
 from gblend.data.clip_index import resolve_modalities
 from gblend.data.inputs import window_spec
 from gblend.data.run_dataset_info import RunDatasetInfo
@@ -28,9 +27,8 @@ from gblend.runs.run_files import ANNOTATIONS_FILE
 from gblend.schemas import DatasetInfo, FeatureSpec
 from gblend.schemas.heads import FUSED
 from gblend.schemas.run import CHECKPOINT_FILE, CONFIG_FILE, HOLDOUT_FILE, INPUTS_FILE, REFIT_FILE, RunResult
-from gblend.schemas.task import decode_tasks
 from gblend.scoring.predictors import Choice, choice_of
-from gblend.storage.dataset_files import read_annotations_table, read_dataset_info
+from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import read_json, read_object
 from gblend.storage.files import exists
 
@@ -72,33 +70,6 @@ class TrainedNetwork:
     def fold_on(self, data: str, info: DatasetInfo) -> str:
         """Return the fold that decides the splits of a dataset for this run; empty if none does."""
         return fold_of_run(data, info, self.result.fold, self.heldout_ids) if self.result.fold else ""
-
-    def knows_clips_of(self, data: str, info: DatasetInfo) -> bool:
-        """Return whether a dataset has clips of the one that the run was trained on."""
-        return not {*(self.heldout_ids or ())}.isdisjoint(read_annotations(data, info)["clip_id"].to_pylist())
-
-    def leak_note(self, data: str, info: DatasetInfo, clip_ids: Sequence[str]) -> str:
-        """Describe how many clips of a split were in train when the run was trained; empty if none was."""
-        file, folder = self.annotations_file, data.rstrip("/")
-        if not (file and info.annotations) or file == info.annotations:
-            return ""
-        if not exists(f"{folder}/{file}"):
-            if not self.knows_clips_of(data, info):
-                return ""  # The run was trained on other clips.
-            return (
-                "The annotations that the run was trained on are gone, so some of these clips may have been in train "
-                "then; train again, with another --out, to be sure."
-            )
-        tasks = decode_tasks(read_annotations_table(data, file).schema.metadata, what=file)
-        then = read_annotations(data, replace(info, annotations=file, tasks=tasks), self.result.fold)
-        was_train = (split == "train" for split in then["split"].to_pylist())
-        known = len({*itertools.compress(then["clip_id"].to_pylist(), was_train)}.intersection(clip_ids))
-        if not known:
-            return ""
-        return (
-            f"{known} of these {len(clip_ids)} clips were in train when the run was trained, so its scores are too "
-            "high; train again, with another --out."
-        )
 
     @property
     def spec(self) -> FeatureSpec:

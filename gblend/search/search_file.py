@@ -19,7 +19,10 @@ from gblend.search.upgrades import upgrade_search
 from gblend.storage.documents import read_object, write_json
 from gblend.storage.files import exists
 
-NOT_CHOSEN = ("starts_from_recipe", "scales_paper_schedule")
+LEAKS = "leaks"
+"""Key of the notes on clips that a source run has trained on, if there are any."""
+
+NOT_CHOSEN = ("starts_from_recipe", "scales_paper_schedule", LEAKS)
 """Entries of ``search.json`` that no flag sets."""
 
 

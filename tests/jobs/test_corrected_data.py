@@ -138,12 +138,15 @@ def test_clips_that_were_training_clips_are_counted(corrected, capsys):
     assert "14 of these 20 clips were in train when the run was trained" in capsys.readouterr().err
 
 
-def test_without_the_former_annotations_nobody_knows_what_was_in_train(corrected, tmp_path, capsys):
+def test_only_a_run_of_an_earlier_release_needs_the_former_annotations_to_count_them(corrected, tmp_path, capsys):
     data = shutil.copytree(corrected[0], tmp_path / "data")
     former = read_json(f"{corrected[1]}/config.json")["annotations_file"]
     (data / former).unlink()
     assert main(["evaluate", "--run", corrected[1], "--data", str(data), "--split", "test"]) == 0
-    assert "The annotations that the run was trained on are gone" in capsys.readouterr().err
+    assert "14 of these 20 clips were in train" in capsys.readouterr().err
+    run = shutil.copytree(corrected[1], tmp_path / "run", ignore=shutil.ignore_patterns("seen_clips.parquet"))
+    assert main(["evaluate", "--run", str(run), "--data", str(data), "--split", "test"]) == 0
+    assert "annotations that the run was trained on are gone" in capsys.readouterr().err
 
 
 def test_a_finished_run_predictions_by_the_predictor_that_was_asked_for_last(corrected):

@@ -1,0 +1,106 @@
+"""Every score says whether the model or one of its sources has trained on its clips."""
+
+import json
+import shutil
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+import gblend as gb
+from benchmarks.shared.media import write_two_classes
+from gblend.runs.seen_clips import read_seen, seen_files, write_seen
+from gblend.schemas import RgbSpec
+from tests.support.feature_tables import CLASSES, SPLITS, noisy_vectors
+from tests.support.local_search import train_trials_here
+
+pytestmark = pytest.mark.in_process
+
+SHORT = gb.recipes.features().with_settings({"epochs": 1, "min_epoch_steps": 0, "model.tensor_width": 8})
+
+
+@pytest.fixture(autouse=True)
+def here(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def table(out, *, seed, splits=SPLITS, **others):
+    vectors = {name: noisy_vectors(8, seed=seed + ord(name)) for name in "ab"}
+    return gb.Dataset.from_arrays(vectors | others, CLASSES, splits=splits, out=out)
+
+
+def words(path):
+    return " ".join(Path(path).read_text().split())
+
+
+@pytest.mark.report
+@pytest.mark.guarantee("honest-scores")
+def test_a_leak_of_the_source_of_a_source_is_stated_with_every_score(monkeypatch):
+    gb.fit(table("old", seed=0), SHORT, out="first")
+    gb.fit(table("other", seed=10), SHORT, init="first", out="second")
+    data = table("new", seed=0, splits=SPLITS[::-1])  # Its val and test are the first run's train.
+    for gone in ("old", "other", "first"):
+        shutil.rmtree(gone)
+    train_trials_here(monkeypatch)
+    run = gb.fit(data, SHORT, init="second", out="third")
+    comparison = gb.compare(data, SHORT, init="second", methods=["equal"], seeds=[0], out="comparison")
+    search = gb.tune(data, SHORT, init="second", space="schedules", num_samples=1, final_seeds=[1], out="search")
+    shutil.rmtree("second")
+    places = {
+        "result": words("third/result.json"),
+        "evaluation": words(run.evaluate(split="test").path),
+        "comparison": " ".join(comparison.to_text().split()),
+        "table": words("comparison/table.json"),
+        "search": " ".join(search.to_text().split()),
+        "search as JSON": json.dumps(search.to_json()),
+        **{f"report of {out}": words(f"{out}/report.html") for out in ("third", "comparison", "search")},
+    }
+    for place, text in places.items():
+        assert "first has trained on " in text, place
+        assert "60 of the 60 test clips" in text, place
+        assert "second has trained on" not in text, place
+
+
+def test_arrays_are_known_by_their_values_and_not_by_row_numbers_or_categories():
+    category = np.eye(3)[CLASSES]
+    run = gb.fit(table("data", seed=0, c=category), SHORT.with_settings({"blend.holdout_share": 0.2}), out="run")
+    unrelated = table("unrelated", seed=10, splits=SPLITS[::-1], c=category)
+    assert not run.evaluate(unrelated, split="test").to_json()["notes"]
+    (note,) = run.evaluate(table("turned", seed=0, splits=SPLITS[::-1], c=category), split="test").to_json()["notes"]
+    assert note.startswith("60 of these 60 clips were in train")
+    categories = gb.Dataset.from_arrays({"c": category}, CLASSES, splits=SPLITS[::-1], out="categories")
+    gb.fit(categories, SHORT, init=run, out="tuned")
+    assert "trained on" not in words("tuned/result.json")
+
+
+def test_a_source_of_an_earlier_release_is_checked_by_its_dataset_or_called_unknown():
+    gb.fit(table("old", seed=0), SHORT, out="source")
+    Path("source/seen_clips.parquet").unlink()
+    gb.fit(table("new", seed=0, splits=SPLITS[::-1]), SHORT, init="source", out="checked")
+    assert "60 of the 60 test clips" in words("checked/result.json")
+    shutil.rmtree("old")
+    run = gb.fit(table("other", seed=10), SHORT, init="source", out="unchecked")
+    assert "source may have trained on" in words(run.evaluate(split="test").path)
+
+
+def test_files_that_only_the_source_has_trained_on_are_marked():
+    write_two_classes(Path("videos"))
+    stored = {"modalities": ["rgb"], "rgb": RgbSpec(fps=8, short_side_px=32)}
+    config = gb.recipes.demo().with_settings({"epochs": 1, "input.frames": 2})
+    gb.fit(gb.preprocess(gb.Manifest.from_folder("videos"), out="old", **stored), config, out="source")
+    shutil.copytree("videos/test", "others")
+    run = gb.fit(
+        gb.preprocess(gb.Manifest.from_folder("others"), out="new", **stored), config, init="source", out="run"
+    )
+    shutil.rmtree("old")
+    evaluation = run.evaluate("videos/train", views=1)
+    assert all(evaluation.clips["trained_on"].to_pylist())
+    assert "the training of its source run" in " ".join(str(evaluation).split())
+
+
+def test_a_file_takes_about_ten_bytes():
+    files = {f"class/{at}.mp4": f"{at:016x}" for at in range(50_000)}
+    write_seen("seen.parquet", [seen_files(files)])
+    assert Path("seen.parquet").stat().st_size < 12 * len(files)
+    (seen,) = read_seen("seen.parquet")
+    assert seen.match_files({"copy": f"{7:016x}", "class/7.mp4": "f" * 16}) == ({"copy"}, set())
