@@ -6,7 +6,7 @@ A setting has the value of the last of these origins that gives it one:
     2  the dataset              batch size and modalities of ``features``, and whether all clips train
     3  the hardware             precision, micro-batches and BatchNorm, with ``gpus``
     4  work that has begun      what 1 to 3 gave when it began
-    5  the source run           architecture and inputs, with ``init``; the pooling, with ``model.visual_weights``
+    5  the source run           architecture and windows, with ``init``; the pooling, with ``model.visual_weights``
     6  a custom recipe
     7  the schedule
     8  the user                 flags, or changes of a configuration in Python
@@ -96,7 +96,7 @@ def resolve_settings(
     traced = traced.set({Origin.USER: {"init": path_text(init)}}) if init else traced
     traced = with_pooling_of_weights(traced, begun)
     if traced.config.init:
-        traced = with_source_run(traced, begun, info, data, has_folds=bool(fold_column))
+        traced = with_source_run(traced, begun, info, data, out=out, has_folds=bool(fold_column))
     elif not begun or APPLIES_TO in begun:  # Work without this setting trains such encoders whole.
         traced = with_weight_files(traced)
     if begun:

@@ -4,10 +4,13 @@ import logging
 from dataclasses import replace
 from typing import Any
 
+from gblend.config import InputConfig, TrainConfig
 from gblend.config.model_config import FINE_TUNING, POOLING
 from gblend.config.origins import Origin, TracedConfig
 from gblend.config.settings import flatten_settings, nest_settings, setting_of, with_defaults
+from gblend.config.versions import VERSION_KEY
 from gblend.data.clip_index import resolve_modalities
+from gblend.data.embedding_source import read_embedding_sources
 from gblend.errors import InputError
 from gblend.methods import find_method
 from gblend.methods.own_settings import TRAIN_ON
@@ -15,11 +18,13 @@ from gblend.networks.pretrained import trained_pooling
 from gblend.recipes import features
 from gblend.results.run_notes import require_useful
 from gblend.runs.dataset_location import is_copy_of_dataset
-from gblend.runs.finished_runs import read_run
-from gblend.runs.source_run import APPLIES_TO, HOLDOUT_SETTINGS, INHERITED
-from gblend.runs.trained_network import network_config
+from gblend.runs.finished_runs import FinishedRun, read_run
+from gblend.runs.source_copy import find_source_copy
+from gblend.runs.source_run import APPLIES_TO, FORMERLY_INHERITED, HOLDOUT_SETTINGS, INHERITED, STANDARDIZED
+from gblend.runs.trained_network import network_config, stored_inputs
 from gblend.schemas import DatasetInfo
 from gblend.schemas.features import STORED_MODALITIES
+from gblend.schemas.heads import FUSED, branches_of
 from gblend.search.trial_config import is_search
 from gblend.search.winner import winner_directory
 from gblend.storage.paths import absolute
@@ -30,17 +35,18 @@ OTHER_ENCODERS = "model.encoders.other"
 
 
 def with_source_run(
-    traced: TracedConfig, begun: dict[str, Any], info: DatasetInfo, data: str, *, has_folds: bool
+    traced: TracedConfig, begun: dict[str, Any], info: DatasetInfo, data: str, *, out: str, has_folds: bool
 ) -> TracedConfig:
     """Fill in the architecture and the inputs of the source run, and on its dataset what keeps its holdout set."""
     path = absolute(traced.config.init)
     try:
         run = read_run(winner_directory(path) if is_search(path) else path)
-    except (InputError, FileNotFoundError):
+    except (InputError, OSError):
         if not f"{begun.get('init')}/".startswith(f"{path}/"):
             raise
-        # Finished work outlives its source.
-        path, stored, keeps_holdout = begun["init"], with_defaults(nest_settings(begun)), True
+        # Finished work outlives its source, and a stopped run or comparison has a copy.
+        run, path = None, find_source_copy(out) or begun["init"]
+        stored, keeps_holdout = with_defaults(nest_settings(begun)), True
         source = network_config(stored)
     else:
         require_useful(run)
@@ -48,6 +54,10 @@ def with_source_run(
         stored, keeps_holdout = with_defaults(run.config), is_copy_of_dataset(path, run.config, data)
         source = find_method(run.result.method).configure(network_config(stored))
     settings = {name: setting_of(source, name) for name in INHERITED}
+    if begun and begun[VERSION_KEY] < 5:
+        settings |= {name: setting_of(source, name) for name in FORMERLY_INHERITED}
+    else:
+        settings |= _scaled_augmentation(traced, source.input)
     if traced.config.model.encoders.applies_to == "auto":
         traced = traced.set({Origin.SOURCE: {APPLIES_TO: "loaded"}})
     if keeps_holdout:
@@ -63,7 +73,43 @@ def with_source_run(
     settings[OTHER_ENCODERS] = {name: code for name, code in settings[OTHER_ENCODERS].items() if name in modalities}
     if not {"rgb", "flow"} & {*modalities} & {*source.model.encoders.pretrained()}:
         del settings["model.encoders.size_px"]
-    return traced.set({traced.origin("init"): {"init": path}}).fill(settings, Origin.SOURCE)
+    traced = traced.set({traced.origin("init"): {"init": path}}).fill(settings, Origin.SOURCE)
+    kept = (
+        begun.get(STANDARDIZED, ()) if begun or run is None else _loaded_columns(run, source, traced.config, info, data)
+    )
+    return traced.set({Origin.SOURCE: {STANDARDIZED: [name for name in kept if name in modalities]}})
+
+
+def _scaled_augmentation(traced: TracedConfig, source: InputConfig) -> dict[str, Any]:
+    """Return the recipe's augmentation that is in pixels or frames, in proportion to the windows of the source."""
+    recipe, scaled = traced.config.input, dict[str, Any]()
+    if recipe.jitter_px and traced.is_open("input.crop_px"):
+        scaled["input.jitter_px"] = [round(side * source.crop_px / recipe.crop_px) for side in recipe.jitter_px]
+    count, width = recipe.time_masks
+    if count and traced.is_open("input.mel_frames"):
+        scaled["input.time_masks"] = count, max(1, round(width * source.mel_frames / recipe.mel_frames))
+    return scaled
+
+
+def _loaded_columns(
+    run: FinishedRun, source: TrainConfig, config: TrainConfig, info: DatasetInfo, data: str
+) -> list[str]:
+    """Return the added modalities whose encoder in the source is of the same kind, and for the same features."""
+    inputs, branches = stored_inputs(run.directory), branches_of(run.result.heads)
+    if inputs is None:
+        return []
+    embedded = read_embedding_sources(data, info) if inputs.encoders else {}
+
+    def is_loaded(name: str) -> bool:
+        then, now = inputs.columns[name], info.columns[name]
+        old, new = (
+            each.encoders.other.get(name) or (each.tensor_encoder, each.tensor_width)
+            for each in (source.model, config.model)
+        )
+        is_other = name in embedded and name in inputs.encoders and not embedded[name].is_same(inputs.encoders[name])
+        return old == new and not is_other and (then.channels, len(then.shape)) == (now.channels, len(now.shape))
+
+    return [name for name in inputs.columns if name in info.columns and {name, FUSED} & {*branches} and is_loaded(name)]
 
 
 def with_pooling_of_weights(traced: TracedConfig, begun: dict[str, Any]) -> TracedConfig:

@@ -37,6 +37,7 @@ from gblend.results.text_format import join_words
 from gblend.runs.finished_runs import keep_choices, read_run, run_names
 from gblend.runs.plan import Plan, make_plan
 from gblend.runs.run_files import join_refusals
+from gblend.runs.source_copy import keeping_source
 from gblend.schemas.checks import require
 from gblend.schemas.run import CONFIG_FILE, REPORT_FILE
 from gblend.search.trial_config import TrialConfig
@@ -119,10 +120,11 @@ def fit(
 
 
 def _train(plans: Sequence[Plan], compute: ComputeConfig, out: str) -> None:
-    if any(plan.pending for plan in plans):
+    if is_pending := any(plan.pending for plan in plans):
         import_figures()
         compute = with_gpu_resources(compute, plans[0].config)
-    train_plans(plans, compute, storage=out)
+    with keeping_source(plans[0].config.init if is_pending else "", out=out, data=plans[0].data):
+        train_plans(plans, compute, storage=out)
 
 
 def _default_method(data: str, out: str, config: TrainConfig, schedule: TrialConfig | None) -> str:

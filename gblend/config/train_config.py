@@ -48,11 +48,11 @@ class InputConfig:
     That is a random one in training, with a crop of its own if crops are ``resized``, and else the central one."""
     scale_px: int | None = None
     """Resize frames to this length of the short side before cropping. None keeps the stored size."""
-    jitter_px: tuple[int, ...] = ()
+    jitter_px: tuple[int, ...] = field(default=(), metadata=roles(Role.AUGMENTATION))
     """Resize the short side of training windows to one of these lengths, at random. Empty uses ``scale_px``."""
     crop_px: int = 40
     """Side of the square crop. It is at a random place in training and central in measurements."""
-    crop: Literal["square", "resized"] = field(default="square", metadata=roles(Role.LATER))
+    crop: Literal["square", "resized"] = field(default="square", metadata=roles(Role.LATER | Role.AUGMENTATION))
     """Crop in training. ``resized`` is torchvision's RandomResizedCrop: 8 to 100 % of the frame's area."""
     mel_frames: int = 100
     """Number of log-mel frames in a window."""
@@ -60,11 +60,11 @@ class InputConfig:
     """``stretch`` resizes the log-mel of the visual window to ``mel_frames``, as in the authors' code.
     ``exact`` takes ``mel_frames`` stored frames from the start of the window.
     ``clip`` takes them from the start of the clip, and repeats the audio of a shorter one."""
-    flip: Literal["none", "horizontal"] = "none"
+    flip: Literal["none", "horizontal"] = field(default="none", metadata=roles(Role.AUGMENTATION))
     """``horizontal`` mirrors half of the training windows. Do not use it if classes depend on left and right."""
-    time_masks: tuple[int, int] = (0, 0)
+    time_masks: tuple[int, int] = field(default=(0, 0), metadata=roles(Role.AUGMENTATION))
     """Hide spans of log-mel frames in training windows: the number of spans and their largest width in frames."""
-    band_masks: tuple[int, int] = (0, 0)
+    band_masks: tuple[int, int] = field(default=(0, 0), metadata=roles(Role.AUGMENTATION))
     """Hide spans of mel bands in training windows: the number of spans and their largest width in bands."""
     transforms: TransformsConfig = field(
         default_factory=TransformsConfig, metadata=roles(Role.LATER | Role.AUGMENTATION)
@@ -215,8 +215,13 @@ class TrainConfig:
     base_recipe: LiteralString = field(default="", metadata=roles(Role.SHARED | Role.NO_IDENTITY))
     """The built-in recipe that they were made from, if any. It tells which of them the user has changed."""
     init: str = field(default="", metadata=roles(Role.LATER | Role.SHARED | Role.WEIGHTS))
-    """A finished run or search to start from. It brings its architecture, its input settings, and all parameters that
-    fit. ``model.encoders.trained`` says how much of its encoders is trained."""
+    """A finished run or search to start from. It brings its architecture, the size of its windows, and all parameters
+    that fit, but no augmentation. ``model.encoders.trained`` says how much of its encoders is trained."""
+    standardized_by_source: tuple[LiteralString, ...] = field(
+        default=(), metadata=roles(Role.LATER | Role.SHARED | Role.NOT_INHERITED)
+    )
+    """Added modalities that keep the mean and the deviation of ``init``, because their encoders are loaded from it.
+    They follow from the source run."""
     modalities: tuple[str, ...] = field(default=(), metadata=roles(Role.CLIPS | Role.HOLDOUT))
     """Modalities of the model: rgb, flow, logmel, waveform or your own columns.
     Empty uses all modalities of the dataset but waveform, which needs ``model.encoders.waveform``."""

@@ -6,7 +6,8 @@
     2   0.2.0: the recipe ``features`` has other models, and V has a limit
     3   the loss of a multi-label task is a sum over classes
     4   ``ogm-ge`` and ``mmpareto`` follow their authors' code, and ``train`` defaults to ``equal``
-    5   ``paper-r3d50`` pools after the stem of its visual encoders
+    5   ``paper-r3d50`` pools after the stem of its visual encoders, and ``init`` brings no augmentation;
+        ``blend.encoder_rates`` also applies above the fusion ``mid``
 
 When a default changes what is trained, raise `VERSION` and add the former value to `former_defaults`.
 """

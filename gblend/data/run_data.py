@@ -20,9 +20,12 @@ from gblend.data.shared_loader import LoaderSettings, feed_from_loader
 from gblend.data.split import count_classes
 from gblend.data.stored_clip_dataset import StoredClipDataset, WindowDataset
 from gblend.errors import InputError
-from gblend.schemas import FeatureSpec, Task
+from gblend.schemas import FeatureSpec, Task, TensorSpec
 from gblend.schemas.heads import tasks_by_key
+from gblend.schemas.run import INPUTS_FILE
 from gblend.storage.dataset_files import read_dataset_info
+from gblend.storage.documents import read_object
+from gblend.storage.files import exists
 from gblend.storage.shard_files import ShardFiles
 
 HOLDOUT_SPLIT = "holdout"
@@ -113,7 +116,8 @@ def load_run_data(data: str, config: TrainConfig, feeding: LoaderSettings | None
     reader = ClipReader(files, info, modalities)
     memory = ClipMemory(files, info, None if feeding is None else feeding.memory_bytes)
     clips = open_run_clips(reader, memory, info, config, shards=shards)
-    inputs = RunDatasetInfo.of(replace(info, columns={**info.columns, **clips.columns}), modalities)
+    columns = _with_source_statistics({**info.columns, **clips.columns}, config)
+    inputs = RunDatasetInfo.of(replace(info, columns=columns), modalities)
     datasets = {
         name: StoredClipDataset(
             index,
@@ -152,6 +156,17 @@ def load_run_data(data: str, config: TrainConfig, feeding: LoaderSettings | None
         sampling_weights=balanced_weights(train.labels, inputs.by_key) if config.sampling == "balanced" else None,
         inputs=inputs,
     )
+
+
+def _with_source_statistics(columns: dict[str, TensorSpec], config: TrainConfig) -> dict[str, TensorSpec]:
+    """Standardize the inputs of loaded encoders as in their training."""
+    if not (config.init and config.standardized_by_source):
+        return columns
+    if not exists(path := f"{config.init}/{INPUTS_FILE}"):
+        raise InputError(f"{path} is missing, which has the standardization of the features; restore the source run")
+    source = RunDatasetInfo.from_json(read_object(path), what=path).columns
+    names = [name for name in config.standardized_by_source if name in columns]
+    return columns | {name: replace(columns[name], mean=source[name].mean, sd=source[name].sd) for name in names}
 
 
 def join_clips(parts: Sequence[WindowDataset]) -> StoredClipDataset:

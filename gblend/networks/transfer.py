@@ -64,7 +64,10 @@ def copy_fitting(module: nn.Module, source: nn.Module) -> float:
     """Copy the layers with the same names and shapes, and return their fraction of the layers of the larger module."""
     new, old = _layers(module), _layers(source)
     fitting = [name for name in new if _shapes(new[name]) == _shapes(old.get(name, {}))]
-    module.load_state_dict({key: values for name in fitting for key, values in old[name].items()}, strict=False)
+    state = module.state_dict()  # Unlike a plain dictionary, it has the versions of PyTorch's modules.
+    state.clear()
+    state.update({key: values for name in fitting for key, values in old[name].items()})
+    module.load_state_dict(state, strict=False)
     return len(fitting) / max(len(new), len(old)) if new or old else 1.0
 
 

@@ -21,7 +21,7 @@ from gblend.recipes import RECIPES, UNTIL_LEARNED, small_cpu
 from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.run_files import ANNOTATIONS, ANNOTATIONS_FILE, PREDICT_BY
 from gblend.runs.same_work import CODE_KEYS
-from gblend.runs.source_run import HOLDOUT_SETTINGS, INHERITED
+from gblend.runs.source_run import HOLDOUT_SETTINGS, INHERITED, STANDARDIZED
 from gblend.runs.starting_weights import WEIGHT_CHECKSUMS
 from gblend.runs.trained_network import stored_inputs
 from gblend.schedule import late_changes
@@ -45,8 +45,9 @@ ABOUT_THE_RUN = (
     *CODE_KEYS,
     WEIGHT_CHECKSUMS,
     VERSION_KEY,
+    STANDARDIZED,
 )
-"""Keys of ``config.json`` that are no settings of `TrainConfig`."""
+"""Keys of ``config.json`` that no flag sets."""
 
 
 def train_commands(runs: Sequence[FinishedRun]) -> list[str]:

@@ -130,7 +130,10 @@ def make_plan(
     for setting, name in (*(("method", name) for name in methods), *config.custom_code().items()):
         if not compute.in_process:
             require_importable(name, setting=setting, remedy=f"{MOVE_TO_MODULE}, or set ComputeConfig(in_process=True)")
-    loaded = load_run_data(data, config, LoaderSettings(memory_bytes=compute.memory_bytes))
+    # Finished runs outlive their source, and no check depends on its statistics.
+    loaded = load_run_data(
+        data, replace(config, standardized_by_source=()), LoaderSettings(memory_bytes=compute.memory_bytes)
+    )
     configs = {name: with_own_settings(name, config) for name in methods}
     if any(each.patience for each in configs.values()) and "val" not in loaded.splits:
         raise InputError(

@@ -14,7 +14,7 @@ from gblend.errors import InputError
 from gblend.methods import RunSpec
 from gblend.runs.dataset_location import DatasetLocation, describe_other_dataset, warn_of_replaced_contents
 from gblend.runs.same_work import CODE, code_checksums, work_changes
-from gblend.runs.starting_weights import describe_weights
+from gblend.runs.starting_weights import describe_weights, source_path
 from gblend.schemas.run import CONFIG_FILE, RESULT_FILE, RunResult, run_result
 from gblend.scoring.compared_by import as_compared
 from gblend.storage.documents import read_object
@@ -47,6 +47,7 @@ def run_settings(spec: RunSpec, config: TrainConfig, data: RunData, data_path: s
     return {
         **config.to_json(),
         VERSION_KEY: VERSION,
+        "init": source_path(config.init),
         "method": spec.method,
         "seed": spec.seed,
         "data": data_path,

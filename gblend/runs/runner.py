@@ -165,6 +165,8 @@ class Runner:
             Store(directory).clear_unfinished("")
             write_location(directory, DatasetLocation(path=self.data_path, checksums=self.data.checksums))
             write_json(f"{directory}/{CONFIG_FILE}", settings)
+        # The source may be gone when the training ends.
+        sources = seen_by(self.config.init, data=self.data_path) if self.config.init and distributed.rank() == 0 else []
         trainer, metric = None, chosen_metric(settings)
         method = find_method(spec.method)
         if method.is_ensemble:
@@ -189,7 +191,6 @@ class Runner:
             if trainer is not None and not trainer.has_failed:
                 delete_checkpoints(f"{directory}/{FINITE_DIRECTORY}")
             if trainer is not None:
-                sources = seen_by(self.config.init, data=self.data_path) if self.config.init else []
                 write_seen(f"{directory}/{SEEN_FILE}", [seen_in_training(self.data, self._refitted(spec)), *sources])
             _write_run(directory, self.data, scores, trainer, result)
             text = json.dumps(asdict(result))

@@ -4,7 +4,7 @@ from dataclasses import dataclass, replace
 
 from gblend.config import TrainConfig
 from gblend.config.roles import Role, names_with
-from gblend.config.settings import setting_differences
+from gblend.config.settings import setting_differences, setting_of
 from gblend.data.run_data import RunData
 from gblend.data.run_dataset_info import RunDatasetInfo
 from gblend.errors import InputError
@@ -17,12 +17,15 @@ from gblend.schemas.features import STORED_MODALITIES
 from gblend.schemas.heads import FUSED
 from gblend.training.feature_pass import start_at_class_frequencies
 
-APPLIES_TO = "model.encoders.applies_to"
+APPLIES_TO, STANDARDIZED = "model.encoders.applies_to", "standardized_by_source"
 
 OF_TRAINING = names_with(TrainConfig, Role.AUGMENTATION | Role.FINE_TUNING | Role.WEIGHTS | Role.NOT_INHERITED)
 
 INHERITED = [name for name in names_with(TrainConfig, Role.NETWORK) if name not in OF_TRAINING]
 """The settings that a source run brings: its architecture and its inputs."""
+
+FORMERLY_INHERITED = ("input.jitter_px", "input.crop", "input.flip", "input.time_masks", "input.band_masks")
+"""The augmentation that it brought up to 0.6.0."""
 
 HOLDOUT_SETTINGS = names_with(TrainConfig, Role.HOLDOUT)
 """Those that it also brings on its own dataset, so that the holdout set stays."""
@@ -84,8 +87,10 @@ def describe_start(start: Start, config: TrainConfig, inputs: RunDatasetInfo) ->
         "encoders": [*loaded.encoders, *(f"{name} (some layers)" for name in loaded.partial_encoders)],
         "heads": heads,
     }
+    pretrained = {*encoders.pretrained(), *config.model.with_weight_file(model.modalities)}
+    elsewhere = [name for name in model.modalities if name in pretrained and name not in taken]
     new = {
-        "encoders": [name for name in model.modalities if name not in taken],
+        "encoders": [name for name in model.modalities if name not in (*taken, *elsewhere)],
         "heads": [name for name in branches if name not in heads],
         "classes": [f"{classes - known} of {classes}"] * (known < classes),
     }
@@ -94,6 +99,12 @@ def describe_start(start: Start, config: TrainConfig, inputs: RunDatasetInfo) ->
         return " and ".join(f"{kind} ({', '.join(names)})" for kind, names in parts.items() if names) or "nothing"
 
     parts = [f"loaded {listed(old)}", f"new: {listed(new)}"]
+    parts += [f"from other weights: {listed({'encoders': elsewhere})}"] * bool(elsewhere)
+    then, now = (
+        {name: setting_of(each, name) for name in FORMERLY_INHERITED} for each in (start.source.config, config)
+    )
+    if augmentation := setting_differences(then, now):
+        parts.append(f"augmentation differs ({'; '.join(augmentation)})")
     if isinstance(start.source.model.fusion, BothLogits):
         parts.append("its regression and its temperature are left out")
     if start.source.model.experts:

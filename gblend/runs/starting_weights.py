@@ -11,6 +11,8 @@ from gblend.config.roles import Role, names_with
 from gblend.networks.backbones.hub import WEIGHTS, hub_model, local_folder
 from gblend.networks.pretrained import readable_path
 from gblend.schemas.features import fingerprint_of
+from gblend.schemas.run import STATE_DIRECTORY
+from gblend.storage.documents import read_json
 from gblend.storage.files import Store
 from gblend.storage.urls import without_keys
 
@@ -22,6 +24,14 @@ WEIGHT_CHECKSUMS = "weight_checksums"
 MODEL_FILES = (".safetensors", ".bin", ".pt", ".pth")
 
 FILE_SETTINGS = names_with(TrainConfig, Role.WEIGHTS)
+
+SOURCE_COPY, ORIGIN_FILE = f"{STATE_DIRECTORY}/source", "origin.json"
+"""Where unfinished work has a copy of its source (`gblend.runs.source_copy`), and the file with the source's path."""
+
+
+def source_path(init: str) -> str:
+    """Return the path of a source run, given that or the path of its copy."""
+    return read_json(f"{init}/{ORIGIN_FILE}") if init.endswith(f"/{SOURCE_COPY}") else init
 
 
 def describe_weights(config: TrainConfig) -> dict[str, Any]:

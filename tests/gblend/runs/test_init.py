@@ -3,16 +3,20 @@
 import json
 import shutil
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import numpy as np
 import pytest
 import torch
+import torchvision
 
 import gblend as gb
 from benchmarks.shared.media import write_two_classes
+from gblend.api.settings import resolve_config
 from gblend.data.run_data import load_run_data
 from gblend.jobs.cli import main
+from gblend.networks.transfer import copy_fitting
 from gblend.report.commands import train_commands
 from gblend.runs.finished_runs import read_run
 from gblend.schemas import LogmelSpec, RgbSpec
@@ -179,6 +183,69 @@ def test_a_finished_run_outlives_its_source_and_refuses_another_one(capsys):
     assert "source have changed" in capsys.readouterr().err
     with pytest.raises(gb.InputError, match="none of its encoders"):
         gb.fit(table("other", "c"), FEATURES, init="source", out="unrelated")
+
+
+def test_loaded_encoders_keep_their_standardization_and_new_ones_get_that_of_the_dataset():
+    source = gb.fit(table("first"), FEATURES, method="uni:a", out="source")
+    second = table("second", offset=2)
+    run = gb.fit(second, FEATURES.with_settings({"optim.learning_rate": 1e-12}), init=source, out="run")
+    before = source.evaluate(second, split="val").to_json()["heads"]["a"]["loss_nats"]
+    assert history_of(Path(run))[0].heldout["a"].loss_nats == pytest.approx(before, rel=1e-4)
+    mean = json.loads(Path("run/inputs.json").read_text())["columns"]["b"]["mean"]
+    assert mean == pytest.approx(VECTORS["b"][:120].mean(axis=0) + 2, abs=1e-4)
+
+
+@pytest.mark.parametrize("job", [gb.fit, partial(gb.compare, methods=["equal"], seeds=[0, 1])])
+def test_stopped_work_resumes_without_its_source(job, monkeypatch):
+    config = FEATURES.with_settings({"epochs": 2, "blend.refit_epochs": 1})
+    gb.fit(table("first"), FEATURES, out="source")
+    train = partial(job, table("second", splits=SPLITS[::-1], offset=1), config, init="source")
+    train(out="whole")
+
+    def stop(trainer):
+        raise KeyboardInterrupt
+
+    with monkeypatch.context() as patch:
+        patch.setattr("gblend.runs.trainer.Trainer._call_after_epoch", stop)
+        with pytest.raises(KeyboardInterrupt):
+            train(out="stopped")
+    shutil.rmtree("source")
+    for _ in range(2):
+        train(out="stopped")
+    for file in Path("whole").rglob("config.json"):
+        whole, stopped = file.parent, Path("stopped", *file.parts[1:-1])
+        assert (stopped / "config.json").read_text() == file.read_text()
+        assert read_run(str(stopped)).result.notes == read_run(str(whole)).result.notes
+        assert read_run(str(stopped)).result.scores == read_run(str(whole)).result.scores
+    assert not Path("stopped/state").exists()
+
+
+def test_augmentation_is_the_recipes_unless_the_run_has_begun_with_that_of_its_source(data, lines):
+    gb.fit(data, SOURCE.with_settings({"input.flip": "horizontal", "input.band_masks": (1, 2)}), out="source")
+    window = gb.fit(data, PLAIN, init="source", out="run").config.input
+    assert (window.flip, window.band_masks, window.frames) == ("none", PLAIN.input.band_masks, 2)
+    assert any("input.flip: horizontal there, none now" in line for line in lines)
+    stored = json.loads((file := Path("run/config.json")).read_text())
+    stored["input"] |= {"flip": "horizontal", "band_masks": [1, 2]}
+    file.write_text(json.dumps(stored | {"settings_version": 4}))
+    assert gb.fit(data, PLAIN, init="source", out="run").config.input.flip == "horizontal"
+
+
+def test_the_scale_jitter_of_a_recipe_follows_the_crop_of_the_source(data, source):
+    window = resolve_config(replace(gb.recipes.paper_r3d50(), init=source.path), data=data, out="run").input
+    assert window.crop_px == SOURCE.input.crop_px
+    assert [side / window.crop_px for side in window.jitter_px] == pytest.approx([256 / 224, 320 / 224], abs=0.02)
+
+
+def test_an_encoder_from_other_weights_is_not_called_new(data, source, lines):
+    gb.fit(data, PLAIN.with_settings({"model.audio_weights": source.path}), init=source, out="run")
+    assert any("new: heads (logmel, fused); from other weights: encoders (logmel)" in line for line in lines)
+
+
+def test_modules_that_check_the_version_of_their_state_are_loaded():
+    new, old = (torchvision.models.MNASNet(0.35, num_classes=2) for _ in range(2))
+    assert copy_fitting(new, old) == 1
+    assert torch.equal(new.layers[0].weight, old.layers[0].weight)
 
 
 def test_a_search_and_its_spread_probes_start_from_the_source(data, source, ray_session):
