@@ -100,7 +100,8 @@ def connect(*, num_cpus: int | None = None, uses_ray_data: bool = False) -> Iter
         try:
             yield
         finally:
-            ray.shutdown()
+            with keep_sigterm_handler():  # Ray resets it in the operating system, which `signal.getsignal` hides.
+                ray.shutdown()
             if scratch is not None:
                 scratch.remove()
 

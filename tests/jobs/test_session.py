@@ -2,6 +2,7 @@ import json
 import os
 import re
 import select
+import signal
 import socket
 import subprocess
 import sys
@@ -12,6 +13,7 @@ import pytest
 import ray
 from ray.exceptions import AuthenticationError
 
+from gblend.process.termination import stop_on_sigterm
 from gblend.workers.session import connect
 from tests.support.paths import ROOT
 
@@ -151,3 +153,12 @@ def test_a_private_cluster_sends_no_request_and_its_workers_have_the_home_of_the
         ended = subprocess.run(command, env=environment, cwd=ROOT, capture_output=True, text=True, check=False)
         assert ended.stdout.split() == [str(tmp_path), "True"], ended.stderr
         assert select.select([proxy], [], [], 0)[0] == []
+
+
+def test_the_handler_of_sigterm_outlasts_the_connection(init, monkeypatch):
+    monkeypatch.setattr(ray, "shutdown", lambda: signal.signal(signal.SIGTERM, signal.SIG_DFL))
+    with stop_on_sigterm():
+        handler = signal.getsignal(signal.SIGTERM)
+        with connect():
+            pass
+        assert signal.getsignal(signal.SIGTERM) is handler is not signal.SIG_DFL
