@@ -51,10 +51,14 @@ def _choose_interface() -> None:
 
 
 def interface_of(address: str) -> str | None:
-    """Return the interface of this machine that has an address or a host name; None if none has, as behind NAT."""
+    """Return the interface of this machine that has an address or a host name; None if none has, as behind NAT.
+
+    Only the first address of each family counts, because Gloo would listen on that one.
+    """
     wanted = {each[4][0] for each in socket.getaddrinfo(address, None)}
     interfaces = psutil.net_if_addrs().items()
-    return next((name for name, own in interfaces if any(each.address in wanted for each in own)), None)
+    firsts = {name: {each.family: each.address for each in reversed(own)}.values() for name, own in interfaces}
+    return next((name for name, addresses in firsts.items() if not wanted.isdisjoint(addresses)), None)
 
 
 @dataclass

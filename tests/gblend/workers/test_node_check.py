@@ -3,6 +3,7 @@
 import shutil
 import socket
 import sys
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -108,3 +109,9 @@ def test_a_helper_package_may_be_a_checkout_for_the_driver_and_installed_on_the_
     assert "in the code of uses_helper:make" in find_mismatch(expectations)
     installed.write_text("WIDTH = 1\n")
     assert find_mismatch(expectations) is None
+
+
+def test_gloo_gets_no_interface_whose_first_address_is_another(monkeypatch):
+    own = [SimpleNamespace(family=socket.AF_INET, address=each) for each in ("127.0.0.1", "127.0.0.5")]
+    monkeypatch.setattr("psutil.net_if_addrs", lambda: {"lo": own})
+    assert (interface_of("127.0.0.1"), interface_of("127.0.0.5")) == ("lo", None)
