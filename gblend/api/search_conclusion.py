@@ -10,6 +10,7 @@ from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.compute_config import GPU_SETTINGS
 from gblend.config.origins import Origin, TracedConfig
 from gblend.config.settings import setting_of, settings_to_repeat
+from gblend.config.versions import BASE_RECIPE
 from gblend.errors import JobError
 from gblend.report.search_page import race_table, trial_row, write_search_report
 from gblend.report.trial_figures import importance, why_no_importance
@@ -132,6 +133,7 @@ class Conclusion:
         for name, trial, more in ((CHEAPEST_FILE, selection.cheapest, {}), (BEST_FILE, winner, details)):
             schedule, version = self._schedule_of(trial), self.search.settings_version
             source = about(trial, self.search) | {GPU_CHOICES: self._gpu_choices} | more
+            source[BASE_RECIPE] = self.search.recipe.base_recipe
             write_schedule(f"{out}/{name}", schedule, about=source, version=version)
 
     def _run_race(self, racing: Sequence[Trial]) -> Race:

@@ -48,7 +48,7 @@ from gblend.recipes import (
 from gblend.runs.source_run import APPLIES_TO
 from gblend.schedule import last_estimate, late_changes
 from gblend.schemas import DatasetInfo
-from gblend.search.trial_config import TrialConfig, read_schedule
+from gblend.search.trial_config import TrialConfig, read_schedule, schedule_notes
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.files import is_local
 from gblend.storage.paths import PathLike, absolute, path_text
@@ -87,9 +87,12 @@ def resolve_settings(
     fold_column: str = "",
 ) -> Resolved:
     """Return the settings for the work in ``out`` on a dataset. ``compute`` comes from `resolve_compute`."""
+    file = "" if isinstance(schedule, TrialConfig) or not schedule else path_text(schedule)
     if not isinstance(schedule, TrialConfig):
-        schedule = read_schedule(path_text(schedule), for_gpus=bool(compute.gpus)) if schedule else None
+        schedule = read_schedule(file, for_gpus=bool(compute.gpus)) if file else None
     traced, preset = _chosen_settings(recipe, schedule, keep=[name for name in compute.keep if name in GPU_SETTINGS])
+    for note in schedule_notes(file, traced.config) if file else ():
+        logger.warning(f"warning: {note}")
     info = read_dataset_info(data)
     has_multi_label = any(task.kind == "multi" for task in info.tasks)
     begun = started_settings(out, has_multi_label=has_multi_label)

@@ -158,7 +158,8 @@ def _check_mixup(name: str, config: TrainConfig, tasks: Mapping[str, Task]) -> N
 def _require_read(methods: Sequence[str], config: TrainConfig, recipe: TrainConfig | None) -> None:
     for name, readers in unread_settings(methods, config, recipe).items():
         raise InputError(
-            f"{name} is read by {', '.join(readers)} only, not by {', '.join(methods)}; leave it out"
+            f"{name} is read by {', '.join(readers)} only, not by {', '.join(methods)}; leave it out, or choose "
+            f"--method {readers[0]} (--methods in a comparison)"
         ).about(name)
 
 

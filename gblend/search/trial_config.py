@@ -13,13 +13,13 @@ from typing import Any
 from gblend.config import BlendConfig, TrainConfig
 from gblend.config.roles import Role, names_with
 from gblend.config.settings import with_settings
-from gblend.config.versions import VERSION, VERSION_KEY
+from gblend.config.versions import BASE_RECIPE, VERSION, VERSION_KEY
 from gblend.errors import InputError
 from gblend.methods import MethodLike, find_method, method_name
 from gblend.methods.average import Average
 from gblend.methods.own_settings import split_settings
 from gblend.search.upgrades import upgrade_schedule
-from gblend.storage.documents import write_json
+from gblend.storage.documents import read_optional, write_json
 from gblend.storage.files import exists, read_bytes
 from gblend.storage.urls import hide_signature
 
@@ -110,8 +110,7 @@ def is_search(directory: str) -> bool:
 
 def read_schedule(path: str, *, for_gpus: bool = False) -> TrialConfig:
     """Read ``best.json``, or that of a directory. ``for_gpus`` is whether ``--gpus`` chooses settings."""
-    if not path.endswith(".json") and is_search(path):
-        path = posixpath.join(path, BEST_FILE)
+    path = _schedule_file(path)
     try:
         values = json.loads(read_bytes(path))
     except FileNotFoundError:
@@ -127,3 +126,24 @@ def read_schedule(path: str, *, for_gpus: bool = False) -> TrialConfig:
         raise InputError(
             f"{path} is no schedule (a key is missing or has a wrong value: {error}); `gblend tune` writes best.json"
         ) from None
+
+
+def schedule_notes(path: str, recipe: TrainConfig) -> list[str]:
+    """Say if a schedule that `read_schedule` has accepted is of another recipe, or of a search that has not ended."""
+    path = _schedule_file(path)
+    about, notes = read_optional(path).get("about", {}), []
+    searched = {about.get("recipe"), about.get(BASE_RECIPE)} - {None, ""}
+    if searched and searched.isdisjoint((recipe.name, recipe.base_recipe)):
+        notes.append(
+            f"{path} was searched for the recipe {about.get('recipe')}, so its learning rate and other settings may "
+            f"not suit {recipe.name}; train that recipe, or search with this one"
+        )
+    if posixpath.basename(path) == CHEAPEST_FILE:  # Only best.json lists the runs of the final comparison.
+        about = read_optional(path.removesuffix(CHEAPEST_FILE) + BEST_FILE).get("about", {})
+    if about.get("runs") == {}:
+        notes.append(f"{path} is of an unfinished search, whose winner may change; repeat `gblend tune` to finish it")
+    return notes
+
+
+def _schedule_file(path: str) -> str:
+    return posixpath.join(path, BEST_FILE) if not path.endswith(".json") and is_search(path) else path
