@@ -60,10 +60,27 @@ class TransformsConfig:
         return {f"{SECTION}.{modality}": name.partition("(")[0] for modality, name in own.items()}
 
 
+class _Variable(str):
+    """The name of a variable that held a transform when a configuration got it. Other processes get only the name."""
+
+    held: object
+
+    def __reduce__(self) -> tuple[type, tuple[str]]:
+        return str, (str(self),)
+
+    def __deepcopy__(self, _memo: object) -> "_Variable":
+        return self
+
+
 def import_transform(setting: str, name: str) -> Callable[..., Any]:
     """Import a transform. A class is instantiated."""
     path, parenthesis, arguments = name.partition("(")
     transform = import_callable(setting, path, purpose="a tensor")
+    if isinstance(name, _Variable) and transform is not name.held:
+        raise InputError(
+            f"{setting}: {name} no longer holds the {type(name.held).__name__} that the configuration got; give each "
+            "transform a variable of its own, or train before you assign the next one"
+        )
     if not (parenthesis or inspect.isclass(transform)):
         return transform
     try:
@@ -85,23 +102,34 @@ def name_transforms(value: Any, setting: str) -> Any:
         return value
     if inspect.isclass(value) or inspect.isfunction(value) or is_dataclass(value):
         return name_of(value, setting=setting)
-    if name := _constructor_call(value, setting) or _variable_of(value):
+    if name := _constructor_call(value, setting):
         return name
-    raise InputError(f"{setting}: workers cannot recreate this {type(value).__name__}; {MOVE_TO_MODULE}")
+    if variable := _Variable(_variable_of(value)):
+        variable.held = value
+        return variable
+    kind = type(value)
+    raise InputError(
+        f"{setting}: workers cannot recreate this {kind.__name__}; if its arguments are literals, give the text "
+        f"'{_class_path(kind)}(argument=value)'; otherwise {MOVE_TO_MODULE}"
+    )
+
+
+def _class_path(kind: type) -> str:
+    # Libraries move their private modules between versions.
+    module = kind.__module__.partition("._")[0] if kind.__module__.startswith(LIBRARIES) else kind.__module__
+    return f"{module}:{kind.__qualname__}"
 
 
 def _constructor_call(transform: object, setting: str) -> str:
     """Return a call with the attributes of an object as arguments; empty unless it gives the same attributes again."""
     kind, attributes = type(transform), getattr(transform, "__dict__", {})
-    # Libraries move their private modules between versions.
-    module = kind.__module__.partition("._")[0] if kind.__module__.startswith(LIBRARIES) else kind.__module__
     try:
         arguments = {
             name: ast.literal_eval(repr(attributes[name]))
             for name, parameter in inspect.signature(kind).parameters.items()
             if name in attributes and repr(attributes[name]) != repr(parameter.default)
         }
-        name = format_call(f"{module}:{kind.__qualname__}", arguments)
+        name = format_call(_class_path(kind), arguments)
         return name if repr(vars(import_transform(setting, name))) == repr(attributes) else ""
     except (SyntaxError, TypeError, ValueError):
         return ""

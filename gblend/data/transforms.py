@@ -6,6 +6,7 @@ the process that makes it.
 
 import zlib
 from contextlib import nullcontext
+from importlib import import_module
 
 import numpy as np
 import torch
@@ -25,7 +26,7 @@ def transform_window(values: np.ndarray, modality: str, name: str, *, seed: int)
         transform = import_transform(setting, name)
         seed_generators(seed_of((seed, zlib.crc32(("rgb" if modality == "flow" else modality).encode()))))
         try:
-            result = transform(window)
+            result = transform(_as_video(window, transform) if modality == "rgb" else window)
         except Exception as error:
             raise InputError(f"{setting}: {name} failed on {_describe(window)}: {error!r}") from error
     if _describe(result) != _describe(window):
@@ -34,6 +35,13 @@ def transform_window(values: np.ndarray, modality: str, name: str, *, seed: int)
             "resizes, converts and standardizes windows itself"
         )
     return result.numpy()
+
+
+def _as_video(window: torch.Tensor, transform: object) -> torch.Tensor:
+    """Mark frames for ``torchvision.transforms.v2``, whose AugMix would take them for a batch of unrelated images."""
+    if not any(kind.__module__.startswith("torchvision.transforms.v2") for kind in type(transform).__mro__):
+        return window
+    return import_module("torchvision.tv_tensors").Video(window)
 
 
 def _describe(values: object) -> str:
