@@ -8,6 +8,7 @@ import torch
 from torch import Tensor, nn
 
 from gblend.config import ComputeConfig, TrainConfig
+from gblend.config.versions import VERSION
 from gblend.data.randomness import ALL_RANKS, preserve_random_state, seed_generators, seed_of
 from gblend.data.run_data import RunData
 from gblend.errors import InputError
@@ -34,6 +35,7 @@ def make_learner(
     seed: int,
     compute: ComputeConfig,
     device: torch.device,
+    settings_version: int = VERSION,
 ) -> tuple[Learner, Mapping[str, Tensor]]:
     """Make the learner of a run. Also return the initial parameters of the fused head, from which a refit starts.
 
@@ -65,8 +67,10 @@ def make_learner(
     modules = nn.ModuleList(hook for hook in hooks if isinstance(hook, nn.Module)).to(device)
     prepare_for_training(model, config, compute)
     is_weighted = method.reads("encoder_rates") and config.blend.encoder_rates == "weighted"
-    encoders = dict(model.encoders.items()) if is_weighted else None
-    optimizer = make_optimizer(model, config, modules, weighted_encoders=encoders)
+    # The saved optimizer of a run of an earlier release has the ends of its encoders in another group.
+    parts = (model.encoders, model.ends) if settings_version >= 5 else (model.encoders,)
+    encoders = {name: nn.ModuleList(each[name] for each in parts if name in each) for name in model.encoders}
+    optimizer = make_optimizer(model, config, modules, weighted_encoders=encoders if is_weighted else None)
     return Learner(model=model, weights={}, optimizer=optimizer, hooks=hooks), fresh_head
 
 

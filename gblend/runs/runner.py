@@ -16,7 +16,7 @@ import torch
 
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.settings import Settings
-from gblend.config.versions import unchosen_settings
+from gblend.config.versions import unchosen_settings, version_of
 from gblend.data.batches import passes_per_epoch
 from gblend.data.run_data import RunData
 from gblend.data.split import untrained_classes
@@ -216,7 +216,14 @@ class Runner:
             make_trainer = AverageTrainer
         else:
             learner, fresh_head = make_learner(
-                method, self.data, config, needed, seed=spec.seed, compute=self.compute, device=self.device
+                method,
+                self.data,
+                config,
+                needed,
+                seed=spec.seed,
+                compute=self.compute,
+                device=self.device,
+                settings_version=version_of(settings),
             )
             state, refits = TrainState(learners=[learner]), method.heads == "all" and config.blend.refit_epochs > 0
             make_trainer = partial(Trainer, fresh_head=fresh_head if refits else None)

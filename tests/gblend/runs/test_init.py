@@ -114,6 +114,19 @@ def test_loaded_encoders_have_their_own_learning_rate(data, source):
     assert moved == pytest.approx([3e-4, 3e-3], rel=0.01)
 
 
+def test_weighted_rates_slow_the_layers_of_an_encoder_above_a_mid_fusion_too(data):
+    """The first step of Adam moves a parameter by the learning rate."""
+    one_step = SOURCE.with_settings({"batch_size": 64, "optim.weight_decay": 0.0, "model.fusion": "mid"})
+    weighted = one_step.with_settings({"blend.encoder_rates": "weighted", "blend.fixed_weights": (0.5, 0.05, 0.45)})
+    old, new = (
+        parameters(Path(gb.fit(data, config, method="fixed", out=out)))
+        for out, config in (("start", weighted.with_settings({"optim.learning_rate": 1e-12})), ("run", weighted))
+    )
+    for part, rate in (("ends.rgb", 3e-3), ("ends.logmel", 3e-4), ("encoders.logmel", 3e-4)):
+        names = [name for name in new if name.startswith(part) and new[name].dim() > 1]
+        assert max(float((new[name] - old[name]).abs().max()) for name in names) == pytest.approx(rate, rel=0.01)
+
+
 def test_a_printed_command_keeps_what_overrides_the_source(data, source):
     flags = "--model.visual-width 8 --model.encoders.applies-to named"
     assert main(f"train demo --data {data} --out run --epochs 1 --init {source.path} {flags}".split()) == 0
