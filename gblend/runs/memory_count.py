@@ -48,11 +48,15 @@ class MemoryCount:
     measuring_bytes: float
     bf16_factor: float
     """What mixed precision leaves of ``training_bytes``."""
+    input_copies: int = 1
+    """Of a training batch. Mixup also holds the partners and the mixture."""
 
     def peak_bytes(self, *, clips: int, micro_batches: int, precision: str, gpu_bytes: int) -> float:
         """Return the most memory that a worker with these clips in a step needs on a GPU of this size."""
         factor = self.bf16_factor if precision == "bf16" else 1.0
-        training = clips * self.input_bytes + -(-clips // micro_batches) * factor * self.training_bytes
+        training = (
+            self.input_copies * clips * self.input_bytes + -(-clips // micro_batches) * factor * self.training_bytes
+        )
         measured = min(MEASURE_BATCH, clips_to_measure(input_bytes=self.input_bytes, gpu_bytes=gpu_bytes))
         measuring = measured * (self.input_bytes + self.measuring_bytes)
         return CONTEXT_BYTES + FRAGMENTATION * (MODELS * self.model_bytes + max(training, measuring))
@@ -82,6 +86,7 @@ def count_memory(
     return MemoryCount(
         model_bytes=sum(each.nbytes * (per_trained if each.requires_grad else 1) for each in model.parameters()),
         input_bytes=sum(values[0].nbytes for values in inputs.values()),
+        input_copies=3 if config.input.mixup_alpha else 1,
         training_bytes=copies * training / MEASURED_CLIPS,
         measuring_bytes=measuring / MEASURED_CLIPS,
         # Autocast ignores meta tensors. It halves the maps of a ResNet, but keeps LayerNorm and softmax in fp32.
