@@ -130,6 +130,11 @@ class RunState:
         return self.train_state.has_diverged or not any(map(math.isfinite, losses))
 
     @property
+    def has_no_model(self) -> bool:
+        """Whether the run has diverged, and keeps no earlier epoch."""
+        return self.train_state.has_diverged and not self.kept_parameters
+
+    @property
     def is_trained(self) -> bool:
         """Whether all epochs are trained, or ``patience`` or a divergence has ended the training."""
         epoch, patience = self.train_state.epoch, self.config.patience

@@ -19,17 +19,17 @@ class RunSaver:
     """None if the run is not saved."""
     every_steps: int = 0
     """Largest number of steps between two saves; 0 saves only at the ends of epochs."""
-    _unsaved_steps: int = 0
+    unsaved_steps: int = 0
 
     def count_step(self) -> bool:
         """Count a step, and return whether the run should be saved now."""
-        self._unsaved_steps += 1
-        may_stop = distributed.world_size() == 1 or self._unsaved_steps % STEPS_BETWEEN_VOTES == 0
-        return 0 < self.every_steps <= self._unsaved_steps or (may_stop and self._vote_on_stop())
+        self.unsaved_steps += 1
+        may_stop = distributed.world_size() == 1 or self.unsaved_steps % STEPS_BETWEEN_VOTES == 0
+        return 0 < self.every_steps <= self.unsaved_steps or (may_stop and self._vote_on_stop())
 
     def save(self, run: RunState) -> None:
         """Write a checkpoint. Then raise `RunStoppedError` if any worker is asked to stop."""
-        self._unsaved_steps = 0
+        self.unsaved_steps = 0
         if self.checkpoints is not None:
             with run.monitor.timing("checkpoints"):
                 self.checkpoints.write(run.state_dict(), at=str(run.status))

@@ -21,6 +21,7 @@ from gblend.estimation.weight_estimator import WeightEstimator
 from gblend.methods import SuperEpoch, find_method
 from gblend.process.logs import RUN_NOTES
 from gblend.runs.divergence import DivergenceCheck
+from gblend.runs.former_members import FormerMembers
 from gblend.runs.history import RunHistory
 from gblend.runs.learning_check import first_judged_epoch
 from gblend.runs.recorder import RunRecorder
@@ -39,7 +40,7 @@ class _DivergedError(Exception):
 
 
 @dataclass(kw_only=True)
-class Trainer(RunState):
+class Trainer(RunState, FormerMembers):
     """Trains one run. On several workers, all of them call its methods together."""
 
     needed: Mapping[str, str]
@@ -83,7 +84,7 @@ class Trainer(RunState):
             return "start"
         if not self.is_trained:
             return "weights" if self.weights is None else "epochs"
-        if self.train_state.has_diverged and not self.kept_parameters:
+        if self.has_no_model:
             return "scores"
         refitted_epochs = 0 if self.refit_state is None else self.refit_state.epoch
         if self.planned_refit is not None and refitted_epochs < self.planned_refit.epochs:

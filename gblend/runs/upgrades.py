@@ -31,7 +31,7 @@ def state_to_resume(checkpoints: CheckpointManager, method: Method, *, title: st
     """Return the newest checkpoint, with all that `RunState.state_dict` has today; None if there is none to use."""
     if (state := checkpoints.newest()) is None:
         return None
-    if isinstance(method, Average) and "fusion.regression.weight" in state["lesson.0.parameters"]:  # Of 0.3.0.
+    if has_no_epochs(state, method):
         logger.info(f"{title} starts anew, because the release that began it saved none of its epochs")
         checkpoints.start_anew()
         return None
@@ -40,6 +40,11 @@ def state_to_resume(checkpoints: CheckpointManager, method: Method, *, title: st
     records["weights"] = records["weights"] or None  # They were empty if they are learned.
     hook_buffers = {f"{name}.buffers": {} for name in state if re.search(r"\.learned\d*$", name)}
     return {APPENDED: [without_prefix(state, "moments")], **hook_buffers, **state, "records": json.dumps(records)}
+
+
+def has_no_epochs(state: State, method: Method) -> bool:
+    """Return whether a checkpoint is one of `linear+equal` in 0.3.0, which saved none of its training."""
+    return isinstance(method, Average) and "fusion.regression.weight" in state["lesson.0.parameters"]
 
 
 def with_one_metric(records: Sequence[EpochRecord]) -> Sequence[EpochRecord]:
