@@ -27,7 +27,7 @@ _DIS_COMMON = {
 DIS: dict[Preset, dict[str, Any]] = {
     "auto": {
         "finest_scale": 0,
-        "patch_stride": 4,
+        "patch_stride": 5,
         "gradient_descent_iterations": 12,
         "variational_refinement_iterations": 0,
         **_DIS_COMMON,
