@@ -34,6 +34,8 @@ class FormatRules:
     tone_mapping: Literal["none", "clip", "bt2390"]
     """How HDR video becomes SDR (`gblend.pipelines.decoding.hdr`)."""
     converts_hdr_images: bool
+    expands_narrow_range: bool
+    """Otherwise, every PNG is read as if it had the full range."""
     has_fast_h264: bool
     """Otherwise, it has `FORMER_H264`."""
     has_fine_flow: bool
@@ -60,6 +62,7 @@ def format_rules(version: int) -> FormatRules:
         is_kept_by_redo=version >= 5,
         tone_mapping="bt2390" if version >= 9 else "clip" if version == 8 else "none",
         converts_hdr_images=version >= 9,
+        expands_narrow_range=version >= 10,
         has_fast_h264=version >= 10,
         has_fine_flow=version >= 10,
         has_steady_flow=version >= 10,

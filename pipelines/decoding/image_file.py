@@ -76,10 +76,13 @@ HEADER_BYTES = 1 << 16
 
 COLOR_TAGS = {
     "AVIF": re.compile(rb"colr(?:nclx\0(.)\0(.)|prof|rICC)", re.DOTALL),
-    "PNG": re.compile(rb"\0\0\0\x04cICP(.)(.)|IDAT", re.DOTALL),
+    "PNG": re.compile(rb"\0\0\0\x04cICP(.)(.).(?P<full_range>.)|IDAT", re.DOTALL),
 }
 """The first match has the primaries and the transfer function, which Pillow does not tell, or shows that there are
 none. Later ones are those of a gain map."""
+
+FULL_RANGE = np.clip(np.round((np.arange(256) - 16) * 255 / 219), 0, 255).astype(np.uint8)
+"""The level for each one of the narrow range."""
 
 UNREADABLE = {
     AN_IMAGE: "an image that is damaged at its start; download it again",
@@ -102,6 +105,8 @@ class UprightImage:
     hdr_colors: tuple[int, int] | None
     """FFmpeg's values for the primaries and the transfer function; None for SDR."""
     is_gray: bool = False
+    has_narrow_range: bool = False
+    """Whether black is 16 and white 235. Only for PNG does the decoder leave it so."""
 
 
 def is_image(path: str, uri: str, *, format_version: int = FORMAT_VERSION) -> bool:
@@ -152,7 +157,9 @@ def read_frame(
     """
     image = read_image(path, limits, side_px=SPARE * max(rgb.fixed_size_px or (rgb.short_side_px,)))
     check_stored_size(1, *_stored_size(image.pixels.shape[0], image.pixels.shape[1], rgb), limits)
-    pixels, kind = (image.pixels[..., 0].copy(), "gray") if keeps_gray and image.is_gray else (image.pixels, "rgb24")
+    is_expanded = image.has_narrow_range and format_rules(format_version).expands_narrow_range
+    pixels = FULL_RANGE[image.pixels] if is_expanded else image.pixels
+    pixels, kind = (pixels[..., 0].copy(), "gray") if keeps_gray and image.is_gray else (pixels, "rgb24")
     frame, notes = VideoFrame.from_ndarray(pixels, format=kind), image.notes
     if image.hdr_colors is not None and not format_rules(format_version).converts_hdr_images:
         notes += (NOT_CONVERTED,)
@@ -179,7 +186,7 @@ def read_image(path: str, limits: DecodeLimits, *, side_px: int) -> UprightImage
             image.draft(None, (side_px, side_px))
             # Phones store a second image, such as one of the depth, in what is a JPEG to everyone else.
             is_series = image.format != "MPO" and getattr(image, "is_animated", False)
-            hdr_colors, is_gray = _hdr_colors(image, path), image.mode == "L"
+            (hdr_colors, is_narrow), is_gray = _colors(image, path), image.mode == "L"
             is_large = image.width * image.height > LARGE_PIXELS and image.mode in REDUCIBLE_MODES
             pixels, notes = _to_rgb(image.reduce(max(1, min(image.size) // side_px)) if is_large else image)
             turn = TURNS.get(_orientation(image))
@@ -193,17 +200,19 @@ def read_image(path: str, limits: DecodeLimits, *, side_px: int) -> UprightImage
     if turn is not None:
         pixels = np.asarray(Image.fromarray(pixels).transpose(turn))
     notes += ("only the first image of several in a file stored",) if is_series else ()
-    return UprightImage(pixels=pixels, notes=notes, hdr_colors=hdr_colors, is_gray=is_gray)
+    return UprightImage(pixels=pixels, notes=notes, hdr_colors=hdr_colors, is_gray=is_gray, has_narrow_range=is_narrow)
 
 
-def _hdr_colors(image: Any, path: str) -> tuple[int, int] | None:
-    profile = image.info.get("nclx_profile", {}) if image.format == "HEIF" else {}
+def _colors(image: Any, path: str) -> tuple[tuple[int, int] | None, bool]:
+    """Return `UprightImage.hdr_colors` and `UprightImage.has_narrow_range`."""
+    profile, is_narrow = image.info.get("nclx_profile", {}) if image.format == "HEIF" else {}, False
     primaries, transfer = profile.get("color_primaries", 0), profile.get("transfer_characteristics", 0)
     if image.format in COLOR_TAGS:
         with open(path, "rb") as file:
             if (tag := COLOR_TAGS[image.format].search(file.read(HEADER_BYTES))) and tag[1]:
                 primaries, transfer = ord(tag[1]), ord(tag[2])
-    return (primaries, transfer) if transfer in HDR_TRANSFERS else None
+                is_narrow = tag.groupdict().get("full_range") == b"\0"
+    return (primaries, transfer) if transfer in HDR_TRANSFERS else None, is_narrow
 
 
 def _orientation(image: Any) -> int:

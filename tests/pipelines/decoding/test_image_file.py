@@ -182,6 +182,15 @@ def test_hdr_photos_are_converted_in_new_datasets_and_noted_in_others(tmp_path, 
     assert ["HDR" in each.note for each in (new, old)] == [False, transfer != 13]
 
 
+@pytest.mark.parametrize(("transfer", "level", "converted"), [(18, 16, 0), (18, 180, 198), (13, 235, 255)])
+def test_the_narrow_range_of_a_png_is_expanded_in_new_datasets(tmp_path, transfer, level, converted):
+    (tags := PngInfo()).add(b"cICP", bytes([9, transfer, 0, 0]))
+    Image.new("RGB", (64, 64), (level,) * 3).save(tmp_path / "a.png", pnginfo=tags)
+    new, old = (frames(decode(tmp_path, "a.png", version=version))[0].mean() for version in (10, 9))
+    assert new == pytest.approx(converted, abs=2)
+    assert abs(old - converted) > 5
+
+
 @pytest.mark.parametrize("orientation", [1, 2, 5, 6])
 def test_photos_with_exif_in_a_video_are_upright(tmp_path, orientation):
     (tags := exif(orientation))[271] = "Maker"
