@@ -145,6 +145,13 @@ class StoredClipDataset(Dataset):
         changed._set_clips(index, tasks)
         return changed
 
+    def with_windows_of(self, features: FeatureSpec) -> "StoredClipDataset":
+        """Return a dataset that pads flow and shortens log-mel as the format does that a model was trained on."""
+        changed = copy.copy(self)
+        changed._spec = replace(self._spec, format_version=features.format_version)
+        changed._raw_spec = changed._spec.as_raw()
+        return changed
+
     def with_index(self, index: ClipIndex) -> "StoredClipDataset":
         """Return other clips of the same dataset, from any splits. This process reads them."""
         other = self.for_network(index, self.tasks, self.columns)

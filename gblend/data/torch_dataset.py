@@ -221,12 +221,14 @@ class ClipDataset(Dataset[dict[str, Any]]):
         return batch
 
 
-def for_network(clips: ClipDataset, tasks: Mapping[str, Task], columns: Mapping[str, TensorSpec]) -> ClipDataset:
+def for_network(
+    clips: ClipDataset, tasks: Mapping[str, Task], columns: Mapping[str, TensorSpec], features: FeatureSpec
+) -> ClipDataset:
     """Return a dataset with the classes of a model, matched by name, and with its lengths of custom tensors.
 
     Clips without a label that the model knows are left out, unless all are so.
     """
-    changed, stored = copy.copy(clips), clips._clips
+    changed, stored = copy.copy(clips), clips._clips.with_windows_of(features)
     index, _ = translate_clips(stored.index, stored.tasks, tasks)
     if index.labelled().any():
         index = choose_clips(index, missing="keep", unlabelled="drop").clips

@@ -109,7 +109,8 @@ class ClipClassifier(nn.Module):
             unlabelled="keep",
             fold=run.fold_on(path, info),
         )
-        return for_network(clips, run.inputs.by_key, run.inputs.columns).select_modalities(self.modalities)
+        matched = for_network(clips, run.inputs.by_key, run.inputs.columns, run.inputs.features)
+        return matched.select_modalities(self.modalities)
 
     def forward(
         self, inputs: Mapping[str, Tensor | np.ndarray], present: Mapping[str, Tensor] | None = None

@@ -126,7 +126,7 @@ def open_evaluation(
         columns=inputs.columns,
         memory=ClipMemory(files, info, None if loader is None else loader.memory_bytes),
         views=views,
-    )
+    ).with_windows_of(inputs.features)
     if split != "train":
         notes += _leak_notes(trained, clips, info, data=data, split=split)
     if loader is not None:

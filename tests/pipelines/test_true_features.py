@@ -143,6 +143,21 @@ def test_every_knock_leaves_a_trace_in_a_window_of_eight_seconds(tmp_path):
     assert traces(9) < 10 < traces(10) == 20
 
 
+@pytest.mark.in_process
+def test_a_run_of_an_earlier_format_reads_a_new_dataset_as_its_own(tmp_path):
+    rng, names = np.random.default_rng(0), [f"{at}.mkv" for at in range(20)]
+    for name in names:
+        write_media(tmp_path / name, waveform=rng.normal(0, 0.1, 3 * 16_000).astype(np.float32))
+    for version in (9, 10):
+        features = FeatureSpec(modalities=("logmel",), rgb=RgbSpec(fps=2.0), format_version=version)
+        run(config(tmp_path, tmp_path, names, features=features, out=str(tmp_path / str(version))))
+    trained = gb.fit(tmp_path / "9", gb.recipes.small_cpu().with_settings({"epochs": 1}), out=tmp_path / "run")
+    own, new = (trained.evaluate(tmp_path / name, views=1).to_arrow()["loss_nats"] for name in ("9", "10"))
+    assert own == new
+    own, new = (trained.load_model().dataset(tmp_path / name, split="test")[0]["inputs"] for name in ("9", "10"))
+    assert np.array_equal(own["logmel"], new["logmel"])
+
+
 def test_the_window_of_the_paper_keeps_its_log_mel(tmp_path):
     np.testing.assert_array_equal(*(knocks(tmp_path / str(version), version, fps=15.0) for version in (9, 10)))
 
