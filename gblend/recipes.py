@@ -1,5 +1,6 @@
 """Recipes: functions that return a named configuration. A variant calls another recipe and changes some settings."""
 
+import os
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
@@ -8,6 +9,7 @@ from gblend.config import BlendConfig, InputConfig, ModelConfig, OptimConfig, Tr
 from gblend.config.blend_config import ROBUST
 from gblend.config.custom_code import import_object
 from gblend.config.settings import Settings, settings_to_repeat
+from gblend.config.stored_recipe import StoredRecipe, is_stored_recipe, read_recipe
 from gblend.config.train_config import Auto
 from gblend.errors import InputError
 
@@ -172,16 +174,32 @@ RECIPES: dict[str, Callable[[], TrainConfig]] = {
 """Recipes by their names on the command line."""
 
 
-Recipe = TrainConfig | str | Callable[[], TrainConfig]
-"""A configuration, a function that returns one, or the name of such a function: built in, or ``module:function``."""
+Recipe = TrainConfig | str | os.PathLike[str] | Callable[[], TrainConfig]
+"""A configuration, a function that returns one, or the name of such a function: built in, or ``module:function``. Or a
+run directory, or its ``config.json``."""
+
+
+def stored_recipe(recipe: Recipe) -> StoredRecipe | None:
+    """Return the file that a recipe names, with its method and seed; None if it names none."""
+    if isinstance(recipe, ChangedRecipe):
+        return recipe.stored
+    if isinstance(recipe, os.PathLike) or (
+        isinstance(recipe, str) and recipe not in RECIPES and is_stored_recipe(recipe)
+    ):
+        return read_recipe(os.fspath(recipe), RECIPES)
+    return recipe if isinstance(recipe, StoredRecipe) else None
 
 
 def load_recipe(recipe: Recipe) -> TrainConfig:
     """Return the configuration of a recipe."""
     loaded: object = recipe
+    if not callable(recipe) and (stored := stored_recipe(recipe)):
+        return stored.config
     if isinstance(recipe, str):
         if recipe not in RECIPES and ":" not in recipe:
-            raise InputError(f"there is no recipe {recipe!r}; recipes: {', '.join(RECIPES)}, or module:function")
+            raise InputError(
+                f"there is no recipe {recipe!r}; recipes: {', '.join(RECIPES)}, or module:function, or a run directory"
+            )
         loaded = RECIPES[recipe] if recipe in RECIPES else import_object("recipe", recipe)
     config = loaded() if callable(loaded) else loaded
     if not isinstance(config, TrainConfig):
@@ -195,6 +213,8 @@ class ChangedRecipe:
 
     recipe: TrainConfig
     changes: Settings
+    stored: StoredRecipe | None = None
+    """The file that the recipe was read from."""
 
     @classmethod
     def between(cls, recipe: TrainConfig, config: TrainConfig) -> "ChangedRecipe":

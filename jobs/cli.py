@@ -327,17 +327,20 @@ def _with_recipe(
     if name in HELP:
         print(f"usage: {prog} RECIPE [options]; recipes: {names}\nThe options below show the defaults of the first.\n")
         return functools.partial(job, config=next(iter(recipes.values()))()), arguments, f"{prog} RECIPE"
-    if name not in recipes and ":" not in name:
+    # Not at the top, so that `gblend --help` responds at once.
+    from gblend.recipes import ChangedRecipe, load_recipe, stored_recipe
+
+    stored = None if name in recipes or name.startswith("-") else stored_recipe(name)
+    if name not in recipes and ":" not in name and not stored:
         close = difflib.get_close_matches(name, recipes, n=1)
         hint = f"did you mean {close[0]!r}? " if close else ""
         named = bool(name) and not name.startswith("-")
         what = f"there is no recipe {name!r}" if named else "the first argument names a recipe"
-        print(f"error: {what}; {hint}recipes: {names}, or your own as module:function", file=sys.stderr)
+        others = "or your own as module:function, or a run directory"
+        print(f"error: {what}; {hint}recipes: {names}, {others}", file=sys.stderr)
         raise SystemExit(2)
-    from gblend.recipes import ChangedRecipe, load_recipe  # Not at the top, so that `gblend --help` responds at once.
-
     rest, taken = arguments[1:], inspect.signature(job).parameters
-    config = recipe = recipes[name]() if name in recipes else load_recipe(name)
+    config = recipe = recipes[name]() if name in recipes else load_recipe(stored or name)
     if "schedule" in taken and (schedule := _value_of("--schedule", rest)):
         from gblend.search.trial_config import read_schedule
 
@@ -345,7 +348,7 @@ def _with_recipe(
         config = read_schedule(schedule).config(config)
     defaults: dict[str, object] = {argument: config for argument in ("config", "recipe") if argument in taken}
     if "given" in taken and taken["given"].annotation == Unchanged[ChangedRecipe]:
-        defaults["given"] = ChangedRecipe(recipe=recipe, changes={})
+        defaults["given"] = ChangedRecipe(recipe=recipe, changes={}, stored=stored)
     return functools.partial(job, **defaults), rest, f"{prog} {name}"
 
 

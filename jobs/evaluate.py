@@ -59,8 +59,9 @@ def evaluate(
     The predictions for every clip are saved beside the scores, also if the split has no labels.
 
     Args:
-        run: Run directory, written by `gblend train`. Or a comparison directory: then all its runs are scored, and its
-            table and report compare the methods by these scores.
+        run: Run directory, written by `gblend train`; of an unfinished run, the last checkpoint is scored. Or a
+            comparison directory: then all its runs are scored, and its table and report compare the methods by these
+            scores.
         data: Dataset directory with the same features. Or labelled files, as `gblend auto` takes them, which get a
             score with its interval and a report. Classes are matched by name. Default: the dataset of the run.
         split: The split to score. Of files without a test split, val is scored, or else all.
@@ -96,7 +97,7 @@ def evaluate(
     """
     require_suffix(out, ".json", holds="JSON")
     if over_time:
-        finished = gblend.load_run(run)
+        finished = gblend.load_run(run, unfinished=True)
         refuse_unused(
             evaluate,
             "with --events",
@@ -163,7 +164,7 @@ def evaluate(
         comparison.save(comparison.path)
         echo(f"\n{comparison.to_text(columns=terminal_columns())}")
         return Result(path=f"{comparison.path}/report.html", data=comparison.to_json())
-    evaluation = gblend.load_run(run).evaluate(
+    evaluation = gblend.load_run(run, unfinished=True).evaluate(
         data,
         split=split,
         views=clips,

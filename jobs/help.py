@@ -6,7 +6,7 @@ from typing import Literal, get_args, get_origin
 
 _TRAINING = {
     "--modalities NAME...": "modalities to train on; default: all",
-    "--init DIR": "finished run to start from",
+    "--init DIR": "run to start from",
     "--epochs N": "epochs of each run",
     "--batch-size N": "clips per step, over all workers",
     "--optim.learning-rate RATE": "peak learning rate",
@@ -36,6 +36,8 @@ COMMON_FLAGS = {
         "--out DIR": "run directory",
         "--method NAME": "default: equal; or naive, linear+equal, gblend-offline and others",
         "--patience N": "stop after N epochs without a better score on val",
+        "--schedule FILE": "best.json of `gblend tune`",
+        "--log NAME...": "trackers: tensorboard, mlflow or wandb",
         **_TRAINING,
     },
     "compare": {
@@ -107,7 +109,7 @@ def short_help(job: str, *, summary: str, recipes: Iterable[str]) -> str:
     paragraphs = [
         f"usage: {command}{' FILE...' * (job == 'predict')} [options]",
         summary,
-        names and f"recipes: {names}, or module:function",
+        names and f"recipes: {names}, or module:function, or a run directory or its config.json",
         "\n".join(["common flags:", *(f"  {flag:<{width}}  {text}" for flag, text in flags.items())]),
         f"all flags and their defaults: {command} --help-all",
     ]

@@ -112,14 +112,14 @@ def predict(
         options["frame_rate"] = frame_rate
         if _is_parquet(out):
             refuse_unused(predict, "for Parquet, which has all classes", top=top, format=format)
-            with gblend.load_run(run) as model:
+            with gblend.load_run(run, unfinished=True) as model:
                 written = model.write_predictions(given, out=out, max_error_rate=max_error_rate, **options)
             return Result(
                 path=written.path, data={"predicted": written.predicted, "failed": sum(written.failed.values())}
             )
         if out:
             require_writable_file(absolute(out))
-        with gblend.load_run(run) as model:
+        with gblend.load_run(run, unfinished=True) as model:
             predictions = model.iter_predictions(given, **options)
             if is_on_cluster():  # Elsewhere there is no other engine, and programs read both outputs of this job.
                 log_engine("predict", "this process; Ray Data needs an --out that ends with .parquet")
@@ -138,7 +138,7 @@ def predict(
     if format == "auto":
         events_as = "" if page else "table" if sys.stdout.isatty() else events_as
     with print_log(to_stderr=True):
-        detections = gblend.load_run(run).iter_detections(
+        detections = gblend.load_run(run, unfinished=True).iter_detections(
             sources, stride_s=every, threshold=threshold, smooth=smooth, min_duration_s=shortest, page=page, **options
         )
         paths = {"out": out and absolute(out), "page": page and absolute(page)}

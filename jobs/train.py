@@ -23,7 +23,7 @@ def train(
     data: str,
     out: str,
     method: str | None = None,
-    seed: int = 0,
+    seed: int | None = None,
     schedule: str = "",
     compute: Flat[ComputeConfig] = COMPUTE,
     recipe: Unchanged[TrainConfig] = None,
@@ -40,7 +40,8 @@ def train(
             linear+equal, mmpareto, detached, fixed, uncertainty, tracked, offline, online, ensemble, ensemble+naive, or
             your own as module:Class. Default: the method of the schedule or of the run that has begun in OUT, or equal.
             Flags that only estimated weights need choose online.
-        seed: Seed of the initialization, batches, windows and dropout.
+        seed: Seed of the initialization, batches, windows and dropout. Default: 0. A run as the recipe brings its
+            method and seed.
         schedule: `best.json` of a search. Its settings replace those of the recipe, and flags replace both.
         compute: Workers and their resources.
         recipe: The configuration without flags.

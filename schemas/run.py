@@ -3,6 +3,7 @@
     config.json      all settings of the run; written first, so that no run with other settings uses the directory
     data.json        where the dataset is now, and checksums of its contents (`gblend.runs.dataset_location`)
     state/           checkpoints while the run is not finished (`gblend.runs.checkpoints`)
+    epochs/          models of checkpoints that were used before the end (`gblend.runs.last_checkpoint`)
     inputs.json      inputs and classes of the model (`gblend.data.run_dataset_info`)
     holdout.json     clip ids of V
     history.jsonl    losses of every head before training and after every epoch
@@ -38,6 +39,7 @@ INPUTS_FILE, DATA_FILE = "inputs.json", "data.json"
 HISTORY_FILE, WEIGHTS_FILE = "history.jsonl", "weights.jsonl"
 CHECKPOINT_FILE, REFIT_FILE, OUTPUTS_FILE = "checkpoint.pt", "refit.pt", "predictions.npz"
 STATE_DIRECTORY, LAST_FINITE_FILE = "state", "last_finite.pt"
+EPOCHS_DIRECTORY = "epochs"
 LOSSES_FILE, REPORT_FILE = "losses.npz", "report.html"
 TABLE_FILE, FIGURE_FILE = "table.json", "comparison.svg"
 
@@ -260,6 +262,8 @@ class RunResult:
     """What users should know about the run, in sentences: which clips were left out, and if it has not learned."""
     environments: tuple[dict[str, str], ...] = ()
     """Versions and devices that trained it. Empty for an ensemble, and in 0.3.0 and earlier releases."""
+    unfinished: str = ""
+    """For the model of a checkpoint, a sentence that names the run and the epoch. Empty for a finished run."""
 
     @property
     def primary(self) -> str:

@@ -137,6 +137,7 @@ def evaluate_files(
     unseen = _unseen_clips(table, given, predictions, trained)
     errors = [_why_not_predicted(each) for each in predictions]
     is_known, by_sources, notes = _known_files(manifest, trained.directory, follow_links=job.follow_links)
+    notes += filter(None, [trained.result.unfinished])
 
     score = partial(model_scores, config=config, tasks=tasks)
     only_new = {key: replace(each, counted=each.counted & ~is_known) for key, each in unseen.outputs.items()}

@@ -31,10 +31,11 @@ from gblend.results.run_notes import require_useful
 from gblend.runs.finished_runs import FinishedRun, read_run, require_unchanged
 from gblend.runs.trained_network import TrainedNetwork, load_trained
 from gblend.schemas.checks import require, require_one_of
+from gblend.schemas.run import RESULT_FILE
 from gblend.search.trial_config import is_search
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import to_json
-from gblend.storage.files import write_bytes
+from gblend.storage.files import exists, write_bytes
 from gblend.storage.outputs import choose_output, require_writable_file
 from gblend.storage.paths import PathLike, absolute, path_text, require_suffix
 from gblend.workers.evaluate_run import EvaluationTask
@@ -421,6 +422,8 @@ class Run:
         if key not in models:
             with computing():
                 if key not in models:
+                    if note := self._finished.result.unfinished:
+                        logger.warning(f"note: {note}")
                     models[key] = LoadedModel(self._read_model(key[1]), device=device)
         weights = os.fspath(raft_weights) if raft_weights else None
         return models[key], decode_job(models[key].trained, limits=limits, raft_weights=weights)
@@ -453,8 +456,11 @@ class Run:
         return f"Run({self.path!r}, {result_text(self._finished.result)})"
 
 
-def load_run(path: PathLike) -> Run:
+def load_run(path: PathLike, *, unfinished: bool = False) -> Run:
     """Open a finished run, or the winner in the directory of a search.
+
+    With ``unfinished``, a stopped or running run gives the model of its last checkpoint. That needs the dataset of the
+    run, and is stored as a run of its own in ``epochs/``, without scores.
 
     Using it imports the custom code that it names, such as a method, a fusion or an extractor. So use only runs that
     you trust.
@@ -464,6 +470,10 @@ def load_run(path: PathLike) -> Run:
         from gblend.search.winner import winner_directory  # Not at the top, so that other jobs start sooner.
 
         path = winner_directory(path)
+    elif unfinished and not exists(f"{path}/{RESULT_FILE}"):
+        from gblend.runs.last_checkpoint import is_unfinished, last_checkpoint
+
+        path = last_checkpoint(path) if is_unfinished(path) else path
     return Run(read_run(path))
 
 

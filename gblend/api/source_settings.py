@@ -19,6 +19,7 @@ from gblend.recipes import features
 from gblend.results.run_notes import require_useful
 from gblend.runs.dataset_location import is_copy_of_dataset
 from gblend.runs.finished_runs import FinishedRun, read_run
+from gblend.runs.last_checkpoint import is_unfinished, last_checkpoint
 from gblend.runs.source_copy import find_source_copy
 from gblend.runs.source_run import APPLIES_TO, FORMERLY_INHERITED, HOLDOUT_SETTINGS, INHERITED, STANDARDIZED
 from gblend.runs.trained_network import network_config, stored_inputs
@@ -40,7 +41,7 @@ def with_source_run(
     """Fill in the architecture and the inputs of the source run, and on its dataset what keeps its holdout set."""
     path = absolute(traced.config.init)
     try:
-        run = read_run(winner_directory(path) if is_search(path) else path)
+        run = read_run(_source_directory(path, begun))
     except (InputError, OSError):
         if not f"{begun.get('init')}/".startswith(f"{path}/"):
             raise
@@ -50,6 +51,8 @@ def with_source_run(
         source = network_config(stored)
     else:
         require_useful(run)
+        if run.result.unfinished:
+            logger.warning(f"note: {run.result.unfinished}")
         path = run.directory
         stored, keeps_holdout = with_defaults(run.config), is_copy_of_dataset(path, run.config, data)
         source = find_method(run.result.method).configure(network_config(stored))
@@ -78,6 +81,15 @@ def with_source_run(
         begun.get(STANDARDIZED, ()) if begun or run is None else _loaded_columns(run, source, traced.config, info, data)
     )
     return traced.set({Origin.SOURCE: {STANDARDIZED: [name for name in kept if name in modalities]}})
+
+
+def _source_directory(path: str, begun: dict[str, Any]) -> str:
+    """Return the run that ``init`` names. Begun work keeps its checkpoint of a source that has trained on since."""
+    if is_search(path):
+        return winner_directory(path)
+    if not is_unfinished(path):
+        return path
+    return begun["init"] if begun.get("init", "").startswith(f"{path}/") else last_checkpoint(path)
 
 
 def _scaled_augmentation(traced: TracedConfig, source: InputConfig) -> dict[str, Any]:

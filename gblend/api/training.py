@@ -28,7 +28,7 @@ from gblend.methods.planning import (
 )
 from gblend.methods.upgrades import begun_defaults, pretrains_by_default
 from gblend.process.logs import RUN_NOTES
-from gblend.recipes import RECIPES, Recipe, built_in_defaults
+from gblend.recipes import RECIPES, Recipe, built_in_defaults, stored_recipe
 from gblend.report.commands import next_commands
 from gblend.report.freshness import import_figures, update_report
 from gblend.results.comparison import compare_runs
@@ -59,7 +59,7 @@ def fit(
     *,
     out: PathLike,
     method: MethodLike | None = None,
-    seed: SupportsIndex = 0,
+    seed: SupportsIndex | None = None,
     schedule: Schedule | None = None,
     init: PathLike | None = None,
     compute: ComputeConfig | None = None,
@@ -68,16 +68,22 @@ def fit(
 
     Args:
         data: A `Dataset`, or its directory.
-        config: A recipe, such as ``gblend.recipes.small_cpu()`` or its name.
+        config: A recipe, such as ``gblend.recipes.small_cpu()`` or its name. Or a `Run`, its directory or its
+            ``config.json``, which also bring the defaults of ``method`` and ``seed``.
         out: Run directory. Runs that the method builds on go to ``probes/`` in it. All nodes must share this storage.
         method: A name, such as ``"offline"``, or a custom `Method`. Default: the method of the schedule, or of the run
             that has started in ``out``, or ``equal``.
-        seed: Seed of the initialization, batches, windows and dropout.
+        seed: Seed of the initialization, batches, windows and dropout. Default: 0.
         schedule: ``best.json`` of a search. It replaces the settings of a recipe that is given by name or as a
             function. Of a `TrainConfig`, it replaces those that equal the built-in recipe.
         init: A `Run` or `SearchResult` to start from, or its directory (`TrainConfig.init`).
         compute: Workers and their resources. Default: one process on the CPU.
     """
+    stored = stored_recipe(config)
+    if seed is None:
+        seed = (stored and stored.seed) or 0
+    if stored and not schedule:
+        method = method or stored.method
     require(isinstance(seed, Integral), "seed", "a whole number", repr(seed))
     data, out, seed = absolute(data), absolute(out), int(seed)
     compute = resolve_compute(compute, data)

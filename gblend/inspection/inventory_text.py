@@ -37,10 +37,11 @@ CLIPPED_PERCENT, CLIPPED_CLIPS = 5.0, 0.05
 
 
 def to_text(inventory: Inventory) -> str:
-    """Format the inventory. Each table is a paragraph, and the last line lists the findings."""
+    """Format the inventory. Each table is a paragraph, and the first line lists the findings."""
     features = inventory.summary.features.items()
     nothing = NO_FINDINGS + (NO_FINDINGS_BETWEEN_SPLITS if len(inventory.media) > 1 else "")
     paragraphs = [
+        [f"in short: {'; '.join(findings(inventory)) or nothing}"],
         [
             f"{inventory.summary.path}: {_totals(inventory)}",
             *(f"  {name}: {_spec_text(spec)}" for name, spec in features),
@@ -54,7 +55,6 @@ def to_text(inventory: Inventory) -> str:
         _media(inventory) if _has_media(inventory) else [],
         ["drift between splits", *_drifts(inventory)],
         [f"note: {note}" for note in inventory.notes],
-        [f"in short: {'; '.join(findings(inventory)) or nothing}"],
     ]
     return "\n\n".join("\n".join(lines) for lines in paragraphs if lines)
 

@@ -2,7 +2,7 @@
 
     api/training.py                    hands the runs that plan.py plans to workers (`gblend.workers`)
       data/run_data.py                 opens the splits (data/split.py), in every worker
-      runs/runner.py                   has make_learner.py make the model, and trainer.py go through the epochs
+      runs/runner.py                   has make_trainer.py make the model, and trainer.py go through the epochs
         training/loop.py               takes batches
           data/batches.py              collects them from the loader (data/shared_loader.py)
             data/stored_clip_dataset.py    reads a clip, chooses a window, and makes the input of the model
@@ -16,5 +16,6 @@ and ``dataset_location.py`` recognize a run and its dataset.
 ``finished_runs.py`` reads the records of a run back, and ``trained_network.py`` its model. ``evaluation.py`` scores
 that with several views, for ``evaluation_files.py``. ``learning_check.py`` warns of a run that does not learn.
 ``seen_clips.py`` records what a run has trained on, and ``leaks.py`` words the notes on it.
-``average_trainer.py`` trains ``linear+equal``. `gblend.estimation` has the way of a loss weight.
+``last_checkpoint.py`` makes an unfinished run usable. ``average_trainer.py`` trains ``linear+equal``.
+`gblend.estimation` has the way of a loss weight.
 """

@@ -106,6 +106,8 @@ def open_evaluation(
         notes = (
             f"Every clip of {split} lacks {' or '.join(lacking)}; each head is scored on those that it can predict.",
         )
+    if trained.result.unfinished:
+        notes += (trained.result.unfinished,)
     if muted:
         notes += (f"{len(muted)} {split} clips are muted videos, which count as videos without audio.",)
     if unlabelled := int((~opened.clips.labelled()).sum()):

@@ -16,20 +16,17 @@ import torch
 
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.settings import Settings
-from gblend.config.versions import unchosen_settings, version_of
 from gblend.data.batches import passes_per_epoch
 from gblend.data.run_data import RunData
 from gblend.data.split import untrained_classes
 from gblend.errors import InputError
 from gblend.estimation.probes import SubmitProbes
 from gblend.methods import RunSpec, find_method, needed_runs
-from gblend.methods.average import Average
 from gblend.methods.own_settings import with_own_settings
 from gblend.networks import distributed
 from gblend.networks.checkpoint import save_checkpoint
 from gblend.process.durations import Report
 from gblend.process.logs import redirect_log
-from gblend.runs.average_trainer import AverageTrainer, begin_fit
 from gblend.runs.checkpoints import CheckpointManager, delete_checkpoints
 from gblend.runs.dataset_location import DatasetLocation, write_location
 from gblend.runs.divergence import (
@@ -44,7 +41,7 @@ from gblend.runs.environment import describe_environments
 from gblend.runs.gpu_memory import using_gpu_memory
 from gblend.runs.leaks import seen_by
 from gblend.runs.loggers import open_log
-from gblend.runs.make_learner import make_learner
+from gblend.runs.make_trainer import prepare_trainer
 from gblend.runs.progress import ProgressReporter, with_label
 from gblend.runs.recorder import RunRecorder
 from gblend.runs.run_files import finished_run, identifying_settings, read_result, run_settings, settings_to_keep
@@ -77,7 +74,6 @@ from gblend.storage.documents import to_json, write_json
 from gblend.storage.files import Store
 from gblend.training.mixed_precision import slow_bf16_warning
 from gblend.training.snapshots import save_snapshots
-from gblend.training.train_state import TrainState
 
 logger = logging.getLogger(__name__)
 
@@ -208,25 +204,10 @@ class Runner:
     ) -> Trainer:
         """Train from the newest checkpoint, or from the start."""
         method, title = find_method(spec.method), with_label(self.label, f"{spec.method} seed {spec.seed}")
-        config, started_s = method.configure(self.config.with_settings(unchosen_settings(settings))), time.monotonic()
-        if isinstance(method, Average):
-            state = begin_fit(
-                self.data, self.data, config, run_seed=spec.seed, compute=self.compute, device=self.device
-            )
-            make_trainer = AverageTrainer
-        else:
-            learner, fresh_head = make_learner(
-                method,
-                self.data,
-                config,
-                needed,
-                seed=spec.seed,
-                compute=self.compute,
-                device=self.device,
-                settings_version=version_of(settings),
-            )
-            state, refits = TrainState(learners=[learner]), method.heads == "all" and config.blend.refit_epochs > 0
-            make_trainer = partial(Trainer, fresh_head=fresh_head if refits else None)
+        started_s = time.monotonic()
+        make_trainer = prepare_trainer(
+            spec, self.data, self.config, settings=settings, needed=needed, compute=self.compute, device=self.device
+        )
         resumed, recorder = state_to_resume(saved, method, title=title), None
         if distributed.rank() == 0:
             log = open_log(self.compute.log, directory, run=with_label(self.label, spec.name), settings=settings)
@@ -235,15 +216,9 @@ class Runner:
             steps = StepLog(directory, steps=done, trackers=log, compute=self.compute, title=title)
             progress = ProgressReporter(title=title, report=self.step)
             recorder = RunRecorder(directory=directory, trackers=log, steps=steps, progress=progress)
-            if config.precision == "bf16" and (warning := slow_bf16_warning(self.device)):
+            if self.config.precision == "bf16" and (warning := slow_bf16_warning(self.device)):
                 logger.warning(warning)
         trainer = make_trainer(
-            data=self.data,
-            config=config,
-            spec=spec,
-            train_state=state,
-            needed=needed,
-            compute=self.compute,
             saver=RunSaver(checkpoints=saved, every_steps=self.compute.checkpoint_every),
             divergence=DivergenceCheck(after_overflow=partial(keep_last_finite, saved, directory, title=title)),
             recorder=recorder,

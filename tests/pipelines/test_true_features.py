@@ -154,7 +154,7 @@ def test_a_run_of_an_earlier_format_reads_a_new_dataset_as_its_own(tmp_path):
     trained = gb.fit(tmp_path / "9", gb.recipes.small_cpu().with_settings({"epochs": 1}), out=tmp_path / "run")
     own, new = (trained.evaluate(tmp_path / name, views=1).to_arrow()["loss_nats"] for name in ("9", "10"))
     assert own == new
-    own, new = (trained.load_model().dataset(tmp_path / name, split="test")[0]["inputs"] for name in ("9", "10"))
+    own, new = (trained.load_model().open_clips(tmp_path / name, split="test")[0]["inputs"] for name in ("9", "10"))
     assert np.array_equal(own["logmel"], new["logmel"])
 
 

@@ -204,8 +204,8 @@ def test_long_tables_are_cut_and_summarise_the_rest(tmp_path):
     assert "fewer than two splits have clips" in text
 
 
-def test_the_last_line_lists_the_findings(data):
-    assert to_text(take_inventory(str(data))).splitlines()[-1] == (
+def test_the_first_line_lists_the_findings(data):
+    assert to_text(take_inventory(str(data))).splitlines()[0] == (
         "in short: no clip in val: methods cannot be chosen; 1 of 3 classes of action has no clip in train (c); "
         "1 of 3 classes of action has no clip in test (a); 1 clip of train without a label of action; "
         "1 group has clips both in train and in test; training leaves out 1 of 6 train clips, which lack audio "
@@ -232,8 +232,8 @@ def test_splits_that_differ_by_more_than_chance_are_a_finding(tmp_path):
 def test_a_good_dataset_has_no_findings(tmp_path):
     splits = {name: [plain_clip(f"{name}{i}", i, label=i % 2) for i in range(4)] for name in ("train", "val", "test")}
     write_dataset(tmp_path, splits, spec=RAW, tasks=(Task(name="action", kind="single", classes=("a", "b")),))
-    last_line = to_text(take_inventory(str(tmp_path))).splitlines()[-1]
-    assert last_line == f"in short: {NO_FINDINGS}{NO_FINDINGS_BETWEEN_SPLITS}"
+    first_line = to_text(take_inventory(str(tmp_path))).splitlines()[0]
+    assert first_line == f"in short: {NO_FINDINGS}{NO_FINDINGS_BETWEEN_SPLITS}"
 
 
 def test_empty_splits_are_findings(tmp_path):

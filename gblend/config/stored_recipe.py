@@ -1,0 +1,64 @@
+"""A run directory, or a ``config.json``, as a recipe."""
+
+import os
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+
+from gblend.config.settings import flatten_settings
+from gblend.config.train_config import TrainConfig
+from gblend.config.versions import BASE_RECIPE, VERSION, VERSION_KEY, upgrade_settings
+from gblend.errors import InputError
+from gblend.schemas.checks import require
+from gblend.schemas.run import CONFIG_FILE
+from gblend.storage.documents import read_object
+from gblend.storage.files import exists
+from gblend.storage.paths import absolute
+
+OF_ONE_RUN = (
+    *("data", "data_fingerprint", "annotations", "annotations_file"),
+    *("weight_checksums", "code", "method_code", "transform_code", VERSION_KEY),
+)
+"""Entries of ``config.json`` that describe the inputs of its run. A new run has its own."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class StoredRecipe:
+    """The contents of a ``config.json``. Called, it returns the configuration, as any recipe does."""
+
+    config: TrainConfig
+    method: str | None
+    seed: int | None
+
+    def __call__(self) -> TrainConfig:
+        """Return the configuration."""
+        return self.config
+
+
+def is_stored_recipe(name: str) -> bool:
+    """Whether the name of a recipe that is not built in is a path or a URL, and not ``module:function``."""
+    return "/" in name or name.endswith(".json") or os.path.exists(name)
+
+
+def read_recipe(path: str, recipes: Mapping[str, Callable[[], TrainConfig]]) -> StoredRecipe:
+    """Read and check the settings in a file, or in that of a run directory. Nothing that they name is imported.
+
+    A setting that the file lacks has the value of its ``base_recipe`` among ``recipes``.
+    """
+    file = absolute(path) if path.endswith(".json") else f"{absolute(path)}/{CONFIG_FILE}"
+    if not exists(file):
+        raise InputError(f"there is no recipe {file}; give a run directory, or its {CONFIG_FILE}")
+    stored = read_object(file)
+    try:
+        require(isinstance(stored.get("blend", {}), dict), "blend", "a section of settings", repr(stored.get("blend")))
+        # Only files of earlier releases lack a version and have a fingerprint.
+        versioned = stored if "data_fingerprint" in stored else {VERSION_KEY: VERSION, **stored}
+        settings = upgrade_settings(versioned, has_multi_label=True)
+        method, seed, base = settings.pop("method", None), settings.pop("seed", None), str(settings[BASE_RECIPE])
+        require(isinstance(method, str | None), "method", "the name of a method", repr(method))
+        require(seed is None or type(seed) is int, "seed", "a whole number", repr(seed))
+        # What an earlier release lacked had the default of its field, whatever the recipe has now.
+        start = recipes[base]() if base in recipes and settings[VERSION_KEY] == VERSION else TrainConfig(name="")
+        changes = flatten_settings({name: value for name, value in settings.items() if name not in OF_ONE_RUN})
+        return StoredRecipe(config=start.with_settings(changes), method=method, seed=seed)
+    except InputError as error:
+        raise InputError(f"{file}: {error}") from None

@@ -1,0 +1,162 @@
+"""The model in the last checkpoint of a stopped or running run, as a run directory that every job can read.
+
+It is written to ``RUN/epochs/EPOCH``, and nothing else in ``RUN`` changes. Its evaluations and the runs that start from
+it name that directory, so they are never taken for those of the finished run. No clip is measured for it: that would
+take hours on a CPU. So its best head follows from the last measurement of the run, and its stack has equal weights.
+"""
+
+import tempfile
+from dataclasses import fields, replace
+
+import torch
+
+from gblend.config import ComputeConfig, TrainConfig
+from gblend.config.settings import Settings
+from gblend.config.versions import upgrade_settings
+from gblend.data.run_data import load_run_data
+from gblend.data.split import untrained_classes
+from gblend.errors import InputError, StoreError
+from gblend.methods import RunSpec, find_method, needed_runs
+from gblend.networks.checkpoint import save_checkpoint
+from gblend.runs.checkpoints import CheckpointManager, saved_position
+from gblend.runs.dataset_location import DatasetLocation, find_dataset, write_location
+from gblend.runs.leaks import seen_by
+from gblend.runs.make_trainer import prepare_trainer
+from gblend.runs.run_files import identifying_settings
+from gblend.runs.seen_clips import seen_in_training, write_seen
+from gblend.runs.source_copy import find_source_copy
+from gblend.runs.trainer import Trainer
+from gblend.runs.upgrades import state_to_resume
+from gblend.schemas.heads import task_key_of
+from gblend.schemas.run import (
+    CHECKPOINT_FILE,
+    CONFIG_FILE,
+    EPOCHS_DIRECTORY,
+    HOLDOUT_FILE,
+    INPUTS_FILE,
+    RESULT_FILE,
+    SEEN_FILE,
+    STATE_DIRECTORY,
+    PredictionScores,
+    RunResult,
+)
+from gblend.storage.dataset_files import read_dataset_info
+from gblend.storage.documents import read_object, to_json, write_json
+from gblend.storage.files import exists
+from gblend.storage.outputs import require_writable_file
+from gblend.training.train_state import State, without_prefix
+
+CPU = torch.device("cpu")
+
+
+def is_unfinished(directory: str) -> bool:
+    """Whether a run has begun in a directory, and has no result."""
+    return exists(f"{directory}/{CONFIG_FILE}") and not exists(f"{directory}/{RESULT_FILE}")
+
+
+def last_checkpoint(directory: str) -> str:
+    """Return a run directory with the model of an unfinished run; its own if the run has finished meanwhile."""
+    settings = read_object(f"{directory}/{CONFIG_FILE}")
+    spec, state = RunSpec(method=settings["method"], seed=settings["seed"]), None
+    for _ in range(3):  # A running run deletes a checkpoint once it has written two newer ones.
+        if state is None and saved_position(states := f"{directory}/{STATE_DIRECTORY}"):
+            saved = CheckpointManager(directory=states, settings=identifying_settings(settings), other_sizes="allow")
+            state = state_to_resume(saved, find_method(spec.method), title=spec.name)
+    if state is None and not is_unfinished(directory):
+        return directory
+    if state is None or not any(state["lesson.position"]):
+        raise InputError(f"{directory} has neither finished nor saved a trained model; let it train for an epoch")
+    epoch, step = state["lesson.position"]
+    out = f"{directory}/{EPOCHS_DIRECTORY}/{epoch}{f'+{step}' * bool(step)}"
+    if exists(f"{out}/{RESULT_FILE}") and read_object(f"{out}/{CONFIG_FILE}") == settings:
+        return out
+    path, trainer = _restore(directory, settings, spec, state)
+    try:
+        require_writable_file(f"{out}/{RESULT_FILE}")
+    except (InputError, StoreError):  # The run is another user's.
+        out = tempfile.mkdtemp(prefix="gblend-epoch-")
+    data, source = trainer.data, trainer.config.init
+    assert data.inputs is not None, "the clips come from a dataset directory"
+    write_json(f"{out}/{CONFIG_FILE}", settings)
+    write_location(out, DatasetLocation(path=path, checksums=data.checksums))
+    write_json(f"{out}/{HOLDOUT_FILE}", [] if data.trains_on_heldout else list(data.heldout_ids))
+    write_json(f"{out}/{INPUTS_FILE}", data.inputs.to_json())
+    write_seen(f"{out}/{SEEN_FILE}", [seen_in_training(data, ()), *(seen_by(source, data=path) if source else ())])
+    save_checkpoint(trainer.final_model, f"{out}/{CHECKPOINT_FILE}")
+    write_json(f"{out}/{RESULT_FILE}", to_json(_result(directory, trainer)))
+    return out
+
+
+def _restore(directory: str, settings: Settings, spec: RunSpec, state: State) -> tuple[str, Trainer]:
+    """Return the path of the dataset, and the trainer in a checkpoint."""
+    try:
+        path = find_dataset(directory, settings)
+    except InputError:
+        raise InputError(
+            f"{directory} has not finished, so it needs its dataset, which has moved or was deleted; continue the run "
+            "with the new --data"
+        ) from None
+    has_multi_label = any(task.kind == "multi" for task in read_dataset_info(path).tasks)
+    stored, known = upgrade_settings(settings, has_multi_label=has_multi_label), {f.name for f in fields(TrainConfig)}
+    stored["input"].pop("transforms", None)  # Using a model must not need their code.
+    config = TrainConfig(name="").with_settings({name: value for name, value in stored.items() if name in known})
+    above = directory.rpartition("/")[0]  # A run of a comparison has the runs that it builds on beside it.
+    if config.init:
+        job = above.rpartition("/")[0] if above.endswith(("/runs", "/probes")) else directory
+        config = replace(config, init=find_source_copy(job) or config.init)
+    data = load_run_data(path, config)
+    if data.fingerprint != settings["data_fingerprint"]:
+        raise InputError(f"{directory} has not finished, and the clips of its dataset have changed; train it again")
+    if data.inputs is not None:
+        data = replace(data, inputs=data.inputs.with_encoders(path).with_averaging())
+    folder = f"{directory}/probes" if exists(f"{directory}/probes") else above
+    needed = {name: f"{folder}/{run.name}" for name, run in needed_runs(spec, data.modalities, config).items()}
+    config = config.with_settings({"blend.refit_on": "none"})  # Neither val nor test may calibrate this model.
+    make = prepare_trainer(spec, data, config, settings=settings, needed=needed, compute=ComputeConfig(), device=CPU)
+    trainer = make()
+    trainer.load_state_dict({name: value for name, value in state.items() if not name.startswith("refit.")})
+    trainer.has_kept_parameters = bool(trainer.kept_parameters and without_prefix(state, "refit"))
+    trainer.close()
+    return path, trainer
+
+
+def _result(directory: str, trainer: Trainer) -> RunResult:
+    data, state, model = trainer.data, trainer.train_state, trainer.final_model
+    kept_epoch = trainer.kept_epoch if trainer.has_kept_parameters else None
+    position = replace(state, epoch=kept_epoch or state.epoch).progress_text(0, trainer.config.epochs)
+    note = f"{directory} has not finished: this is its model after {position}"
+    note += ", and its stack has equal weights." if len(model.branches) > 1 else "."
+    untrained = untrained_classes(data.tasks, data.class_counts or {})
+    return RunResult(
+        method=trainer.spec.method,
+        seed=trainer.spec.seed,
+        heads=model.head_names,
+        epochs=state.epoch,
+        scores={},
+        predictions=_unfitted_predictors(trainer) if len(model.branches) > 1 else None,
+        train_clips=len(data.train),
+        heldout_clips=0 if data.trains_on_heldout else len(data.heldout),
+        excluded_clips=dict(data.excluded or {}),
+        untrained_classes={key: len(names) for key, names in untrained.items()},
+        untrained_class_names=untrained,
+        branch_epochs=trainer.branch_epochs,
+        borrowed_epochs=0.0,
+        train_samples=0,
+        seconds=0.0,
+        workers=trainer.workers[0],
+        kept_epoch=kept_epoch,
+        fold=trainer.config.fold,
+        notes=data.notes,
+        unfinished=note,
+    )
+
+
+def _unfitted_predictors(trainer: Trainer) -> PredictionScores:
+    heads, scores, keys = trainer.final_model.head_names, trainer.history[-1].heldout, [*trainer.data.tasks]
+    ranking = sorted(
+        (head for head in heads if head not in trainer.untrained_heads),
+        key=lambda head: (keys.index(task_key_of(head)), -scores[head].value, scores[head].loss_nats),
+    )
+    tasks = [*map(task_key_of, ranking)]
+    weights = {head: 1 / tasks.count(task_key_of(head)) if head in ranking else 0.0 for head in heads}
+    return PredictionScores(scores={}, ranking=tuple(ranking), stack_weights=weights, stack_clips=0)

@@ -1,0 +1,46 @@
+"""The trainer of a run before its first step, or before it loads a checkpoint."""
+
+from collections.abc import Callable, Mapping
+from functools import partial
+
+import torch
+
+from gblend.config import ComputeConfig, TrainConfig
+from gblend.config.settings import Settings
+from gblend.config.versions import unchosen_settings, version_of
+from gblend.data.run_data import RunData
+from gblend.methods import RunSpec, find_method
+from gblend.methods.average import Average
+from gblend.runs.average_trainer import AverageTrainer, begin_fit
+from gblend.runs.make_learner import make_learner
+from gblend.runs.trainer import Trainer
+from gblend.training.train_state import TrainState
+
+
+def prepare_trainer(
+    spec: RunSpec,
+    data: RunData,
+    config: TrainConfig,
+    *,
+    settings: Settings,
+    needed: Mapping[str, str],
+    compute: ComputeConfig,
+    device: torch.device,
+) -> Callable[..., Trainer]:
+    """Make the model and its optimizer. Return a function that takes the optional arguments of `Trainer`.
+
+    ``settings`` are the contents of ``config.json``, whose version decides how the run trains.
+    """
+    method = find_method(spec.method)
+    config = method.configure(config.with_settings(unchosen_settings(settings)))
+    if isinstance(method, Average):
+        state = begin_fit(data, data, config, run_seed=spec.seed, compute=compute, device=device)
+        make = AverageTrainer
+    else:
+        version = version_of(settings)
+        learner, fresh_head = make_learner(
+            method, data, config, needed, seed=spec.seed, compute=compute, device=device, settings_version=version
+        )
+        state, refits = TrainState(learners=[learner]), method.heads == "all" and config.blend.refit_epochs > 0
+        make = partial(Trainer, fresh_head=fresh_head if refits else None)
+    return partial(make, data=data, config=config, spec=spec, train_state=state, needed=needed, compute=compute)
