@@ -23,7 +23,7 @@ from typing import Any
 
 from gblend.api.begun_work import started_settings
 from gblend.api.gpus import gpu_settings
-from gblend.api.source_settings import with_pooling_of_weights, with_source_run, with_weight_files
+from gblend.api.source_settings import with_pooling_of_weights, with_source_run, with_stored_network, with_weight_files
 from gblend.api.training_clips import choose_training_clips, has_choice_of_clips
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.compute_config import GPU_SETTINGS
@@ -44,6 +44,7 @@ from gblend.recipes import (
     load_recipe,
     recipe_of,
     recipe_to_tune,
+    stored_recipe,
 )
 from gblend.runs.source_run import APPLIES_TO
 from gblend.schedule import last_estimate, late_changes
@@ -97,6 +98,8 @@ def resolve_settings(
     has_multi_label = any(task.kind == "multi" for task in info.tasks)
     begun = started_settings(out, has_multi_label=has_multi_label)
     traced = traced.set({Origin.USER: {"init": path_text(init)}}) if init else traced
+    if stored_recipe(recipe) and traced.origin("init") is not Origin.USER:
+        traced = with_stored_network(traced)
     traced = with_pooling_of_weights(traced, begun)
     if traced.config.init:
         traced = with_source_run(traced, begun, info, data, out=out, has_folds=bool(fold_column))

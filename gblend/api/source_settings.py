@@ -89,7 +89,7 @@ def _source_directory(path: str, begun: dict[str, Any]) -> str:
         return winner_directory(path)
     if not is_unfinished(path):
         return path
-    return begun["init"] if begun.get("init", "").startswith(f"{path}/") else last_checkpoint(path)
+    return begun["init"] if begun.get("init", "").startswith(f"{path}/") else last_checkpoint(path, lasting=True)
 
 
 def _scaled_augmentation(traced: TracedConfig, source: InputConfig) -> dict[str, Any]:
@@ -122,6 +122,13 @@ def _loaded_columns(
         return old == new and not is_other and (then.channels, len(then.shape)) == (now.channels, len(now.shape))
 
     return [name for name in inputs.columns if name in info.columns and {name, FUSED} & {*branches} and is_loaded(name)]
+
+
+def with_stored_network(traced: TracedConfig) -> TracedConfig:
+    """Keep the network of a ``config.json`` against its source, also where it has the built-in recipe's values."""
+    names = [*INHERITED, *HOLDOUT_SETTINGS] if traced.config.init else []
+    names += [POOLING] if traced.origin("model.visual_weights") is Origin.RECIPE else []
+    return traced.fill({name: setting_of(traced.config, name) for name in names}, Origin.RECIPE)
 
 
 def with_pooling_of_weights(traced: TracedConfig, begun: dict[str, Any]) -> TracedConfig:

@@ -18,6 +18,7 @@ from gblend.config.origins import Origin
 from gblend.data.clip_index import resolve_modalities
 from gblend.errors import InputError, JobError
 from gblend.methods import Method, MethodLike, Online, method_name
+from gblend.methods.own_settings import split_settings
 from gblend.methods.planning import (
     asks_for_online,
     default_method,
@@ -82,8 +83,8 @@ def fit(
     stored = stored_recipe(config)
     if seed is None:
         seed = (stored and stored.seed) or 0
-    if stored and not schedule:
-        method = method or stored.method
+    if stored and stored.method and not schedule:
+        method = method or split_settings(stored.method)[0]  # The file has their values, and flags must win.
     require(isinstance(seed, Integral), "seed", "a whole number", repr(seed))
     data, out, seed = absolute(data), absolute(out), int(seed)
     compute = resolve_compute(compute, data)

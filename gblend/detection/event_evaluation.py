@@ -101,7 +101,9 @@ def evaluate_events(
     wanted = {name: path for name in found.videos if (path := source_videos.find(name)) in scored | on_val}
     truth, late = events_by_video(found.events, wanted, source_videos)
     left_out = [replace(event, file=wanted[event.file]) for event in found.unclear if event.file in wanted]
+    trained = load_trained(run)
     notes = [
+        *filter(None, [trained.result.unfinished]),
         *found.notes,
         *source_videos.missing_notes(found.events),
         *counted(len(late), "events begin after the end of their video, and are left out"),
@@ -109,7 +111,6 @@ def evaluate_events(
     ]
     for note in notes:
         logger.warning(f"note: {note}")
-    trained = load_trained(run)
     window_s(trained)  # Refuses runs that read whole texts, before anything is loaded.
     tasks = trained.inputs.by_key
     labels = sorted({event.label for of_video in truth.values() for event in of_video})

@@ -5,6 +5,8 @@ it name that directory, so they are never taken for those of the finished run. N
 take hours on a CPU. So its best head follows from the last measurement of the run, and its stack has equal weights.
 """
 
+import atexit
+import shutil
 import tempfile
 from dataclasses import fields, replace
 
@@ -44,7 +46,7 @@ from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import read_object, to_json, write_json
 from gblend.storage.files import exists
 from gblend.storage.outputs import require_writable_file
-from gblend.training.train_state import State, without_prefix
+from gblend.training.train_state import State, with_prefix, without_prefix
 
 CPU = torch.device("cpu")
 
@@ -54,8 +56,11 @@ def is_unfinished(directory: str) -> bool:
     return exists(f"{directory}/{CONFIG_FILE}") and not exists(f"{directory}/{RESULT_FILE}")
 
 
-def last_checkpoint(directory: str) -> str:
-    """Return a run directory with the model of an unfinished run; its own if the run has finished meanwhile."""
+def last_checkpoint(directory: str, *, lasting: bool = False) -> str:
+    """Return a run directory with the model of an unfinished run; its own if the run has finished meanwhile.
+
+    For a read-only run, it is a temporary directory of this process, unless it must be ``lasting``.
+    """
     settings = read_object(f"{directory}/{CONFIG_FILE}")
     spec, state = RunSpec(method=settings["method"], seed=settings["seed"]), None
     for _ in range(3):  # A running run deletes a checkpoint once it has written two newer ones.
@@ -73,8 +78,13 @@ def last_checkpoint(directory: str) -> str:
     path, trainer = _restore(directory, settings, spec, state)
     try:
         require_writable_file(f"{out}/{RESULT_FILE}")
-    except (InputError, StoreError):  # The run is another user's.
+    except (InputError, StoreError) as error:
+        if lasting:
+            raise InputError(
+                f"{directory} has not finished, and its model cannot be saved ({error}); use a copy"
+            ) from None
         out = tempfile.mkdtemp(prefix="gblend-epoch-")
+        atexit.register(shutil.rmtree, out, ignore_errors=True)
     data, source = trainer.data, trainer.config.init
     assert data.inputs is not None, "the clips come from a dataset directory"
     write_json(f"{out}/{CONFIG_FILE}", settings)
@@ -103,7 +113,7 @@ def _restore(directory: str, settings: Settings, spec: RunSpec, state: State) ->
     above = directory.rpartition("/")[0]  # A run of a comparison has the runs that it builds on beside it.
     if config.init:
         job = above.rpartition("/")[0] if above.endswith(("/runs", "/probes")) else directory
-        config = replace(config, init=find_source_copy(job) or config.init)
+        config = replace(config, init=find_source_copy(directory) or find_source_copy(job) or config.init)
     data = load_run_data(path, config)
     if data.fingerprint != settings["data_fingerprint"]:
         raise InputError(f"{directory} has not finished, and the clips of its dataset have changed; train it again")
@@ -114,7 +124,8 @@ def _restore(directory: str, settings: Settings, spec: RunSpec, state: State) ->
     config = config.with_settings({"blend.refit_on": "none"})  # Neither val nor test may calibrate this model.
     make = prepare_trainer(spec, data, config, settings=settings, needed=needed, compute=ComputeConfig(), device=CPU)
     trainer = make()
-    trainer.load_state_dict({name: value for name, value in state.items() if not name.startswith("refit.")})
+    kept = {name: value for name, value in state.items() if not name.startswith(("refit.", "weights."))}
+    trainer.load_state_dict(kept | with_prefix("weights", trainer.estimator.state_dict()))  # No probe is resumed.
     trainer.has_kept_parameters = bool(trainer.kept_parameters and without_prefix(state, "refit"))
     trainer.close()
     return path, trainer

@@ -63,7 +63,7 @@ def source_leaks(sources: Sequence[SeenClips], sets: Mapping[str, StoredClipData
         leaks = {
             name: f"{known} of the {len(clips.index)} {name} clips"
             for name, clips in sets.items()
-            if (known := np.sum(seen.match_clips(clips) & ~seen.was_held_out(clips.index.clip_ids)))
+            if (known := np.sum(seen.match_clips(clips) & ~seen.was_held_out(clips)))
         }
         effects = ["O and G are wrong"] * ("holdout" in leaks) + ["scores are too high"] * bool({*leaks} - {"holdout"})
         notes += [f"{run} has trained on {', '.join(leaks.values())}, so {' and '.join(effects)}."] * bool(leaks)

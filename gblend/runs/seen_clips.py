@@ -81,6 +81,10 @@ class SeenClips:
             uris = np.array([*unsure], dtype=object)
             named = [uri for store in self.stores for uri in uris[self._count(f"path {store}", uris) > 0]]
             known |= clips.index.uris.is_in([*same, *named])
+            # Of a file whose segments were in several splits, only the training segments count.
+            known &= (self._count("divided", clips.index.uris) == 0) | (
+                self._count("segment", clips.index.clip_ids) > 0
+            )
         if shared := [name for name in self.tensors if name in clips.columns]:
             values = _tensor_digests(clips, shared)
             counts = self._occurrences(values)
@@ -88,9 +92,12 @@ class SeenClips:
             known |= ((counts > 0) | (values == ABSENT)).all(axis=1) & (counts == 1).any(axis=1)
         return known
 
-    def was_held_out(self, clip_ids: Iterable[str]) -> Mask:
+    def was_held_out(self, clips: StoredClipDataset) -> Mask:
         """Return which of the matching clips only measured losses, and trained no parameter."""
-        return self._count("held out", clip_ids) > 0
+        if not self.tensors:
+            return self._count("held out", clips.index.clip_ids) > 0
+        values = _tensor_digests(clips, [name for name in self.tensors if name in clips.columns])
+        return (self._count("held out", map(str, values.flat)) > 0).reshape(values.shape).any(axis=1)
 
     def _count(self, kind: str, texts: Iterable[str]) -> np.ndarray:
         return self._occurrences(_digests(kind, texts))
@@ -113,7 +120,9 @@ def seen_files(files: Mapping[str, str], *, run: str = "") -> SeenClips:
 def seen_in_training(data: RunData, refit_splits: Sequence[str]) -> SeenClips:
     """Describe the clips that a run on these data sees."""
     heldout, val = data.heldout, data.splits.get("val")
-    if data.inputs is None or not isinstance(heldout, StoredClipDataset):
+    parts = [data.train, *data.splits.values()]
+    stored = [each for each in parts if isinstance(each, StoredClipDataset)]
+    if data.inputs is None or not isinstance(heldout, StoredClipDataset) or len(stored) < len(parts):
         return SeenClips(is_known=False)
     if isinstance(val, StoredClipDataset):  # V may be a part of it.
         heldout = heldout.with_index(heldout.index.take(~heldout.index.clip_ids.is_in(val.index.clip_ids)))
@@ -123,8 +132,20 @@ def seen_in_training(data: RunData, refit_splits: Sequence[str]) -> SeenClips:
     by_values = not has_media or data.inputs.not_in_videos == data.inputs.modalities
     tensors = [*data.inputs.columns] if by_values else []
     values = np.unique(_tensor_digests(clips, tensors), axis=0) if tensors else np.empty(0, np.int64)
-    held_out = _digests("held out", () if refit_splits or data.trains_on_heldout else heldout.index.clip_ids)
-    joined = np.concatenate([files.digests, values[values != ABSENT], held_out])
+    held_out: Iterable[str] = ()
+    if not (refit_splits or data.trains_on_heldout):
+        held_out = heldout.index.clip_ids
+        if tensors:
+            held_out = map(str, np.setdiff1d(*(_tensor_digests(each, tensors) for each in (heldout, stored[0]))))
+    scored = {
+        uri
+        for name, each in zip(data.splits, stored[1:], strict=True)
+        if name not in refit_splits
+        for uri in each.index.uris
+    }
+    divided = clips.index.take(clips.index.uris.is_in([*scored] if files.stores else []))
+    segments = [_digests("divided", {*divided.uris}), _digests("segment", divided.clip_ids)]
+    joined = np.concatenate([files.digests, values[values != ABSENT], _digests("held out", held_out), *segments])
     return SeenClips(stores=files.stores, tensors=tensors, digests=np.sort(joined))
 
 

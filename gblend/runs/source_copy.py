@@ -8,6 +8,7 @@ import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from gblend.runs.finished_runs import begun_runs
 from gblend.runs.leaks import seen_by
 from gblend.runs.seen_clips import write_seen
 from gblend.runs.starting_weights import ORIGIN_FILE, SOURCE_COPY
@@ -38,7 +39,7 @@ def find_source_copy(out: str) -> str:
 
 @contextmanager
 def keeping_source(source: str, *, out: str, data: str) -> Iterator[None]:
-    """Keep a copy of a source, if one is named, until the block has ended without an error."""
+    """Keep a copy of a source, if one is named, until the block has ended and no run in ``out`` is unfinished."""
     copy = f"{out}/{SOURCE_COPY}"
     if source and source != copy:
         delete(f"{copy}/{RESULT_FILE}")
@@ -49,7 +50,7 @@ def keeping_source(source: str, *, out: str, data: str) -> Iterator[None]:
             if (contents := Store(source).read(name)) is not None:
                 Store(copy).write(name, contents)
     yield
-    if exists(f"{copy}/{ORIGIN_FILE}"):
+    if exists(f"{copy}/{ORIGIN_FILE}") and not begun_runs(out):
         delete(f"{copy}/{RESULT_FILE}")
         delete_own(copy, "|".join(map(re.escape, (*COPIED, ORIGIN_FILE, INPUTS_FILE, SEEN_FILE))))
         delete_own(f"{out}/{STATE_DIRECTORY}", "")  # Only if it is empty.

@@ -13,7 +13,8 @@ def test_tables_come_first_and_the_sheet_is_the_last_line(tmp_path, capsys):
     assert main(["inspect", str(tmp_path / "data"), "--contact-sheet", sheet]) == 0
     lines = capsys.readouterr().out.splitlines()
     assert lines[-1] == sheet
-    assert lines[0].startswith(f"{tmp_path / 'data'}: 6 clips, 2 failed, 1 skipped")
+    assert lines[0].startswith("in short: ")
+    assert lines[2].startswith(f"{tmp_path / 'data'}: 6 clips, 2 failed, 1 skipped")
     assert (tmp_path / "new" / "sheet.png").stat().st_size > 1000
 
 

@@ -20,8 +20,8 @@ FLAGS = ["--data", "data", "--in-process"]
 def run(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     gb.Dataset.from_arrays({n: noisy_vectors(8, seed=ord(n)) for n in "ab"}, CLASSES, splits=SPLITS, out="data")
-    config = gb.recipes.features().with_settings({"epochs": 2, "min_epoch_steps": 5, "model.tensor_width": 8})
-    return gb.fit("data", config, method="naive", seed=3, out="run")
+    settings = {"epochs": 2, "min_epoch_steps": 5, "model.tensor_width": 8, "model.fused_dropout": 0.125}
+    return gb.fit("data", gb.recipes.features().with_settings(settings), method="naive", seed=3, out="run")
 
 
 def read(directory):
@@ -29,7 +29,9 @@ def read(directory):
 
 
 def test_a_run_is_repeated_to_the_bit(run):
-    tuned = gb.fit("data", run, init=run, method="equal", out="tuned")
+    features = gb.recipes.features()  # The source must not replace a stored value that equals the built-in one.
+    changes = {"epochs": 1, "min_epoch_steps": 5, "model.fused_dropout": features.model.fused_dropout}
+    tuned = gb.fit("data", gb.recipes.ChangedRecipe(recipe=features, changes=changes), init=run, out="tuned")
     assert main(["train", "run/config.json", "--out", "by-file", *FLAGS]) == 0
     assert main(["train", "run", "--out", "by-directory", *FLAGS]) == 0
     gb.fit("data", tuned, out="in-python")
@@ -40,6 +42,9 @@ def test_a_run_is_repeated_to_the_bit(run):
 
 def test_flags_override_an_edited_copy(run):
     edited = {name: value for name, value in read("run").items() if name != "optim"} | {"epochs": 1}
+    Path("own.json").write_text(json.dumps(edited | {"method": "naive(epochs=3)"}))
+    assert main(["train", "own.json", "--out", "own", "--epochs", "2", *FLAGS]) == 0
+    assert read("own")["epochs"] == 2
     Path("copy.json").write_text(json.dumps(edited))
     flags = ["--seed", "0", "--method", "equal", "--model.tensor-width", "4"]
     assert main(["train", "copy.json", "--out", "other", *flags, *FLAGS]) == 0

@@ -94,7 +94,7 @@ def test_a_run_resumes_in_both_fits_and_has_the_model_of_a_fit_outside_a_run(tmp
 def test_a_run_that_release_0_3_0_has_saved_starts_anew(tmp_path, monkeypatch):
     train = partial(fit, write_features(tmp_path, FEATURES), min_epoch_steps=0)
     with monkeypatch.context() as patch:  # As in that release, the plain trainer saves the average.
-        patch.setattr("gblend.runs.runner.Average", type(None))
+        patch.setattr("gblend.runs.make_trainer.Average", type(None))
         stop_before(partial(train, tmp_path / "old"), f"epochs: {SAVED}")
     stop_before(partial(train, tmp_path / "old"), f"epochs: {SAVED}", times=2)
     assert train(tmp_path / "old").history == train(tmp_path / "new").history

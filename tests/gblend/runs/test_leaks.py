@@ -5,6 +5,7 @@ import shutil
 from pathlib import Path
 
 import numpy as np
+import pyarrow as pa
 import pytest
 
 import gblend as gb
@@ -13,6 +14,7 @@ from gblend.runs.seen_clips import read_seen, seen_files, write_seen
 from gblend.schemas import RgbSpec
 from tests.support.feature_tables import CLASSES, SPLITS, noisy_vectors
 from tests.support.local_search import train_trials_here
+from tests.support.media import write_media
 
 pytestmark = pytest.mark.in_process
 
@@ -96,6 +98,33 @@ def test_files_that_only_the_source_has_trained_on_are_marked():
     evaluation = run.evaluate("videos/train", views=1)
     assert all(evaluation.clips["trained_on"].to_pylist())
     assert "the training of its source run" in " ".join(str(evaluation).split())
+
+
+def test_the_holdout_set_of_arrays_is_known_by_its_values():
+    config = SHORT.with_settings({"blend.holdout_share": 0.2})
+    gb.fit(table("old", seed=0), config, out="source")
+    held_out = [int(clip_id) for clip_id in json.loads(Path("source/holdout.json").read_text())]
+    trained = [row for row in np.flatnonzero(SPLITS == "train") if row not in held_out]
+    vectors = {name: noisy_vectors(8, seed=10 + ord(name)) for name in "ab"}
+    for name, values in vectors.items():
+        values[held_out] = noisy_vectors(8, seed=ord(name))[trained[: len(held_out)]]
+    splits = np.where(np.isin(np.arange(len(SPLITS)), held_out), "test", "train")
+    gb.fit(gb.Dataset.from_arrays(vectors, CLASSES, splits=splits, out="new"), SHORT, init="source", out="run")
+    assert f"{len(held_out)} of the {len(held_out)} test clips" in words("run/result.json")
+
+
+def test_other_segments_of_a_recording_are_no_leak(tmp_path):
+    write_media(tmp_path / "a.mkv", waveform=np.random.default_rng(0).normal(0, 0.1, 12 * 16_000).astype(np.float32))
+
+    def dataset(out, splits):
+        rows = {"path": ["a.mkv"] * 24, "start": np.arange(24) / 2, "end": np.arange(1, 25) / 2, "label": [*"ab"] * 12}
+        manifest = gb.Manifest.from_table(pa.table({**rows, "split": splits}), videos=tmp_path)
+        return gb.preprocess(manifest, out=out, modalities=["logmel"])
+
+    config = gb.recipes.small_cpu().with_settings({"epochs": 1, "blend.holdout_share": 0.0, "predict_by": "fused"})
+    run = gb.fit(dataset("old", ["train"] * 16 + ["test"] * 8), config, out="run")
+    notes = run.evaluate(dataset("new", ["train"] * 14 + ["test"] * 10), views=1).to_json()["notes"]
+    assert notes[-1].startswith("2 of these 10 clips were in train")
 
 
 def test_a_file_takes_about_ten_bytes():
