@@ -19,7 +19,7 @@ LOCAL_NORM_CLIPS = 8
 """Clips of a forward pass from which BatchNorm stays local. It is the usual number for each GPU in video models."""
 
 MAX_LOADERS, LOADER_BYTES = 10, 2**30
-"""Ten loaders deliver about twice the windows that an H200 trains on (docs/clusters.md), and each needs this memory."""
+"""An H200 needs three loaders for H.264 (docs/clusters.md), and more with flow or transforms. Each needs this memory."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
