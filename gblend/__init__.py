@@ -4,6 +4,14 @@
 should not load PyTorch, which takes seconds. Processes that only decode video, for example, do not need it.
 """
 
+import os
+
+if "RAY_JOB_CONFIG_JSON_ENV_VAR" in os.environ:  # A submitted job, whose other imports would fail with a traceback.
+    from gblend.supported import cluster_error
+
+    if _error := cluster_error():
+        raise SystemExit(f"error: {_error}")
+
 import lazy_loader
 
 from gblend import aliases

@@ -36,6 +36,7 @@ def embed(
     batch_size: int = 32,
     device: Device = "auto",
     on_change: Literal["refuse", "redo"] = "refuse",
+    max_cpus: int | None = None,
 ) -> Result:
     """Run a frozen, pre-trained encoder over the stored frames, audio or text, and store its feature vectors there.
 
@@ -68,6 +69,7 @@ def embed(
         batch_size: Images or texts per batch, from several clips.
         device: Device of the encoder. auto takes all GPUs of this machine, or of the Ray cluster in RAY_ADDRESS.
         on_change: What to do if the dataset has a modality of this name from another encoder.
+        max_cpus: Most CPUs to take, of this machine or of a cluster. Default: all.
     """
     if text:
         refuse_unused(embed, "with --text", fps=fps)
@@ -89,6 +91,7 @@ def embed(
         batch_size=batch_size,
         device=device,
         on_change=on_change,
+        max_cpus=max_cpus,
     )
     return Result(path=dataset.path, data=dataset.counts)
 

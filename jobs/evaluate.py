@@ -52,6 +52,7 @@ def evaluate(
     loader_processes: int = COMPUTE.loader_processes,
     cache_dir: str | None = COMPUTE.cache_dir,
     cache_gib: float = COMPUTE.cache_gib,
+    accelerator_type: str | None = None,
     keep: Unchanged[tuple[Any, ...]] = None,
 ) -> Result:
     """Score every head and every predictor of a finished run, averaged over several windows of each clip.
@@ -92,6 +93,7 @@ def evaluate(
         loader_processes: Processes per worker that decode clips ahead. With 0, the worker decodes between batches.
         cache_dir: Directory on each node for copies of remote data, as for `gblend train`.
         cache_gib: Largest size of these copies together.
+        accelerator_type: Use only the nodes of a cluster with this type of GPU, by Ray's name for it, such as A100.
         keep: The flags that win over --gpus even with their default values.
     """
     require_suffix(out, ".json", holds="JSON")
@@ -112,6 +114,7 @@ def evaluate(
             loader_processes=loader_processes,
             cache_dir=cache_dir,
             cache_gib=cache_gib,
+            accelerator_type=accelerator_type,
         )
         require(gpus in (None, 1), "--gpus", "1 with --events", gpus)
         events = finished.evaluate_events(
@@ -143,6 +146,7 @@ def evaluate(
     )
     compute = ComputeConfig(
         gpus=gpus,
+        accelerator_type=accelerator_type,
         keep=keep or (),
         workers=None if workers == 1 and "workers" not in (keep or ()) else workers,
         gpus_per_worker=gpus_per_worker,

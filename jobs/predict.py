@@ -51,6 +51,7 @@ def predict(
     follow_links: bool = False,
     max_error_rate: float | None = None,
     limits: DecodeLimits = LIMITS,
+    max_cpus: int | None = None,
 ) -> Result:
     """Decode video files like the run's dataset, and print the most likely classes by every head of the run.
 
@@ -90,6 +91,7 @@ def predict(
         follow_links: Follow links that lead out of a folder in FILES.
         max_error_rate: With Parquet, the job fails if a larger share of the clips fails. Default: 0.05, or two clips.
         limits: Limits for one file. A file that exceeds one gives an error.
+        max_cpus: With Parquet or --stride-s, the most CPUs to take, of this machine or of a cluster. Default: all.
     """
     # Not at the top, so that `--help` responds at once.
     from gblend.detection.event_writer import EventWriter, event_format
@@ -105,6 +107,10 @@ def predict(
     options: dict[str, Any] = {"device": device, "data": data, "limits": limits, "raft_weights": raft_weights}
     if every is not None or not _is_parquet(out):
         refuse_unused(predict, "without an --out that ends with .parquet", max_error_rate=max_error_rate)
+    if every is not None or _is_parquet(out):
+        options["max_cpus"] = max_cpus
+    else:
+        refuse_unused(predict, "without --stride-s or an --out that ends with .parquet", max_cpus=max_cpus)
     if every is None:
         _require_flags_for_files(page=page, format=format, out=out)
         refuse_unused(predict, "without --stride-s", threshold=threshold, smooth=smooth, shortest=shortest)

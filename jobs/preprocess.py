@@ -13,6 +13,7 @@ from gblend.jobs.cli import main, prints_log
 from gblend.jobs.terminal import Result
 from gblend.pipelines.dataset import PreprocessConfig, preview
 from gblend.pipelines.decoding.clip_types import DecodeLimits
+from gblend.process.machine_limits import limit_cpus
 from gblend.schemas.features import MODALITIES, FlowSpec, LogmelSpec, RgbSpec, StoredModality, WaveformSpec
 from gblend.storage.paths import absolute
 from gblend.workers.session import connect
@@ -36,6 +37,7 @@ def preprocess(
     logmel: LogmelSpec = LOGMEL,
     waveform: WaveformSpec = WAVEFORM,
     limits: DecodeLimits = LIMITS,
+    max_cpus: int | None = None,
     dry_run: bool = False,
 ) -> Result:
     """Decode every clip of a manifest and write frames, optical flow and log-mel as Arrow shards.
@@ -61,6 +63,7 @@ def preprocess(
         logmel: Log-mel spectrogram.
         waveform: Audio for pre-trained encoders, stored with `--modalities waveform`.
         limits: Limits for one clip. A clip that exceeds one fails.
+        max_cpus: Most CPUs to take, of this machine or of a cluster. Default: all.
         dry_run: Only estimate how long the job will take and how much it will store. It tries a few clips for that.
     """
     specs: dict[str, Any] = {"rgb": rgb, "flow": flow, "logmel": logmel, "waveform": waveform}
@@ -76,10 +79,11 @@ def preprocess(
     if dry_run:
         from gblend.api.preprocessing import feature_spec
 
-        return _preview(
-            PreprocessConfig(manifest=absolute(manifest), features=feature_spec(modalities, **specs), **options)
-        )
-    dataset = gblend.preprocess(manifest, modalities=modalities, **specs, **options)
+        with limit_cpus(max_cpus):
+            return _preview(
+                PreprocessConfig(manifest=absolute(manifest), features=feature_spec(modalities, **specs), **options)
+            )
+    dataset = gblend.preprocess(manifest, modalities=modalities, max_cpus=max_cpus, **specs, **options)
     return Result(path=dataset.path, data=dataset.counts)
 
 

@@ -36,8 +36,9 @@ from gblend.pipelines.row_attempts import Attempts
 from gblend.pipelines.shards.media_digests import digest_media, of_samples
 from gblend.process.durations import LINE_EVERY_S
 from gblend.process.logs import PROGRESS
-from gblend.process.machine_limits import GPU_LABEL, can_add_nodes, read_node_limits
+from gblend.process.machine_limits import GPU_LABEL, can_add_nodes, read_node_limits, within_cpu_limit
 from gblend.process.node_check import MISMATCH, mismatch_text, node_name
+from gblend.process.reservation import own_reservation
 from gblend.storage.files import writing_as
 from gblend.storage.outputs import new_owner, revoke
 
@@ -127,7 +128,7 @@ def count_cpus(work_s: float) -> int:
     """Return how many CPUs a job uses: those of the cluster, and those that an autoscaler should add for the work."""
     worth = math.ceil(work_s / WORTH_A_CPU_S) if can_add_nodes() else 0
     all_cpus = int(ray.cluster_resources().get("CPU", 0))
-    cpus, limits = max(all_cpus, worth, 1), read_node_limits()
+    cpus, limits = within_cpu_limit(max(int(_for_workers("CPU")), worth, 1)), read_node_limits()
     if limits is None or not limits.cpus or not limits.gpus:
         return cpus
     if limits.gpus_are_labelled:
@@ -143,12 +144,17 @@ def count_cpus(work_s: float) -> int:
 def count_gpus(*, can_be_added: bool = False) -> int:
     """Return the number of GPUs of the cluster, or, if that is more, the number that it can have."""
     limits = read_node_limits() if can_be_added else None
-    return max(int(ray.cluster_resources().get("GPU", 0)), 0 if limits is None else limits.gpus)
+    return max(int(_for_workers("GPU")), 0 if limits is None else limits.gpus)
+
+
+def _for_workers(resource: str) -> float:
+    return own_reservation().left_in(ray.cluster_resources(), resource)
 
 
 def actor_pool(places: int, *, most: int) -> ActorPoolStrategy:
     """Return a pool of actors that grows with the cluster, which has room for so many ``places`` now."""
     _skip_restart_warning()
+    most = within_cpu_limit(most)
     # With fewer tasks for each actor, Ray Data would never add one.
     initial = max(1, min(places, most))
     return ActorPoolStrategy(min_size=1, initial_size=initial, max_size=max(1, most), max_tasks_in_flight_per_actor=2)
@@ -200,6 +206,12 @@ def take_results(
     ``steps`` has the resource and the `count_attempts` of each step. The log says for which of them the job waits.
     A node that fails its check is an `InputError`.
     """
+    for resource, _ in steps:
+        if resource in own_reservation().amounts and _for_workers(resource) < 1 and not can_add_nodes():
+            raise InputError(
+                f"a worker needs 1 {resource}, and the cluster has {_for_workers(resource):g} for workers"
+                f"{own_reservation().remark}; reserve less, or add a node"
+            )
     batches: Any = iter(dataset.iter_batches(batch_size=None, batch_format="pyarrow", prefetch_batches=0))
     done = threading.Event()
     threading.Thread(target=_report_waits, args=(steps, done), daemon=True).start()
@@ -218,19 +230,19 @@ def take_results(
 
 def _report_waits(steps: Sequence[tuple[str, Any]], done: threading.Event) -> None:
     """Log now and then which resource a step waits for, because Ray waits for ever, and without a message."""
-    wait_s = FIRST_LINE_S if ray.cluster_resources().get("CPU") else 0.0
+    wait_s = FIRST_LINE_S if _for_workers("CPU") else 0.0
     while not done.wait(wait_s):
         wait_s = LINE_EVERY_S
         for resource, attempts in steps:
-            total, free = ray.cluster_resources().get(resource, 0), ray.available_resources().get(resource, 0)
+            total, free = _for_workers(resource), ray.available_resources().get(resource, 0)
             if not total:
                 remedy = "nodes may be starting" if can_add_nodes() else "add a node with `ray start --address`"
-                logger.warning(f"waiting for a {resource}: the cluster has none; {remedy}")
+                logger.warning(f"waiting for a {resource}: the cluster has none; {remedy}{own_reservation().remark}")
             elif ray.get(attempts.has_begun.remote()):
                 continue
             else:
                 logger.info(
                     f"waiting for workers: they are starting, or other jobs use the {resource}s ({free:g} of {total:g} "
-                    "are free)"
+                    f"are free){own_reservation().remark}"
                 )
             break

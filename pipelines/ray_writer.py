@@ -54,7 +54,7 @@ from gblend.pipelines.shards.shard_task import (
     hold_source,
     write_task,
 )
-from gblend.process.machine_limits import can_add_nodes
+from gblend.process.machine_limits import can_add_nodes, cpu_limit
 from gblend.process.node_check import checked_actor, checked_task
 from gblend.schemas.features import FeatureSpec
 from gblend.schemas.layout import DONE_FILE, ShardDone
@@ -111,7 +111,7 @@ class RayEngine:
                     claim=claim,
                     expectations=expected if gpus else with_flow,
                 ),
-                compute=TaskPoolStrategy(size=most if can_add_nodes() else None),
+                compute=TaskPoolStrategy(size=most if can_add_nodes() or cpu_limit() else None),
                 label_selector=selector,
             )
         if gpus:

@@ -15,6 +15,7 @@ import gblend
 from gblend.config.custom_code import name_of
 from gblend.data.embedding_options import EmbeddingOptions, Precision
 from gblend.errors import InputError
+from gblend.process.machine_limits import limit_cpus
 from gblend.process.progress import progress
 from gblend.schemas import Task
 from gblend.schemas.checks import require_one_of
@@ -134,6 +135,7 @@ class Dataset:
         batch_size: int = 32,
         device: Device = "auto",
         on_change: OnChange = "refuse",
+        max_cpus: int | None = None,
     ) -> "Dataset":
         """Add the embeddings of a frozen, pre-trained encoder as a modality.
 
@@ -158,6 +160,7 @@ class Dataset:
             batch_size: Images or texts per batch.
             device: ``auto`` takes all GPUs of this machine or of the cluster.
             on_change: What to do if the dataset has a modality of this name from another encoder.
+            max_cpus: Most CPUs to take, of this machine or of a cluster. Default: all.
         """
         from gblend.api.embedding import embed, name_encoder
         from gblend.embedding.embed_dataset import EmbedConfig
@@ -182,7 +185,8 @@ class Dataset:
             batch_size=batch_size,
             on_change=on_change,
         )
-        return Dataset(self.path, counts=embed(config, device))
+        with limit_cpus(max_cpus):
+            return Dataset(self.path, counts=embed(config, device))
 
     def extract(
         self,

@@ -98,7 +98,7 @@ def are_labelled_files(data: Any) -> bool:
 def device_for_files(compute: ComputeConfig | None, *, missing: str, without: Sequence[str]) -> Literal["cpu", "cuda"]:
     """Return the device that predicts labelled files, and refuse the options that only datasets have."""
     compute, usual = compute or ComputeConfig(), ComputeConfig()
-    names = ("cpus_per_worker", "loader_processes", "cache_dir", "cache_gib")
+    names = ("cpus_per_worker", "loader_processes", "cache_dir", "cache_gib", "accelerator_type")
     given = {name: getattr(compute, name) != getattr(usual, name) for name in names}
     given |= {"missing": missing != "auto", "without": bool(without), "workers": (compute.workers or 1) > 1}
     if name := next((name for name, is_given in given.items() if is_given), ""):

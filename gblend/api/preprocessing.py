@@ -10,6 +10,7 @@ from gblend.api.manifest import Manifest
 from gblend.errors import InputError
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.pipelines.features.flow import resolve_flow_spec
+from gblend.process.machine_limits import limit_cpus
 from gblend.schemas.checks import require_one_of
 from gblend.schemas.features import (
     MODALITIES,
@@ -40,6 +41,7 @@ def preprocess(
     clips_per_shard: int | None = None,
     on_change: Literal["refuse", "redo"] = "refuse",
     follow_links: bool = False,
+    max_cpus: int | None = None,
 ) -> Dataset:
     """Decode every clip of a manifest into Arrow shards: on this machine, or with Ray Data if a cluster is connected.
 
@@ -59,6 +61,7 @@ def preprocess(
         clips_per_shard: Most clips per shard, the unit of work and of resuming. Default: chosen for the manifest.
         on_change: What to do with shards that were made from other rows or with other settings.
         follow_links: Read files behind links that lead out of ``videos``. Otherwise their clips fail.
+        max_cpus: Most CPUs to take, of this machine or of a cluster. Default: all.
     """
     if isinstance(manifest, Manifest):
         videos = videos or manifest.videos
@@ -66,17 +69,18 @@ def preprocess(
         raise InputError("videos= must name the root directory of the media files, because the manifest is a file")
     require_one_of("on_change", on_change, ("refuse", "redo"))
     features = feature_spec(modalities, rgb=rgb, flow=flow, logmel=logmel, waveform=waveform)
-    counts = write_dataset(
-        manifest,
-        videos=absolute(videos),
-        out=absolute(out),
-        features=features,
-        max_error_rate=max_error_rate,
-        clips_per_shard=clips_per_shard,
-        on_change=on_change,
-        limits=limits,
-        follow_links=follow_links,
-    )
+    with limit_cpus(max_cpus):
+        counts = write_dataset(
+            manifest,
+            videos=absolute(videos),
+            out=absolute(out),
+            features=features,
+            max_error_rate=max_error_rate,
+            clips_per_shard=clips_per_shard,
+            on_change=on_change,
+            limits=limits,
+            follow_links=follow_links,
+        )
     return Dataset(out, counts=counts)
 
 

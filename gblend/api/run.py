@@ -25,7 +25,7 @@ from gblend.inference.prediction import Prediction
 from gblend.inference.sources import find_sources
 from gblend.methods import method_of_row
 from gblend.pipelines.decoding.clip_types import DecodeJob, DecodeLimits
-from gblend.process.machine_limits import is_on_cluster
+from gblend.process.machine_limits import is_on_cluster, limit_cpus
 from gblend.report.commands import use_command
 from gblend.results.run_notes import require_useful
 from gblend.runs.finished_runs import FinishedRun, read_run, require_unchanged
@@ -250,12 +250,13 @@ class Run:
         follow_links: bool = False,
         frame_rate: float | None = None,
         max_error_rate: float | None = None,
+        max_cpus: int | None = None,
     ) -> PredictionFiles:
         """Write a row for every clip into a directory of Parquet files: with Ray Data if a cluster is connected.
 
         A clip that fails has a row with the reason. It is a `JobError` if more than the fraction ``max_error_rate``
         fail: by default 0.05, or two clips. The same call predicts only clips that are new, changed or may succeed now.
-        The other arguments are those of `iter_predictions`.
+        It takes at most ``max_cpus`` of this machine or the cluster. Other arguments are those of `iter_predictions`.
         """
         windows = Views(windows_in_time=views, crops=crops)
         require_device(device, may_be_remote=True)
@@ -263,7 +264,8 @@ class Run:
         inputs = open_inputs(
             files, model.trained, videos=videos, limits=limits, follow_links=follow_links, frame_rate=frame_rate
         )
-        return write_predictions(inputs, model, job, windows, out=absolute(out), max_error_rate=max_error_rate)
+        with limit_cpus(max_cpus):
+            return write_predictions(inputs, model, job, windows, out=absolute(out), max_error_rate=max_error_rate)
 
     def detect_events(self, files: Files, **options: Any) -> "gblend.api.detections.Detections":
         """Find when the classes happen in videos. A video that fails is logged, and has an ``error``.
@@ -289,6 +291,7 @@ class Run:
         raft_weights: PathLike | None = None,
         follow_links: bool = False,
         frame_rate: float | None = None,
+        max_cpus: int | None = None,
     ) -> Iterator["gblend.detection.event_detection.Detection"]:
         """Slide a window over each video, and yield its events. On a cluster, videos are predicted in parallel.
 
@@ -306,6 +309,7 @@ class Run:
             raft_weights: As for `iter_predictions`.
             follow_links: As for `iter_predictions`.
             frame_rate: As for `iter_predictions`.
+            max_cpus: Most CPUs to take, of this machine or of a cluster. Default: all.
         """
         from gblend.detection.curves import window_s
         from gblend.detection.event_detection import detect_events
@@ -324,7 +328,7 @@ class Run:
             self.path, every_s=stride_s, threshold=threshold, smooth=smooth, shortest_s=min_duration_s
         )
         logger.info(text)
-        predictor = VideoPredictor(model=model, job=job, every_s=stride_s)
+        predictor = VideoPredictor(model=model, job=job, every_s=stride_s, max_cpus=max_cpus)
         return detect_events(sources, predictor, total=total, rules=rules, page=absolute(page) if page else "")
 
     def evaluate_events(

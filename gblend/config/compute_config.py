@@ -26,6 +26,9 @@ class ComputeConfig:
     gpus: int | None = None
     """GPUs of each run. It chooses workers, cores, loader processes, precision, micro-batches and BatchNorm from the
     nodes and the model, except those that you set, and logs the choice as flags."""
+    accelerator_type: str | None = None
+    """Use only the nodes of a cluster with this type of GPU, by Ray's name for it, such as ``A100`` or ``L4``.
+    ``gpus`` then chooses for these nodes."""
     keep: tuple[LiteralString, ...] = ()  # tyro makes no flag of this type.
     """Settings that ``gpus`` must not choose although they have their default values, such as ``("precision",)``."""
     workers: int | None = None
@@ -107,6 +110,13 @@ class ComputeConfig:
             )
         if self.in_process and (self.world_size > 1 or self.parallel_runs not in (None, 1) or self.ingest == "ray"):
             raise InputError("in_process trains one run on one worker; leave out workers, parallel_runs and ingest")
+        if self.accelerator_type is not None:
+            require(bool(self.accelerator_type), "accelerator_type", "a name such as A100", "an empty text")
+            if not (self.gpus or self.gpus_per_worker) or self.in_process:
+                raise InputError(
+                    f"accelerator_type {self.accelerator_type} selects GPUs for the workers of a cluster; use it with "
+                    "gpus and without in_process, or leave it out"
+                )
         if self.cudnn == "benchmark" and self.gpus_per_worker == 0.0 and not self.gpus:
             raise InputError("cudnn benchmark is for GPUs, and gpus_per_worker is 0; set it to 1, or leave cudnn out")
 

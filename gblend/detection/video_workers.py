@@ -30,7 +30,7 @@ from gblend.pipelines.decoding.subprocess_client import DecoderClient, shared_de
 from gblend.process.durations import Step
 from gblend.process.global_state import compute_threads
 from gblend.process.logs import log_engine
-from gblend.process.machine_limits import count_cores, count_threads, is_on_cluster
+from gblend.process.machine_limits import count_cores, count_threads, is_on_cluster, limit_cpus
 from gblend.storage.files import is_local
 from gblend.workers.session import connect
 
@@ -61,6 +61,8 @@ class VideoPredictor:
     every_s: float
     for_page: bool = False
     """Whether a page will show the videos."""
+    max_cpus: int | None = None
+    """Most CPUs for all videos together."""
 
     def predict(
         self, source: Source, report: Callable[[float, float | None], object] = lambda *_: None
@@ -94,13 +96,14 @@ def predict_videos(
     receives the number of finished videos, with parts of videos, and a note on the latest.
     """
     log_engine("predict", "Ray Data" if is_on_cluster() else "this process")
-    if not is_on_cluster():
-        # The decoders need cores, too. Threads of a model that wait for a busy core take ten times as long.
-        with compute_threads(torch_threads=min(count_threads(), max(1, count_cores() // 2))):
-            yield from _predict_here(sources, predictor, total=total, step=step)
-        return
-    with connect(uses_ray_data=True):
-        yield from _predict_on_cluster(list(sources), predictor, step=step)
+    with limit_cpus(predictor.max_cpus):
+        if not is_on_cluster():
+            # The decoders need cores, too. Threads of a model that wait for a busy core take ten times as long.
+            with compute_threads(torch_threads=min(count_threads(), max(1, count_cores() // 2))):
+                yield from _predict_here(sources, predictor, total=total, step=step)
+            return
+        with connect(uses_ray_data=True):
+            yield from _predict_on_cluster(list(sources), predictor, step=step)
 
 
 def _predict_here(

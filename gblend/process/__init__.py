@@ -10,5 +10,6 @@ import_path.py       where child processes find gblend and the user's modules
 global_state.py      temporary changes of variables, log levels and threads
 system.py            what depends on the operating system: locks, processes, cores and memory
 machine_limits.py    what this process may use of them, and what a cluster can add
+reservation.py       what the entrypoint of a submitted job holds
 node_check.py        whether a node of a cluster finds the code and the files that the driver finds
 """

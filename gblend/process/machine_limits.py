@@ -7,12 +7,16 @@ function that returns them, and on Kubernetes only KubeRay knows them.
 import json
 import os
 import sys
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass
+from numbers import Integral
 from pathlib import Path
 from typing import Any
 
-from gblend.process.system import count_cores, free_memory_bytes
+from gblend.errors import InputError
+from gblend.process import system
+from gblend.process.system import free_memory_bytes
 
 __all__ = [
     "CLUSTER_CONFIG_FILE",
@@ -21,11 +25,48 @@ __all__ = [
     "can_add_nodes",
     "count_cores",
     "count_threads",
+    "cpu_limit",
     "free_memory_bytes",
     "is_on_cluster",
+    "limit_cpus",
     "read_node_limits",
     "visible_gpus",
+    "within_cpu_limit",
 ]
+
+_max_cpus: int | None = None
+"""Global, so that it also holds in the threads of a job."""
+
+
+@contextmanager
+def limit_cpus(max_cpus: int | None) -> Iterator[None]:
+    """Take at most so many CPUs of this machine or of a cluster during a ``with`` block. None changes nothing."""
+    global _max_cpus
+    if max_cpus is None:
+        yield
+        return
+    if not isinstance(max_cpus, Integral) or max_cpus < 1:
+        raise InputError(f"max_cpus must be a whole number of at least 1, got {max_cpus}; leave it out to use all CPUs")
+    former, _max_cpus = _max_cpus, int(max_cpus)
+    try:
+        yield
+    finally:
+        _max_cpus = former
+
+
+def cpu_limit() -> int | None:
+    """Return the limit of `limit_cpus`, if there is one."""
+    return _max_cpus
+
+
+def within_cpu_limit(cpus: int) -> int:
+    """Return a number of CPUs, or the limit of `limit_cpus` if that is lower."""
+    return min(cpus, _max_cpus or cpus)
+
+
+def count_cores() -> int:
+    """Return the cores of this machine that a job may use."""
+    return within_cpu_limit(system.count_cores())
 
 
 def count_threads() -> int:

@@ -17,8 +17,16 @@ from gblend.embedding.finished_dataset import write_column
 from gblend.embedding.transcribe_dataset import ShardTranscriber
 from gblend.errors import GblendError, InputError
 from gblend.pipelines.node_expectations import expect_job
-from gblend.pipelines.ray_rows import actor_pool, attempt_row, count_attempts, cpu_nodes_only, make_rows, take_results
-from gblend.process.machine_limits import can_add_nodes, read_node_limits
+from gblend.pipelines.ray_rows import (
+    actor_pool,
+    attempt_row,
+    count_attempts,
+    count_gpus,
+    cpu_nodes_only,
+    make_rows,
+    take_results,
+)
+from gblend.process.machine_limits import can_add_nodes, cpu_limit, read_node_limits
 from gblend.process.node_check import Expectation, checked_actor, node_name
 from gblend.schemas.layout import ShardDone
 from gblend.storage.outputs import claim_of
@@ -78,6 +86,7 @@ def embed_on_cluster(
 
     ``embedder`` is the encoder or recognizer of this process, which embeds nothing. ``device`` is as for `spread_rows`.
     """
+    most_threads = (limit := cpu_limit()) and max(1, limit // max(1, count_gpus(can_be_added=True)))
     workers = spread_rows(
         [{"shard": shard} for shard in shards],
         EmbedShard,
@@ -87,6 +96,7 @@ def embed_on_cluster(
             embedder.source,
             attempts,
             claim_of(embedder.config.data),
+            most_threads,
         ),
         device=device,
         expectations=expect_models([embedder.source.model]),
@@ -102,9 +112,16 @@ class EmbedShard:
     """Embeds shards. An actor loads the encoder once, with its first shard."""
 
     def __init__(
-        self, kind: type[Embedder], config: Any, source: SpeechSource, attempts: Any, claim: str | None
+        self,
+        kind: type[Embedder],
+        config: Any,
+        source: SpeechSource,
+        attempts: Any,
+        claim: str | None,
+        most_threads: int | None = None,
     ) -> None:
         self.kind, self.config, self.source, self.attempts, self.claim = kind, config, source, attempts, claim
+        self.most_threads = most_threads
 
     @cached_property
     def embedder(self) -> Embedder:
@@ -113,7 +130,8 @@ class EmbedShard:
         if config.device == "cuda" and isinstance(config, EmbedConfig):
             # The encoder is faster than one core can decode, so each core decodes clips of its own.
             node = this_node()
-            config = replace(config, threads=max(1, int(node.get("CPU", 1) // node.get("GPU", 1))))
+            threads = max(1, int(node.get("CPU", 1) // node.get("GPU", 1)))
+            config = replace(config, threads=min(threads, self.most_threads or threads))
         try:
             embedder = self.kind(config)
         except InputError as error:  # The driver has loaded the same model.

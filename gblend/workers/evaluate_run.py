@@ -17,6 +17,7 @@ from gblend.runs.evaluation import SplitData, evaluate, open_evaluation
 from gblend.runs.evaluation_files import SplitScores
 from gblend.runs.trained_network import TrainedNetwork, load_trained
 from gblend.storage.dataset_files import read_dataset_info
+from gblend.workers.placement import require_accelerator
 from gblend.workers.session import connect
 from gblend.workers.task_inputs import TaskInputs
 from gblend.workers.train_runs import ray_engine
@@ -86,6 +87,8 @@ def evaluate_on_cluster(task: EvaluationTask, compute: ComputeConfig, *, storage
 def evaluate_split(task: EvaluationTask, compute: ComputeConfig, *, storage: str) -> SplitScores:
     """Score a finished run in this process or, with a cluster or several workers, as `evaluate_on_cluster` does."""
     is_alone = compute.in_process or (compute.world_size == 1 and not is_on_cluster())
+    if is_alone:
+        require_accelerator([], compute)
     if compute.world_size > 1 and not storage:
         raise InputError("several --workers need a directory that they can write to; name a file in one with --out")
     process = WorkerProcess.alone(compute, sharers=1) if is_alone else None

@@ -10,9 +10,11 @@ import torch
 
 from gblend.config import ComputeConfig
 from gblend.errors import InputError
+from gblend.process.durations import LINE_EVERY_S
 from gblend.process.machine_limits import can_add_nodes, is_on_cluster
+from gblend.process.reservation import own_reservation
 from gblend.workers.gpu_choice import Gpu
-from gblend.workers.placement import Resources, count_fitting_workers, this_machine
+from gblend.workers.placement import Resources, accelerator_of, count_fitting_workers, require_accelerator, this_machine
 from gblend.workers.session import connect
 
 logger = logging.getLogger(__name__)
@@ -41,7 +43,8 @@ def find_gpus(compute: ComputeConfig) -> list[Gpu]:
         on_nodes = (NodeAffinitySchedulingStrategy(node, soft=False) for node in nodes)
         arguments = [expect_gblend()], send_later(local_gpus)
         try:
-            answers = ray.get([task.options(scheduling_strategy=each).remote(*arguments) for each in on_nodes])
+            tasks = [task.options(scheduling_strategy=each).remote(*arguments) for each in on_nodes]
+            answers = _get(tasks, waits="waiting for the nodes to report their GPUs; they may be installing packages")
         except InputError as error:  # Ray has put a traceback into its message.
             raise getattr(error, "cause", error) from None
     if mismatch := next((mismatch for mismatch, _ in answers if mismatch), None):
@@ -72,20 +75,40 @@ def _is_local(compute: ComputeConfig) -> bool:
 
 @contextmanager
 def _nodes(compute: ComputeConfig) -> Iterator[dict[str, Resources]]:
-    """Yield the nodes with GPUs by id, while connected. If there is none yet, an autoscaler has to add the first."""
+    """Yield the nodes with suitable GPUs by id, while connected. An autoscaler may have to add the first."""
     if _is_local(compute):
+        require_accelerator([], compute)
         yield _require_gpus({"": this_machine()}, compute, "PyTorch finds {:g} on this machine")
         return
     import ray
 
     def alive() -> dict[str, Resources]:
-        return {n["NodeID"]: n["Resources"] for n in ray.nodes() if n["Alive"] and n["Resources"].get("GPU")}
+        return {node["NodeID"]: own_reservation().left_of(node) for node in ray.nodes() if node["Alive"]}
 
+    def suitable() -> dict[str, Resources]:
+        needed = ("GPU", *accelerator_of(compute))
+        return {name: node for name, node in alive().items() if all(map(node.get, needed))}
+
+    of_type = f" of type {compute.accelerator_type}" if compute.accelerator_type else ""
     with connect():
-        while can_add_nodes() and not alive():
-            logger.info("waiting for the autoscaler to add the first node with a GPU")
-            ray.get(ray.remote(num_cpus=0, num_gpus=1)(lambda: None).remote())
-        yield alive() if can_add_nodes() else _require_gpus(alive(), compute, "the cluster has {:g}")
+        if not can_add_nodes():
+            require_accelerator(alive().values(), compute)
+            yield _require_gpus(suitable(), compute, f"the cluster has {{:g}}{of_type}{own_reservation().remark}")
+            return
+        while not suitable():
+            request = ray.remote(num_cpus=0, num_gpus=1, resources=accelerator_of(compute))(lambda: None).remote()
+            logger.info(line := f"waiting for the autoscaler to add the first node with a GPU{of_type}")
+            _get([request], waits=line)
+        yield suitable()
+
+
+def _get(tasks: list[Any], *, waits: str) -> list[Any]:
+    """Return the results of tasks, and log a line now and then until they are there."""
+    import ray
+
+    while ray.wait(tasks, num_returns=len(tasks), timeout=LINE_EVERY_S)[1]:
+        logger.info(waits)
+    return ray.get(tasks)
 
 
 def _require_gpus(nodes: dict[str, Resources], compute: ComputeConfig, finding: str) -> dict[str, Resources]:

@@ -15,6 +15,9 @@ from gblend.storage.shared_memory import FREE_SHARE
 MIN_LOGGED_BYTES = 2**27
 """The memory for clips is logged if it is at least this large."""
 
+ACCELERATOR, ACCELERATOR_AMOUNT = "accelerator_type:", 0.001
+"""Start of the name of the resource that Ray gives a node for its type of GPU, and what a worker takes of it."""
+
 Resources = Mapping[str, float]
 """Amounts by Ray's names, such as ``CPU`` and ``GPU``."""
 
@@ -31,7 +34,22 @@ def resources_of(compute: ComputeConfig) -> dict[str, float]:
     {'CPU': 2.0}
     """
     gpus = {"GPU": compute.gpus_per_worker} if compute.gpus_per_worker > 0 else {}
-    return {"CPU": compute.cpus_per_worker, **gpus}
+    return {"CPU": compute.cpus_per_worker, **gpus, **accelerator_of(compute)}
+
+
+def accelerator_of(compute: ComputeConfig) -> dict[str, float]:
+    """Return the resource that keeps a worker on nodes with its type of GPU, if it asks for one."""
+    return {f"{ACCELERATOR}{compute.accelerator_type}": ACCELERATOR_AMOUNT} if compute.accelerator_type else {}
+
+
+def require_accelerator(nodes: Iterable[Resources], compute: ComputeConfig) -> None:
+    """Raise `InputError` if no node has the type of GPU that the workers ask for."""
+    types = {name.removeprefix(ACCELERATOR) for node in nodes for name in node if name.startswith(ACCELERATOR)}
+    if compute.accelerator_type and compute.accelerator_type not in types:
+        remedy = f"use one of {', '.join(sorted(types))}" if types else "there is none with a type, so leave it out"
+        raise InputError(
+            f"--accelerator-type {compute.accelerator_type}: no node of a Ray cluster has this type of GPU; {remedy}"
+        )
 
 
 def count_fitting_workers(nodes: Iterable[Resources], worker: Resources) -> int:
@@ -155,7 +173,8 @@ def require_workers(nodes: Iterable[Resources], compute: ComputeConfig) -> None:
     gblend.errors.InputError: 3 workers of 1 CPU each do not fit on the cluster, which has room for 2; use fewer
     --workers, less for each of them, or more nodes. If nodes are still joining, try again later.
     """
-    fewest, worker = compute.min_workers or compute.world_size, resources_of(compute)
+    nodes, fewest, worker = list(nodes), compute.min_workers or compute.world_size, resources_of(compute)
+    require_accelerator(nodes, compute)
     fitting = count_fitting_workers(nodes, worker)
     if fitting < fewest:
         raise InputError(
@@ -219,5 +238,11 @@ def _free_cpus(nodes: Iterable[Resources], compute: ComputeConfig) -> float:
 
 
 def amounts_text(worker: Resources) -> str:
-    """Return the resources of a worker for messages, such as ``1 CPU and 1 GPU``."""
-    return " and ".join(f"{amount:g} {name}" for name, amount in worker.items())
+    """Return the resources of a worker for messages.
+
+    >>> amounts_text(resources_of(ComputeConfig(gpus_per_worker=1.0, accelerator_type="L4")))
+    '1 CPU and 1 GPU (L4)'
+    """
+    amounts = (f"{amount:g} {name}" for name, amount in worker.items() if not name.startswith(ACCELERATOR))
+    types = (f" ({name.removeprefix(ACCELERATOR)})" for name in worker if name.startswith(ACCELERATOR))
+    return " and ".join(amounts) + "".join(types)

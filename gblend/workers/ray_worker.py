@@ -44,7 +44,11 @@ class RayWorker:
         named = type(WorkerActor.__name__, (Checked,), {"__module__": Checked.__module__})  # For Ray's dashboard.
         self._actor = (
             ray.remote(named)
-            .options(num_cpus=self._compute.cpus_per_worker, num_gpus=self._compute.gpus_per_worker)
+            .options(
+                num_cpus=self._compute.cpus_per_worker,
+                num_gpus=self._compute.gpus_per_worker,
+                accelerator_type=self._compute.accelerator_type,
+            )
             .remote()
         )
         if self._stopped:  # Before there was an actor to end.

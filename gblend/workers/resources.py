@@ -9,12 +9,17 @@ from collections.abc import Sequence
 import ray
 
 from gblend.config import ComputeConfig
+from gblend.errors import InputError
 from gblend.process.machine_limits import can_add_nodes
+from gblend.process.reservation import own_reservation
 from gblend.workers.placement import (
     Resources,
+    amounts_text,
+    count_fitting_workers,
     require_group_beside,
     require_readers,
     require_workers,
+    resources_of,
 )
 
 OPEN_SETS = 8
@@ -23,8 +28,8 @@ modalities is one set."""
 
 
 def cluster_nodes() -> list[Resources]:
-    """Return the resources of every live node."""
-    return [node["Resources"] for node in ray.nodes() if node["Alive"]]
+    """Return the resources that workers can have on every live node."""
+    return [own_reservation().left_of(node) for node in ray.nodes() if node["Alive"]]
 
 
 def free_nodes() -> Sequence[Resources]:
@@ -33,14 +38,27 @@ def free_nodes() -> Sequence[Resources]:
     Ray tells only how much of the whole cluster is free. What is in use is taken from the first nodes that have it.
     """
     nodes, free = [dict(node) for node in cluster_nodes()], ray.available_resources()
-    for name, total in ray.cluster_resources().items():
-        used = total - free.get(name, 0.0)
+    for name in {name for node in nodes for name in node}:
+        used = sum(node.get(name, 0.0) for node in nodes) - free.get(name, 0.0)
         for node in nodes:
             taken = min(used, node.get(name, 0.0))
             if taken > 0:
                 node[name] -= taken
                 used -= taken
     return nodes
+
+
+def wait_text(compute: ComputeConfig) -> str:
+    """Return a line on what a run waits for while it has no workers."""
+    worker, nodes, fewest = resources_of(compute), cluster_nodes(), compute.min_workers or compute.world_size
+    if (room := count_fitting_workers(nodes, worker)) < fewest:
+        remedy = "the autoscaler has to add nodes" if can_add_nodes() else "add a node with `ray start --address`"
+        reason = f"the cluster has room for {room}, so {remedy}"
+    else:
+        free, names = ray.available_resources(), [name for name in ("CPU", "GPU") if name in worker]
+        amounts = (f"{free.get(name, 0):g} of {sum(node.get(name, 0) for node in nodes):g} {name}s" for name in names)
+        reason = f"they are starting, or other jobs use the cluster ({' and '.join(amounts)} are free)"
+    return f"no workers yet: a run needs {fewest} with {amounts_text(worker)} each; {reason}{own_reservation().remark}"
 
 
 def this_node() -> Resources:
@@ -57,8 +75,13 @@ def require_room(compute: ComputeConfig, *, spread: bool) -> None:
     if can_add_nodes():
         return
     nodes = cluster_nodes()
-    require_workers(nodes, compute)
-    if compute.ingest == "ray":
-        require_readers(nodes, compute)
-    if spread:
-        require_group_beside(nodes, compute)
+    try:
+        require_workers(nodes, compute)
+        if compute.ingest == "ray":
+            require_readers(nodes, compute)
+        if spread:
+            require_group_beside(nodes, compute)
+    except InputError as error:
+        if not (remark := own_reservation().remark):
+            raise
+        raise InputError(f"{str(error).removesuffix('.')}{remark}") from None

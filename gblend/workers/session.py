@@ -21,11 +21,13 @@ from gblend.process.global_state import environment_variables, log_levels
 from gblend.process.import_path import PACKAGE, has_other_gblend, import_path
 from gblend.process.invocation import current_invocation
 from gblend.process.machine_limits import CLUSTER_CONFIG_FILE, count_cores, free_memory_bytes
+from gblend.process.reservation import set_reservation
 from gblend.process.system import machine_free_bytes, require_unix, short_temporary_directory
 from gblend.process.termination import keep_sigterm_handler
 from gblend.storage.scratch import Scratch, make_scratch
 from gblend.workers.ray_internals import DATA_PROGRESS_LOGGER
-from gblend.workers.ray_internals.access import LOOPBACK_ENVIRONMENT, private_access
+from gblend.workers.ray_internals.access import LOOPBACK_ENVIRONMENT, WITHOUT_UV_HOOK, private_access
+from gblend.workers.ray_internals.submission import read_reservation
 
 JOB_CONFIG = "RAY_JOB_CONFIG_JSON_ENV_VAR"
 """Environment variable with the settings of a submitted job, as JSON."""
@@ -80,6 +82,7 @@ def connect(*, num_cpus: int | None = None, uses_ray_data: bool = False) -> Iter
     if uses_ray_data:
         refuse_ray_client("Ray Data")
     if ray.is_initialized():
+        _count_reservation()
         yield
         return
     if uses_ray_data:
@@ -98,12 +101,23 @@ def connect(*, num_cpus: int | None = None, uses_ray_data: bool = False) -> Iter
         with keep_sigterm_handler():  # That of Ray would exit before the workers have saved.
             scratch = _start(num_cpus)
         try:
+            _count_reservation()
             yield
         finally:
             with keep_sigterm_handler():  # Ray resets it in the operating system, which `signal.getsignal` hides.
                 ray.shutdown()
             if scratch is not None:
                 scratch.remove()
+
+
+def _count_reservation() -> None:
+    """Learn what the entrypoint of a submitted job holds. Ray counts that as part of the cluster."""
+    if submission_id := _submitted_job().get("metadata", {}).get("job_submission_id"):
+        set_reservation(read_reservation(submission_id))
+
+
+def _submitted_job() -> dict[str, Any]:
+    return json.loads(os.environ.get(JOB_CONFIG) or "{}")
 
 
 def refuse_ray_client(library: str) -> None:
@@ -168,6 +182,7 @@ def private_head_environment(directory: str) -> dict[str, str]:
         "RAY_preload_python_modules": "gblend",
         **offline_head_environment(directory),
         **LOOPBACK_ENVIRONMENT,
+        **WITHOUT_UV_HOOK,
     }
 
 
@@ -197,7 +212,7 @@ def offline_head_environment(directory: str | os.PathLike[str]) -> dict[str, str
 
 def _added_runtime_env() -> dict[str, Any]:
     """Return the settings for workers that the user has not made. Ray refuses those that the submitted job has too."""
-    job = json.loads(os.environ.get(JOB_CONFIG) or "{}")
+    job = _submitted_job()
     submitted = job.get("runtime_env") or {}
     of_job = submitted.get("env_vars") or {}
     variables = {**ONE_THREAD} if ONE_THREAD.keys().isdisjoint([*os.environ, *of_job]) else {}

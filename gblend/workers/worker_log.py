@@ -14,6 +14,7 @@ import uuid
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 import ray
@@ -24,7 +25,7 @@ from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 from gblend.config import ComputeConfig
 from gblend.process.durations import LINE_EVERY_S, Report, Timer
 from gblend.process.termination import exit_after, is_stop_requested, request_stop
-from gblend.workers.placement import amounts_text, resources_of
+from gblend.workers.resources import wait_text
 from gblend.workers.restarts import TaskError, failure_kind
 from gblend.workers.task_expectations import KnownDatasets
 from gblend.workers.worker import error_text
@@ -167,8 +168,8 @@ class WorkerLog:
 class Listener:
     """The driver's end of the queue: passes on lines and progress, and reports a long wait for workers."""
 
-    waits: str
-    """Line to log now and then while there are no workers."""
+    waits: Callable[[], str]
+    """Returns the line to log now and then while there are no workers."""
     log: WorkerLog
     clock: Callable[[], float] = time.monotonic
     workers: set[str] = field(default_factory=set)
@@ -212,7 +213,7 @@ class Listener:
     def hear_nothing(self) -> None:
         """Report the wait for workers if it is time to. Ray waits for ever, and without a message."""
         if not self.workers and self.timer.is_due():
-            logger.info(self.waits)
+            logger.info(self.waits())
 
 
 class _StopRequest:
@@ -225,11 +226,8 @@ _numbers = itertools.count()
 @contextmanager
 def listen_to_workers(compute: ComputeConfig) -> Iterator[Listener]:
     """Pass on what workers send during a ``with`` block."""
-    fewest = compute.world_size if compute.min_workers is None else compute.min_workers
-    amounts = amounts_text(resources_of(compute))
-    waits = f"no workers yet: a run needs {fewest} with {amounts} each; they are starting, or the cluster is full"
-    listener, done = Listener(waits=waits, log=WorkerLog(queue=queue_on_this_node())), threading.Event()
-    queue = listener.log.queue
+    listener = Listener(waits=partial(wait_text, compute), log=WorkerLog(queue=queue_on_this_node()))
+    queue, done = listener.log.queue, threading.Event()
 
     def forward() -> None:
         while not done.is_set() or not queue.empty():

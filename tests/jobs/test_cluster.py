@@ -20,6 +20,7 @@ from tests.support.paths import ROOT
 CLUSTER = ROOT / "jobs" / "cluster"
 DOCKERFILE = (CLUSTER / "Dockerfile").read_text()
 PACKAGES = ("schemas", "pipelines", "gblend", "jobs")
+FOR_PIP = ("LICENSE", "README.md", "constraints.txt", "pyproject.toml")
 RAYJOBS = sorted(CLUSTER.glob("rayjob-*.yaml"))
 UPLOAD_LIMIT_BYTES = 10 * 2**20
 """A fiftieth of Ray's limit."""
@@ -34,7 +35,7 @@ def pinned(package: str) -> str:
 def uploaded(tmp_path_factory) -> Path:
     """The archive that `ray job submit --working-dir .` makes of this checkout, with things in it that lie about."""
     checkout = tmp_path_factory.mktemp("checkout")
-    for name in (*PACKAGES, "pyproject.toml", "README.md", ".rayignore", ".gitignore"):
+    for name in (*PACKAGES, *FOR_PIP, "Makefile", ".rayignore", ".gitignore"):
         (checkout / name).symlink_to(ROOT / name)
     (checkout / "mine.py").write_text("a model of the user's own")
     for name in (
@@ -58,11 +59,13 @@ def test_a_submission_uploads_every_module_and_template_of_the_packages(uploaded
     assert {str(path.relative_to(ROOT)) for path in wanted} <= names
 
 
-def test_a_submission_uploads_the_users_own_modules_and_nothing_else(uploaded):
+def test_a_submission_uploads_the_users_own_modules_and_what_pip_needs_and_nothing_else(uploaded):
     names = zipfile.ZipFile(uploaded).namelist()
     others = [name for name in names if not name.startswith(tuple(f"{package}/" for package in PACKAGES))]
-    assert others == ["mine.py"]
-    assert not [name for name in names if "__pycache__" in name or name.startswith("jobs/cluster")]
+    assert set(others) == {"mine.py", *FOR_PIP}
+    assert not [name for name in names if "__pycache__" in name]
+    of_cluster = {name.partition("jobs/cluster/")[2] for name in names if not name.endswith("/")}
+    assert of_cluster == {"", "environment/pyproject.toml", "environment/setup.py"}
     assert uploaded.stat().st_size < UPLOAD_LIMIT_BYTES
 
 

@@ -84,3 +84,16 @@ def test_every_private_cluster_has_a_new_token_and_that_of_the_user_holds_afterw
         statuses = [status_of_client(second["address"], token) for token in (USERS_TOKEN, first["token"])]
         assert statuses == ["UNAUTHENTICATED"] * 2
         assert json.loads(job.communicate("\n")[0]) == [USERS_TOKEN, []]
+
+
+@pytest.mark.slow
+def test_under_uv_run_workers_are_in_the_current_folder_and_not_in_an_upload_of_it(tmp_path):
+    with (tmp_path / "footage.mp4").open("wb") as video:
+        video.truncate(600 * 2**20)  # More than Ray uploads.
+    job = "import os, ray; from gblend.workers.session import connect\n"
+    job += "with connect(num_cpus=1): print(ray.get(ray.remote(lambda: os.getcwd()).remote()))"
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("RAY_")}
+    environment |= {"UV_OFFLINE": "1", "VIRTUAL_ENV": sys.prefix, "PYTHONPATH": str(ROOT)}
+    line = [pytest.importorskip("uv").find_uv_bin(), "run", "--no-project", "python", "-c", job]
+    ended = subprocess.run(line, env=environment, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert ended.stdout.split() == [str(tmp_path)], ended.stderr

@@ -3,6 +3,8 @@ its own.
 """
 
 import json
+import re
+import sys
 from pathlib import Path
 
 import pytest
@@ -87,3 +89,11 @@ def test_a_relative_output_of_a_submitted_job_is_refused(job_server, preprocesse
     ended = job_server.ended(*line.split())
     assert ended.returncode == 1
     assert "is in Ray's temporary copy of the working directory" in ended.stdout
+
+
+@pytest.mark.slow
+def test_a_job_does_not_wait_for_the_cpu_that_its_entrypoint_holds(job_server, preprocessed, root):
+    line = f"-m gblend train demo --data {root}/data --out {root}/run --modalities logmel --workers 2"
+    ended = job_server.as_typed("--entrypoint-num-cpus=1", "--working-dir=.", "--", sys.executable, *line.split())
+    assert ended.returncode == 1
+    assert re.search(r"error: 2 workers .* room for 1; .* entrypoint holds another 1 CPU", ended.stdout)

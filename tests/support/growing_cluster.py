@@ -26,7 +26,11 @@ HEAD_ID = "f" * 51 + "00000"
 
 TYPES = {
     "cpu": {"resources": {"CPU": 1}, "max_workers": 2},
-    "gpu": {"resources": {"CPU": 1, "GPU": 1}, "max_workers": 1, "labels": {"gblend-gpu": "yes"}},
+    "gpu": {
+        "resources": {"CPU": 1, "GPU": 1, "accelerator_type:L4": 1},
+        "max_workers": 1,
+        "labels": {"gblend-gpu": "yes"},
+    },
 }
 """Machines that can be added."""
 

@@ -10,14 +10,14 @@ import sys
 import tempfile
 import time
 import urllib.request
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from benchmarks.shared.processes import descendants
 from gblend.demo.ray_head import free_port
-from gblend.workers.ray_internals.access import new_token_environment
+from gblend.workers.ray_internals.access import LOOPBACK_ENVIRONMENT, new_token_environment
 from gblend.workers.session import ONE_MACHINE_SETTINGS, offline_head_environment
 from tests.support import ray_worker
 from tests.support.paths import ROOT
@@ -47,6 +47,11 @@ class JobServer:
         logged, errors = client.communicate()
         return subprocess.CompletedProcess(client.args, client.returncode, logged, errors)
 
+    def as_typed(self, *words: str) -> subprocess.CompletedProcess[str]:
+        """`ray job submit` with these arguments in the checkout, when it has ended."""
+        line = [RAY, "job", "submit", f"--address={self.address}", *words]
+        return subprocess.run(line, cwd=ROOT, env=self.environment, capture_output=True, text=True, check=False)
+
     def done(self, line: str) -> str:
         """What a submitted job prints that ends well."""
         ended = self.ended("-m", *line.split())
@@ -72,9 +77,24 @@ def kill(node: subprocess.Popen) -> None:
     node.wait()
 
 
-@contextmanager
-def cluster_of_two() -> Iterator[JobServer]:
+def cluster_of_two() -> AbstractContextManager[JobServer]:
     """Two nodes of one core each."""
+    return _cluster(lambda folder: [sys.executable, "-P", ray_worker.__file__, "start", folder, "--num-cpus=1"])
+
+
+def stock_cluster(python: Path, variables: Mapping[str, str]) -> AbstractContextManager[JobServer]:
+    """One node of two cores, from an environment without gblend."""
+    paths = [folder for folder in os.environ["PATH"].split(os.pathsep) if not Path(folder, "gblend").is_file()]
+    variables = {"PATH": os.pathsep.join([str(python.parent), *paths]), "PYTHONPATH": "", **variables}
+    line = [str(python), "-P", "-m", "ray.scripts.scripts", "start", "--num-cpus=2"]
+    return _cluster(lambda _: line, variables=LOOPBACK_ENVIRONMENT | variables, has_second_node=False)
+
+
+@contextmanager
+def _cluster(
+    command: Callable[[str], Sequence[str]], *, variables: Mapping[str, str] = {}, has_second_node: bool = True
+) -> Iterator[JobServer]:
+    """``command`` returns `ray start` for a node, and gets the name of a folder for it."""
     with (
         tempfile.TemporaryDirectory(prefix="gb-", dir="/tmp", ignore_cleanup_errors=True) as scratch,
         socket.socket() as no_prometheus,
@@ -88,15 +108,14 @@ def cluster_of_two() -> Iterator[JobServer]:
         nodes: list[subprocess.Popen] = []
 
         def start(*arguments: str) -> None:
-            line = [sys.executable, "-P", ray_worker.__file__, "start"]
-            line += ["--block", "--num-cpus=1", "--object-store-memory=200000000", *arguments]
+            line = [*command(f"{scratch}/program-{len(nodes)}")]
+            line += ["--block", "--object-store-memory=200000000", *arguments]
             # A node empties the directory of uploaded packages when it starts: two on a host must not share it.
             line += [f"--dashboard-agent-listen-port={free_port()}", f"--temp-dir={scratch}/{len(nodes)}"]
             # Processes that only cost time here: one adds nodes, the other copies the output of workers to drivers.
             line += ["--no-monitor", "--include-log-monitor=false"]
-            line += [f"{scratch}/program-{len(nodes)}"]
             quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
-            nodes.append(subprocess.Popen(line, env=environment, start_new_session=True, **quiet))
+            nodes.append(subprocess.Popen(line, env={**environment, **variables}, start_new_session=True, **quiet))
 
         def replace_node() -> None:
             kill(nodes[-1])
@@ -109,7 +128,8 @@ def cluster_of_two() -> Iterator[JobServer]:
                 assert nodes[0].poll() is None, "ray start --head ended by itself"
                 assert time.monotonic() < deadline, "the job server did not come up"
                 time.sleep(0.2)
-            start(f"--address=127.0.0.1:{port}")
+            if has_second_node:
+                start(f"--address=127.0.0.1:{port}")
             # The first job waits for it: asking the cluster from here would cost another process.
             yield JobServer(address=f"http://127.0.0.1:{dashboard}", environment=environment, replace_node=replace_node)
         finally:

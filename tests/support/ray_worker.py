@@ -179,6 +179,6 @@ if __name__ == "__main__":
     if sys.argv[1] == "serve":
         serve(*sys.argv[2:])
     elif sys.argv[1] == "start":
-        start_node(sys.argv.pop())
+        start_node(sys.argv.pop(2))
     else:
         order(*sys.argv[1:])

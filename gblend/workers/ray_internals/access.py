@@ -14,6 +14,10 @@ from gblend.process.global_state import environment_variables
 LOOPBACK_ENVIRONMENT = {"RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0"}
 """Makes 127.0.0.1 the address of a node, on Linux too. `ray.init` would replace that address if it were given."""
 
+WITHOUT_UV_HOOK = {"RAY_ENABLE_UV_RUN_RUNTIME_ENV": "0"}
+"""Under ``uv run``, Ray would upload the current folder, videos included, and start each worker through uv. On one
+machine, workers have the driver's files and interpreter anyway."""
+
 
 def new_token_environment() -> dict[str, str]:
     """Return the environment variables of a cluster, and of its clients, that has a new random token.
@@ -28,14 +32,15 @@ def private_access() -> Iterator[None]:
     """Protect the cluster that starts and ends within a ``with`` block. Afterwards, the user's settings hold again."""
     from ray._private import ray_constants
 
-    was_multi_node = ray_constants.ENABLE_RAY_CLUSTER
+    was_multi_node, had_uv_hook = ray_constants.ENABLE_RAY_CLUSTER, ray_constants.RAY_ENABLE_UV_RUN_RUNTIME_ENV
     try:
         with environment_variables(new_token_environment()):
             ray_constants.ENABLE_RAY_CLUSTER = False  # What Ray makes of `LOOPBACK_ENVIRONMENT`.
+            ray_constants.RAY_ENABLE_UV_RUN_RUNTIME_ENV = False  # And of `WITHOUT_UV_HOOK`.
             _reload_authentication()
             yield
     finally:
-        ray_constants.ENABLE_RAY_CLUSTER = was_multi_node
+        ray_constants.ENABLE_RAY_CLUSTER, ray_constants.RAY_ENABLE_UV_RUN_RUNTIME_ENV = was_multi_node, had_uv_hook
         _reload_authentication()
 
 

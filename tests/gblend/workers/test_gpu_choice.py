@@ -141,6 +141,7 @@ def test_an_autoscaler_adds_the_first_gpu_node_whose_device_is_then_read(data, t
     if torch.cuda.is_available():
         pytest.skip("the simulated node would find the GPU of this machine")
     command = [sys.executable, "-m", "gblend", *f"train features --data {data} --out {tmp_path} --gpus 1".split()]
+    command += ["--accelerator-type", "L4"]
     with growing_cluster() as cluster:
         done = subprocess.run(command, env=cluster.environment, capture_output=True, text=True, check=False)
         assert cluster.added() == [("gpu", 1)]

@@ -28,7 +28,7 @@ def clock() -> Clock:
 @pytest.fixture
 def listener(lines, clock) -> Listener:
     log = WorkerLog.__new__(WorkerLog)  # No test here sends anything.
-    return Listener(waits="no workers yet", log=log, clock=clock)
+    return Listener(waits=lambda: "no workers yet", log=log, clock=clock)
 
 
 def pass_time(listener: Listener, clock: Clock, intervals: float) -> None:

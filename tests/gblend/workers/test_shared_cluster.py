@@ -1,0 +1,126 @@
+"""A job counts only what its workers can have: not its entrypoint's reservation, other GPUs, or CPUs over a limit."""
+
+import threading
+from unittest.mock import Mock
+
+import numpy as np
+import pytest
+import ray
+
+import gblend as gb
+from gblend.api.gpus import with_gpu_resources
+from gblend.config import ComputeConfig
+from gblend.errors import InputError
+from gblend.jobs.cli import main
+from gblend.pipelines.ray_rows import actor_pool, count_cpus, take_results
+from gblend.process.machine_limits import count_cores, limit_cpus
+from gblend.process.reservation import Reservation
+from gblend.workers.resources import cluster_nodes, free_nodes, require_room, wait_text
+from tests.support.media import ordinary_clip
+
+NODES = {
+    "a": {"CPU": 4.0, "GPU": 2.0, "accelerator_type:T4": 1.0},
+    "b": {"CPU": 8.0, "GPU": 1.0, "accelerator_type:A100": 1.0},
+}
+
+
+@pytest.fixture
+def hold(monkeypatch):
+    """Let Ray describe `NODES`. The function makes the entrypoint hold some resources of the first."""
+    free = {"CPU": 12.0, "GPU": 3.0}
+    monkeypatch.setattr(ray, "is_initialized", lambda: True)
+    monkeypatch.setenv("RAY_ADDRESS", "head:6379")
+    monkeypatch.setattr(ray, "nodes", lambda: [{"NodeID": k, "Alive": True, "Resources": v} for k, v in NODES.items()])
+    monkeypatch.setattr(ray, "cluster_resources", lambda: {"CPU": 12.0, "GPU": 3.0})
+    monkeypatch.setattr(ray, "available_resources", lambda: free)
+
+    def hold(**amounts: float) -> None:
+        free.update({name: free[name] - amount for name, amount in amounts.items()})
+        monkeypatch.setattr("gblend.process.reservation._own", Reservation(node_id="a", amounts=amounts))
+
+    return hold
+
+
+def test_the_reservation_is_taken_once_and_from_its_own_node(hold):
+    hold(CPU=3.0)
+    assert [node["CPU"] for node in cluster_nodes()] == [node["CPU"] for node in free_nodes()] == [1.0, 8.0]
+    assert count_cpus(0.0) == 9
+    require_room(ComputeConfig(workers=9), spread=False)
+    with pytest.raises(InputError, match=r"room for 9; .* entrypoint holds another 3 CPU \(--entrypoint-num-cpus\)$"):
+        require_room(ComputeConfig(workers=10), spread=False)
+
+
+def test_a_gpu_of_the_entrypoint_is_none_for_workers(hold):
+    hold(GPU=1.0)
+    with pytest.raises(InputError, match=r"needs 3 GPUs, and the cluster has 2; .*--entrypoint-num-gpus.*use --gpus 2"):
+        with_gpu_resources(ComputeConfig(gpus=3, gpus_per_worker=1.0))
+
+
+def test_ray_data_does_not_wait_if_the_entrypoint_holds_all_cpus(hold):
+    hold(CPU=12.0)
+    with pytest.raises(InputError, match=r"needs 1 CPU, and the cluster has 0 for workers; this job's entrypoint"):
+        next(take_results(Mock(spec=ray.data.Dataset), steps=[("CPU", None)]))
+
+
+def test_a_wait_for_workers_names_what_is_missing(hold):
+    hold(CPU=1.0)
+    assert "other jobs use the cluster (11 of 11 CPUs are free); this job's" in wait_text(ComputeConfig(workers=2))
+    lost_node = wait_text(ComputeConfig(workers=2, gpus_per_worker=1.0, accelerator_type="A100"))
+    assert "needs 2 with 1 CPU and 1 GPU (A100) each; the cluster has room for 1, so add a node" in lost_node
+
+
+@pytest.mark.parametrize(("kind", "cpus"), [(None, 2.0), ("T4", 2.0), ("A100", 8.0)])
+def test_gpus_chooses_for_the_nodes_of_the_accelerator_type(hold, kind, cpus):
+    compute = ComputeConfig(gpus=1, workers=1, gpus_per_worker=1.0, accelerator_type=kind)
+    assert with_gpu_resources(compute).cpus_per_worker == cpus
+
+
+def test_an_accelerator_type_that_the_cluster_lacks_is_refused(hold):
+    unknown = ComputeConfig(gpus=1, gpus_per_worker=1.0, accelerator_type="a100")
+    with pytest.raises(InputError, match=r"--accelerator-type a100: no node .*; use one of A100, T4"):
+        with_gpu_resources(unknown)
+    with pytest.raises(InputError, match="use one of A100, T4"):
+        require_room(unknown, spread=False)
+    with pytest.raises(InputError, match="needs 2 GPUs, and the cluster has 1 of type A100"):
+        with_gpu_resources(ComputeConfig(gpus=2, gpus_per_worker=1.0, accelerator_type="A100"))
+
+
+@pytest.mark.parametrize(
+    ("flags", "error"),
+    [("", "use it with gpus"), ("--gpus 1", "no node of a Ray cluster"), ("--gpus-per-worker 1", "no node of a Ray")],
+)
+def test_an_accelerator_type_is_never_ignored(flags, error, tmp_path, capsys):
+    gb.Dataset.from_arrays({"a": np.eye(30)}, np.arange(30) % 2, out=tmp_path / "data")
+    line = f"train features --data {tmp_path}/data --out {tmp_path}/run --accelerator-type L4 {flags}"
+    assert main(line.split()) in (1, 2)
+    assert error in " ".join(capsys.readouterr().err.split())
+
+
+def test_the_limit_of_cpus_holds_on_this_machine_and_on_a_cluster(hold, monkeypatch):
+    monkeypatch.setattr("gblend.pipelines.ray_rows._skip_restart_warning", lambda: None)
+    with limit_cpus(1):
+        assert count_cores() == 1
+    with limit_cpus(5):
+        pool = actor_pool(12, most=100)
+        assert (count_cpus(0.0), pool.initial_size, pool.max_size) == (5, 5, 5)
+    assert count_cpus(0.0) == 12
+    with pytest.raises(InputError, match="max_cpus must be a whole number of at least 1, got 0"), limit_cpus(0):
+        pass
+
+
+def test_preprocess_leaves_the_cpus_above_its_limit_free(ray_session, tmp_path):
+    for name in "abcdef":
+        ordinary_clip(tmp_path / "videos" / "train" / name / f"{name}.mp4")
+    clips, done, free = gb.Manifest.from_folder(tmp_path / "videos", val=0.0), threading.Event(), set()
+
+    def watch() -> None:
+        while not done.wait(0.01):
+            free.add(ray.available_resources().get("CPU", 0.0))
+
+    (watcher := threading.Thread(target=watch)).start()
+    try:
+        gb.preprocess(clips, out=tmp_path / "data", modalities=["rgb"], clips_per_shard=1, max_cpus=1)
+    finally:
+        done.set()
+        watcher.join()
+    assert min(free) == 1.0
