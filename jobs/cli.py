@@ -20,7 +20,7 @@ import sys
 import traceback
 import typing
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import ExitStack, redirect_stderr
+from contextlib import ExitStack, nullcontext, redirect_stderr
 from dataclasses import fields, is_dataclass
 from pathlib import Path
 from typing import Annotated, Any, ParamSpec, TypeVar
@@ -39,6 +39,9 @@ from gblend.jobs.terminal import (
     OutputOptions,
     Result,
     accept_any_text,
+    as_process,
+    echo_error,
+    echo_stderr,
     has_lost_reader,
     print_log,
     show,
@@ -132,7 +135,7 @@ def run(job: Job, argv: Sequence[str] | None = None, *, prog: str | None = None,
                     _name_values(_plain(each), undo)
             result = _call(job, arguments, prog)
     except Terminated:
-        print("error: stopped by SIGTERM; run the same command again to continue", file=sys.stderr, flush=True)
+        echo_error("stopped by SIGTERM; run the same command again to continue")
         return STATUS
     except SystemExit as stop:
         return stop.code if isinstance(stop.code, int) else int(stop.code is not None)
@@ -144,12 +147,12 @@ def run(job: Job, argv: Sequence[str] | None = None, *, prog: str | None = None,
             raise
         if output_options.debug:
             traceback.print_exception(error)
-        print(f"error: {without_signatures(_one_line(failure))}", file=sys.stderr, flush=True)
+        echo_error(without_signatures(_one_line(failure)))
         return 1
     except KeyboardInterrupt as stop:
         if output_options.debug:
             traceback.print_exception(stop)
-        print("error: interrupted; run the same command again to continue", file=sys.stderr, flush=True)
+        echo_error("interrupted; run the same command again to continue")
         return 130
     show(result if isinstance(result, Result) else Result(path=str(result)), speech=output_options, out=out)
     return 0
@@ -158,14 +161,16 @@ def run(job: Job, argv: Sequence[str] | None = None, *, prog: str | None = None,
 def main(argv: Sequence[str] | None = None, *, job: str = "") -> int:
     """Run ``gblend JOB ...``; ``python -m gblend JOB ...`` is the same. With ``job``, the arguments do not name one.
 
-    Without ``argv``, the command is the whole process, and tunes its garbage collector. Only then is ``--help`` short.
-    For a program that passes ``argv``, it lists every flag with its type and default, as in all releases.
+    Without ``argv``, the command is the whole process, and tunes its garbage collector. Only then do messages have
+    a time, is the log saved, and is ``--help`` short. For a program that passes ``argv``, it lists every flag with its
+    type and default, as in all releases.
     """
     if argv is None:
         collect_rarely()
     accept_any_text()
     try:
-        return _main([*filter(None, [job]), *(sys.argv[1:] if argv is None else argv)], is_process=argv is None)
+        with as_process(command_line()) if argv is None else nullcontext():
+            return _main([*filter(None, [job]), *(sys.argv[1:] if argv is None else argv)], is_process=argv is None)
     except BrokenPipeError:
         if has_lost_reader():
             return 0
@@ -192,7 +197,7 @@ def _main(given: list[str], *, is_process: bool) -> int:
         and "torch" not in sys.modules
         and not (output_options.quiet or {*HELP, HELP_ALL} & _flags(rest))
     ):
-        print(f"{name}: loading PyTorch", file=sys.stderr, flush=True)
+        echo_stderr(f"{name}: loading PyTorch", with_time=True)
     # So that settings can name your own modules in the current folder, as with `python -m gblend`.
     sys.path.append(os.getcwd())
     job = getattr(importlib.import_module(f"gblend.jobs.{name}"), name)

@@ -22,6 +22,7 @@ from gblend.jobs.preprocess import preprocess
 from gblend.jobs.shell import gblend_here
 from gblend.jobs.terminal import Result, echo
 from gblend.pipelines.sources.build import SpanFlags
+from gblend.process.logs import EPOCHS, muted
 from gblend.process.machine_limits import count_cores
 from gblend.process.progress import progress
 from gblend.recipes import demo as recipe
@@ -84,7 +85,7 @@ def demo(
                 rgb=RGB,
                 flow=FLOW,
             )
-        with stage(4, "training and comparing"):
+        with stage(4, "training and comparing"), muted(EPOCHS):
             report = compare(
                 config=recipe(),
                 data=f"{out}/data",

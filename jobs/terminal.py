@@ -3,6 +3,9 @@
 Both go to standard output, so that the log of a submitted job has them. With ``--json``, standard output has the JSON
 document only, and all other output goes to standard error.
 
+If the command is the whole process, messages of the log begin with the time wherever they do not go to a terminal, and
+all output is also saved with the job's results (`gblend.storage.job_log`).
+
 The reader of standard output may end first, as ``head`` does. That stops no job and is no error.
 """
 
@@ -13,6 +16,7 @@ import os
 import select
 import shutil
 import sys
+import time
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext, redirect_stdout
 from dataclasses import dataclass
@@ -20,7 +24,8 @@ from types import MappingProxyType
 from typing import Any, TextIO
 
 from gblend.aliases import old_names
-from gblend.process.logs import PROGRESS, RESULT, handle_log
+from gblend.process.logs import PROGRESS, RELAYED, RESULT, handle_log
+from gblend.storage.job_log import add_to_log, keeping_log
 
 __getattr__ = old_names(__name__)
 
@@ -79,6 +84,20 @@ class Result:
 _options = OutputOptions()
 """Output flags of the running job. Global, so that threads forwarding worker output use them too."""
 
+_has_times = False
+
+
+@contextmanager
+def as_process(command: str) -> Iterator[None]:
+    """Give messages their time, and keep them for the job's directory, during a ``with`` block."""
+    global _has_times
+    _has_times = True
+    try:
+        with keeping_log(command):
+            yield
+    finally:
+        _has_times = False
+
 
 @contextmanager
 def using_output_options(speech: OutputOptions) -> Iterator[TextIO]:
@@ -101,22 +120,37 @@ def print_log(*, to_stderr: bool = False) -> AbstractContextManager[None]:
     def emit(record: logging.LogRecord) -> None:
         if record.name == RESULT:
             return
-        is_aside = to_stderr or record.levelno >= logging.WARNING or record.name == PROGRESS
-        (echo_stderr if is_aside else echo)(record.getMessage())
+        is_aside = to_stderr or record.levelno >= logging.WARNING or record.name.startswith(PROGRESS)
+        (echo_stderr if is_aside else echo)(record.getMessage(), with_time=record.name != RELAYED)
 
     return handle_log(emit, level=logging.ERROR if _options.quiet else logging.INFO)
 
 
-def echo(line: str) -> None:
+def echo(line: str, *, with_time: bool = False) -> None:
     """Print a message, unless the job is quiet."""
     if not _options.quiet:
-        _print(line, sys.stdout)
+        add_to_log(line)
+        _print(_timed(line, sys.stdout) if with_time else line, sys.stdout)
 
 
-def echo_stderr(line: str) -> None:
+def echo_stderr(line: str, *, with_time: bool = False) -> None:
     """Print a message to standard error, for jobs whose standard output other programs read."""
     if not _options.quiet:
-        print(line, file=sys.stderr, flush=True)
+        add_to_log(line)
+        print(_timed(line, sys.stderr) if with_time else line, file=sys.stderr, flush=True)
+
+
+def echo_error(reason: str) -> None:
+    """Print why the job ends."""
+    add_to_log(f"error: {reason}")
+    print(f"error: {reason}", file=sys.stderr, flush=True)
+
+
+def _timed(message: str, out: TextIO) -> str:
+    """Put the time before a message, except for a table, whose columns it would shift."""
+    return (
+        f"{time.strftime('%H:%M:%S')} {message}" if _has_times and "\n" not in message and not out.isatty() else message
+    )
 
 
 def is_quiet() -> bool:
@@ -138,6 +172,7 @@ def show(result: Result, *, speech: OutputOptions, out: TextIO) -> None:
     """Print the result at the end of standard output."""
     sys.stderr.flush()
     for line in [json.dumps(result.document(), allow_nan=False)] if speech.json else result.lines():
+        add_to_log(line)
         _print(line, out)
 
 

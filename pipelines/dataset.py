@@ -38,6 +38,7 @@ from gblend.process.system import require_unix
 from gblend.schemas.features import FORMAT_VERSION, STORED_MODALITIES, FeatureSpec, FlowSpec, StoredModality
 from gblend.schemas.tables import pc
 from gblend.storage.files import Store, is_local
+from gblend.storage.job_log import save_log
 from gblend.storage.outputs import claim_output
 
 logger = logging.getLogger(PROGRESS)
@@ -91,6 +92,7 @@ def _preprocess(
         if dataset_plan.config.features.modalities:
             require_unix("decoding media files")
         job_config = replace(dataset_plan.config, features=_resolve_features(dataset_plan))
+        save_log()
         with ExitStack() as downloads, open_engine(job_config, cluster=cluster) as engine:
             by_gpus = engine.cpu_features != job_config.features
             if is_on_cluster() and job_config.features.wants_gpu and not by_gpus:

@@ -25,6 +25,7 @@ from benchmarks.shared.media import write_clips, write_two_classes
 from benchmarks.shared.table import table
 from gblend.schemas import RgbSpec
 from gblend.storage.files import CLAIM, sha256_of
+from gblend.storage.job_log import LOG_FILE
 from gblend.storage.outputs import OWNER
 
 FAULTS = ("cut", "freeze", "off", "clock")
@@ -90,7 +91,8 @@ class Job:
                 return [json.loads(text, object_hook=_without_times) for text in texts]
             return sha256_of(str(path)) if self.name == "preprocess" or path.suffix == ".pt" else None
 
-        return {str(path.relative_to(self.out)): contents(path) for path in self.out.rglob("*") if path.is_file()}
+        files = (path for path in self.out.rglob("*") if path.is_file() and path.name != LOG_FILE)
+        return {str(path.relative_to(self.out)): contents(path) for path in files}
 
 
 def _without_times(values: dict[str, object]) -> dict[str, object]:

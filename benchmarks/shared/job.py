@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from gblend.storage.job_log import LOG_FILE
 from gblend.workers.ray_internals.access import new_token_environment
 from gblend.workers.session import NO_USAGE_STATS
 
@@ -61,11 +62,11 @@ def preprocess_command(
 
 
 def checksums(out: Path) -> dict[str, str]:
-    """Return the SHA-256 of every file of a dataset directory by relative path."""
+    """Return the SHA-256 of every file of a dataset directory by relative path, except for the log."""
     return {
         str(path.relative_to(out)): hashlib.sha256(path.read_bytes()).hexdigest()
         for path in sorted(out.rglob("*"))
-        if path.is_file()
+        if path.is_file() and path.name != LOG_FILE
     }
 
 

@@ -30,7 +30,7 @@ from gblend.embedding.video_models import usual_frames
 from gblend.errors import InputError
 from gblend.methods.average import Average
 from gblend.process.fork_server import fork_server
-from gblend.process.logs import RESULT, RUN_NOTES, muted
+from gblend.process.logs import EPOCHS, RESULT, RUN_NOTES, muted
 from gblend.recipes import features
 from gblend.report.comparison_report import report_on
 from gblend.report.model_report import ModelReport
@@ -138,7 +138,7 @@ def auto(
     repeated += [] if max_error_rate == MAX_ERROR_RATE else ["--max-error-rate", f"{max_error_rate:g}"]
     repeated += [*["--follow-links"] * follow_links, *["--no-images"] * (not images), "--no-compare"]
     # The notes of runs are about side runs and drawn splits. The score has its own warnings.
-    with claim_output(root), muted(RUN_NOTES):
+    with claim_output(root), muted(RUN_NOTES), muted(EPOCHS):
         if isinstance(source, Dataset):
             dataset, data, videos, used = source, source.path, "", {}
             unread = f"The labels are the Dataset's, so corrections in {HELD_OUT_FILE} count only if it has them."

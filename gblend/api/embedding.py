@@ -27,6 +27,7 @@ from gblend.schemas.checks import require_one_of
 from gblend.schemas.run import RESULT_FILE
 from gblend.search.trial_config import SEARCH_FILE
 from gblend.storage.dataset_files import read_dataset_info
+from gblend.storage.job_log import save_log
 from gblend.storage.outputs import claim_output
 from gblend.storage.paths import absolute, path_text
 from gblend.workers.session import connect
@@ -96,6 +97,7 @@ def on_devices(work: Callable[..., Summary], config: Any, device: Device, *, tit
     def named(engine: str, embed_shards: EmbedShards) -> EmbedShards:
         def embed(shard_work: Any, shards: Sequence[str]) -> Any:
             if shards:  # Only now the input is checked, and there is work.
+                save_log()
                 log_engine(title, engine)
             return embed_shards(shard_work, shards)
 

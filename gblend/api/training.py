@@ -233,7 +233,7 @@ def train_comparison(
         if not run_names(out):
             warn_of_late_changes(config, resolved.schedule)
         logger.info(f"comparing {_planned(plans, names, seeds=seeds, folds=folds)}")
-        _train(plans, compute, out)
+        _train([replace(plan, group=out) for plan in plans], compute, out)
         runs = [read_run(run.directory, config.predict_by, config.measure_by) for plan in plans for run in plan.runs]
         comparison = Comparison(compare_runs(runs), path=out, data=data, commands=commands)
         save(comparison, out)

@@ -20,6 +20,7 @@ from gblend.methods import Equal, Online
 from gblend.process.logs import log_engine
 from gblend.process.progress import progress
 from gblend.recipes import ChangedRecipe, Recipe, load_recipe, recipe_to_tune
+from gblend.runs.loggers import open_group
 from gblend.runs.plan import Plan, make_plan
 from gblend.runs.starting_weights import describe_weights
 from gblend.schemas import Task
@@ -51,6 +52,7 @@ from gblend.search.trial_points import (
 from gblend.search.trial_results import Trial, count_unfinished
 from gblend.search.trial_task import SHARED_DIRECTORY
 from gblend.search.winner import read_race
+from gblend.storage.job_log import save_log
 from gblend.storage.outputs import claim_output
 from gblend.storage.paths import PathLike, absolute
 from gblend.workers.resources import cluster_nodes, require_room
@@ -264,6 +266,8 @@ def run_trials(
         require_room(search.compute, spread=False)
         count, why = max_parallel_trials(cluster_nodes(), search.compute, max_concurrent, plan)
         write_search(search.out, identity, search.checksums)  # not before it is known that this one can run
+        save_log()
+        open_group(search.compute.log, search.out)
         log_engine("tune", f"Ray Tune, and {ray_engine(search.compute)}")
         logger.info(why)
         log_notes([plan])

@@ -22,6 +22,7 @@ from typing import Any
 
 from gblend.demo import supervisor
 from gblend.errors import ClusterError, InputError, JobError
+from gblend.process.logs import RELAYED
 from gblend.process.termination import GRACE_S, Terminated
 from gblend.storage.shared_memory import remove_unused_memory
 from gblend.workers.ray_internals.access import new_token_environment
@@ -89,7 +90,7 @@ class RayHead:
             text = "" if job["status"] == "PENDING" else self._request("GET", f"{name}/logs")["logs"]
             complete = len(text) if job["status"] in ENDED else text.rfind("\n") + 1
             for line in text[shown:complete].splitlines():
-                logger.info(line)
+                logging.getLogger(RELAYED).info(line)
             shown = complete
             if job["status"] in ENDED:
                 return job

@@ -19,6 +19,7 @@ from gblend.networks.backbones.identity import checksum_of
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.storage.documents import read_object, reading, write_json
 from gblend.storage.files import Store
+from gblend.storage.job_log import LOG_FILE, save_log
 from gblend.storage.open_file import open_file
 
 SETTINGS_FILE, SUCCESS_FILE = "_settings.json", "_SUCCESS"
@@ -86,6 +87,7 @@ class PredictionDirectory:
 
     def begin(self) -> None:
         """Mark the directory as incomplete. Stored parts get today's labels, so that all rows follow one rule."""
+        save_log(f"_{LOG_FILE}")  # Readers of Parquet skip names that begin so.
         self.store.remove(SUCCESS_FILE)
         for name in self.parts if self._relabels else ():
             stored = self.read(name)

@@ -12,6 +12,12 @@ LOGGER = logging.getLogger("gblend")
 PROGRESS = "gblend.progress"
 """Name of the logger for lines on the progress of work. The commands print them to standard error."""
 
+EPOCHS = "gblend.progress.epochs"
+"""Name of the logger for the scores after each epoch. They count as progress."""
+
+RELAYED = "gblend.relayed"
+"""Name of the logger for the output of another job, which has its times already."""
+
 RESULT = "gblend.result"
 """Name of the logger for warnings that the commands print as a part of their result, and so not from the log."""
 

@@ -13,8 +13,6 @@ from gblend.report.trial_figures import (
     importance_figure,
     methods_of,
     parallel_figure,
-    setting_name,
-    value_text,
     why_no_importance,
 )
 from gblend.results.table_columns import Group, comparison_columns
@@ -24,6 +22,7 @@ from gblend.runs.finished_runs import FinishedRun, read_run
 from gblend.scoring.head_metrics import metric_text
 from gblend.search.budget import planned_trials
 from gblend.search.final_comparison import EQUAL, UNSEARCHED
+from gblend.search.point_text import point_text, value_text
 from gblend.search.race import Race
 from gblend.search.search_file import LEAKS
 from gblend.search.trial_config import SEARCH_FILE
@@ -180,9 +179,7 @@ def trial_row(trial: Trial, best: Trial | None) -> dict[str, Any]:
         "branch_epochs": f"{round(trial.branch_epochs, 1):g}",
         "estimation_epochs": "0" if last is None else f"{round(last.estimation_epochs, 1):g}",
         "seconds": "" if last is None else f"{last.seconds:.0f}",
-        "point": ", ".join(
-            f"{setting_name(name)} {value_text(value)}" for name, value in trial.point.items() if name != "method"
-        ),
+        "point": point_text(trial.point),
         "reason": trial.reason,
     }
 

@@ -21,6 +21,7 @@ from matplotlib.ticker import MaxNLocator
 from gblend.process.global_state import log_levels
 from gblend.report.page import INK, MUTED, RULE, Figure, head_ink, panel
 from gblend.results.text_format import decimal
+from gblend.search.point_text import setting_name, value_text
 from gblend.search.sampling import Domain
 from gblend.search.trial_results import Trial, best_trial, pareto_trials, scored_split
 
@@ -163,17 +164,6 @@ def _sorted_values(values: Collection[Any]) -> list[Any]:
     )
 
 
-def value_text(value: Any) -> str:
-    """Format the value of a setting in few characters.
-
-    >>> [value_text(v) for v in (0.0031622776, 12, "noise", 0.5, 1.0, (0.25, 0.75))]
-    ['0.00316', '12', 'noise', '0.5', '1', '0.25 0.75']
-    """
-    if isinstance(value, tuple):
-        return " ".join(map(value_text, value))
-    return f"{value:.3g}" if isinstance(value, float) else str(value)
-
-
 def curves_figure(trials: Sequence[Trial], metric: str, names: tuple[str, ...]) -> Figure:
     """Draw the objective after every epoch, with a dot at the end of finished trials and a cross at that of others."""
     shown = [trial for trial in trials if trial.reached]
@@ -274,12 +264,3 @@ def importance_figure(shares: Mapping[str, float], missing: str) -> Figure:
         drawing.axes.grid(visible=False, axis="y")
         drawing.axes.set_xlabel("share of the variance")
     return Figure(panels=(drawing.svg,))
-
-
-def setting_name(name: str) -> str:
-    """Return the name of a setting without its section.
-
-    >>> setting_name("blend.first_epochs")
-    'first_epochs'
-    """
-    return name.removeprefix("blend.").removeprefix("optim.")

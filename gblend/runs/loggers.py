@@ -2,13 +2,17 @@
 
 Worker 0 logs the records of a run in a fixed order. A resumed run logs all of them again, from the first. Each service
 knows how many records it has, so that no point is missing and none appears twice. A service that does not respond does
-not stop the training: the records that it lacks are sent with the next one.
+not stop the training: the records that it lacks are sent with the next one. The last record is the run's result.
+
+The runs of a comparison or a search are children of one run at MLflow, and a group at Weights & Biases. TensorBoard
+groups them by their directories.
 """
 
 import importlib
 import importlib.util
 import logging
 import math
+import os
 import re
 import secrets
 import time
@@ -21,7 +25,7 @@ from gblend.config.settings import flatten_settings
 from gblend.errors import InputError
 from gblend.runs.event_files import TensorBoard
 from gblend.runs.upgrades import count_wandb_records
-from gblend.schemas.run import EpochRecord, EstimateRecord
+from gblend.schemas.run import EpochRecord, EstimateRecord, HeadScore, RunResult
 from gblend.schemas.steps import StepRecord
 from gblend.storage.documents import read_optional, write_json
 
@@ -73,12 +77,13 @@ class ServiceRunIds:
 class MLflow:
     """A run at MLflow. Its environment variables name the tracking server and the experiment."""
 
-    def __init__(self, ids: ServiceRunIds, *, run: str, settings: Mapping[str, Any]) -> None:
+    def __init__(self, ids: ServiceRunIds, *, run: str, settings: Mapping[str, Any], group: str | None) -> None:
         mlflow: Any = importlib.import_module("mlflow")
         self._mlflow, self._settings, run_id = mlflow, settings, ids.get("mlflow")
         mlflow.end_run("KILLED")  # An earlier job in this process may have ended without closing its run.
         if run_id is None:
-            self._run_id: str = mlflow.start_run(run_name=run).info.run_id
+            tags = {"mlflow.parentRunId": group} if group else None
+            self._run_id: str = mlflow.start_run(run_name=run, tags=tags).info.run_id
             ids.set("mlflow", self._run_id)
             self.records = self.step = 0
         else:
@@ -111,11 +116,13 @@ class MLflow:
 class WeightsAndBiases:
     """A run at Weights & Biases, whose environment variables name the project."""
 
-    def __init__(self, ids: ServiceRunIds, *, run: str, settings: Mapping[str, Any]) -> None:
+    def __init__(self, ids: ServiceRunIds, *, run: str, settings: Mapping[str, Any], group: str | None) -> None:
         wandb: Any = importlib.import_module("wandb")
         run_id = ids.get("wandb") or secrets.token_hex(8)
         ids.set("wandb", run_id)
-        self._run = wandb.init(id=run_id, name=run, config=dict(settings), resume="allow", reinit="finish_previous")
+        self._run = wandb.init(
+            id=run_id, name=run, config=dict(settings), group=group, resume="allow", reinit="finish_previous"
+        )
         self._defined: set[str] = set()
         self.records = count_wandb_records(self._run, RECORD_CURVE)
         self.step = self._run.summary.get(STEP_CURVE, 0)
@@ -153,7 +160,7 @@ PAUSE_FACTOR, QUICK_S = 9.0, 1.0
 """After a failure that took longer than ``QUICK_S``, a service is left alone for ``PAUSE_FACTOR`` times the excess.
 Clients wait a minute or more before they give up, and the training waits with them."""
 
-Record = EpochRecord | EstimateRecord
+Record = EpochRecord | EstimateRecord | RunResult
 
 
 def require_packages(names: Sequence[str]) -> None:
@@ -186,6 +193,12 @@ def curve_points(record: Record | StepRecord) -> dict[str, float]:
         values |= {f"gradient_norm/{name}": norm for name, norm in record.gradient_norm.items()}
         values |= {name: value for name in STEP_CURVES if (value := getattr(record, name)) is not None}
         values = {f"{STEP_PREFIXES[record.stage]}/{name}": value for name, value in values.items()}
+    elif isinstance(record, RunResult):
+        values = {
+            f"final/{part}/{name}": value
+            for part, score in _final_scores(record).items()
+            for name, value in {"loss_nats": score.loss_nats, **score.metrics}.items()
+        }
     else:
         values = {
             f"estimate/{name}/{head}": value
@@ -193,6 +206,12 @@ def curve_points(record: Record | StepRecord) -> dict[str, float]:
             for head, value in zip(record.heads, getattr(record, name), strict=True)
         }
     return {name: value for name, value in values.items() if math.isfinite(value)}
+
+
+def _final_scores(result: RunResult) -> dict[str, HeadScore]:
+    """Return the scores as ``SPLIT/HEAD``, and as ``SPLIT`` the main one, whose name is the same for all methods."""
+    scores = {f"{split}/{head}": score for split, heads in result.scores.items() for head, score in heads.items()}
+    return scores | {split: score for split in result.scores if (score := result.primary_score(split)) is not None}
 
 
 @dataclass(kw_only=True)
@@ -243,7 +262,8 @@ class RunLog:
                     if record.epoch not in self.objectives:
                         break
                     points["objective"] = self.objectives[record.epoch]
-                service.write(service.records, record.epoch, points)
+                epoch = record.epochs if isinstance(record, RunResult) else record.epoch
+                service.write(service.records, epoch, points)
                 service.records += 1
             for record in self.steps[bisect_right(self.steps, service.step, key=lambda each: each.step) :]:
                 service.write_step(record.step, curve_points(record))
@@ -264,17 +284,38 @@ class RunLog:
         return True
 
 
-def open_log(names: Sequence[str], directory: str, *, run: str, settings: Mapping[str, Any]) -> RunLog:
+def open_group(names: Sequence[str], directory: str) -> None:
+    """Give a comparison or a search its group at the services. The driver does, because workers would each make one."""
+    ids, title = ServiceRunIds(f"{directory}/{LOGS_FILE}"), directory.rstrip("/").rpartition("/")[2]
+    if "wandb" in names and ids.get("wandb") is None and not os.environ.get("WANDB_RUN_GROUP"):
+        ids.set("wandb", f"{title}-{secrets.token_hex(3)}")  # Other directories may have the same name.
+    if "mlflow" in names and ids.get("mlflow") is None:
+        try:
+            mlflow: Any = importlib.import_module("mlflow")
+            run_id = mlflow.start_run(run_name=title, nested=True).info.run_id  # The caller may have an active run.
+            mlflow.end_run()
+        except Exception as error:  # Whatever fails at a service, the training continues.
+            logger.warning(f"log mlflow cannot be opened, so the next runs get no parent run: {_one_line(error)}")
+        else:
+            ids.set("mlflow", run_id)
+
+
+def open_log(names: Sequence[str], directory: str, *, run: str, settings: Mapping[str, Any], group: str = "") -> RunLog:
     """Return the log of a new or resumed run; on worker 0 only.
 
     The run continues at the services as long as its directory exists. They show the name ``run`` and the settings of
-    ``config.json``. What a service does not accept is noted in the log of gblend.
+    ``config.json``. What a service does not accept is noted in the log of gblend. ``group`` is the directory of
+    `open_group`.
     """
     ids = ServiceRunIds(f"{directory}/{LOGS_FILE}")
+
+    def group_at(service: str) -> str | None:
+        return ServiceRunIds(f"{group}/{LOGS_FILE}").get(service) if group else None
+
     services: dict[str, Callable[[], LogService]] = {
         "tensorboard": lambda: TensorBoard(f"{directory}/{TENSORBOARD_DIRECTORY}"),
-        "mlflow": lambda: MLflow(ids, run=run, settings=settings),
-        "wandb": lambda: WeightsAndBiases(ids, run=run, settings=settings),
+        "mlflow": lambda: MLflow(ids, run=run, settings=settings, group=group_at("mlflow")),
+        "wandb": lambda: WeightsAndBiases(ids, run=run, settings=settings, group=group_at("wandb")),
     }
     return RunLog(open_service={name: services[name] for name in names})
 

@@ -88,6 +88,8 @@ class Plan:
     """A line on what its runs take from ``config.init``."""
     label: str = ""
     """Tells its runs from those of other plans with the same methods and seeds, in messages and log services."""
+    group: str = ""
+    """Directory of the comparison or the search that its runs belong to, if any."""
 
     @property
     def unfinished(self) -> list[PlannedRun]:

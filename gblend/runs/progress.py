@@ -18,7 +18,10 @@ from gblend.estimation.probes import Probes
 from gblend.methods import Method, find_method
 from gblend.methods.base import FORWARD_PASS
 from gblend.process.durations import LINE_EVERY_S, PROGRESS_INTERVAL_S, Rate, Report, Timer, duration_text
+from gblend.process.logs import EPOCHS
+from gblend.schemas.run import EpochRecord
 from gblend.schemas.steps import StepRecord
+from gblend.scoring.head_metrics import metric_text
 from gblend.training.loop import EpochRange
 from gblend.training.train_state import TrainState
 
@@ -31,6 +34,9 @@ branch."""
 
 REFIT_STEP = FORWARD_PASS
 """Time of one step of the refitted head, in steps of the whole model. The encoders only do a forward pass."""
+
+GROUP_SCORES_EVERY_S = 5.0
+"""Least time between two lines of scores of a run that is one of many. Shorter epochs would bury all other lines."""
 
 BRANCH_EPOCH = "each is one model, or one branch of it in a probe, trained for one epoch"
 """Explanation of the unit, for log lines."""
@@ -169,17 +175,34 @@ class ProgressReporter:
     """Called every second with the finished share and a description. None: there is a log line now and then, with the
     time left."""
     clock: Callable[[], float] = time.monotonic
+    scores_every_s: float = 0.0
+    """Least time between two lines of `show_scores`."""
     steps: float = 0.0
     """Work since the start or restart of the run, in steps of the whole model."""
     rate: Rate = field(init=False)
     """Speed since the end of the first step, which may include compilation."""
     timer: Timer = field(init=False)
+    scores_timer: Timer = field(init=False)
     recent: str = ""
     """Loss and speed of the last steps."""
 
     def __post_init__(self) -> None:
         every_s = LINE_EVERY_S if self.report is None else PROGRESS_INTERVAL_S
         self.rate, self.timer = Rate(clock=self.clock), Timer(every_s=every_s, clock=self.clock)
+        self.scores_timer = Timer(every_s=self.scores_every_s, clock=self.clock)
+
+    def show_scores(self, record: EpochRecord, *, epochs: int, has_holdout: bool) -> None:
+        """Log the main metric of every head after an epoch: on the holdout set, or without one on training clips."""
+        if not self.scores_timer.is_due():
+            return
+        clips, scores = ("holdout", record.heldout) if has_holdout else ("training", record.train)
+        by_metric: dict[str, list[str]] = {}
+        for head, score in scores.items():
+            by_metric.setdefault(score.metric, []).append(f"{head} {score.value:.3f}")
+        parts = [f"{clips} {metric_text(metric)}: {', '.join(heads)}" for metric, heads in by_metric.items()]
+        if record.val is not None:
+            parts.append(f"val {metric_text(record.val.metric)} {record.val.value:.3f}")
+        logging.getLogger(EPOCHS).info(f"{self.title}: epoch {record.epoch} of {epochs}, {'; '.join(parts)}")
 
     def show(self, record: StepRecord) -> None:
         """Let the next reports have the speed of these steps, and the loss of their last head, mostly the fused one."""

@@ -2,7 +2,7 @@
 
 import sys
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -29,15 +29,14 @@ class RunRecorder:
 
     @contextmanager
     def recording(self, run: RunState) -> Iterator[None]:
-        """Write the records that a resumed run has, and close the logs after the block."""
-        with closing(self.trackers):
-            # In the order in which they were made: an estimate comes after the epoch from which it holds.
-            self.write(*sorted([*run.history, *run.estimates], key=lambda record: record.epoch))
-            try:
-                yield
-            finally:
-                if not isinstance(sys.exception(), OSError):  # A store that has failed would take long to fail again.
-                    self.steps.close(run.monitor.seconds)
+        """Write the records that a resumed run has, and close the log of steps after the block."""
+        # In the order in which they were made: an estimate comes after the epoch from which it holds.
+        self.write(*sorted([*run.history, *run.estimates], key=lambda record: record.epoch))
+        try:
+            yield
+        finally:
+            if not isinstance(sys.exception(), OSError):  # A store that has failed would take long to fail again.
+                self.steps.close(run.monitor.seconds)
 
     def write(self, *records: Record) -> None:
         """Add records of epochs and estimates, and send the trackers what they lack."""

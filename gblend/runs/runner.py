@@ -6,6 +6,7 @@ Starting a stopped run again in the same directory resumes it from its newest sa
 import copy
 import json
 import logging
+import math
 import time
 from collections.abc import Callable, Mapping
 from contextlib import closing, nullcontext
@@ -43,9 +44,9 @@ from gblend.runs.divergence import (
 from gblend.runs.environment import describe_environments
 from gblend.runs.gpu_memory import using_gpu_memory
 from gblend.runs.leaks import seen_by
-from gblend.runs.loggers import open_log
+from gblend.runs.loggers import RunLog, open_log
 from gblend.runs.make_learner import make_learner
-from gblend.runs.progress import ProgressReporter, with_label
+from gblend.runs.progress import GROUP_SCORES_EVERY_S, ProgressReporter, with_label
 from gblend.runs.recorder import RunRecorder
 from gblend.runs.run_files import finished_run, identifying_settings, read_result, run_settings, settings_to_keep
 from gblend.runs.run_scores import RunScores, join_runs, score_run
@@ -108,6 +109,10 @@ class Runner:
     run resumes from there."""
     label: str = ""
     """Comes before the name of a run in messages and log services, such as ``trial 3``."""
+    logs_scores: bool = False
+    """Whether the log gets the scores of the heads after each epoch."""
+    group: str = ""
+    """Directory of the comparison or the search that the runs belong to, by which log services group them."""
     objectives: Mapping[int, float] | None = None
     """A further curve for log services, by epoch, to which ``after_epoch`` adds the value of each epoch."""
 
@@ -165,6 +170,26 @@ class Runner:
             Store(directory).clear_unfinished("")
             write_location(directory, DatasetLocation(path=self.data_path, checksums=self.data.checksums))
             write_json(f"{directory}/{CONFIG_FILE}", settings)
+        services, name = self.compute.log if distributed.rank() == 0 else (), with_label(self.label, spec.name)
+        with closing(open_log(services, directory, run=name, settings=settings, group=self.group)) as log:
+            result = self._finish(spec, directory, settings, needed, checkpoints, log, started_s=started_s)
+        checkpoints.delete()
+        text = "" if result is None else json.dumps(asdict(result))
+        text = distributed.broadcast_object(text, device=self.device)  # The others wait here until the run is written.
+        return result or run_result(json.loads(text))
+
+    def _finish(
+        self,
+        spec: RunSpec,
+        directory: str,
+        settings: Settings,
+        needed: Mapping[str, str],
+        checkpoints: CheckpointManager,
+        log: RunLog,
+        *,
+        started_s: float,
+    ) -> RunResult | None:
+        """Train and score a run. Worker 0 writes it, and returns its result."""
         # The source may be gone when the training ends.
         sources = seen_by(self.config.init, data=self.data_path) if self.config.init and distributed.rank() == 0 else []
         trainer, metric = None, chosen_metric(settings)
@@ -172,7 +197,7 @@ class Runner:
         if method.is_ensemble:
             scores = join_runs(needed, self.data.tasks, metric) if distributed.rank() == 0 else None
         else:
-            trainer = self._train(spec, directory, settings, needed, checkpoints)
+            trainer = self._train(spec, directory, settings, needed, checkpoints, log)
             scores = score_run(
                 trainer.final_model,
                 replace(self.data, splits={k: v for k, v in self.data.splits.items() if k not in self._refitted(spec)}),
@@ -182,7 +207,7 @@ class Runner:
                 metric=metric,
             )
             started_s = trainer.started_s
-        result, text = None, ""
+        result = None
         if scores is not None:
             result = as_compared(self._result(spec, scores, trainer, needed, started_s), settings)
             if trainer is not None and self.config.micro_batches > (first := settings.get("micro_batches", 1)):
@@ -192,11 +217,9 @@ class Runner:
                 delete_checkpoints(f"{directory}/{FINITE_DIRECTORY}")
             if trainer is not None:
                 write_seen(f"{directory}/{SEEN_FILE}", [seen_in_training(self.data, self._refitted(spec)), *sources])
+            log.write(result)  # Before the run counts as finished, because nothing opens its log after that.
             _write_run(directory, self.data, scores, trainer, result)
-            text = json.dumps(asdict(result))
-        checkpoints.delete()
-        text = distributed.broadcast_object(text, device=self.device)  # The others wait here until the run is written.
-        return result or run_result(json.loads(text))
+        return result
 
     def _refitted(self, spec: RunSpec) -> list[str]:
         """Return the splits that a run also trains on, and so cannot be scored on."""
@@ -204,7 +227,13 @@ class Runner:
         return [name for name in splits if name in self.data.splits]
 
     def _train(
-        self, spec: RunSpec, directory: str, settings: Settings, needed: Mapping[str, str], saved: CheckpointManager
+        self,
+        spec: RunSpec,
+        directory: str,
+        settings: Settings,
+        needed: Mapping[str, str],
+        saved: CheckpointManager,
+        log: RunLog,
     ) -> Trainer:
         """Train from the newest checkpoint, or from the start."""
         method, title = find_method(spec.method), with_label(self.label, f"{spec.method} seed {spec.seed}")
@@ -229,11 +258,11 @@ class Runner:
             make_trainer = partial(Trainer, fresh_head=fresh_head if refits else None)
         resumed, recorder = state_to_resume(saved, method, title=title), None
         if distributed.rank() == 0:
-            log = open_log(self.compute.log, directory, run=with_label(self.label, spec.name), settings=settings)
             log.objectives = self.objectives if self.after_epoch else None
             done = read_records(resumed).steps if resumed else 0
             steps = StepLog(directory, steps=done, trackers=log, compute=self.compute, title=title)
-            progress = ProgressReporter(title=title, report=self.step)
+            every_s = (GROUP_SCORES_EVERY_S if self.group else 0.0) if self.logs_scores else math.inf
+            progress = ProgressReporter(title=title, report=self.step, scores_every_s=every_s)
             recorder = RunRecorder(directory=directory, trackers=log, steps=steps, progress=progress)
             if config.precision == "bf16" and (warning := slow_bf16_warning(self.device)):
                 logger.warning(warning)

@@ -159,6 +159,9 @@ class Trainer(RunState, FormerMembers):
             record = self.measured.measure(epoch, dict(weights), learning_rate, values)
         if self.recorder is not None:
             self.recorder.write(record)
+            if epoch > 0:
+                has_holdout = len(self.data.heldout) > 0 and not self.data.trains_on_heldout
+                self.recorder.progress.show_scores(record, epochs=self.config.epochs, has_holdout=has_holdout)
             if epoch == first_judged_epoch(self.config) and (warning := self.learning_warning(epoch)):
                 logging.getLogger(RUN_NOTES).warning(f"warning: {warning}")
 

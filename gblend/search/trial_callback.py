@@ -16,6 +16,7 @@ from gblend.runs.same_work import code_checksums
 from gblend.scoring.head_metrics import metric_text
 from gblend.search.budget import Budget
 from gblend.search.near_recipe import UNCUT_TRIALS, with_optimizer_of
+from gblend.search.point_text import point_text
 from gblend.search.race import race_seconds
 from gblend.search.sampling import Sample
 from gblend.search.search_config import Search, SearchOptions
@@ -212,11 +213,12 @@ def trial_number(tune_trial: Any) -> int:
 def trial_text(trial: Trial) -> str:
     """Describe a trial that has ended in one line."""
     reason = f": {trial.reason}" if trial.reason else ""
+    drawn = f" ({values})" if (values := point_text(trial.point)) else ""
     if trial.last is None:
-        return f"trial {trial.number} {trial.state}{reason}"
+        return f"trial {trial.number} {trial.state}{reason}{drawn}"
     return (
         f"trial {trial.number} {trial.state} after {trial.last.epoch} epochs: {trial.trial_config.method}, "
         f"{trial.split} {metric_text(trial.metric)} {trial.objective:.3f}, "
         f"{round(trial.branch_epochs, 1):g} branch epochs, "
-        f"{trial.last.seconds:.0f} s{reason}"
+        f"{trial.last.seconds:.0f} s{reason}{drawn}"
     )

@@ -56,6 +56,8 @@ class TrialTask:
     """Epoch after which the trial pauses. None: it trains to the end."""
     relay: Any
     """Handle of the `gblend.search.trial_relay.TrialRelay`."""
+    group: str = ""
+    """Directory of the search."""
 
     @property
     def title(self) -> str:
@@ -88,6 +90,8 @@ class TrialTask:
             compute=process.compute,
             after_epoch=evaluator,
             label=self.title,
+            logs_scores=True,
+            group=self.group,
             objectives=evaluator.objectives,
         )
         try:
@@ -190,7 +194,7 @@ def add_trial(
             test="hidden",
         )
         for planned in plan.unfinished:
-            queue.add(TrainRun(plan=plan, run=planned))
+            queue.add(TrainRun(plan=replace(plan, group=search.out), run=planned))
     queue.add(
         TrialTask(
             number=number,
@@ -203,6 +207,7 @@ def add_trial(
             needed={head: f"{directory}/{spec.name}" for head, spec in needed.items()},
             pause_epoch=pause_epoch,
             relay=relay,
+            group=search.out,
         )
     )
 

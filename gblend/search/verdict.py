@@ -7,13 +7,14 @@ from dataclasses import dataclass, replace
 from gblend.methods import label_of_row
 from gblend.results.comparison_table import comparison_tables, paired_difference
 from gblend.results.run_notes import has_diverged
-from gblend.results.table import ComparisonTable, Difference
+from gblend.results.table import ComparisonTable, Difference, MethodRow
 from gblend.results.text_format import decimal, seeds_text, with_sd
 from gblend.runs.finished_runs import read_run
 from gblend.schemas.heads import FUSED, branches_of
 from gblend.schemas.run import BEST_HEAD, MEAN, STACK, HeadScore, RunResult
 from gblend.scoring.head_metrics import metric_text
 from gblend.search.final_comparison import EQUAL, PAPER_SCHEDULE, RECIPE, UNSEARCHED, WINNER, paper_label
+from gblend.search.point_text import with_point
 from gblend.search.race import AS_GOOD, RECIPE_TRIAL
 from gblend.search.trial_config import BEST_FILE, CHEAPEST_FILE
 from gblend.search.winner import Selection
@@ -29,7 +30,7 @@ class FinalResult:
     tables: tuple[ComparisonTable, ...]
     """That of all tasks first."""
     labelled_tables: tuple[ComparisonTable, ...]
-    """The same with the names of rows that readers see."""
+    """The same as readers see them: a row for each set of runs, and the winner's first."""
     legend: str
     headline: str
     """The winner against no search."""
@@ -55,14 +56,27 @@ def compare_rows(directories: Mapping[str, Sequence[str]]) -> FinalResult | None
     others = {row: name for row, name in BASELINES.items() if directories.get(row) != directories[WINNER]}
     return FinalResult(
         tables=tables,
-        labelled_tables=tuple(
-            replace(table, rows=tuple(replace(row, method=labels[row.method]) for row in table.rows))
-            for table in tables
-        ),
+        labelled_tables=tuple(_for_readers(table, labels, directories) for table in tables),
         legend=_legend(labels),
         headline=_against_no_search(tables[0], is_same=directories[WINNER] == directories.get(UNSEARCHED)),
         facts=(*compare_with(tables[0], WINNER, others), *better_predictors(results, tables[0].split), *diverged),
     )
+
+
+def _for_readers(
+    table: ComparisonTable, labels: Mapping[str, str], directories: Mapping[str, Sequence[str]]
+) -> ComparisonTable:
+    """Join the rows that share their runs, and put the winner first."""
+    by_runs: dict[tuple[str, ...], list[MethodRow]] = {}
+    for row in sorted(table.rows, key=lambda row: (row.method != WINNER, list(labels).index(row.method))):
+        by_runs.setdefault(tuple(directories[row.method]), []).append(row)
+    joined = []
+    for rows in by_runs.values():
+        names = [row.method for row in rows]
+        label = " = ".join(f"{labels[name]} (winner)" if name == WINNER else labels[name] for name in names)
+        differences = {name: each for name, each in rows[0].differences.items() if name not in names}
+        joined.append(replace(rows[0], method=label, differences=differences))
+    return replace(table, rows=tuple(joined))
 
 
 def verdict(selection: Selection | None, final: FinalResult | None) -> list[str]:
@@ -145,7 +159,7 @@ def _winner_text(selection: Selection) -> str:
         if race is not None:
             why = f"No trial has a lead on {winner.split} with {seeds_text(len(race.seeds), 'seed')}"
         return f"{why}, so {BEST_FILE} is the recipe's own schedule (trial {winner.number})."
-    text = f"Trial {winner.number} is best: {winner.trial_config.method}"
+    text = f"Trial {winner.number} is best: {with_point(winner.trial_config.method, winner.point)}"
     if race is None:
         unfinished = (
             "" if winner.state == "finished" else f", after {len(winner.reached)} epochs. No trial is finished yet"
@@ -161,8 +175,8 @@ def _cheapest_text(selection: Selection) -> str:
         return f"No cheaper schedule has proved as good, so {CHEAPEST_FILE} has the winner, too."
     return (
         f"The cheapest schedule that is as good is trial {cheapest.number}, in {CHEAPEST_FILE}: "
-        f"{cheapest.trial_config.method}, {cheapest.branch_epochs:.4g} branch epochs instead of "
-        f"{winner.branch_epochs:.4g}, and at most {AS_GOOD} lower on {winner.split} with "
+        f"{with_point(cheapest.trial_config.method, cheapest.point)}, {cheapest.branch_epochs:.4g} branch epochs "
+        f"instead of {winner.branch_epochs:.4g}, and at most {AS_GOOD} lower on {winner.split} with "
         f"{seeds_text(len(race.seeds) if race else 1, 'seed')}."
     )
 

@@ -240,6 +240,15 @@ class Store:
         else:
             self._send(name, lambda fs, path: fs.pipe_file(path, data))
 
+    def append(self, name: str, data: bytes) -> None:
+        """Add bytes to a small file, which may be new. A local one grows in place, so that ``tail -f`` follows it."""
+        if not self.is_local:
+            self.put(name, (self.read(name) or b"") + data)
+            return
+        require_ownership()
+        with open(self.path(name), "ab") as file:
+            file.write(data)
+
     def remove(self, name: str = "") -> None:
         """Remove a file, or a directory with its contents, if it exists."""
         for _ in range(DELETE_ATTEMPTS):

@@ -6,7 +6,7 @@ prints, stores or compares it is safe without knowing about signatures. Only a r
 
 import os
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from hashlib import sha256
 from typing import Any, Self
 
@@ -40,6 +40,13 @@ SIGNING = re.compile(
 
 QUERY = re.compile(r"(:/[^\s?]*)\?([^\s\"<>\\]*[^\s\"<>\\',.;:)\]])")
 """Finds the query of a URL in a text."""
+
+PASSWORD = re.compile(r"://[^\s/@]*:[^\s/@]*@")
+"""Finds the user and the password of a URL in a text."""
+
+SECRET_VARIABLE = re.compile(r"(?i)(^|_)(token|secret|password|passwd|key|key_id|connection_string)$")
+MIN_SECRET_LENGTH = 8
+"""Shorter values of such variables would also match ordinary words and numbers."""
 
 COLLAPSED = re.compile(r"(^|/)(s3a?|gs|gcs|abfss?|az|adl|https?|hf|hdfs|s?ftp|oss|r2|memory):/(?!/)")
 """Finds what ``pathlib`` and ``os.path`` leave of the start of a URL."""
@@ -82,6 +89,18 @@ def without_signatures(text: str) -> str:
     "'https://host/a.mp4' is not below https://host/v?page=2."
     """
     return QUERY.sub(lambda match: _unsigned(match[0]), text)
+
+
+def without_secrets(text: str, environment: Mapping[str, str]) -> str:
+    """Remove signatures and passwords of URLs from a text, and the values of variables whose names suggest a secret.
+
+    >>> without_secrets("401 for abcd1234 at https://me:pw@host/a?sig=1", {"HF_TOKEN": "abcd1234", "A": "https://"})
+    '401 for *** at https://***@host/a'
+    """
+    values = (value for name, value in environment.items() if SECRET_VARIABLE.search(name))
+    for value in sorted((value for value in values if len(value) >= MIN_SECRET_LENGTH), key=len, reverse=True):
+        text = text.replace(value, "***")
+    return PASSWORD.sub("://***@", without_signatures(text))
 
 
 def without_keys(url: str) -> str:

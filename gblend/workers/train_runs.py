@@ -24,12 +24,14 @@ from gblend.process.logs import RUN_NOTES, log_engine
 from gblend.process.machine_limits import is_on_cluster
 from gblend.process.progress import progress
 from gblend.process.system import require_unix
+from gblend.runs.loggers import open_group
 from gblend.runs.plan import Plan
 from gblend.runs.progress import BRANCH_EPOCH, with_label
 from gblend.runs.run_files import delete_ray_directories
 from gblend.schemas.heads import heads_by_task
 from gblend.schemas.run import RunResult
 from gblend.scoring.head_metrics import metric_text
+from gblend.storage.job_log import save_log
 from gblend.storage.shared_memory import memory_limit
 from gblend.workers.local_worker import LocalWorker
 from gblend.workers.placement import (
@@ -65,7 +67,10 @@ def train_plans(
     if not plans:
         return
     require_unix("training with gblend's workers")
+    save_log()
     log_notes(plans)
+    if plans[0].group:
+        open_group(compute.log, plans[0].group)
     pending = sum(each.pending for each in plans)
     runs = "1 run" if pending == 1 else f"{pending} runs"
     cost = sum(each.branch_epochs for each in plans)

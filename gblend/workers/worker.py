@@ -81,6 +81,8 @@ class WorkerProcess:
                 elsewhere=submit_probes,
                 step=self.report,
                 label=plan.label,
+                logs_scores=True,
+                group=plan.group,
             )
             self._opened = plan, runner
         return self._opened[1]

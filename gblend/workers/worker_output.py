@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from gblend.process.logs import LOGGER, handle_log
+from gblend.storage.job_log import add_to_log
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -43,6 +44,7 @@ class Warned:
 
     def show(self) -> None:
         """Issue it again, so that the filters of this process apply, too."""
+        add_to_log(f"{self.filename}:{self.line}: {self.category.__name__}: {self.text}")
         warnings.warn_explicit(self.text, self.category, self.filename, self.line)
 
 
@@ -55,6 +57,7 @@ class Printed:
 
     def show(self) -> None:
         """Write them to the same stream. With ``--quiet``, standard output is for the result alone."""
+        add_to_log(self.text)
         is_quiet = LOGGER.level >= logging.ERROR
         print(self.text, file=sys.stderr if is_quiet else getattr(sys, self.stream), flush=True)
 

@@ -68,11 +68,11 @@ def started_demo(out: Path, other_server: socket.socket, *flags: str) -> Iterato
             demo.kill()
 
 
-def read_until(demo: subprocess.Popen[str], start: str) -> str:
+def read_until(demo: subprocess.Popen[str], part: str) -> str:
     logged = ""
     for line in demo.stdout:
         logged += line
-        if line.startswith(start):
+        if part in line:
             return logged
     raise AssertionError(logged)
 

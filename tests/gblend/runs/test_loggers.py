@@ -9,15 +9,18 @@ from typing import Any
 import pytest
 from tensorboard.backend.event_processing.event_accumulator import EventAccumulator
 
+import gblend as gb
 from gblend.config import ComputeConfig
 from gblend.methods import RunSpec
 from gblend.runs import loggers
-from gblend.runs.loggers import RECORD_CURVE, STEP_CURVE, RunLog, curve_points, open_log, require_packages
+from gblend.runs.finished_runs import read_run
+from gblend.runs.loggers import RECORD_CURVE, STEP_CURVE, RunLog, curve_points, open_group, open_log, require_packages
 from gblend.runs.runner import Runner
 from gblend.runs.step_log import read_steps
 from tests.support.interrupted_runs import stop_before
 from tests.support.synthetic import estimate, history, step_line
 from tests.support.tiny import tiny_config, tiny_data
+from tests.support.tiny_search import CONFIG, write_data
 from tests.support.trained_runs import estimates_of, history_of
 
 HEADS = ("rgb", "logmel", "fused")
@@ -67,6 +70,10 @@ def test_tensorboard_has_every_point_of_a_resumed_run_once(tmp_path):
     for record in (*history_of(tmp_path), *estimates_of(tmp_path)):
         for name, value in curve_points(record).items():
             expected.setdefault(name, {})[record.epoch] = pytest.approx(value, rel=1e-6)
+    result = read_run(str(tmp_path)).result
+    expected |= {name: {3: pytest.approx(value, rel=1e-6)} for name, value in curve_points(result).items()}
+    assert expected["final/test/accuracy"] == {3: result.scores["test"]["fused"].value}
+    assert expected["final/val/rgb/loss_nats"] == {3: result.scores["val"]["rgb"].loss_nats}
     for record in read_steps(str(tmp_path)):
         for name, value in curve_points(record).items():
             expected.setdefault(name, {})[record.step] = pytest.approx(value, rel=1e-6)
@@ -146,8 +153,10 @@ class FakeWandb:
         self.rows: dict[str, list[dict]] = {}
         self.axes: dict[str, str] = {}
         self.configs: dict[str, Any] = {}
+        self.groups: list[str | None] = []
 
-    def init(self, *, id=None, name=None, config=None, resume=None, reinit=None) -> "FakeWandbRun":
+    def init(self, *, id=None, name=None, config=None, group=None, resume=None, reinit=None) -> "FakeWandbRun":
+        self.groups.append(group)
         self.configs[id] = config
         return FakeWandbRun(self.rows.setdefault(id, []), self.axes)
 
@@ -283,6 +292,30 @@ def test_mlflow_itself_keeps_every_point_once_in_its_default_store(tmp_path, mon
         for metric in client.get_metric_history(run.info.run_id, name)
     ]
     assert sorted(points) == sorted(expected_points())
+
+
+@pytest.mark.slow
+def test_the_runs_of_a_comparison_have_one_parent_in_mlflow_and_can_be_sorted_by_their_scores(tmp_path, monkeypatch):
+    mlflow = pytest.importorskip("mlflow")
+    monkeypatch.setenv("MLFLOW_TRACKING_URI", f"sqlite:///{tmp_path}/mlflow.db")
+    data, compute = write_data(tmp_path / "data"), ComputeConfig(log=("mlflow",), in_process=True)
+    for method in ("equal", "ensemble"):
+        done = gb.compare(data, CONFIG, out=tmp_path / "mine", methods=["equal", method], seeds=[0], compute=compute)
+    runs = {run.info.run_name: run for run in mlflow.MlflowClient().search_runs(["0"])}
+    parent = runs.pop("mine")
+    assert {run.data.tags["mlflow.parentRunId"] for run in runs.values()} == {parent.info.run_id}
+    assert {run.data.params["method"]: run.data.metrics["final/test/accuracy"] for run in runs.values()} == {
+        run.method: run.scores["test"] for run in done.runs
+    }
+
+
+def test_each_directory_is_one_group_at_wandb_also_after_a_restart(tmp_path, monkeypatch):
+    monkeypatch.setitem(sys.modules, "wandb", fake := FakeWandb())
+    for number, group in enumerate([f"{tmp_path}/a/search", f"{tmp_path}/a/search", f"{tmp_path}/b/search"]):
+        open_group(["wandb"], group)
+        open_log(["wandb"], f"{group}/{number}", run="trial", settings=SETTINGS, group=group).write(records()[0])
+    assert fake.groups[0] == fake.groups[1] != fake.groups[2]
+    assert fake.groups[0].startswith("search-")
 
 
 def test_slow_failures_pause_a_service(tmp_path, monkeypatch):

@@ -10,8 +10,11 @@ from gblend.recipes import paper_r3d50, small_cpu
 from gblend.results.table_columns import comparison_columns, table_to_text
 from gblend.schemas.run import PredictionScores
 from gblend.search.final_comparison import first_equal_rows, winner_and_baselines
+from gblend.search.trial_callback import trial_text
 from gblend.search.trial_config import TrialConfig
-from gblend.search.verdict import compare_rows
+from gblend.search.trial_results import Trial, TrialEpoch
+from gblend.search.verdict import compare_rows, verdict
+from gblend.search.winner import select
 from gblend.storage.documents import to_json, write_json
 from tests.support.synthetic import result, score
 
@@ -86,3 +89,24 @@ def test_equal_rows_train_once():
     assert trained(paper_r3d50(), "online", next_epochs=4) == {"found", "unsearched", "equal"}
     assert trained(small_cpu(), "online") == {"found", PAPER, "equal"}
     assert trained(small_cpu(), "equal") == {"found", "unsearched", PAPER}
+
+
+def test_readers_see_one_row_for_each_set_of_runs_and_the_winner_first(tmp_path):
+    final(tmp_path, {"found": HIGH})
+    trained = {"equal": "found", "found": "found", "unsearched": "unsearched", PAPER: PAPER, "recipe": "unsearched"}
+    compared = compare_rows({row: [f"{tmp_path}/{by}/{seed}" for seed in range(5)] for row, by in trained.items()})
+    (table,) = compared.labelled_tables
+    assert [row.method for row in table.rows[:2]] == ["found (winner) = equal", "unsearched = recipe"]
+    assert [table.score(row) for row in table.rows] == pytest.approx([0.75, 0.63, 0.63])
+    assert "equal" not in table.rows[0].differences
+    assert {row.method for row in compared.tables[0].rows} == set(trained), "programs read the rows by name"
+
+
+def test_the_line_of_a_trial_and_the_verdict_have_the_drawn_values():
+    reached = (TrialEpoch(epoch=2, super_epoch=1, value=0.5, branch_epochs=2.0, seconds=1.0),)
+    drawn = {"point": {"method": "equal", "mixup": 0.1234}, "trial_config": TrialConfig(method="equal")}
+    trial = Trial(number=3, seed=0, state="finished", metric="accuracy", reached=reached, **drawn)
+    assert trial_text(trial).endswith("(mixup 0.1234)")
+    assert trial_text(replace(trial, state="failed", reason="no memory", reached=())).endswith("memory (mixup 0.1234)")
+    (best, _) = verdict(select([trial], None, starts_from_recipe=False), None)
+    assert best == "Trial 3 is best: equal with mixup 0.1234, 0.500 accuracy on val."
