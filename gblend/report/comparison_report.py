@@ -12,6 +12,7 @@ from gblend.process.invocation import current_invocation
 from gblend.report.commands import next_commands, train_commands
 from gblend.report.defaults import CLIPS_PER_SPLIT, TITLE
 from gblend.report.model_report import ModelReport
+from gblend.report.run_mistakes import load_mistakes
 from gblend.report.run_report import write_report
 from gblend.report.sample_clips import load_predictions, load_samples, predicting_run
 from gblend.results.comparison import ComparisonResult
@@ -63,17 +64,24 @@ def report_on(
     if next_steps is None:  # Without the data, no command could run.
         next_steps = [] if best is None or summary is None else _next_steps(best, path)
     asked = predicting_run(comparison)
-    if samples and asked is not None and exists(f"{asked.directory}/{OUTPUTS_FILE}"):
+    has_outputs, mistakes = asked is not None and exists(f"{asked.directory}/{OUTPUTS_FILE}"), []
+    if samples and asked is not None and has_outputs:
         try:
             predictions = load_predictions(asked, path, samples)
         except (ValueError, OSError) as error:
             notes.append(f"The predictions for the sample clips are left out: {error}.")
+    if summary is not None and has_outputs and len(runs) == 1 and comparison.table.clips:
+        try:
+            mistakes = load_mistakes(runs[0], path, split=comparison.table.split)
+        except (ValueError, OSError) as error:
+            notes.append(f"The clips of the mistakes are left out: {error}.")
     return write_report(
         comparison,
         out=out,
         title=title,
         samples=samples,
         predictions=predictions,
+        mistakes=mistakes,
         dataset_summary=summary,
         command="\n".join(filter(None, [*train_commands(runs), current_invocation().command])),
         notes=notes,

@@ -7,6 +7,7 @@ panel and gives the reason in ``missing``.
 
 import math
 from collections.abc import Sequence
+from dataclasses import replace
 
 import numpy as np
 from matplotlib.ticker import MaxNLocator
@@ -42,10 +43,10 @@ def all_heads(runs: Sequence[FinishedRun]) -> tuple[str, ...]:
     return head_order(branches_of(head for heads in trained for head in heads))
 
 
-def loss_figure(runs: Sequence[FinishedRun]) -> Figure:
+def loss_figure(runs: Sequence[FinishedRun], *, size_px: tuple[int, int] = PANEL_PX, title: str = "") -> Figure:
     """Draw the training loss (dashed) and the holdout loss (solid) of every head, with one panel per method.
 
-    The panels of a task have the same scale.
+    The panels of a task have the same scale. ``title`` takes the place of the method's name.
     """
     heads = all_heads(runs)
     curves = [(group, of_group) for group in group_runs(runs) if (of_group := loss_curves(group.runs, group.task))]
@@ -59,7 +60,8 @@ def loss_figure(runs: Sequence[FinishedRun]) -> Figure:
     for index, (group, of_group) in enumerate(curves):
         low, high, _ = limits[group.task]
         label = f"{group.title}: training and holdout loss of {', '.join(of_group)}"
-        with panel(f"loss{index}", label, heads=heads, size_px=PANEL_PX) as drawn:
+        named = replace(group, method=title or group.method)
+        with panel(f"loss{index}", label, heads=heads, size_px=size_px) as drawn:
             for head, curve in of_group.items():
                 color = head_ink(head, heads)
                 for losses, dashes in ((curve.train, (0, (3, 2))), (curve.heldout, "-")):
@@ -69,7 +71,7 @@ def loss_figure(runs: Sequence[FinishedRun]) -> Figure:
                 lowest = float(curve.heldout.mean(axis=0)[curve.epochs.index(curve.best_epoch)])
                 drawn.axes.plot(curve.best_epoch, lowest, "o", color=color, markersize=5.5, mec=PAPER, mew=1, zorder=3)
             drawn.axes.xaxis.set_major_locator(MaxNLocator(6, integer=True))
-            drawn.axes.set(ylim=(low, high), xlabel="epoch", ylabel=f"loss ({group.unit})", title=group.title)
+            drawn.axes.set(ylim=(low, high), xlabel="epoch", ylabel=f"loss ({group.unit})", title=named.title)
         panels.append(drawn.svg)
     cut = any(is_cut for _, _, is_cut in limits.values())
     note = "Some curves are cut at the top of the panel." if cut else ""
@@ -135,14 +137,14 @@ def _gap_text(runs: Sequence[FinishedRun], task: str) -> str:
     return f"{gap} is widest for {widest_head} ({details}) and narrowest for {narrowest_head} ({narrowest.gap:.2f})."
 
 
-def weights_figure(runs: Sequence[FinishedRun]) -> Figure:
+def weights_figure(runs: Sequence[FinishedRun], *, size_px: tuple[int, int] = PANEL_PX) -> Figure:
     """Draw the mean loss weights as stacked bars, one per super-epoch and as wide as it is long."""
     heads = all_heads(runs)
     panels = []
     for index, (group, periods) in enumerate(estimated_groups(runs)):
         last_epoch = max(period.end_epoch for period in periods)
         label = f"{group.title}: loss weight of every head over training"
-        with panel(f"weights{index}", label, heads=heads, size_px=PANEL_PX) as drawn:
+        with panel(f"weights{index}", label, heads=heads, size_px=size_px) as drawn:
             for period in periods:
                 epochs = max(period.end_epoch - period.epoch, 1)
                 bottom = 0.0
@@ -186,7 +188,7 @@ def _weights_caption(runs: Sequence[FinishedRun]) -> str:
         if len(reasons) == 1:
             parts.append(f"A rule changed the weights: {reasons[0]}.")
         elif reasons:
-            parts.append("Rules changed the weights; the table above lists them.")
+            parts.append("Rules changed the weights; the table of G and O lists them.")
         warnings = [warning for period in periods for warning in period.warnings]
         if warnings:
             more = f" (and {len(warnings) - 1} similar warnings)" if len(warnings) > 1 else ""

@@ -99,7 +99,7 @@ class ModelReport:
 def task_details(tasks: Mapping[str, JudgedClips], show: ShowClip, *, method: str) -> list[TaskDetails]:
     """Describe the predictions of the first tasks. Mistakes get their images before examples do."""
     shown = dict(islice(((key, each) for key, each in tasks.items() if each.scored), MAX_TASKS))
-    mistakes = {key: _wrong_clips(each, show, MAX_MISTAKES // len(shown)) for key, each in shown.items()}
+    mistakes = {key: wrong_clips(each, show, MAX_MISTAKES // len(shown)) for key, each in shown.items()}
     details = []
     for number, (key, judged) in enumerate(shown.items()):
         is_right = (judged.predicted() == judged.truth).all(axis=1)[: judged.scored]
@@ -121,7 +121,8 @@ def task_details(tasks: Mapping[str, JudgedClips], show: ShowClip, *, method: st
     return details
 
 
-def _wrong_clips(judged: JudgedClips, show: ShowClip, count: int) -> list[WrongClip]:
+def wrong_clips(judged: JudgedClips, show: ShowClip, count: int) -> list[WrongClip]:
+    """Describe the most confident mistakes."""
     predicted = [judged.predicted(head) for head in range(len(judged.heads))]
 
     def text(classes: np.ndarray, values: np.ndarray) -> str:

@@ -60,6 +60,12 @@ SVG_TAG = '<svg xmlns="http://www.w3.org/2000/svg"'
 
 _FONT_SIZE = 11.0
 
+LINE_PX, TITLE_CHARACTER_PX = 14, 7
+"""Height of a line of text in a panel, and the mean width of a character in its title."""
+
+MENU_SECTIONS = 4
+"""A page with fewer sections needs no menu."""
+
 
 @dataclass(kw_only=True, slots=True)
 class Panel:
@@ -140,13 +146,37 @@ def panel(name: str, label: str, *, heads: tuple[str, ...], size_px: tuple[int, 
         figure = Canvas(figsize=(size_px[0] / 72, size_px[1] / 72), layout="constrained")
         drawn = Panel(axes=figure.subplots())
         yield drawn
+        title = wrap_name(drawn.axes.get_title("left"), (size_px[0] - 50) // TITLE_CHARACTER_PX)
+        if added := title.count("\n"):  # A title that is wider than the panel would shrink the axes to nothing.
+            drawn.axes.set_title(title)
+            _grow(drawn.axes, added * LINE_PX)
         buffer = io.StringIO()
         figure.savefig(buffer, format="svg", metadata={"Date": None})
     drawn.svg = _inline(buffer.getvalue(), name=name, label=label, heads=heads, width_px=size_px[0])
 
 
+def wrap_name(text: str, columns: int) -> str:
+    """Break a text into lines: at spaces, and between the settings in the name of a method.
+
+    >>> wrap_name("tracked(a=1,b=2): OGR", 12).splitlines()
+    ['tracked(a=1,', 'b=2): OGR']
+    """
+    lines = [""]
+    for part in re.findall(rf"[^ ,(]{{1,{columns}}}[ ,(]*|[ ,(]+", text):
+        if lines[-1] and len(lines[-1] + part.rstrip()) > columns:
+            lines.append("")
+        lines[-1] += part
+    return "\n".join(map(str.rstrip, lines))
+
+
+def _grow(axes: Axes, height_px: float) -> None:
+    figure: Any = axes.figure
+    figure.set_figheight(figure.get_figheight() + height_px / 72)
+
+
 def name_rows(axes: Axes, names: Sequence[str]) -> None:
-    """Name the rows of a panel at its left, the first one on top."""
+    """Name the rows of a panel at its left, the first one on top. It grows for names of more than two lines."""
+    _grow(axes, LINE_PX * len(names) * max([0, *(name.count("\n") - 1 for name in names)]))
     axes.set_yticks(range(len(names)), names, color=INK)
     axes.set_ylim(len(names) - 0.4, -0.6)
     axes.grid(visible=False, axis="y")
@@ -253,10 +283,20 @@ def write_page(out: str, template: str, *, names: tuple[str, ...], **values: Any
             lambda name: resources.files("gblend.report").joinpath("templates", name).read_text("utf-8")
         ),
     )
-    environment.filters["code"] = with_code
+    environment.filters |= {"code": with_code, "with_menu": with_menu}
     palettes = tuple(Markup(palette_css(names, dark=dark)) for dark in (False, True))
     write_bytes(out, environment.get_template(template).render(palettes=palettes, **values).encode())
     return out
+
+
+def with_menu(content: str) -> Markup:
+    """Add links to all sections of a page below its first header, unless it has only a few."""
+    sections = re.findall(r'<section id="([^"]+)">\s*<h2>(.*?)</h2>', content)
+    if len(sections) < MENU_SECTIONS:
+        return Markup(content)
+    links = "".join(f'<a href="#{key}">{title}</a>\n' for key, title in sections)
+    header, end, rest = str(content).partition("</header>")
+    return Markup(f'{header}{end}\n<nav aria-label="Sections">\n{links}</nav>{rest}')
 
 
 def with_code(text: str) -> Markup:

@@ -15,6 +15,8 @@ from gblend.report.flow_colour import flow_image, flow_scale_px, flow_wheel
 from gblend.report.model_report import ModelReport
 from gblend.report.ogr_figure import ogr_figure
 from gblend.report.page import Section, figure_section, setting_texts, settings, write_page
+from gblend.report.run_mistakes import TaskMistakes
+from gblend.report.run_overview import run_advice, run_overview
 from gblend.report.sample_clips import SampleClip, SamplePredictions, animation, logmel_svg, right_counts
 from gblend.report.score_figures import accuracy_figure, advice_caption, advice_figure
 from gblend.report.step_figures import step_views
@@ -31,6 +33,9 @@ from gblend.runs.upgrades import UNRECORDED
 from gblend.schemas.heads import tasks_by_key
 from gblend.scoring.head_metrics import ACCURACY, TOP5, metric_text
 
+RUN_FIGURES = ("confusion", "epochs", "ogr")
+"""The figures of a comparison that also tell something about a single run, beyond its overview."""
+
 
 def write_report(
     comparison: ComparisonResult,
@@ -39,6 +44,7 @@ def write_report(
     title: str,
     samples: Sequence[SampleClip] = (),
     predictions: SamplePredictions | None = None,
+    mistakes: Sequence[TaskMistakes] = (),
     dataset_summary: DatasetCounts | None = None,
     command: str = "",
     notes: Sequence[str] = (),
@@ -52,6 +58,7 @@ def write_report(
     Without samples, predictions or a summary of the dataset, the page lacks what they would show. ``command`` are those
     that train the runs and write the page, shown at its end. ``next_steps`` train and use the recommended method.
     The page of `gblend auto` begins with its ``model``, and leaves out sections that would only say why they are empty.
+    So does that of a single run, which begins with its `run_overview` and its ``mistakes``.
     ``unfinished`` are the directories of further runs, whose steps are shown.
     """
     runs, table, advice = comparison.runs, comparison.table, comparison.advice
@@ -59,15 +66,19 @@ def write_report(
     stored = [name for name in ("rgb", "flow", "logmel") if any(getattr(s, name) is not None for s in samples)]
     shown = [name for name in stored if name in read] or stored  # Features were computed from what is stored.
     steps = step_views([run.directory for run in runs if run.directory and not model], unfinished, names=table.heads)
+    is_run = len(runs) == 1 and model is None
+    figures = _figures(comparison, dataset_summary, keys=RUN_FIGURES if is_run else None)
     return write_page(
         out,
-        "report.html.jinja",
+        "run.html.jinja" if is_run else "report.html.jinja",
+        overview=run_overview(comparison) if is_run else None,
+        mistakes=mistakes,
         names=steps.names,
         steps=steps,
         title=title,
         subtitle=_subtitle(comparison, dataset_summary),
         notes=notes,
-        advice=advice,
+        advice=run_advice(comparison) if is_run else advice,
         figure=Markup(advice_figure(advice, table)),
         figure_caption=advice_caption(advice),
         next_intro=next_steps_title(next_steps),
@@ -88,7 +99,7 @@ def write_report(
         ],
         model=model,
         checksum=checksum,
-        figures={key: each for key, each in _figures(comparison, dataset_summary).items() if each.panels or not model},
+        figures={key: each for key, each in figures.items() if each.panels or not (model or is_run)},
         estimates=estimated_groups(runs),
         accuracy_units=ACCURACY_UNITS,
         samples=[_sample_view(sample, index, predictions) for index, sample in enumerate(samples)],
@@ -138,7 +149,10 @@ def _column_groups(table: ComparisonTable) -> list[list[tuple[str, list[Column]]
     return [part for part in parts if part]
 
 
-def _figures(comparison: ComparisonResult, summary: DatasetCounts | None) -> dict[str, Section]:
+def _figures(
+    comparison: ComparisonResult, summary: DatasetCounts | None, *, keys: Sequence[str] | None
+) -> dict[str, Section]:
+    """Draw the figures with these keys, or all."""
     runs, tables, main = comparison.runs, comparison.tables, comparison.table
     heads, wide = all_heads(runs), "panels wide"
     with_holdout = [run for run in runs if run.result.heldout_clips]
@@ -146,33 +160,38 @@ def _figures(comparison: ComparisonResult, summary: DatasetCounts | None) -> dic
         run for run in with_holdout if not method_of_row(run.result.method).has_solver
     ]  # Others have no epochs.
     # The classes of the dataset may have changed since the runs, or between them.
-    method = best_method(main)
+    method = runs[0].result.method if len(runs) == 1 else best_method(main)
     shown = [run.directory for run in runs if run.directory and run.result.method == method]
     inputs = stored_inputs(shown[0]) if shown else None
     tasks = tasks_by_key(() if summary is None else summary.tasks) if inputs is None else inputs.by_key
     by_task = [(table, tasks[table.task].classes if table.task in tasks else None) for table in tables[1:] or tables]
     # All tasks show the same method, the best one.
     joint = best_joint_method(main)
-    gains = [load_gains(runs, table, classes, joint=joint) for table, classes in by_task]
+    gains = (load_gains(runs, table, classes, joint=joint) for table, classes in by_task)
     confusions = [load_confusion(runs, table, classes, method=method) for table, classes in by_task]
     scores = "Accuracy" if main.metric == ACCURACY else "Scores" if len(tables) > 1 else metric_text(main.metric)
-    return {
-        "accuracy": figure_section(scores, *map(accuracy_figure, tables), legend=main.heads, layout=wide),
-        "losses": figure_section("How each head overfits", loss_figure(with_holdout), legend=heads),
-        "epochs": figure_section("Overfitting epoch by epoch", epoch_figure(by_steps), legend=heads, layout=wide),
-        "ogr": figure_section("Overfitting against generalization", ogr_figure(runs), legend=heads, layout=wide),
-        "weights": figure_section("Loss weights over training", weights_figure(runs), legend=heads),
-        "classes": figure_section(
+    draw = {
+        "accuracy": lambda: figure_section(scores, *map(accuracy_figure, tables), legend=main.heads, layout=wide),
+        "losses": lambda: figure_section("How each head overfits", loss_figure(with_holdout), legend=heads),
+        "epochs": lambda: figure_section(
+            "Overfitting epoch by epoch", epoch_figure(by_steps), legend=heads, layout=wide
+        ),
+        "ogr": lambda: figure_section(
+            "Overfitting against generalization", ogr_figure(runs), legend=heads, layout=wide
+        ),
+        "weights": lambda: figure_section("Loss weights over training", weights_figure(runs), legend=heads),
+        "classes": lambda: figure_section(
             "Gains by class",
             *(class_figure(of_task, name=f"classes{i or ''}") for i, of_task in enumerate(gains)),
             layout=wide,
         ),
-        "confusion": figure_section(
+        "confusion": lambda: figure_section(
             "Confusions between classes",
             *(confusion_figure(of_task, name=f"confusion{i or ''}") for i, of_task in enumerate(confusions)),
             layout=wide,
         ),
     }
+    return {key: draw[key]() for key in keys or draw}
 
 
 def _subtitle(comparison: ComparisonResult, summary: DatasetCounts | None) -> str:
@@ -180,7 +199,7 @@ def _subtitle(comparison: ComparisonResult, summary: DatasetCounts | None) -> st
     methods, seeds = len(table.rows), sorted({run.result.seed for run in runs})
     epochs = sorted({run.result.epochs for run in runs})
     parts = [
-        "1 method" if methods == 1 else f"{methods} methods",
+        *([] if len(runs) == 1 else ["1 method" if methods == 1 else f"{methods} methods"]),
         f"seed {seeds[0]}" if len(seeds) == 1 else seeds_text(len(seeds), table.repeat),
         f"{epochs[0]} epochs" if len(epochs) == 1 else f"{epochs[0]} to {epochs[-1]} epochs",
     ]

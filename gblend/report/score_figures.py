@@ -1,20 +1,19 @@
 """Figures of scores: the figure below the first sentence of a report, and the scores of all methods and heads."""
 
 import math
-import textwrap
 from collections.abc import Sequence
 
 from matplotlib.ticker import MaxNLocator
 
 from gblend.methods import label_of_row
-from gblend.report.page import INK, MUTED, PAPER, Figure, head_ink, name_rows, panel
+from gblend.report.page import INK, MUTED, PAPER, Figure, head_ink, name_rows, panel, wrap_name
 from gblend.results.advice import Advice
 from gblend.results.table import ComparisonTable, MethodRow
 from gblend.results.text_format import decimal
 from gblend.schemas.heads import FUSED
 
 NAME_COLUMNS = 26
-"""Longer names of methods get a second line."""
+"""Longer names of methods get further lines."""
 
 ROW_PX, WIDTH_PX = 34, 350
 """Height of a row and width of the figure, so that it fits a phone. On wider pages, it is enlarged."""
@@ -45,7 +44,7 @@ def advice_figure(advice: Advice, table: ComparisonTable) -> str:
             axes.axvline(advice.guess, color=MUTED, linewidth=1, linestyle=(0, (2, 2)))
             above = {"xytext": (0, 3), "textcoords": "offset points", "ha": "center"}
             axes.annotate(f"guessing {decimal(advice.guess)}", (advice.guess, -0.6), color=MUTED, **above)
-        name_rows(axes, [textwrap.fill(score.name, NAME_COLUMNS) for score in advice.scores])
+        name_rows(axes, [wrap_name(score.name, NAME_COLUMNS) for score in advice.scores])
         highest = min(max(score.value for score in advice.scores) + advice.noise / 2, 1.0)
         axes.set_xlim(0.0, (highest or 1.0) * 1.4)
         axes.set_xticks([tick for tick in axes.get_xticks() if tick <= min(1.0, axes.get_xlim()[1])])
@@ -97,7 +96,7 @@ def _accuracy_panel(
         if best is not None and math.isfinite(table.score(best)):
             x = table.score(best)
             axes.axvline(x, color=MUTED, linewidth=1, linestyle=(0, (2, 2)), zorder=0.9)
-        name_rows(axes, [row.method for row in rows])
+        name_rows(axes, [wrap_name(row.method, NAME_COLUMNS) for row in rows])
         axes.margins(x=0.14)
         low, high = axes.get_xlim()  # The margin for the numbers may reach beyond 1, which no metric does.
         axes.set_xticks([tick for tick in MaxNLocator(5).tick_values(low, high) if low <= tick <= min(high, 1.0)])

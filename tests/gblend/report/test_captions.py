@@ -58,6 +58,6 @@ def test_a_warning_about_one_of_several_seeds_names_it():
 def test_a_single_rule_is_named_and_several_are_left_to_the_table():
     assert "O = 0: flow" in weights_figure([offline(reason="O = 0: flow")]).caption
     several = [offline(reason="O = 0: flow"), offline(1, reason="O = 0: rgb")]
-    assert "the table above lists them" in weights_figure(several).caption
+    assert "the table of G and O lists them" in weights_figure(several).caption
     assert "O = 0" not in weights_figure(several).caption
     assert "gives the largest weight to rgb (0.60)" in weights_figure([offline()]).caption

@@ -345,23 +345,21 @@ def test_one_run_alone_makes_a_whole_page(tmp_path: Path):
     out = write_report(compare_runs(read_runs(str(tmp_path / "run"))), out=str(tmp_path / "r.html"), title="One run")
     text = Path(out).read_text(encoding="utf-8")
     page = Page(text)
-    assert list(page.sections) == [
-        "methods",
-        "accuracy",
-        "losses",
-        "epochs",
-        "ogr",
-        "weights",
-        "classes",
-        "confusion",
-        "words",
-        "settings",
-    ]
-    assert page.rows["naive"] == ["naive", "0.250", "12", "", "30"]
-    assert page.svgs == {"accuracy": 1, "losses": 1, "epochs": 2}
-    assert "No run estimated loss weights" in page.sections["ogr"]
-    assert "No run estimated loss weights" in page.sections["weights"]
+    assert list(page.sections) == ["scores", "losses", "epochs", "words", "settings"]
+    assert "0.250" in page.sections["scores"]
+    assert page.svgs == {"losses": 2, "epochs": 2}
     assert "Naive joint training reaches 0.250 accuracy on 200 test clips." in text
+
+
+@pytest.mark.filterwarnings("error:constrained_layout")
+def test_the_long_name_of_a_method_with_settings_leaves_room_for_the_figures(tmp_path: Path):
+    long = "equal(blend.first_epochs=1,blend.next_epochs=1,blend.smoothing=0.5,optim.learning_rate=0.003)"
+    for number, method in enumerate(("naive", long)):
+        write_run(tmp_path / "runs" / f"{number}-s0", result(method, 0, {"fused": 0.5}), history(("fused",), {}))
+    out = write_report(compare_runs(read_runs(str(tmp_path))), out=str(tmp_path / "r.html"), title="Long")
+    lines = re.findall(r"<text[^>]*>([^<]*)</text>", Path(out).read_text(encoding="utf-8"))
+    assert "blend.next_epochs=1," in lines
+    assert max(map(len, lines)) <= 50
 
 
 def test_settings_that_differ_are_listed_with_every_value_and_those_not_set_left_out():
@@ -382,7 +380,9 @@ def test_every_colour_is_declared_for_light_and_dark_pages(tmp_path):
             stack_clips=60,
         ),
     )
-    write_run(tmp_path / "runs" / "equal-s0", run, history(HEADS, dict.fromkeys(HEADS, 1 / 3)))
+    for seed in (0, 1):
+        epochs = history(HEADS, dict.fromkeys(HEADS, 1 / 3))
+        write_run(tmp_path / "runs" / f"equal-s{seed}", replace(run, seed=seed), epochs)
     write_report(compare_runs(read_runs(str(tmp_path))), out=str(tmp_path / "report.html"), title="Stacked")
     text = (tmp_path / "report.html").read_text()
     used = set(re.findall(r"var\(--head-(\d+)", text))

@@ -1,0 +1,78 @@
+"""The most confident mistakes of a run, from its stored predictions, with frames from its dataset."""
+
+from dataclasses import dataclass, replace
+
+import numpy as np
+
+from gblend.data.clip_index import resolve_modalities
+from gblend.data.shard_reader import ClipReader
+from gblend.data.split import open_split
+from gblend.data.stored_clip import StoredClip
+from gblend.report.model_report import ShownClip, WrongClip, wrong_clips
+from gblend.report.previews import Previews
+from gblend.report.sample_clips import same_labels
+from gblend.results.mistakes import JudgedClips
+from gblend.runs.finished_runs import FinishedRun, main_prediction
+from gblend.runs.trained_network import stored_inputs
+from gblend.schemas.heads import FUSED, tasks_by_key
+from gblend.schemas.run import OUTPUTS_FILE
+from gblend.scoring.head_outputs import HeadOutputs, load_outputs
+from gblend.storage.dataset_files import read_dataset_info
+
+SHOWN_CLIPS = 9
+"""Mistakes of each task. Every one costs a read of its clip at the end of each training."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class TaskMistakes:
+    """The mistakes of one task on one split."""
+
+    task: str
+    split: str
+    shown: list[WrongClip]
+    wrong: int
+    clips: int
+
+
+def load_mistakes(run: FinishedRun, data: str, *, split: str) -> list[TaskMistakes]:
+    """Return the mistakes of every task whose clips and labels in the dataset are still those that were scored."""
+    info, inputs = read_dataset_info(data), stored_inputs(run.directory)
+    modalities = resolve_modalities(info, tuple(run.config.get("modalities") or ()))
+    missing, fold = run.config.get("missing", "drop"), run.result.fold
+    index = open_split(data, info, split, modalities, missing=missing, unlabelled="allow", fold=fold).clips
+    clip_ids = list(index.clip_ids)
+    media = tuple(name for name in ("rgb", "waveform") if name in info.features.modalities)
+    reader = ClipReader(data, info, media) if media else None
+
+    def read(clip_id: str) -> StoredClip | None:
+        at = clip_ids.index(clip_id)
+        return None if reader is None else reader.read(index.shards[at], int(index.rows[at]))
+
+    previews = Previews(read, info.features)
+
+    def show(clip_id: str, is_example: bool) -> ShownClip:
+        return ShownClip(name=clip_id, link="", preview=previews.of(clip_id, is_example=is_example))
+
+    mistakes = []
+    for key, task in (tasks_by_key(info.tasks) if inputs is None else inputs.by_key).items():
+        outputs = load_outputs(f"{run.directory}/{OUTPUTS_FILE}", key, split=split).get(split)
+        if outputs is None or key not in index.labels or not same_labels(outputs, index.labels[key].to_pylist()):
+            continue
+        judged = JudgedClips.of(task, [(clip_ids, _with_main_prediction(run, outputs, key))])
+        if judged.scored:
+            shown, wrong = wrong_clips(judged, show, SHOWN_CLIPS), len(judged.mistakes())
+            mistakes.append(TaskMistakes(task=key, split=split, shown=shown, wrong=wrong, clips=judged.scored))
+    return mistakes
+
+
+def _with_main_prediction(run: FinishedRun, outputs: HeadOutputs, task: str) -> HeadOutputs:
+    """Return the outputs of the predictor that the run is scored by, and then those of single modalities."""
+    main, primary = main_prediction(run.result, outputs, task=task), run.result.primary
+    single = [at for at, head in enumerate(outputs.heads) if head not in (FUSED, primary, *outputs.untrained)]
+    return replace(
+        outputs,
+        heads=(primary, *(outputs.heads[at] for at in single)),
+        log_probs=np.concatenate([main.log_probs[None], outputs.log_probs[single]]),
+        counted=np.concatenate([main.has_prediction[None], outputs.usable()[single]]),
+        untrained=(),
+    )
