@@ -81,10 +81,6 @@ class SeenClips:
             uris = np.array([*unsure], dtype=object)
             named = [uri for store in self.stores for uri in uris[self._count(f"path {store}", uris) > 0]]
             known |= clips.index.uris.is_in([*same, *named])
-            # Of a file whose segments were in several splits, only the training segments count.
-            known &= (self._count("divided", clips.index.uris) == 0) | (
-                self._count("segment", clips.index.clip_ids) > 0
-            )
         if shared := [name for name in self.tensors if name in clips.columns]:
             values = _tensor_digests(clips, shared)
             counts = self._occurrences(values)
@@ -120,13 +116,13 @@ def seen_files(files: Mapping[str, str], *, run: str = "") -> SeenClips:
 def seen_in_training(data: RunData, refit_splits: Sequence[str]) -> SeenClips:
     """Describe the clips that a run on these data sees."""
     heldout, val = data.heldout, data.splits.get("val")
-    parts = [data.train, *data.splits.values()]
+    parts = [data.train, *(data.splits[name] for name in refit_splits if name in data.splits)]
     stored = [each for each in parts if isinstance(each, StoredClipDataset)]
     if data.inputs is None or not isinstance(heldout, StoredClipDataset) or len(stored) < len(parts):
         return SeenClips(is_known=False)
     if isinstance(val, StoredClipDataset):  # V may be a part of it.
         heldout = heldout.with_index(heldout.index.take(~heldout.index.clip_ids.is_in(val.index.clip_ids)))
-    clips = join_clips([data.train, heldout, *(data.splits[name] for name in refit_splits if name in data.splits)])
+    clips = join_clips([stored[0], heldout, *stored[1:]])
     digests, has_media = read_digests(Store(clips.reader.files.data)), bool(data.inputs.features.modalities)
     files = seen_files({uri: digests.get(uri, "") for uri in clips.index.uris if has_media or uri in digests})
     by_values = not has_media or data.inputs.not_in_videos == data.inputs.modalities
@@ -137,15 +133,7 @@ def seen_in_training(data: RunData, refit_splits: Sequence[str]) -> SeenClips:
         held_out = heldout.index.clip_ids
         if tensors:
             held_out = map(str, np.setdiff1d(*(_tensor_digests(each, tensors) for each in (heldout, stored[0]))))
-    scored = {
-        uri
-        for name, each in zip(data.splits, stored[1:], strict=True)
-        if name not in refit_splits
-        for uri in each.index.uris
-    }
-    divided = clips.index.take(clips.index.uris.is_in([*scored] if files.stores else []))
-    segments = [_digests("divided", {*divided.uris}), _digests("segment", divided.clip_ids)]
-    joined = np.concatenate([files.digests, values[values != ABSENT], _digests("held out", held_out), *segments])
+    joined = np.concatenate([files.digests, values[values != ABSENT], _digests("held out", held_out)])
     return SeenClips(stores=files.stores, tensors=tensors, digests=np.sort(joined))
 
 

@@ -5,7 +5,6 @@ import shutil
 from pathlib import Path
 
 import numpy as np
-import pyarrow as pa
 import pytest
 
 import gblend as gb
@@ -14,7 +13,6 @@ from gblend.runs.seen_clips import read_seen, seen_files, write_seen
 from gblend.schemas import RgbSpec
 from tests.support.feature_tables import CLASSES, SPLITS, noisy_vectors
 from tests.support.local_search import train_trials_here
-from tests.support.media import write_media
 
 pytestmark = pytest.mark.in_process
 
@@ -111,20 +109,6 @@ def test_the_holdout_set_of_arrays_is_known_by_its_values():
     splits = np.where(np.isin(np.arange(len(SPLITS)), held_out), "test", "train")
     gb.fit(gb.Dataset.from_arrays(vectors, CLASSES, splits=splits, out="new"), SHORT, init="source", out="run")
     assert f"{len(held_out)} of the {len(held_out)} test clips" in words("run/result.json")
-
-
-def test_other_segments_of_a_recording_are_no_leak(tmp_path):
-    write_media(tmp_path / "a.mkv", waveform=np.random.default_rng(0).normal(0, 0.1, 12 * 16_000).astype(np.float32))
-
-    def dataset(out, splits):
-        rows = {"path": ["a.mkv"] * 24, "start": np.arange(24) / 2, "end": np.arange(1, 25) / 2, "label": [*"ab"] * 12}
-        manifest = gb.Manifest.from_table(pa.table({**rows, "split": splits}), videos=tmp_path)
-        return gb.preprocess(manifest, out=out, modalities=["logmel"])
-
-    config = gb.recipes.small_cpu().with_settings({"epochs": 1, "blend.holdout_share": 0.0, "predict_by": "fused"})
-    run = gb.fit(dataset("old", ["train"] * 16 + ["test"] * 8), config, out="run")
-    notes = run.evaluate(dataset("new", ["train"] * 14 + ["test"] * 10), views=1).to_json()["notes"]
-    assert notes[-1].startswith("2 of these 10 clips were in train")
 
 
 def test_a_file_takes_about_ten_bytes():
