@@ -5,17 +5,18 @@ import subprocess
 import sys
 
 import fsspec
+import numpy as np
 import pytest
 
 import gblend as gb
 from gblend.jobs.cli import run
 from gblend.jobs.terminal import Result, as_process, echo
+from gblend.runs.finished_runs import read_run
 from gblend.runs.progress import GROUP_SCORES_EVERY_S, ProgressReporter
 from gblend.schemas.run import EpochRecord, HeadScore
 from gblend.storage.job_log import save_log
 from gblend.storage.outputs import claim_output
 from tests.support.paths import ROOT
-from tests.support.tiny_search import write_data
 
 
 def work(*, out: str, ending: str = "") -> Result:
@@ -94,11 +95,15 @@ def test_one_of_many_runs_does_not_log_every_short_epoch(lines):
 
 @pytest.mark.slow
 def test_a_piped_run_logs_the_scores_of_its_worker_with_times_and_saves_them(tmp_path):
-    line = f"-m gblend train features --data {write_data(tmp_path / 'data')} --out {tmp_path}/run --epochs 2"
+    labels, random = np.arange(60) % 2, np.random.default_rng(0)
+    gb.Dataset.from_arrays(
+        {name: random.normal(labels[:, None], size=(60, 4)) for name in "ab"}, labels, out=tmp_path / "data"
+    )
+    line = f"-m gblend train features --data {tmp_path}/data --out {tmp_path}/run --epochs 2"
     ended = subprocess.run([sys.executable, *line.split()], cwd=ROOT, capture_output=True, text=True, check=True)
     assert ended.stdout.splitlines()[-1] == f"{tmp_path}/run"
     saved = (tmp_path / "run/job.log").read_text()
-    for each in gb.load_run(tmp_path / "run").history[1:]:
+    for each in read_run(f"{tmp_path}/run").history[1:]:
         scores = ", ".join(f"{head} {score.value:.3f}" for head, score in each.heldout.items())
         text = f"equal seed 0: epoch {each.epoch} of 2, holdout accuracy: {scores}"
         assert re.search(rf"^\d\d:\d\d:\d\d {text}", ended.stderr, flags=re.MULTILINE)
