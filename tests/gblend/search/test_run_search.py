@@ -77,7 +77,7 @@ def test_a_bad_trial_stops_and_failed_ones_are_named_and_continued_by_the_same_c
     assert table["state"] == ["finished", "failed", "stopped", "failed"]
     assert (table["epochs"], table["failure"]) == ([EPOCHS, 0, 5, 0], ["", "error", "", "storage"])
     assert worker.kept[1:] == [True, False]  # When the next trial began, the stopped one had no checkpoint any more.
-    assert "[2/4] trial 1 failed: out of memory" in lines
+    assert any(line.startswith("[2/4] trial 1 failed: out of memory (weight.rgb ") for line in lines)
     assert search_notes(trials, 4)[0].startswith("Failed: 2 of 4 trials, which could not win (trial 1: out of memory)")
     with pytest.raises(JobError, match="trial 3 is interrupted: no response"):
         require_storage(trials)
