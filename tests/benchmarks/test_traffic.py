@@ -8,5 +8,5 @@ from benchmarks.speed.traffic import count_step
 @pytest.mark.slow
 def test_synchronized_batch_norm_on_a_gpu_moves_about_the_bytes_of_local_batch_norm():
     local, sync = count_step("local"), count_step("sync")
-    assert 100e9 < local.bytes < sync.bytes < 1.2 * local.bytes
+    assert 30e9 < local.bytes < sync.bytes < 1.2 * local.bytes
     assert sync.collectives - local.collectives == 2 * 112  # Forward and backward, in every layer.

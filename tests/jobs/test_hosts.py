@@ -37,7 +37,7 @@ def network(tmp_path_factory):
             host = network.boot(name, PYTHONPATH="/tmp/site", PYTHONUNBUFFERED="1")
             (host.tmp / "site").mkdir()
             flags, log = network.ray_flags(host, cpus=int(name != "head")), host.tmp / "ray.log"
-            line = [sys.executable, "-P", ray_worker.__file__, "start", "--block", *flags, "/tmp/program"]
+            line = [sys.executable, "-P", ray_worker.__file__, "start", "/tmp/program", "--block", *flags]
             nodes.append(host.start(*line, log=log))
             while "Ray runtime started" not in log.read_text():
                 assert nodes[-1].poll() is None, log.read_text()

@@ -59,7 +59,7 @@ def test_the_wheel_has_every_module_and_template(packages):
 
     # The aliases are packages of their own.
     expected = {name for name in files(ROOT / "gblend") if not name.startswith("aliases/") or name.count("/") == 1}
-    assert files(packages / "gblend") == expected
+    assert files(packages / "gblend") == expected - {"jobs/cluster/environment/setup.py"}  # It runs in a clone.
 
 
 def test_training_works_beside_them(packages, tmp_path):
