@@ -93,7 +93,7 @@ class SeenClips:
         if not self.tensors:
             return self._count("held out", clips.index.clip_ids) > 0
         values = _tensor_digests(clips, [name for name in self.tensors if name in clips.columns])
-        return (self._count("held out", map(str, values.flat)) > 0).reshape(values.shape).any(axis=1)
+        return self._count("held out", map(str, values.flat)).reshape(values.shape).sum(axis=1) > 0
 
     def _count(self, kind: str, texts: Iterable[str]) -> np.ndarray:
         return self._occurrences(_digests(kind, texts))
@@ -132,7 +132,7 @@ def seen_in_training(data: RunData, refit_splits: Sequence[str]) -> SeenClips:
     if not (refit_splits or data.trains_on_heldout):
         held_out = heldout.index.clip_ids
         if tensors:
-            held_out = map(str, np.setdiff1d(*(_tensor_digests(each, tensors) for each in (heldout, stored[0]))))
+            held_out = map(str, np.setdiff1d(_tensor_digests(heldout, tensors), _tensor_digests(stored[0], tensors)))
     joined = np.concatenate([files.digests, values[values != ABSENT], _digests("held out", held_out)])
     return SeenClips(stores=files.stores, tensors=tensors, digests=np.sort(joined))
 
