@@ -31,7 +31,7 @@ def test_an_upload_in_parts_that_is_killed_is_invisible(s3_server, s3_client, s3
     process = multiprocessing.get_context("forkserver").Process(target=publish_file, args=(url, "rgb.arrow", 160 << 20))
     process.start()
     deadline_s = time.monotonic() + 60
-    while not any("/rgb.arrow?" in line for line in s3_server.requests()):
+    while not any(f"/{s3_bucket}/rgb.arrow?" in line for line in s3_server.requests()):
         assert process.is_alive()
         assert time.monotonic() < deadline_s
         time.sleep(0.01)

@@ -13,6 +13,7 @@ from gblend.pipelines.decoding.errors import (
     OutsideRootError,
     TooLargeError,
     UnavailableError,
+    UnreadableError,
 )
 from gblend.pipelines.decoding.local_media import local_media, resolve
 from gblend.storage.scratch import process_scratch
@@ -123,7 +124,7 @@ def test_an_object_that_is_too_large_is_refused_before_a_byte_of_it_is_fetched(s
     [
         ("gone.mp4", MissingFileError),
         ("folder", NotAFileError),
-        ("folder/", NotAFileError),
+        ("folder/", UnreadableError),
         ("", NotAFileError),
         ("folder/../../secret", OutsideRootError),
         ("/secret", OutsideRootError),
