@@ -70,7 +70,10 @@ def last_checkpoint(directory: str, *, lasting: bool = False) -> str:
     if state is None and not is_unfinished(directory):
         return directory
     if state is None or not any(state["lesson.position"]):
-        raise InputError(f"{directory} has neither finished nor saved a trained model; let it train for an epoch")
+        raise InputError(
+            f"{directory} holds no {RESULT_FILE} and no checkpoint of a trained model; let it train for an epoch, or "
+            "copy the whole directory"
+        )
     epoch, step = state["lesson.position"]
     out = f"{directory}/{EPOCHS_DIRECTORY}/{epoch}{f'+{step}' * bool(step)}"
     if exists(f"{out}/{RESULT_FILE}") and read_object(f"{out}/{CONFIG_FILE}") == settings:

@@ -88,5 +88,5 @@ def test_a_fine_tuning_keeps_its_epoch_and_is_not_taken_for_one_of_the_finished_
 
 def test_a_run_without_a_trained_model_is_refused():
     train_until(0)
-    with pytest.raises(gb.InputError, match="has neither finished nor saved a trained model"):
+    with pytest.raises(gb.InputError, match="no checkpoint of a trained model"):
         gb.load_run("run", unfinished=True)
