@@ -126,8 +126,8 @@ def build_manifest(
 
     The manifest keeps the order of the annotations. ``files`` are the paths of all files below the video root. The
     report lists clips that are shorter than a training window. ``copies`` are the result of
-    `gblend.pipelines.annotations.source_names.find_copies`: such files count as one source video. ``frame_rate`` is
-    that of the folders of frames for which the annotations have none. ``lengths`` are compared with the annotated ones.
+    `gblend.pipelines.annotations.source_names.find_copies`: such files count as one source video. ``frame_rate``
+    applies to the folders of frames without an annotated rate. ``lengths`` are compared with the annotated lengths.
 
     A row that repeats an earlier one exactly is left out. A row with the same clip id but other contents is a bad row.
     """

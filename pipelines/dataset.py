@@ -1,7 +1,7 @@
 """Runs a preprocessing job: it turns a clip manifest and a video root into a dataset directory.
 
 A job that is run again keeps finished shards and adds modalities that they lack. It decodes clips that no shard holds,
-and failed ones that may succeed now (`clips_to_retry`). Corrected labels, splits and groups need no decoder, because
+and failed clips that may succeed now (`clips_to_retry`). Corrected labels, splits and groups need no decoder, because
 they are in a table beside the shards.
 """
 
@@ -122,7 +122,7 @@ def preview(
     say: Callable[[str], object] | None = None,
     cluster: Callable[[], AbstractContextManager[object]] = nullcontext,
 ) -> tuple[JobEstimate | None, int]:
-    """Return what a job will take and the number of CPU cores it will use, without writing to the dataset directory.
+    """Return a job's estimated time and size, and its number of CPU cores, without writing to the dataset directory.
 
     Args:
         config: The settings of the job.

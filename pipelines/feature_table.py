@@ -42,7 +42,8 @@ class Rows:
     """The tensors of some rows."""
 
     values: Float32[np.ndarray, " numbers"]
-    """The tensors, one after another, in row-major order. NaN stands for what is missing or no number."""
+    """The tensors, one after another, in row-major order.
+    NaN stands for missing and non-numeric values."""
     sizes: Int[np.ndarray, " rows"]
     """Number of values of each row; 0 if it has no tensor."""
     shapes: Int[np.ndarray, "rows axes"]
@@ -100,7 +101,10 @@ def _is_missing(column: Any) -> Bool[np.ndarray, " rows"]:
 
 
 def _to_float32(column: Any) -> Float32[np.ndarray, " numbers"]:
-    """Return numbers in single precision. What is missing, or text that is no number, becomes NaN."""
+    """Return numbers in single precision.
+
+    Missing values, and text that is no number, become NaN.
+    """
     if pa.types.is_string(column.type):
         column = _parse_numbers(column)
     with np.errstate(over="ignore"):  # Values too large for single precision become infinite and are refused later.
@@ -165,13 +169,16 @@ class FeatureTable:
 
     @cached_property
     def clips(self) -> list[str]:
-        """Names of all clips, in the order of their first rows. It is an `InputError` if a row has none."""
+        """Names of all clips, in the order of their first rows.
+
+        A row without a name raises `InputError`.
+        """
         if self._bounds[0]:
             raise InputError(f"row {self._order[: self._bounds[0]].min()} of the table has no id; give every row one")
         return self._names.to_pylist()
 
     def clip_bytes(self, clips: pa.ChunkedArray) -> float:
-        """Return about how much is stored of a clip, with the 500 bytes that a record batch takes."""
+        """Estimate the stored bytes of a clip, including the 500 bytes that a record batch takes."""
         return sum(4 * values.sizes.sum() / len(self._names) + 500 for values in self._values.values())
 
     def _copy(self, table: TableFile, columns: TableColumns) -> tuple[pa.Array, Float64[np.ndarray, " rows"]]:
@@ -257,7 +264,7 @@ class FeatureTable:
 
 
 class _Values:
-    """The numbers of one modality in a file without a name, which the system removes when nobody reads it any more."""
+    """The numbers of one modality in an anonymous temporary file, which the system removes when it is closed."""
 
     def __init__(self, directory: str) -> None:
         self._file = tempfile.TemporaryFile(dir=directory)  # noqa: SIM115 - it stays open for reading

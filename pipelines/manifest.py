@@ -49,7 +49,8 @@ class DrawnSplits:
     settings: Mapping[str, Any] = dataclasses.field(default_factory=dict)
     """A later draw with the same settings moves no group to another split."""
     is_requested: bool = True
-    """Whether the user has made the manifest, and so may rely on its splits. `auto` and `from_arrays` draw unasked."""
+    """Whether the user made the manifest and so may rely on its splits.
+    False if `auto` or `from_arrays` made it."""
 
     @classmethod
     def of(cls, schema: pa.Schema) -> "DrawnSplits":
@@ -68,7 +69,7 @@ class DrawnSplits:
 def earlier_splits(path: str, drawn: Mapping[str, Any]) -> dict[str, str]:
     """Return the split of every group of an earlier manifest whose splits were drawn with the same settings.
 
-    So added clips change no split of the others. Without such a manifest, the result is empty.
+    Adding clips then moves no existing clip to another split. Without such a manifest, the result is empty.
     """
     if not exists(path):
         return {}
@@ -85,7 +86,7 @@ class CheckedManifest:
     """A clip manifest that has passed all checks."""
 
     table: pa.Table
-    """The columns of `gblend.schemas.manifest_schema`, in this order, and the `SOURCE_COLUMNS` that it has."""
+    """The columns of `gblend.schemas.manifest_schema`, in this order, and the manifest's `SOURCE_COLUMNS`."""
     tasks: tuple[Task, ...]
     """Tasks of the label columns."""
     columns: pa.Table = dataclasses.field(default_factory=lambda: pa.table({}))
@@ -159,7 +160,7 @@ def check_manifest(table: pa.Table, *, what: str, are_paths: bool = True) -> Che
 
 
 def repeated_rows(values: Any) -> tuple[np.ndarray, np.ndarray]:
-    """Return the rows whose value an earlier row has, and for each of them the first row with this value.
+    """Return the rows that repeat the value of an earlier row, and for each repeat the first row with this value.
 
     The values are sorted, because a hash table of millions of ids takes several times their memory.
 

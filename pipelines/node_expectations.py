@@ -1,4 +1,4 @@
-"""What jobs expect of their nodes (`gblend.process.node_check`): packages, the output, and input files.
+"""The checks that jobs run on their nodes (`gblend.process.node_check`): packages, the output, and input files.
 
 Files are compared by samples of their bytes, and never by their times. So equal copies on local disks pass.
 """
@@ -27,7 +27,7 @@ ACCESS = "give all nodes the same packages, credentials and settings for this st
 
 
 def expect_job() -> list[Expectation]:
-    """Return what every job expects: its installation, and that the nodes see what it writes."""
+    """Return the expectations of every job: the nodes have its installation, and see its output directory."""
     expectations = [expect_gblend(), *expect_packages(PACKAGES)]
     for claim in held_claims():
         directory = claim.rpartition("/")[0]
@@ -54,7 +54,10 @@ def _package_version(module: str) -> str | None:
 
 
 def expect_file(path: str | None, *, role: str) -> list[Expectation]:
-    """Expect a file, such as one with weights. One on the web may be in a node's cache, and is not asked for."""
+    """Expect a file, such as a weight file.
+
+    An HTTP URL may be in a node's cache, and is not checked.
+    """
     if not path or (store := Store(path)).is_web:
         return []
     return expect(f"{role} {path}", partial(_describe_file, path), remedy=COPY if store.is_local else ACCESS)

@@ -1,10 +1,10 @@
 """Runs a step for every row of a job on a Ray cluster, with Ray Data: a task for each row.
 
-Ray Data decides where and when a row is processed, repeats what a lost worker or node had, and shows the job on Ray's
-dashboard. Only small rows travel: names of shards, ledgers and ``done.json``. What is decoded goes through the dataset
-directory, so that no clip has to wait in Ray's object store.
+Ray Data decides where and when a row is processed, retries the rows of a lost worker or node, and shows the job on
+Ray's dashboard. Only small rows travel: names of shards, ledgers and ``done.json``. Decoded clips go through the
+dataset directory, so that no clip has to wait in Ray's object store.
 
-An autoscaler starts machines for tasks that wait. These settings keep it from starting the wrong ones:
+An autoscaler starts machines for tasks that wait. These settings keep it from starting the wrong machines:
 
 - `ray.data.from_items` makes the input here. `ray.data.from_arrow` would start a task for every row to read its schema.
 - On a cluster that can grow, as many tasks wait as the work is worth (`count_cpus`). By default, Ray Data has one task
@@ -48,10 +48,12 @@ FIRST_LINE_S = 10.0
 """A wait for resources is reported after this time. Workers on an idle cluster start sooner."""
 
 MAX_ATTEMPTS = 4
-"""How often a row is begun. If its worker dies, Ray Data repeats it for ever, also if the row itself is the cause."""
+"""Most attempts at a row.
+If its worker dies, Ray Data retries a row for ever, even if the row is the cause."""
 
 WORTH_A_CPU_S = 600.0
-"""Work for which a cluster gets one more CPU. A new machine takes minutes to start."""
+"""Seconds of work that justify one more CPU on a cluster.
+A new machine takes minutes to start."""
 
 NOT_ON_GPU_NODES = {GPU_LABEL: "!yes"}
 """Selects all nodes except those with this label. Nodes without any label are selected, too."""
@@ -74,10 +76,10 @@ def count_attempts() -> Any:
 
 @contextmanager
 def attempt_row(attempts: Any, name: str, *, claim: str | None = None) -> Iterator[None]:
-    """Work on a row during a ``with`` block. Earlier attempts at it write no more to the output with this claim.
+    """Work on a row during a ``with`` block.
 
-    A step returns errors, also `DeadlyRowError`, as values in the row. Ray would turn an exception into a traceback of
-    several processes.
+    Earlier attempts at the row can no longer write to the claimed output. A step returns errors, also `DeadlyRowError`,
+    as values in the row. Ray would turn an exception into a traceback of several processes.
     """
     with new_owner(claim) as owner:
         begun, earlier = cast(Any, ray.get(attempts.begin.remote(name, owner)))
@@ -125,7 +127,7 @@ def cpu_nodes_only() -> dict[str, str]:
 
 
 def count_cpus(work_s: float) -> int:
-    """Return how many CPUs a job uses: those of the cluster, and those that an autoscaler should add for the work."""
+    """Return how many CPUs a job uses: the cluster's CPUs, or more if the work justifies autoscaling."""
     worth = math.ceil(work_s / WORTH_A_CPU_S) if can_add_nodes() else 0
     all_cpus = int(ray.cluster_resources().get("CPU", 0))
     cpus, limits = within_cpu_limit(max(int(_for_workers("CPU")), worth, 1)), read_node_limits()
@@ -142,7 +144,7 @@ def count_cpus(work_s: float) -> int:
 
 
 def count_gpus(*, can_be_added: bool = False) -> int:
-    """Return the number of GPUs of the cluster, or, if that is more, the number that it can have."""
+    """Return the number of GPUs of the cluster; with ``can_be_added``, the autoscaler's limit if that is higher."""
     limits = read_node_limits() if can_be_added else None
     return max(int(_for_workers("GPU")), 0 if limits is None else limits.gpus)
 
@@ -152,7 +154,10 @@ def _for_workers(resource: str) -> float:
 
 
 def actor_pool(places: int, *, most: int) -> ActorPoolStrategy:
-    """Return a pool of actors that grows with the cluster, which has room for so many ``places`` now."""
+    """Return a pool of actors that grows with the cluster.
+
+    ``places`` is the number of actors that fit now.
+    """
     _skip_restart_warning()
     most = within_cpu_limit(most)
     # With fewer tasks for each actor, Ray Data would never add one.
@@ -185,7 +190,10 @@ def _skip_restart_warning() -> None:
 
 
 def make_rows(rows: Iterable[dict[str, Any]], *, label_selector: dict[str, str] | None = None) -> ray.data.Dataset:
-    """Return a Ray dataset with a block for each row, so that each becomes a task. They are started in this order."""
+    """Return a Ray dataset with a block for each row, so that each row becomes a task.
+
+    Tasks start in this order.
+    """
     items = list(rows)
     dataset = ray.data.from_items(items, override_num_blocks=max(1, len(items)))
     context = dataset.context
@@ -201,10 +209,10 @@ def make_rows(rows: Iterable[dict[str, Any]], *, label_selector: dict[str, str] 
 def take_results(
     dataset: ray.data.Dataset, *, steps: Sequence[tuple[Literal["CPU", "GPU"], Any]] = ()
 ) -> Generator[dict[str, Any], None, None]:
-    """Run the steps of a Ray dataset and yield each row as soon as it is finished. Closing it ends the tasks.
+    """Run the steps of a Ray dataset and yield each finished row.
 
-    ``steps`` has the resource and the `count_attempts` of each step. The log says for which of them the job waits.
-    A node that fails its check is an `InputError`.
+    Closing the generator ends the tasks. ``steps`` has the resource and the `count_attempts` of each step. The log says
+    for which resource the job waits. A node that fails its check is an `InputError`.
     """
     for resource, _ in steps:
         if resource in own_reservation().amounts and _for_workers(resource) < 1 and not can_add_nodes():

@@ -1,10 +1,10 @@
 """Writes the shards of a job on a Ray cluster. Resuming and the stored bytes depend on the plan, not on Ray.
 
 Each CPU writes one shard at a time. The shards of one remote video are one row, so that one task downloads it; if its
-worker dies, the next one keeps the shards that are finished. A task yields each shard when it is written.
+worker dies, the next worker keeps the shards that are finished. A task yields each shard when it is written.
 
 If a model computes the flow, and the cluster has GPUs or can add some, there are two steps, so that GPU machines only
-do what needs them:
+do the work that needs a GPU:
 
     shard -> [CPUs: frames, log-mel, audio] -> [GPUs: flow of the same clips] -> result
 
@@ -84,7 +84,10 @@ class RayEngine:
     def write(
         self, tasks: Iterable[ShardTask], config: PreprocessConfig, *, work_s: float
     ) -> Generator[FinishedShard, None, None]:
-        """Run `write_task` for every shard and yield each as soon as it is finished. Closing it ends the tasks."""
+        """Run `write_task` for every shard and yield each finished shard.
+
+        Closing the generator ends the tasks.
+        """
         remaining, claim, has_paths = iter(tasks), claim_of(config.out), is_local(config.videos)
         if (first := next(remaining, None)) is None:
             return
@@ -160,7 +163,8 @@ def _own_digests(task: ShardTask) -> dict[str, str]:
 def write_shard(row: Row, config: PreprocessConfig, attempts: Any, claim: str | None) -> Iterator[Row]:
     """Run `write_task` for the shards of a row in a Ray task, which has this name on Ray's dashboard.
 
-    Every shard yields a result, also after an error: if Ray repeats the task, it skips as many as it has already.
+    Every shard yields a result, also after an error: if Ray repeats the task, Ray skips as many results as it has
+    received already.
     """
     shared_decoder().use_gpus(ray.get_gpu_ids())  # Ray hides no GPU from a task that has none.
     error: str | None = row.get("error")

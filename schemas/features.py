@@ -39,10 +39,10 @@ It changes how images are stored, not how media files are decoded. So its featur
 """
 
 PAIRS_FORMAT = 7
-"""The same for a directory with `FlowSpec.pairs`, whose flow does not follow its frames."""
+"""Format of a dataset directory with `FlowSpec.pairs`, whose flow fields do not correspond to its frames."""
 
 SPARSE_FORMAT = 8
-"""The same for a directory with bursts or excerpts."""
+"""Format of a dataset directory with bursts or excerpts."""
 
 H264: dict[str, Any] = {
     **FORMER_H264,
@@ -130,13 +130,13 @@ class RgbSpec:
             )
 
     def to_json(self) -> dict[str, Any]:
-        """Return the fields without those that are unused, so that earlier formats keep their fingerprints."""
+        """Return the fields that are in use, so that earlier formats keep their fingerprints."""
         unused = ["jpeg_quality" if self.codec == "h264" else "h264_crf", "max_frames", "min_frames"]
         return {name: value for name, value in asdict(self).items() if name not in unused} | self.frame_limits
 
     @property
     def frame_limits(self) -> dict[str, int]:
-        """Those of ``max_frames`` and ``min_frames`` that are set."""
+        """The fields ``max_frames`` and ``min_frames``, if they are set."""
         return {name: getattr(self, name) for name in ("max_frames", "min_frames") if getattr(self, name)}
 
 
@@ -147,7 +147,7 @@ class WaveformSpec:
     sample_rate_hz: int = 16_000
     """Samples per second. Encoders of speech want 16,000, others 32,000 or 48,000."""
     max_duration_s: int | None = None
-    """Of a longer clip, store only so many seconds: excerpts of up to 30 s that are spread over it, and joined."""
+    """Of a longer clip, store only this many seconds: excerpts of up to 30 s that are spread over it, and joined."""
 
     def __post_init__(self) -> None:
         require_whole("waveform.sample_rate_hz", self.sample_rate_hz, minimum=1000, maximum=192_000)
@@ -173,7 +173,8 @@ class FeatureSpec:
     """All settings that the feature files of a dataset depend on. The manifest is the only other input."""
 
     modalities: tuple[StoredModality, ...] = MODALITIES
-    """Modalities to store. None if a dataset has only tensors."""
+    """Modalities to store.
+    Empty if a dataset has only tensors."""
     rgb: RgbSpec = field(default_factory=RgbSpec)
     """Frame settings. Flow is computed from the same frames, even if the frames are not stored."""
     flow: FlowSpec = field(default_factory=FlowSpec)
@@ -305,8 +306,8 @@ class FeatureSpec:
     def to_json(self) -> dict[str, Any]:
         """Return plain JSON values for `from_json`.
 
-        Without a format they mean format 3, as release 0.1.0 wrote them. It can therefore read its datasets after this
-        version has added something.
+        Values without ``format_version`` mean format 3, as release 0.1.0 wrote them. That release can therefore read
+        its datasets after this version has added something.
         """
         values = {
             "modalities": self.modalities,

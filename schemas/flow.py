@@ -100,7 +100,7 @@ MEANING = {
 """Meaning of a stored level, written to the schema metadata."""
 
 PAIR_RATE_HZ = 10.0
-"""With `FlowSpec.pairs`, flow is the displacement in the inverse of this rate, whatever the frame rate of the file."""
+"""With `FlowSpec.pairs`, flow is the displacement in 1 / this rate seconds, whatever the frame rate of the file."""
 
 _ALGORITHM_OF_OPTION: dict[str, Algorithm] = {
     "preset": "dis",
@@ -112,7 +112,7 @@ _ALGORITHM_OF_OPTION: dict[str, Algorithm] = {
 
 
 def kept_pairs(count: int, most: int) -> range:
-    """Return which fields remain if every second one is dropped, again and again, until there are few enough.
+    """Return the indices of the flow fields that remain after dropping every second one until at most ``most`` remain.
 
     >>> list(kept_pairs(10, 4)), list(kept_pairs(3, 4))
     ([0, 4, 8], [0, 1, 2])
@@ -199,12 +199,18 @@ class FlowSpec:
 
     @property
     def working_side_px(self) -> int | None:
-        """Short side to which frames are scaled for the algorithm. None: it gets the stored frames."""
+        """Short side to which frames are scaled for the algorithm.
+
+        None: the algorithm gets the stored frames.
+        """
         return AUTO_SIDE_PX if (self.algorithm, self.preset) == ("dis", "auto") else None
 
     @property
     def wants_gpu(self) -> bool:
-        """Whether a GPU makes it faster. OpenCV's algorithms run on the CPU only."""
+        """Whether a GPU makes the algorithm faster.
+
+        OpenCV's algorithms run on the CPU only.
+        """
         return self.algorithm == "raft"
 
     def to_json(self) -> dict[str, Any]:

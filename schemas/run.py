@@ -54,7 +54,7 @@ RUN_FILES = frozenset(
     | {CHECKPOINT_FILE, REFIT_FILE, OUTPUTS_FILE, LOSSES_FILE, LAST_FINITE_FILE, STATE_DIRECTORY, REPORT_FILE}
     | {SEEN_FILE}
 )
-"""What training without a tracker writes into the directory of a run."""
+"""The names that training without a tracker writes into the directory of a run."""
 
 BEST_HEAD, MEAN, STACK, REFIT = "best-head", "mean", "stack", "refit"
 """Names of predictors (`gblend.scoring.predictors`). ``refit`` is a new fused head, trained on the run's frozen
@@ -66,7 +66,7 @@ class HeadScore:
     """Scores of one head on a set of clips, in eval mode."""
 
     loss_nats: float
-    """Mean loss over the clips that have what the head needs: cross-entropy, or for a multi-label task the binary
+    """Mean loss over the clips that have the head's modalities: cross-entropy, or for a multi-label task the binary
     cross-entropy per class."""
     metrics: dict[str, float]
     """Metrics by name (`gblend.scoring.head_metrics`). Methods are compared by the first."""
@@ -110,7 +110,7 @@ class EpochRecord:
     val: HeadScore | None = None
     """Score by which runs are compared, on val. None, unless it decides when training ends (``patience``)."""
     values: dict[str, float] = field(default_factory=dict)
-    """What the hooks of a custom method have recorded during the epoch (`gblend.Epoch.record`)."""
+    """Values that the hooks of a custom method have recorded during the epoch (`gblend.Epoch.record`)."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -247,27 +247,29 @@ class RunResult:
     """Per task key (`gblend.schemas.heads`), number of classes that no clip of T has. Tasks without such classes are
     left out."""
     untrained_class_names: dict[str, list[str]] = field(default_factory=dict)
-    """Their names. Empty in 0.3.0 and earlier releases."""
+    """Per task key, the names of the untrained classes.
+    Empty in 0.3.0 and earlier releases."""
     refit_epochs: int = 0
     """Number of epochs that a new fused head was trained on the frozen trunks; 0 if there is none. They are not in
     ``branch_epochs``, because the trunks need only one forward pass per clip and no backward pass."""
     predict_by: str = FUSED
     """Predictor by which a model with several heads is compared."""
     without: dict[str, dict[str, dict[str, HeadScore]]] = field(default_factory=dict)
-    """Per modality, what is left without it: scores on the same splits, by each predictor that still predicts. Empty
-    for a model that reads a single modality."""
+    """Per modality, the scores with that modality hidden: on the same splits, by each predictor that still predicts.
+    Empty for a model that reads a single modality."""
     fold: str = ""
     """Fold that is the test split, as "COLUMN=VALUE"; empty if the dataset decides the splits."""
     notes: tuple[str, ...] = ()
-    """What users should know about the run, in sentences: which clips were left out, and if it has not learned."""
+    """Notes for the user, as sentences: which clips were left out, and whether the run has failed to learn."""
     environments: tuple[dict[str, str], ...] = ()
-    """Versions and devices that trained it. Empty for an ensemble, and in 0.3.0 and earlier releases."""
+    """Versions and devices that trained the run.
+    Empty for an ensemble, and in 0.3.0 and earlier releases."""
     unfinished: str = ""
     """For the model of a checkpoint, a sentence that names the run and the epoch. Empty for a finished run."""
 
     @property
     def primary(self) -> str:
-        """What the run is compared by."""
+        """The head or predictor by which the run is compared."""
         return main_predictor(self.predict_by, self.heads, self.untrained_heads)
 
     @property
@@ -280,7 +282,7 @@ class RunResult:
     def primary_score(self, split: str, task: str = "", *, without: str = "") -> HeadScore | None:
         """Return the score by `primary` on a task, or with an empty key on all together; None if there is none.
 
-        With ``without``, it is the score that is left without this modality.
+        With ``without``, return the score with that modality hidden.
         """
         name = head_name(task, self.primary)
         if without:
@@ -290,7 +292,7 @@ class RunResult:
 
 
 def main_predictor(predict_by: str, heads: Iterable[str], untrained: Iterable[str]) -> str:
-    """Return what a model with these heads is compared by: its only branch, or the predictor ``predict_by``.
+    """Return the name of a model's primary predictor: its only branch, or the predictor ``predict_by``.
 
     If the fused head was never trained, the stack of the other heads takes its place.
     """

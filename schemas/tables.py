@@ -13,12 +13,12 @@ The ledger has one row per manifest row that says what became of the clip, so th
 stopped before it tried this clip). ``stage`` is the step that failed. ``shard`` and ``row`` locate a stored clip.
 ``message`` has notes on what is damaged, repaired or left out (`gblend.schemas.clip_notes`).
 
-The table of annotations beside the shards is the annotations of the clips, which can change without a decoder.
+The annotation table beside the shards holds the annotations of the clips, which can change without decoding.
 ``dataset.json`` names the file. It has one row per clip of the manifest, in the manifest's order, with these columns:
 
-- those of the manifest. They win over ``clips.arrow``, which has the annotations that a shard was made with.
+- the manifest's columns. They win over ``clips.arrow``, which has the annotations that a shard was made with.
 - the user's own columns, such as folds
-- those of the ledger that the manifest lacks, with the prefix ``ledger.``: ``ledger.shard`` and ``ledger.row`` say
+- the ledger's columns that the manifest lacks, with the prefix ``ledger.``: ``ledger.shard`` and ``ledger.row`` say
   where the clip is stored
 
 So one file holds everything that differs between two states of a dataset with the same shards, and replacing
@@ -265,7 +265,7 @@ class Reason:
     meaning: str
     """Why the clip is not stored."""
     tried_again: Literal["if changed", "with other limits", "always"]
-    """Whether a later run of the same job tries the clip again. Other limits help, and so does another file."""
+    """When a later run of the job retries the clip: if its file has changed, with other limits, or always."""
 
 
 REASONS: dict[str, Reason] = {
@@ -300,7 +300,7 @@ LEDGER_FIELDS = tuple(field for field in LEDGER_SCHEMA if field.name not in {f.n
 
 
 def annotations_schema(tasks: tuple[Task, ...]) -> pa.Schema:
-    """Return the schema of the table, without the user's own columns.
+    """Return the schema of the annotation table, without the user's own columns.
 
     >>> annotations_schema((Task(name="x", kind="single", classes=("a",)),)).names[5:9]
     ['group', 'label.x', 'ledger.status', 'ledger.stage']
@@ -316,13 +316,13 @@ def reserved_columns(tasks: tuple[Task, ...]) -> set[str]:
 
 
 def own_columns(table: pa.Table, tasks: tuple[Task, ...]) -> pa.Table:
-    """Return the user's own columns of this table, or of a manifest."""
+    """Return the user's own columns of an annotation table, or of a manifest."""
     known = reserved_columns(tasks)
     return table.select([name for name in table.column_names if name not in known])
 
 
 def ledger_of(table: pa.Table) -> pa.Table:
-    """Return the ledger that the table holds."""
+    """Return the ledger that an annotation table holds."""
     columns = [table[LEDGER_PREFIX + field.name if field in LEDGER_FIELDS else field.name] for field in LEDGER_SCHEMA]
     ledger, notes = pa.table(columns, schema=LEDGER_SCHEMA), LEDGER_PREFIX + NOTES
     return ledger.append_column(NOTES, table[notes]) if notes in table.column_names else ledger

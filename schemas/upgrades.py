@@ -1,4 +1,4 @@
-"""What the formats, scores and checksums of former releases mean."""
+"""How to interpret the formats, scores and checksums of former releases."""
 
 from dataclasses import dataclass
 from functools import cache
@@ -21,12 +21,12 @@ class FormatRules:
     chooses_tracks: bool
     """Otherwise, the first track of each kind is read, and a single frame is a video instead of a cover."""
     corrects_display: bool
-    """Otherwise, mirrored videos stay so, and HD without a flag has the colors of SD."""
+    """Otherwise, mirrored videos stay mirrored, and HD video without a color tag is converted with the matrix of SD."""
     always_stores_annotations: bool
     checks_frame_order: bool
     """Whether the time stamps of a copied or cut video are checked against the order of its frames."""
     follows_pixel_aspect: bool
-    """Whether it may change within a video, as in television."""
+    """Whether the pixel aspect ratio may change within a video, as in television."""
     has_still_gifs: bool
     """Otherwise, every GIF is a video."""
     is_kept_by_redo: bool
@@ -37,7 +37,7 @@ class FormatRules:
     expands_narrow_range: bool
     """Otherwise, every PNG is read as if it had the full range."""
     has_fast_h264: bool
-    """Otherwise, it has `FORMER_H264`."""
+    """Otherwise, H.264 is encoded with `FORMER_H264`."""
     has_fine_flow: bool
     """Otherwise, the preset ``auto`` of flow means ``fast``."""
     has_steady_flow: bool
@@ -45,7 +45,7 @@ class FormatRules:
     pads_with_still_flow: bool
     """Otherwise, a window that is longer than its clip repeats the last flow field."""
     averages_mel: bool
-    """Otherwise, a window that is shortened by much skips frames of the log-mel."""
+    """Otherwise, a log-mel window that is shortened by a large factor skips frames instead of averaging them."""
 
 
 @cache  # Every window asks.

@@ -9,8 +9,9 @@ The public datasets are in `gblend.pipelines.sources`. Large ones are read in wh
 clip by clip (clip_list.py).
 
 labels.py turns the text of labels into classes, and splits.py draws the splits that are not given. Then
-`gblend.pipelines.build_manifest` finds the file of every clip (match_files.py), and writes and reports what is there.
-frame_folders.py takes folders of frames for videos, and lengths.py compares videos with their annotated lengths.
+`gblend.pipelines.build_manifest` finds the file of every clip (match_files.py), writes the manifest, and reports which
+clips exist. frame_folders.py takes folders of frames for videos, and lengths.py compares videos with their annotated
+lengths.
 """
 
 from gblend.pipelines.annotations.class_names import class_list

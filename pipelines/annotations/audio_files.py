@@ -1,11 +1,11 @@
 """Pair videos with audio that lies in files of its own, as many downloads of AudioSet have it.
 
-- A table can name the file in a column ``audio``. It replaces the audio track of the video.
-- In datasets that name clips by an id, it is the audio file with this id, in any folder.
-- Otherwise it has the path of the video, but for the extension, folders such as ``audio`` and ``video``, and suffixes
-  such as ``_audio``.
-- Or it lies in a folder for audio, and only one video beside or below this folder has its stem. In other folders, the
-  same stem means nothing: ``cat/1.wav`` is not the audio of ``dog/1.mp4``.
+- A table can name the file in a column ``audio``. That file replaces the audio track of the video.
+- In datasets that name clips by an id, the audio file has this id, and lies in any folder.
+- Otherwise the audio file has the path of the video, but for the extension, folders such as ``audio`` and ``video``,
+  and suffixes such as ``_audio``.
+- Or the audio file lies in a folder for audio, and only one video beside or below this folder has its stem. In other
+  folders, the same stem means nothing: ``cat/1.wav`` is not the audio of ``dog/1.mp4``.
 
 A file that is paired by its name is often only extracted from the video. So it is decoded only where the video has no
 audio, or silence (`gblend.pipelines.decoding.paired_audio`).
@@ -35,19 +35,20 @@ from gblend.pipelines.annotations.text_files import counted
 
 VIDEO_WORD = r"video|mp4|flash|flv|avi"
 MEDIA_FOLDER = rf"((audio|sound|wav|flac|mp3|m4a|{VIDEO_WORD})s?[_ .-]?)+(files?|only|\d+k(hz)?)?"
-"""Matches names of folders that only say what kind of media is in them, unless they are classes."""
+"""Matches folder names that only denote a kind of media, unless they are classes."""
 
 FRAME_FOLDER = r"((videos?|rgb|raw|frames?|images?|imgs?|jpe?gs?|pngs?|visual)[_ .-]?)+(\d+([_ .-]?(fps|px))?)?"
-"""Matches such names above folders of frames, as ``rgb_frames`` and ``Image-01-FPS``."""
+"""Matches names of media folders above folders of frames, such as ``rgb_frames`` and ``Image-01-FPS``."""
 
 AUDIO_FOLDER = r"([^/]*[_ .-])?((audio|wav|flac|mp3|m4a)s?)+([_ .-][^/]*)?"
-"""Matches names of folders for audio. ``sound`` is none of them, because it may as well be a class."""
+"""Matches names of audio folders.
+``sound`` does not match, because it may as well be a class."""
 
 SUFFIX = (
     rf"(?i)({'|'.join(map(re.escape, VIDEO_EXTENSIONS))}|\.f\d{{2,3}}(-\w+)?|[_ .-](video|audio)([_ .-]?only)?)$"
     r"|(^|/)(video|audio)$"
 )
-"""Matches what tells the stems of a pair apart: ``1_audio``, ``1.mp4``, yt-dlp's ``1.f140``, and ``1/audio``."""
+"""Matches the suffix in which a pair's stems differ: ``1_audio``, ``1.mp4``, yt-dlp's ``1.f140``, and ``1/audio``."""
 
 
 def _without_folders(paths: Any, pattern: str = MEDIA_FOLDER) -> Any:
@@ -64,7 +65,7 @@ def _without_media_folders(names: Any, files: Any) -> Any:
 
 
 def folders_near(paths: Sequence[str], *, with_frames: bool = False) -> Callable[[str], bool]:
-    """Return a test for the folders that may hold some files, or their audio files.
+    """Return a predicate for the folders that may hold ``paths``, or their audio files.
 
     >>> [*map(folders_near(["video/dog/1.mp4"]), ["video", "audio/dog", "audio/cat", "archive"])]
     [True, True, False, False]
@@ -83,7 +84,7 @@ def folders_near(paths: Sequence[str], *, with_frames: bool = False) -> Callable
 
 
 def pairs_by_stem(files: Any) -> bool:
-    """Return whether a pair rests on a unique stem, which files in any other folder may have as well."""
+    """Return whether any video is paired with audio by a unique stem alone, which unlisted folders may have as well."""
     return bool((_pair_by_path(files) != _pair_by_path(files, by_stem=False)).any())
 
 
@@ -149,7 +150,7 @@ def _are_paired_audio(files: Any, position: np.ndarray) -> np.ndarray:
 
 
 def clips_and_folders(files: Any) -> tuple[Any, Any]:
-    """Return the files that are not the audio of a video, and their folders without those that separate pairs.
+    """Return the files that are not a video's audio, and their folders without the levels that separate the two media.
 
     >>> files = pa.array(["video/sound/1.mp4", "audio/sound/1.wav", "audio/owl/2.wav"])
     >>> [each.to_pylist() for each in clips_and_folders(files)]
@@ -189,7 +190,7 @@ def _names_videos(folder: str, *, of_frames: bool) -> bool:
 
 
 def audio_beside(videos: Any, files: Any) -> dict[str, str]:
-    """Map those of some of the files that are videos with audio among the files to this file.
+    """Map each of ``videos`` to its audio file among ``files``, if it has one.
 
     >>> audio_beside(pa.array(["video/a.mp4", "c.wav"]), pa.array(["video/a.mp4", "audio/a.flac", "c.wav"]))
     {'video/a.mp4': 'audio/a.flac'}

@@ -47,8 +47,8 @@ def name_files(
 ) -> Annotations:
     """Add the names of the media files to annotations. ``paths`` are the files below the video root.
 
-    Without a template, the ``official`` one or that of `TEMPLATES` that finds most files is used. Start and end are
-    kept only if the files hold whole source videos.
+    Without a template, the template that finds most files is used, among ``official`` and `TEMPLATES`. Start and end
+    are kept only if the files hold whole source videos.
     """
     templates = [official, *TEMPLATES] if official else TEMPLATES
     if not template and holds == "clips" and (named := _name_both_kinds(annotations, paths, templates)):

@@ -1,6 +1,6 @@
 """List the files below the video root, and tell media files from others by their names.
 
-Images are clips, too, but only where there are no videos: beside these, they are covers or previews. A folder of
+Images are clips, too, but only where there are no videos: beside videos, images are covers or previews. A folder of
 frames is a video whose path ends with a slash (frame_folders.py).
 
 Manifest and prediction use this one list of extensions. Files that operating systems and archives hide are no media,
@@ -42,7 +42,7 @@ VIDEO_EXTENSIONS_BY_FORMAT = {
     "dv": ".dv .dif",
     "rm": ".rm .rmvb",
 }
-"""FFmpeg's names of the formats, and the extensions of files that can have images."""
+"""FFmpeg's names of the formats, and the extensions of files that can have a video stream."""
 
 AUDIO_EXTENSIONS_BY_FORMAT = {
     "wav": ".wav .wave",
@@ -66,7 +66,7 @@ AUDIO_EXTENSIONS_BY_FORMAT = {
     "voc": ".voc",
     "ac3,eac3": ".ac3 .eac3 .ec3",
 }
-"""The same for files with audio alone."""
+"""FFmpeg's names of the formats, and the extensions of audio-only files."""
 
 VIDEO_EXTENSIONS = tuple(" ".join(VIDEO_EXTENSIONS_BY_FORMAT.values()).split())
 AUDIO_EXTENSIONS = tuple(" ".join(AUDIO_EXTENSIONS_BY_FORMAT.values()).split())
@@ -100,7 +100,7 @@ OTHER_FILES = {
         MEDIA_INSIDE,
     ),
 }
-"""Files that people take for clips -> their extensions, and what to do."""
+"""Kinds of files that users mistake for clips -> their extensions, and a hint."""
 
 HIDDEN = r"(^|/)(\.|(__MACOSX|@eaDir|\$RECYCLE\.BIN|lost\+found)/)"
 """Matches paths of files that are hidden or lie in a hidden folder."""
@@ -121,7 +121,10 @@ def are_media(paths: Any, extensions: Iterable[str] = MEDIA_EXTENSIONS) -> np.nd
 
 
 def are_audio(paths: Any) -> np.ndarray:
-    """Tell which paths are those of audio files. Downloaders also save audio as .webm or .mp4, in a folder for it."""
+    """Return a mask of the audio files.
+
+    Downloaders also save audio as .webm or .mp4, in an audio folder.
+    """
     youtube = r"\.f(249|250|251)(-\w+)?\.webm$"  # yt-dlp's names of the formats with Opus alone.
     pattern = rf"{_pattern(AUDIO_EXTENSIONS)}|(^|/)audios?/.*\.(webm|mp4)$|{youtube}"
     return to_mask(pc.match_substring_regex(paths, pattern)) & ~are_hidden(paths)
@@ -184,7 +187,7 @@ def count_other_files(paths: Any) -> dict[str, int]:
 
 
 def explain_files(paths: Any) -> str:
-    """Describe what the files are that people take for clips, and what to do with them; empty if there are none.
+    """Describe the files that users mistake for clips, with a hint on what to do; empty if there are none.
 
     >>> explain_files(pa.array(["run/a.jxl", "notes.txt"]))
     'images of other formats (.jxl: 1); save them as .jpg or .png'
@@ -219,8 +222,8 @@ def list_files(
 
     Links to directories may lead out of the root, so they need ``follow_links``. Folders that cannot be read are left
     out, and so are names that are not UTF-8, because Arrow cannot store them. ``note`` gets a line about each kind, and
-    ``passed`` the paths. ``enters`` chooses the folders to list, for which a store gets one request each.
-    ``shorten_paths`` returns what to list of the paths of some whole folders.
+    ``passed`` collects their paths. ``enters`` chooses the folders to list, for which a store gets one request each.
+    ``shorten_paths`` maps the paths in whole folders to the paths to list.
     """
     if is_table(videos):
         names = _clip_names(videos)
@@ -304,10 +307,13 @@ def _named(name: str, files: Iterable[str]) -> list[str]:
 
 
 def to_paths(files: Iterable[str] | pa.Array) -> Any:
-    """Convert paths to an Arrow array, unless they are one."""
+    """Convert paths to an Arrow array, unless they are an Arrow array already."""
     return files if isinstance(files, pa.Array) else pa.array(list(files), pa.string())
 
 
 def is_utf8(path: str) -> bool:
-    """Whether Arrow can store a path. Python has other bytes of a file name as surrogates."""
+    """Whether Arrow can store a path.
+
+    Python represents the non-UTF-8 bytes of a file name as surrogates.
+    """
     return path.isascii() or not re.search("[\ud800-\udfff]", path)

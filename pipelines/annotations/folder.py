@@ -1,8 +1,8 @@
 """Make annotations from a folder tree in which the folder names are the labels.
 
 A level of folders that are all named after splits gives the splits, whether it lies above the classes or below them.
-A tree that would give one class for everything, or the classes ``audio`` and ``video``, is an error that says what to
-name instead.
+A tree that would give one class for everything, or the classes ``audio`` and ``video``, is an error that suggests
+another root folder.
 """
 
 import re
@@ -42,10 +42,10 @@ from gblend.schemas.task import Task
 KINDS_OF_MEDIA = (
     r"(?i)^((audio|sound|video|wav|mp3|mp4|flac|avi|flv|flash|frame|image|img|photo|picture|jpe?g|png)s?[\W_\d]*)+$"
 )
-"""Matches folder names that only say what kind of media is in them."""
+"""Matches folder names that only denote a kind of media."""
 
 FEW, MORE = 20, 0.3
-"""Number of test clips that are too few to compare models, and a share for test that helps then."""
+"""Number of test clips below which models cannot be compared, and the test fraction that is suggested then."""
 
 
 def from_folder(
@@ -61,15 +61,16 @@ def from_folder(
     """Make annotations from files at SPLIT/CLASS/FILE, CLASS/SPLIT/FILE or CLASS/FILE.
 
     Folders give the splits if all folders of a level have the name of a split. Otherwise, clips are split at random,
-    and those of a group stay together. ``shares`` are those of every class for val and test. Each gets at least one
-    group if the class has three or more. Without a folder for val, its share of the training clips becomes val.
+    and the clips of a group stay together. ``shares`` are the fractions of every class for val and test. Each of these
+    splits gets at least one group if the class has three or more. Without a folder for val, its share of the training
+    clips becomes val.
 
     ``groups`` says what clips of one group have in common: ``names`` as `source_names` reads them, ``folders``,
     ``files`` (every file for itself), or a regular expression for a part of the path. ``copies`` are in the group of
     the file that they are a copy of. Groups in ``known`` keep the split that an earlier draw gave them.
 
     Files of features are clips if there are no media files, and images if there is neither. Images that are the
-    frames of videos are an error, unless ``groups`` says what they are. Files outside of a class folder get no
+    frames of videos are an error, unless ``groups`` is changed from ``names``. Files outside of a class folder get no
     annotation. Nor does audio beside a video of the same name, which `gblend.pipelines.build_manifest` pairs with it.
 
     >>> from_folder(["train/dog/a.mp4", "valid/dog/b.mp4"]).table["split"].to_pylist()
@@ -212,7 +213,7 @@ def _groups(uris: Sequence[str], folders: Sequence[str], groups: str) -> list[st
 
 
 def _single_groups(labels: Sequence[str], groups: Sequence[str]) -> dict[str, str]:
-    """Return the classes of several clips that have a single group, and this group."""
+    """Map each class that has several clips but a single group to this group."""
     groups_by_class: dict[str, set[str]] = {}
     for label, group in zip(labels, groups, strict=True):
         groups_by_class.setdefault(label, set()).add(group)
@@ -292,7 +293,10 @@ def _are_kinds_of_media(folders: Sequence[str]) -> bool:
 
 
 def _find_split_level(paths: Sequence[Sequence[str]]) -> int | None:
-    """Return the level whose folders are all splits, from 0; None if there are none. A mixture is an error."""
+    """Return the level whose folders are all splits, from 0; None if there is no such level.
+
+    A mixture is an error.
+    """
     top = sorted({path[0] for path in paths if path})
     splits = splits_of_folders(top)
     others = [name for name in top if name not in splits]

@@ -1,10 +1,10 @@
-"""Take folders of numbered images for videos, and give each its frame rate.
+"""Treat folders of numbered images as videos, and give each folder its frame rate.
 
 Names cannot tell frames from numbered photos. So folders are videos only if the user or the annotations give a frame
 rate. Otherwise images stay clips of their own, and where they look like frames, a message names the flag.
 
-A listing has one path for such a folder, which ends with a slash, in place of its images. It is replaced folder by
-folder, because the frames of Kinetics have 70 million paths.
+A listing has one path for such a folder, which ends with a slash, in place of its images. The images are replaced
+folder by folder, because the frames of Kinetics have 70 million paths.
 """
 
 import re
@@ -51,15 +51,18 @@ AXES = ({"u", "v"}, {"x", "y"})
 VIDEOS = tuple(extension for extension in VIDEO_EXTENSIONS if extension != ".gif")
 
 EXPLAINED_FOLDERS = 20
-"""Folders that are looked at to tell whether images may be frames."""
+"""Number of folders that are inspected to tell whether images may be frames."""
 
 
 class FrameFolders:
-    """Lists a root with its folders of frames. ``takes`` chooses them by their paths; by default, all."""
+    """Lists a root with its folders of frames.
+
+    ``takes`` selects folders by their paths; by default, all.
+    """
 
     def __init__(self, takes: Callable[[str], bool] = lambda _: True) -> None:
         self.lengths: dict[str, int] = {}
-        """Path of each folder -> how many numbers lie from its first frame to its last."""
+        """Path of each folder -> its length in frames, from the first frame number to the last, including gaps."""
         self.root_has_frames = False
         """Whether frames lie directly in the root. They stay in the listing, because it has no path for them."""
         self._takes, self._images = takes, dict[str, int]()
@@ -67,7 +70,7 @@ class FrameFolders:
         self._unclear: dict[str, str] = {}
 
     def list_files(self, videos: str, **options: Any) -> pa.Array:
-        """Return what `gblend.pipelines.annotations.files.list_files` does, with folders in place of their frames."""
+        """List files as `gblend.pipelines.annotations.files.list_files` does, with folders in place of their frames."""
         files: Any = list_files(videos, shorten_paths=self._collapse, **options)
         flow = _flow_folders(self.lengths)
         for folder in flow:
@@ -76,7 +79,7 @@ class FrameFolders:
         return files.filter(pc.invert(pc.is_in(files, pa.array(flow, pa.string())))) if flow else files
 
     def _collapse(self, paths: Iterable[str]) -> list[str]:
-        """Return the paths of some whole folders, with one for the frames of each and none for flow images."""
+        """Return the paths in whole folders, with each folder's path in place of its frames, and no flow images."""
         kept = []
         for folder, names in _by_folder(paths).items():
             if is_utf8(folder) and not re.search(HIDDEN, folder) and self._takes(folder):
@@ -120,7 +123,7 @@ class FrameFolders:
         ]
 
     def unused_rate_error(self, videos: str) -> InputError:
-        """Return the error for a frame rate that no folder takes."""
+        """Return the error for a ``--frame-rate`` that applies to no folder."""
         problem = f"--frame-rate is for folders of numbered images, and there is none below {videos}"
         remedy = "name the folder above it" if self.root_has_frames else "leave it out"
         return InputError("; ".join([problem, *(self.unclear_notes or self.flow_notes or [remedy])]))
@@ -135,7 +138,9 @@ def _by_folder(paths: Iterable[str]) -> dict[str, list[str]]:
 
 
 def _flow_folders(folders: Iterable[str]) -> list[str]:
-    """Return the folders whose place shows that their images are flow. A name alone may be that of a class.
+    """Return the folders of flow images, judged by their parents and siblings.
+
+    A name alone may be a class name.
 
     >>> _flow_folders(["a/rgb/", "a/flow/", "b/u/", "b/v/", "c/u/", "c/v/", "c/w/", "lava_flow/1/", "rain/1/"])
     ['a/flow/', 'b/u/', 'b/v/']
@@ -173,7 +178,10 @@ def rate_column(annotations: Annotations) -> str:
 
 
 def folders_of_table(annotations: Annotations, frame_rate: float | None) -> FrameFolders | None:
-    """Return how to list the root of a table. Only the folders that it names are videos, if it has the rates."""
+    """Return the lister for a table's root; None without a frame rate.
+
+    If the table has the rates or names images, only the folders that it names are videos.
+    """
     if frame_rate is None and not rate_column(annotations):
         return None
     paths = pc.utf8_normalize(to_plain_paths(to_array(annotations.table["name"])), "NFC")
@@ -184,7 +192,10 @@ def folders_of_table(annotations: Annotations, frame_rate: float | None) -> Fram
 
 
 def frame_rates(annotations: Annotations, rows: np.ndarray, uri: Any, frame_rate: float | None) -> Any:
-    """Return the rate of each of some rows, whose paths are ``uri``; null for files. The flag fills empty cells."""
+    """Return the frame rate of ``rows``, whose paths are ``uri``; null for files.
+
+    ``frame_rate`` fills empty cells.
+    """
     table, rates = annotations.table, np.full(len(rows), np.nan)
     folders = np.flatnonzero(to_mask(pc.ends_with(uri, "/")))
     column = "frame_rate_hz" if "frame_rate_hz" in table.column_names else rate_column(annotations)
@@ -215,7 +226,7 @@ def _to_rate(cell: str | float, what: str) -> float:
 
 
 def explain_frames(paths: Any, names: Any = None) -> str:
-    """Describe what to do with folders of numbered images among some files; empty if there are none.
+    """Return a hint about the folders of numbered images among ``paths``; empty if there are none.
 
     With ``names``, only folders count that have one of these names.
 
@@ -241,7 +252,10 @@ def explain_frames(paths: Any, names: Any = None) -> str:
 
 
 def lie_beside_flow(images: Sequence[str]) -> bool:
-    """Tell whether most of some images are flow, or frames with their flow. Photos have none."""
+    """Return whether at least half of the images are flow images, or frames beside their flow.
+
+    Photos have no flow.
+    """
     by_folder = _by_folder(images)
     found = {folder: find_frames(names) for folder, names in by_folder.items()}
     flow = sum(len(each.flow) + len(each.frames) for each in found.values() if len(each.flow) > 1)

@@ -1,7 +1,7 @@
-"""Compare the lengths of videos with what their annotations say.
+"""Compare the lengths of videos with their annotated lengths.
 
-A video that was joined at another frame rate, or a folder of frames with a wrong one, decodes without a fault and
-shows other moments than were annotated. Only its length tells.
+A video that was joined at another frame rate, or a folder of frames with a wrong frame rate, decodes without a fault
+and shows other moments than were annotated. Only its length reveals the mismatch.
 """
 
 import math
@@ -16,10 +16,11 @@ from gblend.pipelines.annotations.columns import pc, to_array, to_mask
 from gblend.pipelines.annotations.table import Annotations
 
 TOLERANCE_S, TOLERANCE = 1.0, 0.005
-"""Lengths differ if they do so by more than both. Annotations round, and 60 frames per second often are 59.94."""
+"""Absolute and relative tolerance; a mismatch exceeds both.
+Annotations round, and 60 frames/s often are 59.94."""
 
 MAX_VIDEOS, MAX_CLIPS = 1000, 100
-"""Files that are opened, spread evenly: of whole videos, and of clips that were all cut by one program."""
+"""Most files that are opened, evenly sampled: for whole videos, and for clips that were all cut by one program."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -33,7 +34,7 @@ class SourceLengths:
 
 
 def length_notes(annotations: Annotations, rows: np.ndarray, uri: Any, rates: Any, lengths: SourceLengths) -> list[str]:
-    """Return a note if sources of some rows, with these paths and frame rates, last otherwise than annotated."""
+    """Return a note if the sources of ``rows`` differ from their annotated length."""
     table = annotations.table
     are_videos = "video_s" in table.column_names
     stated_s = to_array(table["video_s" if are_videos else "length_s"]).take(rows).to_numpy(zero_copy_only=False)

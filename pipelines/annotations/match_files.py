@@ -56,7 +56,7 @@ def parent_folders(paths: Any) -> Any:
 
 
 def without_extensions(paths: Any) -> Any:
-    """Remove the extensions of files, and the slash of folders of frames, which may have that of their video, too."""
+    """Remove the extensions of files, and the slash of folders of frames, with a video extension before it."""
     return pc.replace_substring_regex(paths, r"(?i)\.[^./]*$|(\.(mp4|avi|mkv|mov|webm|flv))?/$", "")
 
 
@@ -178,7 +178,7 @@ def match_files(annotations: Annotations, paths: Any) -> FileMatches:
 
 
 def match_stems(names: Any, splits: Any, paths: Any, candidates: np.ndarray) -> FileMatches:
-    """Find the files with some stems, for clips of these splits, among the paths at the positions ``candidates``."""
+    """Find the file of each stem in ``names``, for clips of these splits, among the paths at ``candidates``."""
     media = paths if len(candidates) == len(paths) else paths.take(pa.array(candidates))
     candidate_stems = stems(media)
     distinct = pc.count_distinct(candidate_stems).as_py()

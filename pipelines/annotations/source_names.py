@@ -1,7 +1,7 @@
 """Tell which clips come from the same source video, from the names and the contents of their files.
 
-Such clips look alike, so training on some and testing on others gives scores that are too good. Names tell it in three
-ways:
+Such clips look alike, so training on some and testing on others gives scores that are too good. Names reveal a common
+source in three ways:
 
 - They end in a part: ``match_part2``, ``v_Archery_g08_c03``, or the seconds in a video of YouTube.
 - They differ only in the extension.
@@ -43,7 +43,7 @@ UNNAMED = re.compile(rf"(?i)(?:{CAMERA}|video|movie|clip|recording|rec|file|v)*"
 """Matches names that say nothing about the source."""
 
 VERSION = re.compile(r"(?P<name>.*[^\W_])[_ .-]+(?:[a-z]+|\(\d+\))", re.IGNORECASE)
-"""Matches names that end in a word, as those of copies, changed copies and several cameras do: ``take1_side``."""
+"""Matches names that end in a word, as is usual for copies, edited copies and several cameras: ``take1_side``."""
 
 MIN_SOURCES = 5
 
@@ -51,11 +51,11 @@ FRAME = re.compile(r"(.*[\W_\d])?(frame|frm)s?[\W_]*\d+", re.IGNORECASE)
 """Matches the names that programs give to the frames of a video."""
 
 MANY_FRAMES = 10
-"""So many images in a folder, counted without a gap, are frames even if their numbers have no leading zeros."""
+"""This many evenly numbered images in a folder are frames, even if their numbers have no leading zeros."""
 
 
 def source_names(paths: Sequence[str]) -> list[str]:
-    """Return the source video of each path. It is the path itself if its name does not tell.
+    """Return the source video of each path; the path itself if its name reveals no source.
 
     >>> source_names(["run/match_part1.mp4", "jump/match_part2.mp4", "run/1.mp4", "run/2.mp4"])
     ['match', 'match', 'run/1.mp4', 'run/2.mp4']
@@ -90,8 +90,8 @@ def source_names(paths: Sequence[str]) -> list[str]:
 def are_frames(paths: Sequence[str], *, in_own_folders: Sequence[bool]) -> bool:
     """Tell whether most of some images are the frames of videos.
 
-    They are called so, or they are counted in the folder of each video. ``in_own_folders`` says which images lie in
-    folders that are no classes or splits.
+    Frames are named like `FRAME`, or are numbered evenly in the folder of each video. ``in_own_folders`` says which
+    images lie in folders that are no classes or splits.
 
     >>> are_frames(["run/v0/img_00001.jpg", "run/v0/img_00002.jpg"], in_own_folders=[True, True])
     True
@@ -161,7 +161,10 @@ def leak_notes(paths: Sequence[str], splits: Sequence[str]) -> list[str]:
 
 
 def _in_folder(name: str, folder: str) -> str:
-    """Return the name of a source. A name such as ``1`` or ``video`` means another one in every folder."""
+    """Return the name of a source video.
+
+    A name such as ``1`` or ``video`` means another video in every folder.
+    """
     return f"{folder.rpartition('/')[2]}/{name}" if UNNAMED.fullmatch(name) else name
 
 
@@ -169,11 +172,11 @@ MAX_FILES = 200_000
 """Among more files, copies are not looked for: a network drive needs minutes to tell their sizes."""
 
 PROBE_BYTES = 4096
-"""Files of one size are read in whole only if this much is the same in their middle."""
+"""Files of equal size are read whole only if this many bytes in their middle are equal."""
 
 
 def find_copies(videos: str, paths: Sequence[str]) -> dict[str, str]:
-    """Map each of the files below a video root that is a copy of an earlier one to the first of its kind."""
+    """Map each file below a video root that is a copy of an earlier file to the first file with these contents."""
     if is_table(videos) or len(paths) > MAX_FILES or not (root := Store(videos)).is_local:
         return {}
     groups = [sorted(path for path in set(paths) if not is_frame_folder(path))]
@@ -198,7 +201,7 @@ def _middle(path: str) -> bytes:
 
 
 def join_groups(groups: Sequence[str], paths: Sequence[str], copies: Mapping[str, str]) -> list[str]:
-    """Return the groups of files, with one group for those that hold copies of each other.
+    """Return the group of each file, after merging the groups that hold copies of the same file.
 
     >>> join_groups(["a", "b", "b"], ["x/1.mp4", "y/1.mp4", "y/2.mp4"], {"y/1.mp4": "x/1.mp4"})
     ['a', 'a', 'a']
@@ -222,7 +225,7 @@ def join_groups(groups: Sequence[str], paths: Sequence[str], copies: Mapping[str
 
 
 def copy_note(copies: Mapping[str, str], label_of: Mapping[str, Any]) -> list[str]:
-    """Return a note about copies, and about those with other labels than the original."""
+    """Return a note about copies, and about copies with other labels than their original."""
     known = {copy: original for copy, original in copies.items() if copy in label_of and original in label_of}
     if not known:
         return []

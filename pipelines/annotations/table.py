@@ -85,7 +85,7 @@ class Annotations:
     audio_column: str = ""
     """The user's column that may name the audio file of each video."""
     duplicates: tuple[str, ...] = ()
-    """Rows that the reader has left out because they repeat an earlier one."""
+    """Rows that the reader has left out because they repeat an earlier row."""
     drawn: tuple[str, ...] = ()
     """The splits that are random."""
 
@@ -117,7 +117,10 @@ def draw_validation(
 
 
 def draw_all_splits(annotations: Annotations, *, val: float, test: float, known: Mapping[str, str]) -> Annotations:
-    """Give clips without splits random ones, in whole groups. Groups in ``known`` keep theirs."""
+    """Assign random splits to clips without splits, in whole groups.
+
+    Groups in ``known`` keep their split.
+    """
     table = annotations.table
     drawn = draw_splits(*_classes_and_groups(table, annotations.tasks[0]), val=val, test=test, known=known)
     table = table.set_column(table.schema.get_field_index("split"), "split", pa.array(drawn))
@@ -185,7 +188,7 @@ class AnnotationRows:
         splits: Sequence[str] = (),
         bad_rows: BadRows = "refuse",
     ) -> "AnnotationRows":
-        """Read annotation files, given by name, with a function that returns the text cells of one (`to_columns`).
+        """Read annotation files, given by name, with a function that returns one file's text cells (`to_columns`).
 
         ``splits`` names the split of each file. Otherwise, the column ``split`` or the name of the file tells it.
         """

@@ -46,7 +46,8 @@ class TableFile:
     """An open table."""
 
     schema: pa.Schema
-    """Its columns. Those of a text file are strings."""
+    """The table's columns.
+    The columns of a text file are strings."""
     read: Callable[[Sequence[str]], Iterator[pa.Table]]
     """Yields the rows in batches, with the given columns."""
 
@@ -221,7 +222,7 @@ def _is_object(text: str) -> bool:
 
 
 def _objects_in(text: str) -> Iterator[tuple[int, dict[str, Any]]]:
-    """Yield the objects of an array, or those that follow each other, with the number of line ends before each."""
+    """Yield the JSON objects of an array or a concatenation, each with the number of line ends before it."""
     text, at, counted, line_ends = without_lone_surrogates(text), 0, 0, 0
     while gap := re.compile(r"[\s,\[\]]*").match(text, at):
         at = gap.end()
@@ -236,7 +237,10 @@ def _objects_in(text: str) -> Iterator[tuple[int, dict[str, Any]]]:
 
 
 def annotation_cells(table: TableFile, columns: Columns, *, what: str) -> pa.Table:
-    """Return the text cells of a table. Of columns with lists, only labels are read, and of those with bytes, none."""
+    """Return the cells of a table as text.
+
+    List columns are read only if they are labels; custom binary columns never.
+    """
     names: dict[str, str] = {}
     for field, name in zip(table.schema, columns.kept, strict=True):
         stored = field.type.value_type if pa.types.is_dictionary(field.type) else field.type

@@ -32,7 +32,10 @@ REQUESTS = 16
 
 
 def read_text_beside(videos: str, uri: str, *, follow_links: bool = False) -> str | None:
-    """Return the text beside a file; None if there is none. One that cannot be read is an `InputError`."""
+    """Return the text of a file's sidecar file; None if there is none.
+
+    An unreadable text raises `InputError`.
+    """
     for ending in ENDINGS:
         try:
             return _read(videos, f"{without_extension(uri)}{ending}", follow_links=follow_links)
@@ -44,7 +47,10 @@ def read_text_beside(videos: str, uri: str, *, follow_links: bool = False) -> st
 def add_texts_beside(
     annotations: Annotations, *, videos: str, files: pa.Array, follow_links: bool = False
 ) -> Annotations:
-    """Add a column with the texts beside the annotated files, if there are any. ``files`` are all of the root."""
+    """Add a column with the sidecar texts of the annotated files, if there are any.
+
+    ``files`` lists the whole root.
+    """
     names, existing = annotations.table["name"].to_pylist(), set(files.filter(pa.array(~are_hidden(files))).to_pylist())
     there = {
         name: text

@@ -43,10 +43,11 @@ class DecodedClip:
 
 
 MAX_LOST_AUDIO_S = 0.5
-"""Longer audio after the last frame, or a longer gap in it, is noted. Encoders add up to 0.1 s."""
+"""Audio after the last frame, or a gap in the audio, is noted if it is longer than this.
+Encoders add up to 0.1 s."""
 
 MAX_SKIPPING_FPS = 5.0
-"""At higher stored rates, nearly every frame is needed to decode a stored one."""
+"""At higher stored frame rates, nearly every source frame is needed to decode the stored frames."""
 
 SEEK_MARGIN_S = 1.0
 """How long before a clip decoding starts. In the file, audio may lie this far before its video."""
@@ -63,7 +64,7 @@ class AudioRequest:
 
 @runtime_checkable
 class OpenSource(Protocol):
-    """What a clip needs to know of its `MediaFile` or `FrameFolder`."""
+    """The members of a `MediaFile` or `FrameFolder` that `ClipBuilder` reads."""
 
     video: Any
     audio: Any
@@ -76,7 +77,7 @@ class OpenSource(Protocol):
         ...
 
     def key_before_s(self, time_s: float) -> float:
-        """Return when the key frame appears at which a seek lands."""
+        """Return the time of the key frame at which a seek to ``time_s`` lands."""
         ...
 
     def jumps_before(self, time_s: float) -> int:
@@ -101,7 +102,10 @@ class ClipBuilder:
         limits: DecodeLimits,
         pairs: PairRequest | None = None,
     ) -> None:
-        """Start a clip. One that is empty or longer than the limit is a `DecodeError`."""
+        """Start a clip.
+
+        A span that is empty or longer than the limit raises `DecodeError`.
+        """
         start_s, end_s = clip.start_s or 0.0, np.inf if clip.end_s is None else clip.end_s
         if not (np.isfinite(start_s) and start_s >= 0 and end_s > start_s):
             raise BadSpanError(f"span [{clip.start_s}, {clip.end_s}) is empty or not a span")
@@ -128,7 +132,10 @@ class ClipBuilder:
         return self.end_s - self.start_s
 
     def collector(self, medium: Medium) -> "FrameSampler | AudioJoiner | None":
-        """Return what collects the frames of a stream. None: the stream is missing or not needed."""
+        """Return the sampler or joiner that collects a stream's frames.
+
+        None: the stream is missing or not needed.
+        """
         return self.video if medium == "video" else self.audio
 
     def needs(self, medium: Medium) -> bool:
@@ -142,7 +149,10 @@ class ClipBuilder:
 
     @property
     def next_needed_s(self) -> float:
-        """The earliest time in the file of which the clip may still need packets. Its last ones tell its length."""
+        """The earliest file time from which the clip may still need packets.
+
+        Its last packets tell its length.
+        """
         times_s = [self.start_s + self._planned_s - SEEK_MARGIN_S]
         if self.video is not None and not self.video.done:
             times_s.append(self.video.next_needed_s)
@@ -156,7 +166,7 @@ class ClipBuilder:
         return not self.needs("video") and not self.needs("audio")
 
     def restart(self, file: OpenSource, scaler: Scaler) -> None:
-        """Drop what was collected, and prepare for a new pass over the file."""
+        """Drop the collected frames and audio, and prepare for a new pass over the file."""
         self.damaged_packets = {"video": 0, "audio": 0}
         self.late_frames, self.breaks_off, self._lost_media = 0, False, []
         self.video = self.audio = None
@@ -207,7 +217,7 @@ class ClipBuilder:
         return Selection(rate_hz=rgb.fps, frames=self._only_frames, pairs=starts, keeps_numbers=True)
 
     def replan(self, clip: DecodedClip | ClipFailure) -> bool:
-        """Take the true length if the file has stated another, and tell whether the clip must be decoded again."""
+        """Adopt the decoded length if the file stated another, and return whether the clip must be decoded again."""
         if isinstance(clip, ClipFailure) or self._is_measured:
             return False
         longer_s = max(self._found_s, self._planned_s)
@@ -284,7 +294,7 @@ class ClipBuilder:
         return end_s > self.video.duration_s + MAX_LOST_AUDIO_S
 
     def _notes(self, duration_s: float, *, has_video: bool) -> Iterator[ClipNote]:
-        """Yield what is damaged, repaired or left out."""
+        """Yield the notes on damaged, repaired or omitted parts of the clip."""
         for medium, count in self.damaged_packets.items():
             if count:
                 yield ClipNote(kind="damaged-packets", what=f"damaged {medium} packets skipped", amount=count)

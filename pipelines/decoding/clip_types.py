@@ -26,7 +26,7 @@ from gblend.schemas.tables import Stage
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class DecodeLimits:
-    """What one clip may cost."""
+    """Limits on the size, time and memory of one clip."""
 
     max_pixels: int = 250_000_000
     """Pixels of a source frame or an image. The largest photos of phones have 200 million."""
@@ -88,18 +88,19 @@ class ClipRequest:
     It replaces the length of the video, which is not decoded again when only audio is needed.
     """
     frames: Sequence[int] | None = None
-    """Numbers of the frames that are encoded, each with the flow that begins with it. Others are empty. None: all.
+    """Numbers of the frames that are encoded, each with the flow that begins with it.
 
-    If the file ends before the clip, all are encoded, because only then it is known where the last windows lie.
+    Other frames are empty. None: all. If the file ends before the clip, all frames are encoded, because only then it is
+    known where the last windows lie.
     """
     stills: Sequence[int] | None = None
     """Numbers of frames that are encoded too, without flow. None: no others."""
     only_frames: Sequence[int] | None = None
     """Ascending numbers of the only frames that are decoded, however long the clip is. Flow is computed between them,
-    and of `FlowSpec.pairs`, those that begin during them. None: all."""
+    and of `FlowSpec.pairs`, the pairs that begin during these frames. None: all."""
 
     def wanted_frames(self, duration_s: float, *, stored: int, stills: bool) -> Sequence[int]:
-        """Return the numbers of the frames to encode, for a clip that has this length and so many frames.
+        """Return the numbers of the frames to encode, for a clip of this length with ``stored`` frames.
 
         >>> clip = ClipRequest(clip_id="", start_s=1.0, end_s=3.0, frames=(1, 3), stills=(0,))
         >>> clip.wanted_frames(2.0, stored=4, stills=True), clip.wanted_frames(1.5, stored=3, stills=False)
@@ -124,7 +125,7 @@ class AudioFile:
     uri: str
     """Path below ``root``."""
     replaces_track: bool = False
-    """Whether it is used even where the video has audio that is not silent."""
+    """Whether the file is used even where the video has audio that is not silent."""
     root: str = ""
     """Default: the video root."""
 
@@ -201,7 +202,7 @@ class ClipFailure:
 
     @property
     def notes(self) -> Notes:
-        """What the ledger keeps beside stage and reason."""
+        """The notes that the ledger keeps beside stage and reason."""
         return (AUDIO_FILE_FAILED,) if self.in_audio_file else ()
 
     def of_audio_file(self) -> "ClipFailure":
@@ -221,7 +222,10 @@ def one_line(text: str) -> str:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class VideoLength:
-    """What a media file states about its length and its streams. None: it does not say."""
+    """The length and the stream properties that a media file states.
+
+    None: the file does not state the value.
+    """
 
     length_s: float | None = None
     frames_per_s: float | None = None

@@ -1,7 +1,8 @@
 """Decode a folder of frames as a video without audio.
 
-gblend lists the files and Pillow decodes each, so FFmpeg sees no name, and no pattern such as ``%d``. From there on,
-frames take the way of those of a video file: the same sampler, scaler and limits give the same stored frames.
+gblend lists the files and Pillow decodes each image, so FFmpeg sees no name, and no pattern such as ``%d``. From there
+on, frames are processed like the frames of a video file: the same sampler, scaler and limits give the same stored
+frames.
 
 Frame n appears at ``(n - first number) / rate``, as times in a file count from its first time stamp. Where a number is
 missing or an image is damaged, the frame before it stays on screen. Only the frames that a clip needs are decoded.
@@ -34,7 +35,7 @@ MAX_DENOMINATOR = 100_000
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class FrameStream:
-    """What `FrameSampler` reads of a stream of PyAV."""
+    """The attributes of a PyAV stream that `FrameSampler` reads."""
 
     average_rate: Fraction
     time_base: Fraction
@@ -43,7 +44,7 @@ class FrameStream:
 
 
 class FrameFolder:
-    """The frames of a folder, with what `ClipBuilder` reads of a `MediaFile`."""
+    """The frames of a folder, with the members of a `MediaFile` that `ClipBuilder` reads."""
 
     def __init__(
         self, path: str, *, rate_hz: float | None, has_video: bool = True, format_version: int = FORMAT_VERSION
@@ -76,7 +77,7 @@ class FrameFolder:
         return (ClipNote(what="times count from the first frame, whose number is", amount=self.numbers[0]),)
 
     def missing_numbers(self, start_s: float, end_s: float) -> int:
-        """Count the numbers without a frame in a span."""
+        """Count the missing frame numbers in a time span."""
         rate, first = float(self.stream.average_rate), self.numbers[0]
         low, high = (math.ceil(min(at_s * rate, self.stream.duration) - 1e-6) for at_s in (start_s, end_s))
         return high - low - (bisect_left(self.numbers, first + high) - bisect_left(self.numbers, first + low))
@@ -98,7 +99,7 @@ def decode_folder(
     limits: DecodeLimits,
     pairs: PairRequest | None = None,
 ) -> Iterator[ClipResult[DecodedClip]]:
-    """Yield the clips of a folder, as `gblend.pipelines.decoding.decode_frames.decode_clips` does those of a file."""
+    """Yield the clips of a folder, as `gblend.pipelines.decoding.decode_frames.decode_clips` does for a file."""
     scaler = Scaler(format_version=folder.format_version)
     for index, clip in enumerate(clips):
         try:
@@ -114,7 +115,10 @@ def decode_folder(
 
 
 class _FolderPass:
-    """Gives one clip the frames that it needs. It costs nothing to begin anywhere, so clips share no pass."""
+    """Decodes the frames that one clip needs.
+
+    Seeking is free, so clips share no pass.
+    """
 
     def __init__(self, folder: FrameFolder, builder: ClipBuilder, *, rgb: RgbSpec, limits: DecodeLimits) -> None:
         self._folder, self._builder, self._rgb, self._limits = folder, builder, rgb, limits
@@ -143,7 +147,7 @@ class _FolderPass:
         return clip if isinstance(clip, ClipFailure) else replace(clip, notes=(*self._damage_notes(), *clip.notes))
 
     def _show(self, at: int) -> None:
-        """Push a frame or, if it is damaged, the last intact one before it that was skipped."""
+        """Push a frame to the sampler or, if the frame is damaged, the last intact frame that was skipped before it."""
         assert self._builder.video is not None
         untried, self._tried = range(at, self._tried, -1), at
         for position in untried:

@@ -35,7 +35,7 @@ class FrameNames:
 
     @property
     def problem(self) -> str:
-        """Why the folder has no frames, as the end of a sentence about it."""
+        """Why the folder has no frames, as the end of a sentence that begins with the folder's name."""
         if self.rivals:
             return f"holds several series of images, such as {' and '.join(self.rivals)}; give each a folder of its own"
         return "holds only flow images, and no frames" if self.flow else "holds no numbered images"
@@ -66,7 +66,7 @@ def without_extension(path: str) -> str:
 
 
 def find_frames(names: Iterable[str]) -> FrameNames:
-    """Sort the names of the files in one folder.
+    """Separate the file names of one folder into ordered frames and flow images.
 
     >>> found = find_frames(["img_10.jpg", "img_9.jpg", "flow_x_9.jpg", "cover.jpg", "audio.wav"])
     >>> found.frames, found.flow
@@ -99,7 +99,10 @@ def find_frames(names: Iterable[str]) -> FrameNames:
 
 
 def _flow_patterns(series: Mapping[str, Collection[object]]) -> list[str]:
-    """Return the series of flow images. A word or a letter alone may as well be a part of the video's name."""
+    """Return the name patterns of flow images.
+
+    A word or a letter alone may as well be a part of the video's name.
+    """
     words = {pattern: FLOW_WORD.search(pattern) for pattern in series}
     has_frames = any(word is None and len(series[pattern]) > 1 for pattern, word in words.items())
 

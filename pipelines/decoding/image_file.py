@@ -1,7 +1,7 @@
 """Read an image as a video with one frame, so that whatever reads clips needs no special case.
 
-Pillow decodes it, because it knows what FFmpeg does not look at: the orientation that a camera notes, transparency, and
-the colors of print. Transparent parts are white, as on a page.
+Pillow decodes the image, because it handles what FFmpeg ignores: Exif orientation, transparency and CMYK. Transparent
+parts are white, as on a page.
 
 Names tell images from videos. Only for GIF, which can be either, the number of frames does.
 """
@@ -46,10 +46,11 @@ if Image.MAX_IMAGE_PIXELS is not None:  # Pillow's own limit is below what some 
     Image.MAX_IMAGE_PIXELS = max(Image.MAX_IMAGE_PIXELS, DecodeLimits().max_pixels)
 
 FORMATS = ("JPEG", "PNG", "WEBP", "GIF", "BMP", "TIFF", "AVIF", "HEIF", "JPEG2000", "PPM")
-"""Formats that are read, by Pillow's names. Others start programs, or are too rare to be worth the risk."""
+"""Formats that are read, by Pillow's names.
+Other formats start external programs, or are too rare for the risk."""
 
 ORIENTATION = 0x0112
-"""Exif's number of the field that says how an image is turned."""
+"""Number of the Exif tag for the orientation."""
 
 TURNS = {
     2: Image.Transpose.FLIP_LEFT_RIGHT,
@@ -60,17 +61,18 @@ TURNS = {
     7: Image.Transpose.TRANSVERSE,
     8: Image.Transpose.ROTATE_90,
 }
-"""Orientation -> what makes the image upright."""
+"""Exif orientation -> the transpose that makes the image upright."""
 
 FEW_BITS = 12
-"""An image whose levels have so few of 16 bits is nearly black. Cameras and scanners for medicine make such files."""
+"""A 16-bit image that uses at most this many bits is nearly black.
+Medical cameras and scanners make such files."""
 
 SPARE = 4
-"""A JPEG is decoded at a smaller size if its sides are still so many times as long as stored. On a photo of 10
-megapixels, that changes the stored values by 1 of 256 on average and takes a fifteenth of the time."""
+"""A JPEG is decoded at a smaller size if its sides are still this many times the stored size.
+On a photo of 10 megapixels, that changes the stored values by 1 of 256 on average and takes a fifteenth of the time."""
 
 LARGE_PIXELS, REDUCIBLE_MODES = 40_000_000, ("RGB", "RGBA", "L", "LA", "CMYK")
-"""A larger image is reduced right after decoding, because every further step copies it."""
+"""An image with more pixels is reduced right after decoding, because every further step copies it."""
 
 HEADER_BYTES = 1 << 16
 
@@ -78,18 +80,18 @@ COLOR_TAGS = {
     "AVIF": re.compile(rb"colr(?:nclx\0(.)\0(.)|prof|rICC)", re.DOTALL),
     "PNG": re.compile(rb"\0\0\0\x04cICP(.)(.).(?P<full_range>.)|IDAT", re.DOTALL),
 }
-"""The first match has the primaries and the transfer function, which Pillow does not tell, or shows that there are
-none. Later ones are those of a gain map."""
+"""Patterns for the color primaries and the transfer function, which Pillow does not expose.
+The first match has these values, or shows that there are none. Later matches belong to a gain map."""
 
 FULL_RANGE = np.clip(np.round((np.arange(256) - 16) * 255 / 219), 0, 255).astype(np.uint8)
-"""The level for each one of the narrow range."""
+"""Lookup table from narrow-range to full-range levels."""
 
 UNREADABLE = {
     AN_IMAGE: "an image that is damaged at its start; download it again",
     A_DAMAGED_VIDEO: "a video, not an image; end its name as that of one, such as .mp4",
     None: "no image, or one that is damaged at its start",
 }
-"""What `describe_file` says of a file that has the name of an image -> what it is then."""
+"""Result of `describe_file` for an unreadable file with an image's name -> its description in the error message."""
 
 Pixels = UInt8[np.ndarray, "height width 3"]
 """Channels are red, green, blue."""
@@ -106,7 +108,8 @@ class UprightImage:
     """FFmpeg's values for the primaries and the transfer function; None for SDR."""
     is_gray: bool = False
     has_narrow_range: bool = False
-    """Whether black is 16 and white 235. Only for PNG does the decoder leave it so."""
+    """Whether black is 16 and white 235.
+    Only the PNG decoder leaves a narrow range unexpanded."""
 
 
 def is_image(path: str, uri: str, *, format_version: int = FORMAT_VERSION) -> bool:
@@ -120,7 +123,7 @@ def is_image(path: str, uri: str, *, format_version: int = FORMAT_VERSION) -> bo
 
 
 def measure_image(path: str) -> VideoLength:
-    """Return the size of an image from its header; nothing if that cannot be read."""
+    """Return the size of an image from its header; an empty `VideoLength` if the header cannot be read."""
     unreadable = (OSError, SyntaxError, ValueError, EOFError, RuntimeError, Image.DecompressionBombError)
     with suppress(*unreadable), warnings.catch_warnings(action="ignore"), Image.open(path, formats=FORMATS) as image:
         return VideoLength(height_px=image.height, width_px=image.width)
@@ -130,7 +133,7 @@ def measure_image(path: str) -> VideoLength:
 def decode_image(
     path: str, clips: Sequence[ClipRequest], *, rgb: RgbSpec, limits: DecodeLimits, format_version: int = FORMAT_VERSION
 ) -> Iterator[ClipResult[DecodedClip]]:
-    """Yield the clips of an image, as `gblend.pipelines.decoding.decode_frames.decode_clips` does those of a video.
+    """Yield the clips of an image, as `gblend.pipelines.decoding.decode_frames.decode_clips` does for a video.
 
     A clip lasts as long as one stored frame.
     """
@@ -153,7 +156,8 @@ def read_frame(
 ) -> tuple[Any, tuple[str, ...]]:
     """Return an image as a frame of PyAV, and notes for the ledger.
 
-    FFmpeg rounds gray otherwise than RGB when it scales, so frames must stay gray to equal those of their video.
+    FFmpeg's scaler rounds gray and RGB differently, so with ``keeps_gray`` a gray frame stays gray, and equals the same
+    frame of a gray video.
     """
     image = read_image(path, limits, side_px=SPARE * max(rgb.fixed_size_px or (rgb.short_side_px,)))
     check_stored_size(1, *_stored_size(image.pixels.shape[0], image.pixels.shape[1], rgb), limits)

@@ -36,7 +36,7 @@ NO_SUCH_PATH = frozenset({errno.ENAMETOOLONG, errno.ENOTDIR, errno.ELOOP})
 
 
 def no_root_text(root: Store) -> str:
-    """Say that a video root is no directory, and what to do if it is an archive or on a web server."""
+    """Return the message for a missing video root, with a hint if the root is an archive or on a web server."""
     hint = ""
     if root.is_web:
         hint = "; the server must list its directories"
@@ -48,7 +48,7 @@ def no_root_text(root: Store) -> str:
 def resolve(root: str, uri: str, *, follow_links: bool = False) -> str:
     """Return the real path of a manifest's ``uri``: a regular file, below ``root`` unless links are followed.
 
-    That of a folder of frames ends with a slash, and all its frames are such files.
+    The path of a folder of frames ends with a slash, and each of its frames passes the same checks.
     """
     _require_plain_path(uri)
     base = os.path.realpath(root)
@@ -95,7 +95,7 @@ def _require_frames(names: Iterable[str]) -> Sequence[tuple[int, str]]:
 
 
 def remote_files(root: Store, folder: str) -> dict[str, dict[str, Any]]:
-    """Return what a store lists of the files in a folder, by name."""
+    """Return the fsspec listing entry of each file in a remote folder, by file name."""
     entries = root.request(folder.rstrip("/") + "/" * root.is_web, lambda fs, path: fs.ls(path, detail=True))
     files = {entry["name"].rpartition("/")[2]: entry for entry in entries if entry["type"] != "directory"}
     return {unquote(name) if root.is_web else name: entry for name, entry in files.items() if name}
@@ -125,10 +125,11 @@ def local_media(
 ) -> Iterator[str]:
     """Yield the local path of a media file, or raise a `DecodeError`.
 
-    The size of a download is checked against what the store states and again while downloading, because the stated size
-    may be wrong. ``on_chunk`` can end a download by raising `DecoderStartError`. With ``on_wait``, a download waits for
-    room on the disk (`reserve`). One that finds none is a `NoSpaceError`. An outage that outlasts the retries, or
-    credentials that no longer count, are a `StoreError` too: they are not the fault of a clip, and stop the job.
+    The size of a download is checked against the store's stated size and again while downloading, because the stated
+    size may be wrong. ``on_chunk`` can end a download by raising `DecoderStartError`. With ``on_wait``, a download
+    waits for disk space (`reserve`). A download that finds no space raises `NoSpaceError`. An outage that outlasts the
+    retries, or credentials that are no longer valid, are a `StoreError` too: they are not the fault of a clip, and stop
+    the job.
     """
     root = Store(videos)
     if root.is_local:

@@ -31,16 +31,19 @@ SAMPLES_AT_ONCE = 32_768
 """Samples that are resampled together, because a call takes as long as resampling a few hundred."""
 
 CANCELLED_POWER, CANCELLED_FRACTION = 0.2, 0.25
-"""Channels cancel if their mix has less than this fraction of the power that unrelated channels would give, which is
-10 dB below equal ones. That must hold for this fraction of the audio, because effects in music do it for moments."""
+"""Channels cancel if their mix has less than `CANCELLED_POWER` of the power that unrelated channels would give.
+That is 10 dB below the mix of equal channels. It must hold for `CANCELLED_FRACTION` of the audio, because effects in
+music cancel for moments."""
 
 SAMPLE_TYPES = {"u8": np.uint8, "s16": np.int16, "s32": np.int32, "s64": np.int64, "flt": np.float32, "dbl": np.float64}
 
 EVERY_NTH = 13
-"""So few samples tell the power. A prime, because the periods of test tones are round numbers."""
+"""Stride of the samples from which the power is estimated.
+A prime, because the periods of test tones are round numbers."""
 
 MAX_PLANES = 7
-"""PyAV cannot read more. One inverted channel among so many cancels little."""
+"""Most planar channels that PyAV can read.
+One inverted channel among more cancels little."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -200,11 +203,14 @@ CHANNELS = (
 """FFmpeg's names of channels in their usual order."""
 
 WEIGHTS = {"FC": 1.0, "FL": 0.5**0.5, "FR": 0.5**0.5, "LFE": 0.0, "LFE2": 0.0, "AMBI0": 1.0}
-"""Share of some channels in mono audio. The first ambisonic channel is what a single microphone would record."""
+"""Weights of some channels in the mono mix.
+The first ambisonic channel is the signal of a single microphone."""
 
 
 def channel_weights(names: Sequence[str]) -> Float32[np.ndarray, " channel"]:
-    """Return the share of each channel in mono audio. Their sum is 1.
+    """Return the weight of each channel in the mono mix.
+
+    The weights sum to 1.
 
     >>> channel_weights(["FR", "FL"]).tolist(), channel_weights(["LFE", "FC"]).tolist()
     ([0.5, 0.5], [0.0, 1.0])
@@ -216,7 +222,7 @@ def channel_weights(names: Sequence[str]) -> Float32[np.ndarray, " channel"]:
 
 
 def mixed_power(frame: Any) -> float | None:
-    """Return the power of a frame's mono mix over that of unrelated channels. None for silence and for one channel."""
+    """Return the power of a frame's mono mix relative to a mix of unrelated channels; None for silence or mono."""
     names, kind = [channel.name for channel in frame.layout.channels], SAMPLE_TYPES[frame.format.packed.name]
     if len(names) < 2 or (frame.format.is_planar and len(names) > MAX_PLANES):
         return None

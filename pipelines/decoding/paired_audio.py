@@ -29,7 +29,7 @@ from gblend.schemas.clip_notes import ClipNote, Notes
 from gblend.schemas.features import FeatureSpec
 
 MAX_DIFFERENCE_S = 1.0
-"""If the lengths of the two files differ by more, one may be a part of the other, and the ledger says so."""
+"""If the lengths of the two files differ by more, one may be a part of the other, and the ledger gets a note."""
 
 
 def is_silent(clip: DecodedClip) -> bool:
@@ -38,7 +38,10 @@ def is_silent(clip: DecodedClip) -> bool:
 
 
 def audio_arguments(request: SourceRequest, features: FeatureSpec) -> dict[str, Any]:
-    """Return the arguments of `decode_clips` that concern audio. Log-mel needs all of it."""
+    """Return the arguments of `decode_clips` that concern audio.
+
+    Log-mel needs the whole audio track.
+    """
     return {
         "sample_rate_hz": features.logmel.sample_rate_hz,
         "waveform_rate_hz": features.waveform.sample_rate_hz if "waveform" in request.modalities else None,

@@ -17,14 +17,15 @@ Frame = UInt8[np.ndarray, "height width 3"]
 """Channels are blue, green, red: OpenCV expects this order, and FFmpeg scales to it in half the time."""
 
 UNSPECIFIED = 2
-"""FFmpeg's value for a frame that does not say how its colors are coded."""
+"""FFmpeg's value for an unspecified color space."""
 
 HD_WIDTH_PX, SD_HEIGHT_PX = 1280, 576
-"""Frames at least this wide, or higher than this, are HD. Players then assume the colors of HD television (BT.709), as
-FFmpeg does not."""
+"""Frames at least this wide, or higher than this, are HD.
+Players then assume BT.709; FFmpeg does not."""
 
 SIDE_DATA_TYPES = 64
-"""FFmpeg 8 has about half as many."""
+"""Upper bound on the number of FFmpeg's side data types.
+FFmpeg 8 has about half as many."""
 
 
 class Scaler:
@@ -53,7 +54,10 @@ class Scaler:
         return self._scaled
 
     def gray(self, frame: Any, size: tuple[int, int]) -> UInt8[np.ndarray, "height width"]:
-        """Return only the luma, which is faster. That of HDR is not converted, because only flow reads it."""
+        """Return only the luma, which is faster.
+
+        HDR luma is not tone-mapped, because only flow reads it.
+        """
         return self._upright(frame, size, "gray")[..., 0]
 
     def _upright(self, frame: Any, size: tuple[int, int], pixel_format: str) -> np.ndarray:
@@ -86,10 +90,13 @@ class Scaler:
 
 
 class PixelShape:
-    """Follows the shape of the pixels of a video stream, which television changes in the middle of a recording."""
+    """Tracks the pixel aspect ratio of a video stream, which television changes in the middle of a recording."""
 
     def __init__(self, stream: Any, *, may_change: bool = False) -> None:
-        """Start with what the file says. Without a stream, pixels are square."""
+        """Start with the pixel aspect ratio that the file states.
+
+        Without a stream, pixels are square.
+        """
         self.aspect, self._may_change = 1.0, may_change  # Width by height.
         if stream is not None:
             self.aspect = float(stream.sample_aspect_ratio or 1) or 1.0
@@ -97,7 +104,10 @@ class PixelShape:
             self._coded = self._codec.sample_aspect_ratio
 
     def update(self, frame: Any) -> None:
-        """Take the next frame into account. The decoder has read ahead of it, but only keyframes change the shape."""
+        """Update the aspect ratio for the next frame.
+
+        The decoder has read ahead, but only key frames change the ratio.
+        """
         if self._may_change and frame.key_frame and self._codec.sample_aspect_ratio != self._coded:
             self._coded = self._codec.sample_aspect_ratio
             self.aspect = float(self._coded or 1) or 1.0
@@ -145,6 +155,6 @@ def is_mirrored(matrix: np.ndarray) -> bool:
 
 
 def _lacks_hd_flag(frame: Any) -> bool:
-    """Tell whether a frame is HD and does not say how its colors are coded."""
+    """Return whether a frame is HD and has an unspecified color space."""
     is_hd = frame.width >= HD_WIDTH_PX or frame.height > SD_HEIGHT_PX
     return is_hd and frame.colorspace == UNSPECIFIED and not frame.format.is_rgb

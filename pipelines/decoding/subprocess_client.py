@@ -45,7 +45,8 @@ MAX_ATTEMPTS = 5
 """How often clips are requested together, wherever the attempts fail."""
 
 MAX_HANGS = 2
-"""After so many clips of a file have hung, its other clips fail without a try. Each would take the whole time limit."""
+"""After this many clips of a file have hung, its other clips fail untried.
+Each would take the whole time limit."""
 
 
 class DecoderClient(ChildProcess):
@@ -54,7 +55,7 @@ class DecoderClient(ChildProcess):
     def clips(self, request: SourceRequest, job: DecodeJob) -> Iterator[ClipResult[EncodedClip]]:
         """Yield a result for every clip of a request, in the order in which they are complete.
 
-        If the child process cannot be started, no media file can be the cause, and it is a `DecoderStartError`.
+        If the child process cannot be started, no media file can be the cause, and `DecoderStartError` is raised.
         """
         if is_local(job.videos):
             yield from self._local_clips(request, job)
@@ -93,7 +94,10 @@ class DecoderClient(ChildProcess):
     def measured(
         self, uri: str, job: DecodeJob, *, frame_rate_hz: float | None = None
     ) -> Iterator[VideoLength | ClipFailure]:
-        """Yield what a file states, or why it cannot be fetched. Requests within the block share its download."""
+        """Yield a file's stated length, or the failure to fetch the file.
+
+        Requests within the block share its download.
+        """
         if is_local(job.videos):
             yield self.measure(uri, job.videos, follow_links=job.follow_links, frame_rate_hz=frame_rate_hz)
             return
@@ -108,7 +112,10 @@ class DecoderClient(ChildProcess):
     def measure(
         self, uri: str, videos: str, *, follow_links: bool = False, frame_rate_hz: float | None = None
     ) -> VideoLength:
-        """Return how long a local file is, as it states. It may be damaged, so this needs the child process, too."""
+        """Return the length that a local file's header states.
+
+        The file may be damaged, so the child process reads it.
+        """
         self.start()
         message = {"measure": uri, "videos": videos, "follow_links": follow_links, "frame_rate_hz": frame_rate_hz}
         try:
@@ -122,7 +129,7 @@ class DecoderClient(ChildProcess):
         """Yield results for the clips of a request, and start a new process if the old one dies.
 
         A clip that is requested alone always gets a result, because nothing else can be the cause of a failure. Of
-        several clips, those that may be the cause get none.
+        several clips, the clips that may be the cause get no result.
         """
         waiting = set(range(len(request.clips)))
         failures: dict[int, ClipResult[EncodedClip]] = {}
@@ -177,7 +184,10 @@ class DecoderClient(ChildProcess):
     def _read_result(
         self, head: dict[str, Any], request: SourceRequest, job: DecodeJob, timeout_s: float
     ) -> ClipResult[EncodedClip]:
-        """Read the record batches behind a message. All of it is checked, because the child's memory may be damaged."""
+        """Read the record batches after a message.
+
+        Everything is validated, because the child's memory may be damaged.
+        """
         try:
             index = range(len(request.clips)).index(head["index"])
             clip = request.clips[index]
@@ -201,7 +211,10 @@ class DecoderClient(ChildProcess):
 
 
 class _ThreadClient(threading.local):
-    """One for each thread. A child process takes seconds to start, so it serves shard after shard."""
+    """A decoder client for each thread.
+
+    A child process takes seconds to start, so it serves shard after shard.
+    """
 
     def __init__(self) -> None:
         self.client = DecoderClient()

@@ -78,7 +78,7 @@ def response(message: dict[str, Any], results: BinaryIO) -> None:
 
 
 def _measure(videos: str, uri: str, *, follow_links: bool, frame_rate_hz: float | None) -> dict[str, Any]:
-    """Return the length of a local file; nothing if it cannot be opened."""
+    """Return the length of a local file; an empty dictionary if the file cannot be opened."""
     signal.alarm(math.ceil(2 * GRACE_S))
     try:
         with local_media(videos, uri, follow_links=follow_links) as path:

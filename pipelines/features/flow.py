@@ -6,7 +6,7 @@ give N - stride flow images, because the last frames have no partner. OpenCV's a
 
 The preset ``auto`` of DIS scales the frames to 128 px and matches patches there. With OpenCV's presets, DIS shrinks
 both frames of a pair, matches patches, refines the flow with a variational method and enlarges it. OpenCV does this for
-pair after pair. Here each frame is shrunk once. If the frames are small, the refinement mostly prepares its work. So
+pair after pair. Here each frame is shrunk once. If the frames are small, the refinement's time is mostly setup. So
 several pairs are then refined side by side, as one wide image, which saves a quarter of the time. Neighbours change the
 flow by 0.01 to 0.02 px on average, as much as another video decoder does.
 """
@@ -32,7 +32,8 @@ FlowPx = Float32[np.ndarray, "height width 2"]
 """Displacement to the right and downwards, in pixels."""
 
 MAX_ENLARGEMENT = 2
-"""In frames that are enlarged more, a patch of DIS has too few pixels of the stored frame to be matched."""
+"""Largest upscaling factor.
+Beyond it, a DIS patch covers too few pixels of the stored frame to be matched."""
 
 
 def quantise(flow_px: Float32[np.ndarray, "*shape"], *, bound_px: float) -> UInt8[np.ndarray, "*shape"]:
@@ -70,7 +71,7 @@ def flow_images(
 def flow_of_fields(
     frames: Frames, spec: FlowSpec, pairs: Sequence[FieldPair]
 ) -> list[UInt8[np.ndarray, "height2 width"]]:
-    """Return the same for frames that are not evenly spaced in time (`gblend.pipelines.features.flow_timing`)."""
+    """Return `flow_images` for frames that are unevenly spaced in time (`gblend.pipelines.features.flow_timing`)."""
     if not pairs:
         return []
     height, width = frames[0].shape[:2]
@@ -91,7 +92,10 @@ def _resize(image: np.ndarray, size: tuple[int, int]) -> np.ndarray:
 
 
 def flow_of_pairs(pairs: Sequence[FramePair], spec: FlowSpec) -> list[UInt8[np.ndarray, "height2 width"]]:
-    """Return the same for `FlowSpec.pairs`. Each pair is computed alone, so it does not depend on which are kept."""
+    """Return `flow_images` for `FlowSpec.pairs`.
+
+    Each pair is computed alone, whichever other pairs are kept.
+    """
     images = []
     for _, group in groupby(pairs, key=lambda pair: pair.pts_s):  # At low frame rates, instants share their frames.
         pair, *repeats = group
@@ -103,7 +107,7 @@ def flow_of_pairs(pairs: Sequence[FramePair], spec: FlowSpec) -> list[UInt8[np.n
 
 
 def _flows_px(frames: Frames, spec: FlowSpec, pairs: Sequence[FieldPair]) -> Iterator[FlowPx]:
-    """Yield the flow of each pair in the size, and so in the pixels, that the algorithm has worked with."""
+    """Yield the flow of each pair at the algorithm's working resolution, in pixels of that resolution."""
     if spec.algorithm != "raft":
         return _opencv(frames, spec, pairs)
     from gblend.pipelines.features.raft import raft_flow  # Importing torchvision takes a second.
@@ -182,7 +186,7 @@ def _set_parameters(solver: Any, spec: FlowSpec) -> None:
 
 @lru_cache
 def _solver(algorithm: str) -> Any:
-    """Create OpenCV's object for an algorithm, once in a process. It takes as long as the flow of two small frames."""
+    """Create OpenCV's solver for an algorithm, once per process: that costs as much as the flow of two small frames."""
     makers: dict[str, Callable[[], Any]] = {
         "dis": cv2.DISOpticalFlow.create,
         "farneback": cv2.FarnebackOpticalFlow.create,
@@ -210,7 +214,7 @@ _Gray = UInt8[np.ndarray, "height width"]
 
 
 def frames_for_field(field: int, spec: FlowSpec, *, ahead: int | None = None) -> range:
-    """Return the frames that give a flow field the values that it has among all fields of its clip.
+    """Return the frames that are needed to compute one flow field with the same values as within its whole clip.
 
     ``ahead`` is `gblend.pipelines.features.flow_timing.frames_ahead`. None is the stride, as for evenly spaced frames.
 

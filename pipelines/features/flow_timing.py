@@ -2,7 +2,7 @@
 
 Stored frames show source frames, which are not evenly spaced if the two rates differ. At 25 frames/s, stored at 15,
 neighbours are 0.04 or 0.08 s apart; at 10 frames/s, every third stored frame repeats the one before. So a field
-compares its frame with the next one that is late enough, and is scaled by the time between their source frames.
+compares its frame with the next frame that is late enough, and is scaled by the time between their source frames.
 
     source frame   0    0    1    2    2    3        10 frames/s, stored at 15
     compared with  1    1    2    3    3             each displacement times 2/3
@@ -18,10 +18,11 @@ from gblend.pipelines.decoding.pair_sampler import HELD_S
 from gblend.schemas.features import FeatureSpec
 
 MIN_INTERVAL = 0.45
-"""Least time between two frames, relative to that of a field. Scaling a shorter one would enlarge its noise."""
+"""Least interval between two frames, relative to a field's nominal interval.
+Scaling a shorter one amplifies noise."""
 
 SAME_INTERVAL = 0.02
-"""Relative differences of times that are not corrected: time stamps in milliseconds, or 29.97 frames/s for 30."""
+"""Relative error of an interval that is not corrected: time stamps in milliseconds, or 29.97 frames/s for 30."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -34,7 +35,7 @@ class FieldPair:
 
 
 def frames_ahead(features: FeatureSpec) -> int:
-    """Return how many stored frames after its own a field may depend on.
+    """Return how many stored frames after its first frame a flow field may depend on.
 
     >>> frames_ahead(FeatureSpec()), frames_ahead(FeatureSpec(format_version=9))
     (17, 1)

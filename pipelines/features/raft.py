@@ -29,8 +29,8 @@ from gblend.storage.urls import hide_signature
 from gblend.storage.web_cache import cached_download
 
 PIXELS_PER_BATCH = 2**19
-"""Pixels of the first frames of all pairs in a batch: 23 pairs of 128 x 170. The number is fixed, because the size of a
-batch can change the last bits of the flow."""
+"""Number of pixels in the first frames of all pairs in a batch: 23 pairs of 128 x 170.
+The number is fixed, because the size of a batch can change the last bits of the flow."""
 
 MODELS = {
     "small": (optical_flow.raft_small, optical_flow.Raft_Small_Weights.C_T_V2),
@@ -62,7 +62,7 @@ def raft_flow(
 ) -> Iterator[Float32[np.ndarray, "height width 2"]]:
     """Yield the displacement in pixels from each of the frames ``starts`` to its frame in ``ends``.
 
-    By default, that is ``spec.stride`` later. The channels of the frames are blue, green, red.
+    By default, the end frame is ``spec.stride`` frames later. The channels of the frames are blue, green, red.
     """
     ends = [at + spec.stride for at in starts] if ends is None else ends
     network = load_network(spec)

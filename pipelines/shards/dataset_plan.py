@@ -1,9 +1,8 @@
-"""Compares a job with the dataset in its output directory: which shards can stay, which are to be written, and what
-changes in the annotations.
+"""Compares a job with the dataset in its output directory: the shards to keep or write, and changed annotations.
 
 A finished shard stays if it was made with the same settings. It may hold clips that the manifest no longer has, and
 other annotations than the manifest: the dataset has its annotations beside the shards. While ``dataset.json`` exists, a
-job only adds modalities to the shards that it names. New clips, and failed ones that may succeed now, go to additional
+job only adds modalities to the shards that it names. New clips, and failed clips that may succeed now, go to additional
 shards. So the dataset stays readable until ``dataset.json`` is replaced.
 
 The driver looks at all shards before a job begins, and the task that writes a shard looks at it again, because a task
@@ -69,13 +68,13 @@ class ChangedDatasetError(InputError):
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class DatasetPlan:
-    """The shards of a dataset after a job: those that stay, and those to write or to complete."""
+    """The shards of a dataset after a job: shards that stay, and shards to write or to complete."""
 
     config: PreprocessConfig
     manifest: CheckedManifest
     store: Store
     features: FeatureSpec
-    """Features of the dataset after the job: those it asks for and those that are stored already."""
+    """Features of the dataset after the job: the requested features, and the features that are stored already."""
     info: DatasetInfo | None
     """Contents of ``dataset.json`` before the job; None if the dataset is not finished."""
     shards: list[ShardPlan]
@@ -83,7 +82,7 @@ class DatasetPlan:
     unused: list[str]
     """Shards that the dataset will not need. They are removed after the job."""
     digests: Mapping[str, str] = field(default_factory=dict)
-    """Of the media files (`gblend.pipelines.shards.media_digests`)."""
+    """Digests of the media files, by path (`gblend.pipelines.shards.media_digests`)."""
     newer_media: tuple[str, ...] = ()
     """Media files that have changed since their clips were made. The job makes these clips again if
     ``config.on_change`` is "redo"."""
@@ -95,7 +94,7 @@ class DatasetPlan:
 
 
 def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig) -> DatasetPlan:
-    """Plan the shards of a dataset around those in the output directory, without changing any."""
+    """Plan the shards of a dataset around the existing shards in the output directory, without changing any file."""
     store = Store(config.out)
     # The directories are listed, because a killed run has written no dataset.json.
     present = [f"{split}/{name}" for split in SPLITS for name in store.directories(split)]
@@ -194,7 +193,7 @@ class _Media:
 def _changed_media(
     store: Store, manifest: CheckedManifest, config: PreprocessConfig, finished: dict[str, FinishedShard]
 ) -> _Media:
-    """Compare the media files with those that the finished shards were made from."""
+    """Compare the media files with the files that the finished shards were made from."""
     columns = [name for name in ("uri", AUDIO_URI) if name in manifest.table.column_names]
     uris = [uri for name in columns for uri in pc.unique(manifest.table[name].drop_null()).to_pylist()]
     listed, stored = list_remote_media(config.videos, uris), read_digests(store)
@@ -310,7 +309,7 @@ def _class_names(table: pa.Table, tasks: tuple[Task, ...], column: str) -> Any:
 
 
 def _as_text(table: pa.Table, name: str, rows: int) -> Any:
-    """Return one of the user's own columns as text; null if the table lacks it."""
+    """Return a column as text; ``rows`` nulls if the table lacks the column."""
     if name not in table.column_names:
         return pa.nulls(rows, pa.string())
     if pa.types.is_nested(table[name].type):

@@ -65,7 +65,7 @@ class FinishedShard:
     """Directory of the shard, relative to the dataset."""
     done: ShardDone
     ledger: pa.Table
-    """A row for each of its manifest rows: what became of the clip."""
+    """A row for each of the shard's manifest rows, with the outcome of the clip."""
 
 
 def rows_hash(rows: pa.Table) -> str:
@@ -112,7 +112,7 @@ def adopt_format(features: FeatureSpec, finished: Iterable[ShardDone]) -> Featur
     """Return the features in the format of the finished shards, so that all clips of a dataset are decoded alike.
 
     If their formats differ, an earlier job was replacing them and has stopped. The newest format is returned then, and
-    `find_differences` names the older ones.
+    `find_differences` names the older shards.
     """
     formats = [done.sampling.get("format_version") for done in finished]
     readable = [version for version in READABLE_FORMATS if version in formats]
@@ -137,7 +137,7 @@ def match_clips(
 ) -> dict[str, Int[np.ndarray, " rows"]]:
     """Return for each of these shards the manifest row of each row of its ledger; -1 if the dataset does not use it.
 
-    If several shards hold a clip, the first is used. If none holds it whole, the last attempt counts.
+    If several shards hold a clip, the first shard is used. If no shard holds it whole, the last attempt counts.
     """
     if not finished:
         return {}
@@ -160,7 +160,7 @@ def match_clips(
 def _same_clips(
     store: Store, manifest: CheckedManifest, shard: FinishedShard, positions: np.ndarray
 ) -> Int[np.ndarray, " rows"]:
-    """Return the manifest rows of a shard's ledger without those that have another file or span now."""
+    """Return the manifest row of each row of a shard's ledger; -1 for clips whose file or span has changed."""
     if is_made_of(shard, manifest, positions):
         return positions
     ledger = shard.ledger
@@ -192,7 +192,7 @@ def is_made_of(shard: FinishedShard, manifest: CheckedManifest, positions: Int[n
 
 
 def read_ledgers(store: Store, documents: dict[str, ShardDone]) -> dict[str, FinishedShard]:
-    """Return finished shards by name. Their ``done.json`` are known, and their ledgers are read."""
+    """Return finished shards by name, given their ``done.json``, after reading their ledgers."""
     with ThreadPoolExecutor(THREADS) as pool:
         ledgers = pool.map(lambda name: read_shard_table(store, name, SHARD_LEDGER_FILE), documents)
         return {
@@ -215,12 +215,13 @@ def _has_note(ledger: pa.Table, kind: ClipNoteKind) -> Bool[np.ndarray, " rows"]
 def clips_to_retry(
     store: Store, shard: FinishedShard, config: PreprocessConfig, *, replaced: Collection[str] = ()
 ) -> Bool[np.ndarray, " rows"]:
-    """Return the mask of the failed clips of a finished shard that may succeed now, and of those that lack a modality.
+    """Return the mask of a finished shard's failed clips that may succeed now, and of its clips that lack a modality.
 
-    That is so if the reason was temporary, if the clip exceeded a limit and the limits have changed, if its file was
-    missing and exists now, or if the file has changed since. A clip whose file breaks off is stored, but counts as
-    failed here. Made again, it loses the user's own modalities. So if it has some, a new ctime is not enough, which a
-    copy or other permissions give to a file as well, unless ``config.on_change`` is "redo".
+    A clip may succeed if the reason was temporary, if the clip exceeded a limit and the limits have changed, if its
+    file was missing and exists now, or if the file has changed since. A clip whose file breaks off is stored, but
+    counts as failed here. Made again, it loses the user's own modalities. So if its shard has custom modalities, a new
+    ctime is not enough unless ``config.on_change`` is "redo": copying a file or changing its permissions changes the
+    ctime too.
 
     A clip that took too long is tried again only with other limits or another file. Otherwise every run would spend the
     whole time limit on it again.
@@ -263,8 +264,8 @@ def find_newer_media(
 ) -> dict[str, list[str]]:
     """Return for each shard the media files of its whole clips that have changed since, if there are any.
 
-    These are newer than the shard, or ``replaced`` (`gblend.pipelines.shards.media_digests`). A shard stays if one of
-    its videos is gone, whose clips could not be made again, unless another was replaced.
+    Changed files are newer than the shard, or ``replaced`` (`gblend.pipelines.shards.media_digests`). A shard stays if
+    one of its videos is gone, whose clips could not be made again, unless another video was replaced.
     """
     media = Store(videos)
 
@@ -284,10 +285,10 @@ def find_newer_media(
 def changed_files(
     store: Store, shard: str, videos: str, uris: Sequence[str], *, contents: bool = False
 ) -> Bool[np.ndarray, " files"]:
-    """Return the mask of the files that have changed since a shard was made. Missing and remote ones have not.
+    """Return the mask of the files that changed since a shard was made.
 
-    With ``contents``, only the mtime counts: a copy with an old mtime is taken for the same file. If ``videos`` is a
-    table of features, this is the file of all clips.
+    Missing and remote files count as unchanged. With ``contents``, only the mtime counts: a copy with an old mtime is
+    taken for the same file. If ``videos`` is a table of features, that table is the file of all clips.
     """
     media = Store(videos)
     if not (uris and media.is_local and (store.is_local or is_object_store(store.fs))):
@@ -310,7 +311,7 @@ def _made_s(store: Store, shard: str) -> float:
 
 
 def _changed_s(path: str, contents: bool) -> float:
-    """Return when a file has changed, in seconds since 1970, or the link to it; 0 without such a file.
+    """Return when a file or the link to it last changed, in seconds since 1970; 0 if the file is missing.
 
     This is the ctime, or with ``contents`` the mtime. Copies and unpacked files often keep an old mtime, and so do
     files that are renamed.
@@ -327,7 +328,7 @@ def _changed_s(path: str, contents: bool) -> float:
 def _lacks_modality(store: Store, shard: FinishedShard) -> Bool[np.ndarray, " rows"]:
     """Return the mask of the stored clips without a modality that ``clips.arrow`` says they have.
 
-    The dataset did not use them when the modality was added, and their files were gone.
+    The dataset did not use these clips when the modality was added, and their files were gone.
     """
     lacking, done = np.zeros(shard.ledger.num_rows, dtype=bool), shard.done
     # Most shards have every modality of every clip, so that no file has to be read.

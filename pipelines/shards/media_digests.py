@@ -2,12 +2,13 @@
 
 ``media.parquet`` has a digest of every local file that the clips of a dataset come from: ``SAMPLES`` or
 ``SAMPLES+WHOLE``. The first part covers the size and three samples of the bytes. That is enough for large files with a
-variable bit rate, whose size changes with an edit, and which take as long to read as to decode. All others are also
-hashed whole. Stored digests may lack the second part, so two are compared by the parts that both have.
+variable bit rate, whose size changes with an edit, and which take as long to read as to decode. All other files are
+also hashed whole. Stored digests may lack the second part, so two digests are compared by the parts that both have.
 
-For a remote file, it has the size and the ETag or checksum that the store lists.
+The digest of a remote file has the size and the ETag or checksum that the store lists.
 
-A folder of frames counts as one file: its samples are the numbers and sizes of all frames, and the bytes of three.
+A folder of frames counts as one file: its samples are the numbers and sizes of all frames, and the bytes of three
+frames.
 """
 
 import logging
@@ -35,8 +36,8 @@ logger = logging.getLogger(__name__)
 MEDIA_FILE = "media.parquet"
 
 STAMPS = ("ETag", "crc32c", "etag", "CRC", "mtime", "created")
-"""What file systems of fsspec list of a file that tells its versions apart, the best first. The ETag of Google Cloud
-also changes with the metadata."""
+"""Keys of an fsspec listing that tell the versions of a file apart, the best first.
+The ETag of Google Cloud also changes with the metadata."""
 
 COLD_CLASSES = ("GLACIER", "DEEP_ARCHIVE")
 """Storage classes of S3 whose objects must be restored before they are read."""
@@ -47,7 +48,7 @@ MAX_LISTED_FOLDERS = 1000
 SAMPLE_BYTES, THREADS, FILES_PER_TASK = 16 << 10, 16, 256
 
 SMALL_BYTES = 1 << 20
-"""Reading so much takes about as long as seeking to the samples."""
+"""Files up to this size are hashed whole, which takes about as long as seeking to the samples."""
 
 VARIABLE_RATE = (
     *(".mp4", ".m4v", ".mov", ".mkv", ".webm", ".m4a", ".flac", ".ogg", ".opus"),
@@ -55,14 +56,14 @@ VARIABLE_RATE = (
 )
 
 UNCOMPRESSED_TRACK = re.compile(rb"A_PCM/|V_UNCOMPRESSED|(?:sowt|twos|[lif]pcm|in24|in32|fl32|raw |2vuy|v210)\0{6}")
-"""Matches the names of such codecs in the headers of Matroska and MP4."""
+"""Matches the names of uncompressed codecs in the headers of Matroska and MP4."""
 
 WHOLE_PART = re.compile(r"(?<=^[0-9a-f]{16})\+[0-9a-f]+")
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ListedFile:
-    """What a store lists of a file."""
+    """The metadata of a file in a store's listing."""
 
     size: int
     stamp_name: str
@@ -78,7 +79,7 @@ class ListedFile:
 
     @classmethod
     def of_frames(cls, frames: Sequence[tuple[int, "ListedFile"]]) -> "ListedFile":
-        """Join what is listed of the frames of a folder, given with their numbers."""
+        """Merge the listing entries of a folder's frames, given with their frame numbers, into one entry."""
         stamps = " ".join(f"{number} {frame.digest}" for number, frame in frames)
         return cls(
             size=sum(frame.size for _, frame in frames),
@@ -89,7 +90,10 @@ class ListedFile:
 
     @property
     def digest(self) -> str:
-        """Its value in ``media.parquet``. Unlike that of a local file, it has spaces."""
+        """The file's digest in ``media.parquet``.
+
+        Unlike the digest of a local file, it has spaces.
+        """
         return f"{self.size} {self.stamp_name} {self.stamp}"
 
 
@@ -111,7 +115,7 @@ def is_replaced(before: str, now: str) -> bool | None:
 
 
 def digest_media(videos: str, uris: Iterable[str], *, follow_links: bool, only_samples: bool = False) -> dict[str, str]:
-    """Return the digests of those files below a local root that can be read."""
+    """Return the digests of the readable files among ``uris`` below a local root."""
     media = Store(videos)
     if not media.is_local or is_table(videos):
         return {}
@@ -173,9 +177,10 @@ def local_files(root: Store, uri: str) -> list[str]:
 
 
 def media_versions(videos: str, uris: Iterable[str], *, follow_links: bool) -> dict[str, str]:
-    """Return a text for each existing file below a root that changes with the file. Web servers give none.
+    """Return a version string for each existing file below a root.
 
-    That of a local file is its digest and its time. That of a remote one comes from the store, without a download.
+    Files on web servers have none. The string changes with the file. For a local file, it is the digest and the
+    modification time. For a remote file, it comes from the store's listing, without a download.
     """
     media = Store(videos)
     if media.is_local:
@@ -188,7 +193,7 @@ def media_versions(videos: str, uris: Iterable[str], *, follow_links: bool) -> d
 
 
 def list_remote_media(videos: str, uris: Iterable[str]) -> dict[str, ListedFile]:
-    """Return what a store lists of these files. Nothing is listed of a local root or a web server."""
+    """Return the store's listing entry of each file; empty for a local root or a web server."""
     media = Store(videos)
     if media.is_local or media.is_web:
         return {}
@@ -240,7 +245,10 @@ def read_digests(store: Store) -> dict[str, str]:
 
 
 def write_digests(store: Store, now: Mapping[str, str], *, kept: Collection[str] = ()) -> None:
-    """Store today's digests. Files in ``kept`` keep their stored one, until their clips are made again."""
+    """Store the current digests.
+
+    Files in ``kept`` keep their stored digest, until their clips are made again.
+    """
     stored = read_digests(store) if now else {}
     digests = {**stored, **{uri: digest for uri, digest in now.items() if uri not in kept or uri not in stored}}
     if digests != stored:

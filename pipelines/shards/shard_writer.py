@@ -50,7 +50,7 @@ class ShardWriter:
         self.ledger = LEDGER_SCHEMA.empty_table()
         """The ledger of a new shard, after the block."""
         self.outcomes: list[EncodedClip | ClipFailure] = []
-        """What became of each manifest row of a new shard, in order."""
+        """The outcome of each manifest row of a new shard, in order."""
         self._files = modalities
         self._present = dict.fromkeys(modalities, 0)
         self._fingerprints: dict[str, str] = {}
@@ -59,8 +59,8 @@ class ShardWriter:
     def write(self, modality: str, rows: pa.Table) -> None:
         """Append rows of any number of clips to the file of a modality. Its last column is null for clips that lack it.
 
-        Each clip gets a record batch, because readers in random order load whole batches, and those of earlier releases
-        find a clip by the number of its batch.
+        Each clip gets a record batch, because readers in random order load whole batches, and readers of earlier
+        releases find a clip by the number of its batch.
         """
         self._files[modality].write_table(rows, max_chunksize=1)
         self._present[modality] += rows.num_rows - rows.column(rows.num_columns - 1).null_count
@@ -96,7 +96,10 @@ class ShardWriter:
 def write_new_shard(
     store: Store, shard: str, rows: pa.Table, config: PreprocessConfig, schemas: Mapping[str, pa.Schema]
 ) -> Iterator[ShardWriter]:
-    """Write all files of a shard, replacing existing ones. ``schemas`` has that of each modality."""
+    """Write all files of a shard, replacing existing files.
+
+    ``schemas`` has the schema of each modality.
+    """
     store.clear_unfinished(shard)
     store.remove(f"{shard}/{DONE_FILE}")  # First, so that nobody reads the shard while its files change.
     done = ShardDone(
@@ -173,7 +176,7 @@ def _without_modalities(done: ShardDone, modalities: Collection[str]) -> ShardDo
 
 
 def _clips_table(rows: pa.Table, outcomes: Sequence[EncodedClip | ClipFailure]) -> pa.Table:
-    """Return ``clips.arrow``: the manifest rows of the stored clips, and what these contain."""
+    """Return ``clips.arrow``: the manifest rows of the stored clips, with their presence columns."""
     schema = clips_schema(decode_tasks(rows.schema.metadata, what="manifest rows"))
     clips = [clip.presence for clip in outcomes if isinstance(clip, EncodedClip)]
     stored = rows.filter(pa.array([isinstance(clip, EncodedClip) for clip in outcomes], pa.bool_())).combine_chunks()
@@ -189,7 +192,10 @@ def _clips_table(rows: pa.Table, outcomes: Sequence[EncodedClip | ClipFailure]) 
 def make_ledger(
     rows: pa.Table, outcomes: Sequence[EncodedClip | ClipFailure], *, shard: str = "", status: Status = "failed"
 ) -> pa.Table:
-    """Return the ledger of manifest rows. ``status`` is that of the rows without a clip."""
+    """Return the ledger of manifest rows.
+
+    Rows without a stored clip get ``status``.
+    """
     stored = np.array([isinstance(clip, EncodedClip) for clip in outcomes], bool)
     failures = [clip if isinstance(clip, ClipFailure) else None for clip in outcomes]
     columns = {

@@ -44,7 +44,7 @@ class LostClipError(RuntimeError):
 
 
 def write_shard(name: str, rows: pa.Table, config: PreprocessConfig) -> FinishedShard:
-    """Write what a shard lacks and return it.
+    """Write the files that a shard lacks, and return the shard.
 
     A finished shard stays as it is, unless it was made from other rows or a failed clip may succeed now. This is
     checked here again, because a task of a stopped job may finish its shard after the next job has looked at it.
@@ -69,8 +69,8 @@ def write_shard(name: str, rows: pa.Table, config: PreprocessConfig) -> Finished
 def extend_shard(name: str, rows: pa.Table, config: PreprocessConfig) -> FinishedShard:
     """Add the modalities that a finished shard lacks, whatever manifest it was made from, and return the shard.
 
-    ``rows`` are the manifest rows of the clips that the dataset uses. The others need no file: if one can no longer be
-    decoded, it gets a null, and `clips_to_retry` has it decoded if the dataset uses it again.
+    ``rows`` are the manifest rows of the clips that the dataset uses. The shard's other clips need no file: if such a
+    clip can no longer be decoded, it gets a null, and `clips_to_retry` has it decoded if the dataset uses it again.
     """
     store = Store(config.out)
     done = find_done(store, name)

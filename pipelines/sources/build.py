@@ -1,4 +1,4 @@
-"""What all manifests have in common: their flags, a list of the videos, and a report on the clips that were found."""
+"""The shared parts of all manifest builders: flags, the listing of videos, and a report on the clips found."""
 
 import os
 from collections.abc import Mapping
@@ -51,7 +51,7 @@ class ManifestPaths:
         return listing
 
     def earlier_splits(self, drawn: Mapping[str, Any]) -> dict[str, str]:
-        """Return the split of every group in ``out``, if the same settings have drawn it."""
+        """Return the split of every group in the existing manifest ``out``, if it was split with the same settings."""
         return earlier_splits(absolute(self.out), drawn) if self.out else {}
 
 
@@ -91,7 +91,10 @@ CHECKS = ("bad_rows", "shared_videos", "window_s")
 def measured_videos(
     videos: str, files: list[str], *, frame_rate: float | None = None, follow_links: bool = False
 ) -> SourceVideos:
-    """Return the videos below a video root. Remote ones are not measured, because each would have to be downloaded."""
+    """Return the videos below a video root.
+
+    Remote videos are not measured, because each would have to be downloaded.
+    """
     root = absolute(videos)
     if not Store(root).is_local:
         return SourceVideos(files, frames_per_s=frame_rate, root=root)
@@ -166,7 +169,10 @@ def _source_lengths(listing: Listing, flags: ManifestPaths) -> SourceLengths:
 
 
 def build_named(clips: Annotations, flags: FileFlags, *, official: str = "") -> BuiltManifest:
-    """Do the same for clips whose file names follow a template. ``official`` is that of the dataset's own download."""
+    """Run `build` for clips whose file names follow a template.
+
+    ``official`` is the template of the official download.
+    """
     listing = flags.list_videos()
     paths = listing.files
     clips = name_files(clips, paths=paths, template=flags.template, holds=flags.files, official=official)

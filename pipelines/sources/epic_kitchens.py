@@ -105,7 +105,8 @@ def read_frame_rates(
     """Return the frame rate of each video that is a folder of frames, from the file of `read_durations`.
 
     That file has the rate of the recording, at which users extract frames. The authors extracted ``rgb_frames`` at 60
-    per second, and at 50 for the videos with three digits, whatever the recording has. The length tells which it is.
+    per second, and at 50 for the videos with three digits, whatever the recording has. The rate that better matches the
+    video's length is chosen.
     """
     recorded = {
         row.get("videoid") or row.get("video", ""): row.get("fps", "") for row in read_small_table(text, what=what)[1]

@@ -1,4 +1,4 @@
-"""The files below a video root, and what keeps clips out of reach: links that are not followed, and archives."""
+"""The files below a video root, and checks for unreachable clips: behind unfollowed links, or in archives."""
 
 import logging
 from dataclasses import dataclass
@@ -31,7 +31,8 @@ logger = logging.getLogger(__name__)
 FOLLOW = "add --follow-links, here and wherever you name this root, such as in gblend preprocess"
 
 PEEKED_FILES = 10_000
-"""Names that are read behind a link to tell whether clips lie there. It may lead to a whole disk."""
+"""Most file names that are read behind a link to tell whether clips lie there.
+A link may lead to a whole disk."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

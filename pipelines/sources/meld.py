@@ -99,7 +99,10 @@ def _part(name: str) -> str:
 
 
 def _key(path: str, parts: list[str]) -> tuple[str, str]:
-    """Return official split and name of a media file. If no folder tells the split, it is that of the only list."""
+    """Return official split and name of a media file.
+
+    If no folder names a split, use the only annotation file's split.
+    """
     *folders, name = without_extension(path).split("/")
     named = [part for folder in reversed(folders) if (part := _part(folder))]
     return (named[0] if named else parts[0] if len(parts) == 1 else "", name)

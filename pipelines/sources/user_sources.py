@@ -32,7 +32,7 @@ from gblend.schemas.task import UNCLEAR_EVENT
 CUT = CutConfig()
 
 DRAWN_SPLIT = "drawn_split"
-"""Column of a table with the result of an earlier draw, which a new draw repeats."""
+"""Column of a table with the result of an earlier random split, which a new random split repeats."""
 
 
 def _csv(
@@ -63,7 +63,10 @@ def _csv(
 
 
 def _drawn_before(clips: Annotations) -> dict[str, str]:
-    """Return the split of each group in `DRAWN_SPLIT`. Groups that were joined since are drawn anew."""
+    """Return the split of each group in `DRAWN_SPLIT`.
+
+    Groups that now span several splits are left out.
+    """
     if OWN_PREFIX + DRAWN_SPLIT not in clips.table.column_names:
         return {}
     columns = (clips.table[name].to_pylist() for name in ("group", "name", OWN_PREFIX + DRAWN_SPLIT))
@@ -117,7 +120,7 @@ def _events(
     tiers: tuple[str, ...] = (),
     task: str = "event",
 ) -> BuiltManifest:
-    """Make a manifest of events in videos, and of what lies between them, which has the class "none".
+    """Make a manifest of events in videos, and of the background between them, which has the class "none".
 
     Reads exports of Label Studio, CVAT for video, VIA, ELAN, Praat, Audacity, ActivityNet and AudioSet (strong labels),
     subtitles, and any table with the columns file, start, end and label. If events overlap, clips have several labels.
@@ -148,9 +151,9 @@ def _events(
 
 
 def events_csv(videos: CutVideos) -> str:
-    """Return a table with a row for each event, and one without times for a video in which nothing happens.
+    """Return a CSV table with a row for each event, and a row without times for each video without events.
 
-    The time of events that are left out has rows, too, so that nobody takes it for time between events.
+    Events that are left out have rows, too, so that their time is not mistaken for background.
     """
     table = [("file", "split", "start", "end", "label")]
     for path, events in videos.events.items():

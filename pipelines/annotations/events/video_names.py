@@ -1,13 +1,13 @@
-"""Match the names of videos in annotations to files. Every reader of events does it here.
+"""Match the names of videos in annotations to files, for all readers of events.
 
 Annotation tools name a video as their server or the annotator's machine has it: ``/data/upload/1/0a1b2c3d-match.mp4``,
 ``file:///C:/Users/me/match.mp4``, ``/data/local-files/?d=videos/match.mp4``, or the name without its extension. So the
-file with the same name is meant, and of several the one whose folders agree best.
+file with the same name is meant, and of several such files the one whose folders agree best.
 
 The video may also be missing, and then a file with a similar name must not get its events. So a file is not taken if
 
-- it lies in another folder, and folders count: the name is a relative path, its folder exists, or the folders of other
-  names agree with their files
+- the file lies in another folder, and folders count: the name is a relative path, its folder exists, or the folders of
+  other names agree with their files
 - the annotations name another video that fits the file at least as well
 
 Names share a file only as spellings of one video, or as its copies of several annotators: in their home directories, or
@@ -26,13 +26,13 @@ from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS, MEDIA_EXTENSION
 from gblend.pipelines.decoding.frame_names import is_frame_folder, split_source
 
 UPLOADED = r"[0-9a-f]{8}-(?=.)"
-"""Matches what Label Studio writes before the name of an uploaded file, and dates such as ``20240131-``."""
+"""Matches the prefix that Label Studio gives the name of an uploaded file, and dates such as ``20240131-``."""
 
 SEGMENT = r"([\w-]{11})_(\d+)"
-"""Matches what AudioSet calls a segment of a video: its YouTube id, and the start in milliseconds."""
+"""Matches AudioSet's name of a segment of a video: its YouTube id, and the start in milliseconds."""
 
 SUFFIX = r"(?i)\.(table\.\d+\.selections|[a-z]{2,}([-_][a-z]+)*)$"
-"""Matches what the name of an annotation file adds to that of its video: ``match.en.srt``, ``match.labels.txt``."""
+"""Matches the suffix that an annotation file adds to its video's name: ``match.en.srt``, ``match.labels.txt``."""
 
 LANGUAGE = r"ar|bg|bn|ca|cs|da|de|el|en|es|fa|fi|fr|he|hi|hu|id|it|ja|ko|nb|nl|pl|pt|ro|ru|sk|sv|th|tr|uk|ur|vi|zh"
 
@@ -53,14 +53,16 @@ class Match:
     stem: str
     """The part of the name that stands for the video."""
     extension: str
-    """That of the name, if it is one of a video file."""
+    """The extension of the name, if it is a video extension."""
     fit: tuple[int, bool, bool, bool]
-    """Folders that agree, and whether the name is complete, has the letter case of the file, and its extension."""
+    """Number of folders that agree, and whether the name is complete, has the file's letter case, and its extension."""
     is_in_other_folder: bool
     origin: str
-    """Whose folders these are, if they tell. Two annotators keep the same video in different ones."""
+    """The annotator's home or annotation folder, if known.
+    Two annotators keep the same video in different folders."""
     difference: str
-    """How the file differs from the name. Empty: at most by what the name leaves open."""
+    """How the file differs from the name.
+    Empty if the two differ only in parts that the name omits."""
 
     def may_be_same_video(self, other: "Match") -> bool:
         """Whether two names can be spellings of one video."""
@@ -105,7 +107,7 @@ class VideoNames:
         return None if match is None or name in self.refused else match.path
 
     def compare_names(self, names: Iterable[str]) -> None:
-        """Take from names the files that the other names of the annotations show to be other videos.
+        """Reject the matches whose file, judged by the other names in the annotations, is another video.
 
         >>> videos = VideoNames(["monday/cam.mp4"])
         >>> videos.compare_names(["C:/monday/cam.mp4", "C:/tuesday/cam.mp4"])
@@ -190,7 +192,7 @@ class VideoNames:
         )
 
     def _candidates(self, stem: str, spelling: str, *, has_extension: bool) -> tuple[str, list[str], bool]:
-        """Return the part of a stem that files have, these files, and whether it is that of an upload."""
+        """Return the part of a stem that files have, these files, and whether the stem has an upload prefix."""
         if paths := self._by_stem.get(_folded(stem)):
             return stem, paths, False
         prefix = re.match(UPLOADED, stem)
@@ -217,7 +219,10 @@ class VideoNames:
 
 
 def path_of(name: str) -> str:
-    """Return the path in a URL. Label Studio has that of a local file behind ``?d=``."""
+    """Return the path in a URL.
+
+    Label Studio has the path of a local file after ``?d=``.
+    """
     path, _, query = name.partition("?")
     return parse_qs(query).get("d", [unquote(path)])[0]
 
@@ -234,7 +239,10 @@ def is_other_format(name: str, other: str) -> bool:
 
 
 def _split_name(path: str) -> tuple[str, str]:
-    """Return the name of a file without its extension, and the extension. Only those of media files count."""
+    """Return the name of a file without its extension, and the extension.
+
+    Only media extensions count.
+    """
     name = normalize("NFC", split_source(path)[1].removesuffix("/"))
     stem, dot, ending = name.rpartition(".")
     extension = f"{dot}{ending}".lower()
