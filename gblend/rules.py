@@ -151,9 +151,9 @@ def cap(weights: Weights, limit: float, alive: Alive) -> Weights:
 
 
 def floor_fused(weights: Weights, least: float, alive: Alive) -> Weights:
-    """Raise the weight of the fused head, if it is alive, to at least ``least``. The others keep their proportions.
+    """Raise the weight of the fused head to at least ``least``, if its loss is finite.
 
-    This rule comes last. It only lowers the other weights, so the cap still holds.
+    This rule comes last. It only lowers the other weights, which keep their proportions, so the cap still holds.
 
     >>> floor_fused(np.array([0.75, 0.25, 0.0]), 0.2, np.array([True, True, True])).round(3).tolist()
     [0.6, 0.2, 0.2]

@@ -1,4 +1,6 @@
-"""Training one run, its checkpoints and run directory, and reading finished runs back. The way of one clip to a step:
+"""Training one run, its checkpoints and run directory, and reading finished runs back.
+
+The path of a clip to a step:
 
     api/training.py                    hands the runs that plan.py plans to workers (`gblend.workers`)
       data/run_data.py                 opens the splits (data/split.py), in every worker
@@ -14,8 +16,8 @@ Meanwhile, ``saver.py`` writes ``run_state.py`` to ``checkpoints.py``, and ``rec
 and ``dataset_location.py`` recognize a run and its dataset.
 
 ``finished_runs.py`` reads the records of a run back, and ``trained_network.py`` its model. ``evaluation.py`` scores
-that with several views, for ``evaluation_files.py``. ``learning_check.py`` warns of a run that does not learn.
-``seen_clips.py`` records what a run has trained on, and ``leaks.py`` words the notes on it.
+that model with several views, for ``evaluation_files.py``. ``learning_check.py`` warns of a run that does not learn.
+``seen_clips.py`` records a run's training clips, and ``leaks.py`` writes the notes on leaked clips.
 ``last_checkpoint.py`` makes an unfinished run usable. ``average_trainer.py`` trains ``linear+equal``.
-`gblend.estimation` has the way of a loss weight.
+`gblend.estimation` describes how a loss weight is estimated.
 """

@@ -57,7 +57,7 @@ def write_location(directory: str, location: DatasetLocation) -> None:
 def describe_other_dataset(
     directory: str, stored: Mapping[str, Any], now: DatasetLocation, *, fingerprint: str
 ) -> tuple[list[str], str]:
-    """Return, in a list, why a dataset at another path is not that of the stored work, and the end of a hint.
+    """Return, in a list, why a dataset at another path differs from the stored work's dataset, and the end of a hint.
 
     The list is empty if the path or the contents are the same.
     """
@@ -115,7 +115,7 @@ def is_dataset_of(run: str, settings: Mapping[str, Any], data: str) -> bool:
 
 
 def is_copy_of_dataset(run: str, settings: Mapping[str, Any], data: str) -> bool:
-    """Whether a dataset is that of a run, or has the same contents in the modalities that both have."""
+    """Whether a dataset is the dataset of a run, or has the same contents in the modalities that both have."""
     before, info = read_location(run, settings), read_dataset_info(data)
     if before.path == data.rstrip("/"):
         return True
@@ -125,7 +125,7 @@ def is_copy_of_dataset(run: str, settings: Mapping[str, Any], data: str) -> bool
 
 
 def _nearby(run: str, former: str) -> Iterator[str]:
-    """Yield the ends of a former path below the directories above a run.
+    """Yield candidate paths of a moved dataset: the suffixes of its former path below the directories above a run.
 
     >>> list(_nearby("/laptop/run", "/cluster/data"))
     ['/laptop/data', '/laptop/cluster/data', '/data', '/cluster/data']

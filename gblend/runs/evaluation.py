@@ -57,9 +57,9 @@ class SplitData:
     excluded: int
     """Clips left out by the missing-modality policy."""
     unlabelled: int
-    """Those of ``clips`` that no task has a label for."""
+    """Number of ``clips`` without a label for any task."""
     left_out_ids: tuple[str, ...]
-    """The other clips of the split, for any reason."""
+    """Ids of the split's clips that are left out of ``clips``."""
     annotations_file: str
     notes: tuple[str, ...]
 
@@ -75,8 +75,8 @@ def open_evaluation(
     """Load a finished run and open a split for it. Its labels are matched with the run's classes by name.
 
     ``loader`` says how clips are read ahead; None: this process reads them. ``missing="drop"`` leaves out clips that
-    lack a modality. ``zero`` keeps them, and each head is scored on those that it can predict for. ``auto`` selects
-    clips as for the run's own scores, or all if none is complete.
+    lack a modality. ``zero`` keeps them, and each head is scored on the clips that it can predict. ``auto`` selects
+    clips as for the run's own scores, or all clips if none has every modality.
     """
     info = read_dataset_info(data)
     trained = load_trained(run, info=info)
@@ -148,7 +148,7 @@ def open_evaluation(
 def _leak_notes(
     trained: TrainedNetwork, clips: StoredClipDataset, info: DatasetInfo, *, data: str, split: str
 ) -> tuple[str, ...]:
-    """Count the clips that the run or its sources have trained on."""
+    """Return notes that count the clips that the run or its sources have trained on."""
     settings = read_run(trained.directory).config
     refitted_on = split if split in trained.config.blend.refit_splits else ""
     has_same_splits = trained.annotations_file in ("", info.annotations) and is_dataset_of(
@@ -165,7 +165,7 @@ def _leak_notes(
 
 
 def _embedding_notes(trained: TrainedNetwork, info: DatasetInfo, views: Views) -> tuple[str, ...]:
-    """Return where stored embeddings give another score than `gblend predict` would, which computes them again."""
+    """Return notes on where stored embeddings score differently from `gblend predict`, which recomputes them."""
     notes = []
     for name in (name for name in trained.model.modalities if name in trained.inputs.encoders):
         shape, stored = trained.inputs.columns[name].shape, info.columns[name].shape

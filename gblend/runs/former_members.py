@@ -15,7 +15,7 @@ from gblend.training.train_state import State
 
 
 class FormerMembers:
-    """Each is a view of the part of a trainer that has it now."""
+    """Read-only properties that forward each former member to the part of the trainer that holds it now."""
 
     method: Method
     compute: ComputeConfig
@@ -59,5 +59,8 @@ class FormerMembers:
         return self.divergence.after_overflow
 
     def can_resume(self, state: State) -> bool:
-        """Return whether a saved state is of use. That of `linear+equal` in 0.3.0 is not."""
+        """Return whether a saved state can be resumed.
+
+        A state of `linear+equal` from 0.3.0 cannot.
+        """
         return not has_no_epochs(state, self.method)

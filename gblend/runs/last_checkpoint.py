@@ -1,8 +1,9 @@
 """The model in the last checkpoint of a stopped or running run, as a run directory that every job can read.
 
-It is written to ``RUN/epochs/EPOCH``, and nothing else in ``RUN`` changes. Its evaluations and the runs that start from
-it name that directory, so they are never taken for those of the finished run. No clip is measured for it: that would
-take hours on a CPU. So its best head follows from the last measurement of the run, and its stack has equal weights.
+The model is written to ``RUN/epochs/EPOCH``, and nothing else in ``RUN`` changes. Its evaluations and the runs that
+start from it name that directory, so they are never mistaken for those of the finished run. The model is not evaluated
+on any clip, which would take hours on a CPU. So its best head follows from the last measurement of the run, and its
+stack has equal weights.
 """
 
 import atexit
@@ -57,9 +58,9 @@ def is_unfinished(directory: str) -> bool:
 
 
 def last_checkpoint(directory: str, *, lasting: bool = False) -> str:
-    """Return a run directory with the model of an unfinished run; its own if the run has finished meanwhile.
+    """Return a run directory with the model of an unfinished run; ``directory`` if the run has finished meanwhile.
 
-    For a read-only run, it is a temporary directory of this process, unless it must be ``lasting``.
+    For a read-only run, the result is a temporary directory of this process; with ``lasting``, `InputError` is raised.
     """
     settings = read_object(f"{directory}/{CONFIG_FILE}")
     spec, state = RunSpec(method=settings["method"], seed=settings["seed"]), None
@@ -101,7 +102,7 @@ def last_checkpoint(directory: str, *, lasting: bool = False) -> str:
 
 
 def _restore(directory: str, settings: Settings, spec: RunSpec, state: State) -> tuple[str, Trainer]:
-    """Return the path of the dataset, and the trainer in a checkpoint."""
+    """Return the path of the dataset, and a trainer restored from a checkpoint."""
     try:
         path = find_dataset(directory, settings)
     except InputError:

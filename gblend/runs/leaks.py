@@ -25,9 +25,9 @@ CLIP_SETTINGS = (*names_with(TrainConfig, Role.HOLDOUT | Role.CHOICE_OF_CLIPS), 
 
 
 def seen_by(run: str, *, data: str = "") -> list[SeenClips]:
-    """Return what a finished run has trained on, and then its sources, the nearest first.
+    """Return the seen clips of a finished run, followed by those of its source runs, the nearest first.
 
-    A run of an earlier release needs its dataset for that. It may have moved to ``data``.
+    A run of an earlier release needs its dataset for that. The dataset may have moved to ``data``.
     """
     if exists(path := f"{run}/{SEEN_FILE}"):
         return [replace(each, run=each.run or run) for each in read_seen(path)]
@@ -71,7 +71,10 @@ def source_leaks(sources: Sequence[SeenClips], sets: Mapping[str, StoredClipData
 
 
 def own_leaks(seen: SeenClips, clips: StoredClipDataset, *, refitted_on: str = "") -> list[str]:
-    """Return a sentence if a run itself has seen some clips. ``refitted_on`` is their split if the run added it."""
+    """Return a note if a run itself has seen any of ``clips``.
+
+    ``refitted_on`` names their split if a refit used it.
+    """
     if not seen.is_known:
         return [
             "The dataset or the annotations that the run was trained on are gone, so some of these clips may have been "

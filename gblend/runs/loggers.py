@@ -34,7 +34,8 @@ logger = logging.getLogger(__name__)
 
 RECORD_CURVE = "record"
 STEP_CURVE = "step"
-"""Extra curves with the numbers of the records and of the steps. They show how far a service is."""
+"""Extra curves with the numbers of the records and of the steps.
+They show how much a service has received."""
 
 
 @runtime_checkable
@@ -44,14 +45,18 @@ class LogService(Protocol):
     records: int
     """Number of records that the service has, which are the first ones of the run. The caller counts the writes."""
     step: int
-    """Last step that it has. The caller sets it."""
+    """Last step that the service has.
+    The caller sets it."""
 
     def write_step(self, step: int, values: Mapping[str, float]) -> None:
         """Store the values of a `StepRecord`, by name of their curve."""
         ...
 
     def write(self, number: int, epoch: int, values: Mapping[str, float]) -> None:
-        """Store the values of record ``number``, from 0, by name of their curve. ``epoch`` is their position there."""
+        """Store the values of record ``number``, from 0, by name of their curve.
+
+        ``epoch`` is their x value.
+        """
         ...
 
     def close(self) -> None:
@@ -209,7 +214,7 @@ def curve_points(record: Record | StepRecord) -> dict[str, float]:
 
 
 def _final_scores(result: RunResult) -> dict[str, HeadScore]:
-    """Return the scores as ``SPLIT/HEAD``, and as ``SPLIT`` the main one, whose name is the same for all methods."""
+    """Return the scores by ``SPLIT/HEAD``, and the primary score by ``SPLIT``, a name that all methods share."""
     scores = {f"{split}/{head}": score for split, heads in result.scores.items() for head, score in heads.items()}
     return scores | {split: score for split in result.scores if (score := result.primary_score(split)) is not None}
 
@@ -225,7 +230,8 @@ class RunLog:
     """Functions that open a service, by its name."""
     records: list[Record] = field(default_factory=list)
     steps: Sequence[StepRecord] = ()
-    """Their owner appends to them, and then calls `write`."""
+    """The step records.
+    Their owner appends to the sequence, and then calls `write`."""
     objectives: Mapping[int, float] | None = None
     """The curve ``objective`` of a trial, by epoch. It is measured after the epoch's record, which waits for it."""
     _services: dict[str, LogService] = field(default_factory=dict)
@@ -239,7 +245,7 @@ class RunLog:
                 self._send(name)
 
     def close(self) -> None:
-        """Send what is left and close the services."""
+        """Send the remaining records and close the services."""
         for name in self.open_service:
             if not self._send(name):
                 continue
@@ -285,7 +291,7 @@ class RunLog:
 
 
 def open_group(names: Sequence[str], directory: str) -> None:
-    """Give a comparison or a search its group at the services. The driver does, because workers would each make one."""
+    """Create the group of a comparison or a search at the services; on the driver, or each worker would create one."""
     ids, title = ServiceRunIds(f"{directory}/{LOGS_FILE}"), directory.rstrip("/").rpartition("/")[2]
     if "wandb" in names and ids.get("wandb") is None and not os.environ.get("WANDB_RUN_GROUP"):
         ids.set("wandb", f"{title}-{secrets.token_hex(3)}")  # Other directories may have the same name.
@@ -304,7 +310,7 @@ def open_log(names: Sequence[str], directory: str, *, run: str, settings: Mappin
     """Return the log of a new or resumed run; on worker 0 only.
 
     The run continues at the services as long as its directory exists. They show the name ``run`` and the settings of
-    ``config.json``. What a service does not accept is noted in the log of gblend. ``group`` is the directory of
+    ``config.json``. A service's failures are noted in the log of gblend. ``group`` is the directory of
     `open_group`.
     """
     ids = ServiceRunIds(f"{directory}/{LOGS_FILE}")

@@ -30,16 +30,20 @@ CONTEXT_BYTES = 2 * 2**30
 FRAGMENTATION = 1.1
 
 TRAINED_COPIES = 3.5
-"""Of a trained parameter, besides the optimizer's moments: itself, its gradient, the bucket of
-DistributedDataParallel, and autocast's copy."""
+"""Copies of a trained parameter, besides the optimizer's moments.
+These are the parameter, its gradient, the bucket of DistributedDataParallel, and autocast's copy."""
 
 MODELS = 3
-"""The probes of `online` together have every encoder twice more. They always count, so that methods can be added."""
+"""Copies of the model: the probes of `online` add two.
+They always count, so that methods can be added later."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class MemoryCount:
-    """Bytes of one model in fp32. All but the first are for each clip."""
+    """Memory of one model in fp32.
+
+    All byte counts but ``model_bytes`` are per clip.
+    """
 
     model_bytes: float
     """Parameters with their gradients and the optimizer."""
@@ -47,12 +51,13 @@ class MemoryCount:
     training_bytes: float
     measuring_bytes: float
     bf16_factor: float
-    """What mixed precision leaves of ``training_bytes``."""
+    """The fraction of ``training_bytes`` that remains with mixed precision."""
     input_copies: int = 1
-    """Of a training batch. Mixup also holds the partners and the mixture."""
+    """Copies of a training batch in memory.
+    Mixup also holds the partner clips and the mixed batch."""
 
     def peak_bytes(self, *, clips: int, micro_batches: int, precision: str, gpu_bytes: int) -> float:
-        """Return the most memory that a worker with these clips in a step needs on a GPU of this size."""
+        """Return the peak memory of a worker with this number of clips in a step, on a GPU of this size."""
         factor = self.bf16_factor if precision == "bf16" else 1.0
         training = (
             self.input_copies * clips * self.input_bytes + -(-clips // micro_batches) * factor * self.training_bytes
@@ -75,7 +80,10 @@ def empty_inputs(data: RunData, config: TrainConfig) -> dict[str, Tensor]:
 def count_memory(
     model: BlendModel, inputs: Mapping[str, Tensor], config: TrainConfig, *, copies: int = 1
 ) -> MemoryCount:
-    """Count for a model that must not be trained afterwards. A method may have several ``copies`` of its encoders."""
+    """Count the memory of a model, which must not be trained afterwards.
+
+    A method may have ``copies`` of its encoders.
+    """
     try:
         training, measuring = _peaks(
             copy.deepcopy(model).to("meta"), {name: x.to("meta") for name, x in inputs.items()}
@@ -131,7 +139,7 @@ def _fused_attention() -> Iterator[None]:
 
 
 class _PeakBytes(TorchDispatchMode):
-    """Tracks the most bytes that the results of operations hold at once, without views of existing tensors."""
+    """Tracks the peak bytes held by the results of operations, without views of existing tensors."""
 
     def __init__(self, existing: list[Tensor]) -> None:
         super().__init__()

@@ -48,13 +48,13 @@ class PlannedRun:
     directory: str
     """Run directory. On several nodes, it must be on shared storage."""
     needed: dict[str, str] = field(default_factory=dict)
-    """Directories of the runs that it builds on, by branch (`gblend.methods.needed_runs`)."""
+    """Directories of the runs that this run builds on, by branch (`gblend.methods.needed_runs`)."""
     is_finished: bool = False
-    """Before the plan was made."""
+    """Whether the run had finished before the plan was made."""
     is_tried_again: bool = False
-    """Whether it has diverged, and continues from before that."""
+    """Whether the run has diverged, and resumes from its last finite checkpoint."""
     trained_by: int | None = None
-    """Number of workers that have trained it so far; None if it has not begun, or trains nothing."""
+    """Number of workers that have trained the run so far; None if it has not begun, or trains nothing."""
     branch_epochs: float = 0.0
     """Its cost from the start (`gblend.runs.progress.branch_epochs`)."""
     network_epochs: float = 0.0
@@ -81,13 +81,13 @@ class Plan:
     splits: tuple[str, ...] = ()
     """Splits that the runs can be scored on."""
     notes: tuple[str, ...] = ()
-    """What users should know about the clips (`gblend.data.run_data.RunData.notes`)."""
+    """Notes for the user about the clips (`gblend.data.run_data.RunData.notes`)."""
     leaks: tuple[str, ...] = ()
-    """Those of the notes that count clips that a source run has trained on."""
+    """The subset of ``notes`` that counts clips that a source run has trained on."""
     start: str = ""
-    """A line on what its runs take from ``config.init``."""
+    """A log line on the parts that the runs load from ``config.init``."""
     label: str = ""
-    """Tells its runs from those of other plans with the same methods and seeds, in messages and log services."""
+    """Tells the plan's runs from runs of other plans with the same methods and seeds, in messages and log services."""
     group: str = ""
     """Directory of the comparison or the search that its runs belong to, if any."""
 
@@ -121,8 +121,9 @@ def make_plan(
 ) -> Plan:
     """Check data, settings and run directories, and put the runs in order.
 
-    ``later_methods`` are methods of other runs that will build on these. Settings that only they read are accepted, and
-    so are those of ``recipe``. All run directories with other settings are named in one `OtherRunsError`.
+    ``later_methods`` are methods of other runs that will build on the planned runs. Settings that only those methods
+    read are accepted, and so are the settings of ``recipe``. All run directories with other settings are named in one
+    `OtherRunsError`.
     """
     if not methods or not seeds:
         raise InputError(f"at least one method and one seed are needed, got {list(methods)} and {list(seeds)}")
@@ -193,7 +194,7 @@ def make_plan(
 def _plan_run(
     spec: RunSpec, data: str, config: TrainConfig, loaded: RunData, directory_of: Callable[[RunSpec], str]
 ) -> PlannedRun:
-    """Look how far a run is, and what it will cost."""
+    """Return the plan of one run, with its progress so far and its cost."""
     directory, config = directory_of(spec), with_own_settings(spec.method, config)
     settings, checkpoints = run_settings(spec, config, loaded, data), f"{directory}/{STATE_DIRECTORY}"
     result = finished_run(directory, settings, loaded.checksums)
@@ -227,7 +228,10 @@ def _plan_run(
 
 
 def _after_divergence(run: PlannedRun, tried_again: Sequence[str]) -> PlannedRun:
-    """Let an ensemble of diverged runs be joined again. A trained run that builds on them is too costly to discard."""
+    """Mark an ensemble of retried runs as unfinished.
+
+    A trained run that builds on them is too costly to discard.
+    """
     diverged = [directory for directory in run.needed.values() if directory in tried_again]
     if not (run.is_finished and diverged):
         return run
@@ -306,8 +310,8 @@ for the run and for a probe."""
 def estimate_memory_bytes(network: nn.Module, data: RunData, config: TrainConfig, *, workers: int) -> int:
     """Return the memory that each worker of a run needs on a CPU.
 
-    Between the forward and the backward pass, most of it holds the results of all layers. Their size is measured with
-    two empty clips. The model must not be used afterwards, because its BatchNorm has seen them.
+    Between the forward and the backward pass, most of the memory holds the activations of all layers. Their size is
+    measured with two empty clips. The model must not be used afterwards, because its BatchNorm has seen them.
 
     ``workers`` processes share every batch.
     """

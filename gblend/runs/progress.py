@@ -2,8 +2,8 @@
 
 The cost is counted in branch epochs: one branch or model, trained for one epoch. If probes train on a part of the
 clips, their epochs count as that part. Time is counted in steps of the whole model, because steps of probes and of
-the refitted head take other times. Probes that train on other workers cost the run no steps. The time that it waits for
-them raises the measured time per step.
+the refitted head take other times. Probes that train on other workers cost the run no steps. The time that the run
+waits for them raises the measured time per step.
 """
 
 import logging
@@ -43,7 +43,7 @@ BRANCH_EPOCH = "each is one model, or one branch of it in a probe, trained for o
 
 
 def with_label(label: str, name: str) -> str:
-    """Put before the name of a run what tells it from others of the same method and seed, if there are any.
+    """Prefix a run's name with its label, if any, which tells it from other runs of the same method and seed.
 
     >>> with_label("found", "online seed 1"), with_label("", "online seed 1")
     ('found: online seed 1', 'online seed 1')
@@ -90,7 +90,7 @@ def network_epochs(method: str, config: TrainConfig, *, modalities: int, probe_s
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Refit:
-    """What a run trains after its epochs."""
+    """The extra training of a run after its epochs, by default of a new fused head."""
 
     epochs: int
     clips: int
@@ -101,7 +101,7 @@ class Refit:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class RunStatus:
-    """What a run trains until it is scored, and how far it is at one moment."""
+    """The planned training of a run, and its progress at one moment."""
 
     config: TrainConfig
     method: Method
@@ -205,7 +205,7 @@ class ProgressReporter:
         logging.getLogger(EPOCHS).info(f"{self.title}: epoch {record.epoch} of {epochs}, {'; '.join(parts)}")
 
     def show(self, record: StepRecord) -> None:
-        """Let the next reports have the speed of these steps, and the loss of their last head, mostly the fused one."""
+        """Add the speed of these steps to the next reports, and the loss of their last head, usually the fused head."""
         losses = [f", {head} loss {loss:.3g}" for head, loss in record.loss.items()]
         self.recent = f"{''.join(losses[-1:])}, {record.clips_per_s:,.{int(record.clips_per_s < 100)}f} clips/s"
 
@@ -243,7 +243,7 @@ class ProgressReporter:
         logger.info(f"{self.title}: loss weights of {_epochs_text(epoch_range)}: {by_head}")
 
     def _time_text(self, steps: float) -> str | None:
-        """Return how long this work will take, with the measurements and saves in it. None: it is not known yet."""
+        """Return the expected duration of ``steps``, including measurements and checkpoints; None if not known yet."""
         per_s = self.rate.at(self.steps) if self.rate.seen else None
         return None if per_s is None else f"about {duration_text(steps / per_s)}"
 

@@ -1,4 +1,4 @@
-"""What worker 0 writes while a run trains: its history and estimates, the trackers, and lines on its progress."""
+"""The logs that worker 0 writes while a run trains: its history and estimates, the trackers, and progress lines."""
 
 import sys
 from collections.abc import Iterator
@@ -25,7 +25,8 @@ class RunRecorder:
     progress: ProgressReporter
     _history: list[dict[str, Any]] = field(default_factory=list)
     _estimates: list[dict[str, Any]] = field(default_factory=list)
-    """Both as JSON. Converting all records again after each would dominate short epochs."""
+    """History and estimates as JSON.
+    Converting all records again after each new record would dominate short epochs."""
 
     @contextmanager
     def recording(self, run: RunState) -> Iterator[None]:
@@ -39,7 +40,7 @@ class RunRecorder:
                 self.steps.close(run.monitor.seconds)
 
     def write(self, *records: Record) -> None:
-        """Add records of epochs and estimates, and send the trackers what they lack."""
+        """Add records of epochs and estimates, and send the trackers the records that they lack."""
         if lines := [to_json(record) for record in records if isinstance(record, EpochRecord)]:
             self._history.extend({k: v for k, v in line.items() if v or k not in ("val", "values")} for line in lines)
             write_lines(f"{self.directory}/{HISTORY_FILE}", self._history)

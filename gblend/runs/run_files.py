@@ -1,4 +1,4 @@
-"""The settings that tell one run from another, and whether a directory holds this run (`gblend.schemas.run`)."""
+"""The settings that identify a run, and checks of whether a directory holds a given run (`gblend.schemas.run`)."""
 
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -32,7 +32,8 @@ ANNOTATIONS = "annotations"
 ``data_fingerprint`` does, and earlier versions did not store it."""
 
 ANNOTATIONS_FILE = "annotations_file"
-"""Name of the table with them in the dataset directory. A stopped run can go on with it after a correction."""
+"""Name of the annotation table in the dataset directory.
+A stopped run can resume with it after a correction."""
 
 NO_IDENTITY = (*names_with(TrainConfig, Role.NO_IDENTITY), "blend.probe_pass", VERSION_KEY, ANNOTATIONS)
 """Entries of ``config.json`` that do not identify a run. ``probe_pass`` is the former name of ``probes``."""
@@ -77,7 +78,7 @@ def identifying_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def settings_to_keep(directory: str, settings: dict[str, Any]) -> dict[str, Any]:
-    """Return what ``config.json`` should hold, once `finished_run` has accepted the directory.
+    """Return the settings to write to ``config.json``, once `finished_run` has accepted the directory.
 
     A run that an earlier version started keeps its settings as they are, because its checkpoints refer to them.
     """
@@ -94,9 +95,9 @@ class OtherRun:
     is_finished: bool
     changes: tuple[str, ...]
     hint: str
-    """What else can be done than to delete it; may be empty."""
+    """An alternative to deleting the directory; may be empty."""
     settings: tuple[str, ...] = ()
-    """Names of those that differ."""
+    """Names of the settings that differ."""
 
 
 class OtherRunsError(InputError):
@@ -142,10 +143,10 @@ def join_refusals(calls: Iterable[Callable[[], Value]]) -> list[Value]:
 def finished_run(
     directory: str, settings: dict[str, Any], checksums: Mapping[str, str] | None = None
 ) -> RunResult | None:
-    """Return the result of a finished run, compared as ``settings`` say; None if no run has finished there.
+    """Return a finished run's result, with the predictor and metric that ``settings`` choose; None if unfinished.
 
-    A run with other settings, finished or not, is an `OtherRunsError`. Its dataset may have moved: ``checksums`` are
-    those of the one in ``settings``.
+    A run with other settings, finished or not, is an `OtherRunsError`. Its dataset may have moved: ``checksums`` belong
+    to the dataset that ``settings`` name.
     """
     finished = exists(f"{directory}/{RESULT_FILE}")
     if not finished and not exists(f"{directory}/{CONFIG_FILE}"):
@@ -170,7 +171,8 @@ def describe_data_change(
 ) -> tuple[list[str], str]:
     """Return the changes of the data of a run or a search since it began, and the end of a hint.
 
-    The list is empty if nothing but their path has changed. ``stored`` are the settings that it began with.
+    The list is empty if nothing but the dataset's path has changed. ``stored`` are the settings that the run or search
+    began with.
     """
     now = DatasetLocation(path=str(settings.get("data", "")), checksums=checksums)
     other, where = describe_other_dataset(directory, stored, now, fingerprint=settings.get("data_fingerprint", ""))
@@ -198,7 +200,7 @@ nanoseconds follows."""
 
 
 def delete_ray_directories(storage: str) -> None:
-    """Delete these directories below a path, including those that killed jobs left."""
+    """Delete the state directories of Ray Train and Ray Tune below a path, including those that killed jobs left."""
     for name in list_directory(storage):
         if re.fullmatch(rf"{RAY_PREFIX}\d{{19}}", name):
             delete(f"{storage}/{name}")

@@ -1,4 +1,7 @@
-"""All that a run has done so far, and its form in a checkpoint. `gblend.runs.trainer.Trainer` advances it."""
+"""The state of a run, and its form in a checkpoint.
+
+`gblend.runs.trainer.Trainer` advances the state.
+"""
 
 import copy
 import json
@@ -75,13 +78,13 @@ class RunState:
     workers: list[int] = field(default_factory=lambda: [distributed.world_size()])
     """Sizes of the worker groups that trained the run, in order."""
     environments: list[dict[str, str]] = field(default_factory=list)
-    """Versions and devices that trained it, in order."""
+    """Versions and devices that trained the run, in order."""
     kept_epoch: int | None = None
     """Best epoch so far, if the run keeps the best one (``patience`` or ``early-stop``)."""
     kept_parameters: dict[str, Tensor] = field(default_factory=dict)
     """Parameters and buffers after ``kept_epoch``."""
     has_kept_parameters: bool = False
-    """Whether training is over and the model is that of ``kept_epoch`` again."""
+    """Whether training is over and the parameters of ``kept_epoch`` are restored."""
 
     @property
     def model(self) -> BlendModel:
@@ -100,7 +103,7 @@ class RunState:
 
     @property
     def planned_refit(self) -> Refit | None:
-        """What the stage ``refit`` trains, if the run has it."""
+        """The plan of the stage ``refit``; None if the run has no such stage."""
         refit = Refit(epochs=self.config.blend.refit_epochs, clips=len(self.data.train))
         return None if self.fresh_head is None else refit
 
@@ -120,7 +123,7 @@ class RunState:
 
     @property
     def snapshots(self) -> list[LossSnapshot]:
-        """Losses of the same moments."""
+        """Loss snapshots from before training and after every epoch, as in `history`."""
         return self.measured.snapshots
 
     @property
@@ -224,7 +227,7 @@ class RunState:
             self.refit_state.load_state_dict(refit_state)
 
     def learning_warning(self, epoch: int) -> str:
-        """Describe that the model was no better than guessing after an epoch; empty if it was."""
+        """Return a warning if the model was no better than guessing after an epoch; otherwise an empty string."""
         warning = self.measured.learning_warning(epoch)
         return warning and f"{self.spec.method} seed {self.spec.seed}: {warning}"
 

@@ -1,4 +1,4 @@
-"""Whether stored work is the work that is asked for now: a run, a row of a final comparison, or a search."""
+"""Whether a stored run, row of a final comparison or search matches the requested one."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -19,7 +19,7 @@ CODE = "code"
 CODE_KEYS = (CODE, *FORMER_CODE)
 
 OF_DATA = ("data", "data_fingerprint", "annotations_file", HOLDOUT_LIMIT)
-"""What `gblend.runs.run_files.describe_data_change` compares, because a dataset is known by its contents."""
+"""Keys that `gblend.runs.run_files.describe_data_change` compares, because a dataset is identified by its contents."""
 
 
 def code_checksums(config: TrainConfig, method: str) -> dict[str, str]:
@@ -46,7 +46,7 @@ def stored_code(settings: Settings) -> dict[str, str]:
 
 
 def code_changes(stored: Mapping[str, str], now: Mapping[str, str]) -> list[str]:
-    """Describe the edits of the code that has a checksum on both sides.
+    """Describe the edits of the custom code that has both a stored and a current checksum.
 
     Up to 0.2.0, a checksum lacked its second half, that of the imports.
 
@@ -58,7 +58,7 @@ def code_changes(stored: Mapping[str, str], now: Mapping[str, str]) -> list[str]
 
 
 def work_changes(stored: Settings, now: Settings, *, weights_may_move: bool = True) -> tuple[list[str], list[str]]:
-    """Describe what differs in settings, starting weights and custom code. Also return the names of the settings.
+    """Return descriptions of the changes in settings, starting weights and custom code, and the changed setting names.
 
     Both arguments may be nested or flat. A setting that the stored work lacks had its default then.
     """

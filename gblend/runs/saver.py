@@ -13,7 +13,10 @@ STEPS_BETWEEN_VOTES = 4
 
 @dataclass(kw_only=True)
 class RunSaver:
-    """On several workers, all of them call its methods together."""
+    """Saves the checkpoints of a run.
+
+    On several workers, all of them call its methods together.
+    """
 
     checkpoints: CheckpointManager | None = None
     """None if the run is not saved."""

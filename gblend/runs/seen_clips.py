@@ -1,10 +1,10 @@
-"""Which clips a model has seen: ``seen_clips.parquet`` has digests of what a run and its sources have trained on.
+"""Which clips a model has seen: ``seen_clips.parquet`` has digests of the training clips of a run and its sources.
 
-Media files are known by their contents, and by their paths where those cannot be compared. Tensors of the user are
+Media files are known by their contents, and by their paths where contents cannot be compared. Tensors of the user are
 known by their values, because their ids may be row numbers.
 
 All digests of a run are one sorted column of 56-bit numbers, of which Parquet stores the differences. That takes about
-5 bytes for each, and two or three for a clip. Among two million clips on both sides, none matches by chance.
+5 bytes per digest, and a clip has two or three digests. Among two million clips on both sides, none matches by chance.
 """
 
 import json
@@ -38,21 +38,24 @@ class SeenClips:
     """The clips of the training split of one run, and of the splits that it was refitted on."""
 
     run: str = ""
-    """Its directory. The file leaves out that of its own run, which may move."""
+    """The run directory.
+    The file omits the directory of its own run, which may move."""
     is_known: bool = True
     """False for a run of an earlier release whose dataset is gone."""
     stores: Sequence[str] = ()
-    """The kinds of digests that its files had (`_store_of`)."""
+    """The kinds of digests that the training files had (`_store_of`)."""
     tensors: Sequence[str] = ()
     """Modalities that are known by their values."""
     digests: Int64[np.ndarray, " digests"] = field(default_factory=lambda: np.empty(0, np.int64))
-    """Sorted. One that several clips or files share comes several times."""
+    """Sorted.
+    A digest that several clips or files share is repeated."""
 
     def match_files(self, files: Mapping[str, str]) -> tuple[set[str], set[str]]:
-        """Return the files with the contents of a training file, and those for which that cannot be decided.
+        """Return the files with the contents of a training file, and the files for which a match cannot be decided.
 
-        These have the path of a training file that cannot be compared with them, or a digest that several training
-        files share. It may cover only samples of a file, which are all equal in WAV files that are padded with silence.
+        Undecided files have the path of a training file that cannot be compared with them, or a digest that several
+        training files share. A digest may cover only samples of a file, which are all equal in WAV files that are
+        padded with silence.
 
         >>> seen_files({"a": "1", "other": "4", "old": ""}).match_files({"copy": "1", "other": "2", "old": "3"})
         ({'copy'}, {'old'})
@@ -73,7 +76,7 @@ class SeenClips:
         return {*uris[same]}, {*uris[unsure & ~same]}
 
     def match_clips(self, clips: StoredClipDataset) -> Mask:
-        """Return which clips of a dataset are among these."""
+        """Return a mask of the clips of a dataset that the run has seen."""
         known = np.zeros(len(clips.index), bool)
         if self.stores:
             digests = read_digests(Store(clips.reader.files.data))
@@ -89,7 +92,7 @@ class SeenClips:
         return known
 
     def was_held_out(self, clips: StoredClipDataset) -> Mask:
-        """Return which of the matching clips only measured losses, and trained no parameter."""
+        """Return a mask of the seen clips that were held out: they measured losses, and trained no parameter."""
         if not self.tensors:
             return self._count("held out", clips.index.clip_ids) > 0
         values = _tensor_digests(clips, [name for name in self.tensors if name in clips.columns])
@@ -103,7 +106,7 @@ class SeenClips:
 
 
 def seen_files(files: Mapping[str, str], *, run: str = "") -> SeenClips:
-    """Describe training files, given their digests (`gblend.pipelines.shards.media_digests`) or empty texts by path."""
+    """Describe training files, given each path's digest (`gblend.pipelines.shards.media_digests`) or empty string."""
     stores = sorted({*map(_store_of, files.values())})
     parts = [
         _digests("file", filter(None, files.values())),
@@ -138,7 +141,10 @@ def seen_in_training(data: RunData, refit_splits: Sequence[str]) -> SeenClips:
 
 
 def _store_of(digest: str) -> str:
-    """Return what a digest can be compared with: local files, files with the same kind of stamp, or nothing."""
+    """Return the kind of a digest: ``local``, the name of a store's stamp, or empty.
+
+    Only equal kinds are compared.
+    """
     return digest and [*digest.split(" "), "local"][1]
 
 
@@ -164,7 +170,7 @@ def _tensor_digests(clips: StoredClipDataset, modalities: Sequence[str]) -> Int6
 
 
 def write_seen(path: str, runs: Sequence[SeenClips]) -> None:
-    """Write the clips of a run, and after them those of its sources."""
+    """Write the seen clips of a run, followed by the seen clips of its source runs."""
     about = [
         {name: getattr(each, name) for name in ("run", "is_known", "stores", "tensors")} | {"rows": len(each.digests)}
         for each in runs
@@ -176,7 +182,7 @@ def write_seen(path: str, runs: Sequence[SeenClips]) -> None:
 
 
 def read_seen(path: str) -> list[SeenClips]:
-    """Read what `write_seen` has written."""
+    """Read the seen clips from a file of `write_seen`."""
     stored = read_bytes(path)
     try:
         table = pq.ParquetFile(pa.BufferReader(stored)).read(use_threads=False)

@@ -1,4 +1,4 @@
-"""A copy of the source run (``init``) in the directory of unfinished work, so that this resumes without the source.
+"""A copy of the source run (``init``) in the directory of unfinished work, which can then resume without the source.
 
 A checkpoint has the parameters, but not what a run is built from: the architecture of pre-trained encoders, which of
 them are loaded, the standardization, and the fused head from which a refit starts.
@@ -29,7 +29,8 @@ from gblend.storage.files import Store, delete, exists
 from gblend.storage.own_files import delete_own
 
 COPIED = (CONFIG_FILE, DATA_FILE, HISTORY_FILE, CHECKPOINT_FILE, REFIT_FILE, RESULT_FILE)
-"""The last one marks a complete copy."""
+"""The files that are copied.
+The last one marks a complete copy."""
 
 
 def find_source_copy(out: str) -> str:

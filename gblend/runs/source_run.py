@@ -1,4 +1,4 @@
-"""The run that another one starts from (``init``): the new model, and what users must know about it."""
+"""Start a model from a source run (``init``), and describe for the user which parts were loaded."""
 
 from dataclasses import dataclass, replace
 
@@ -22,13 +22,13 @@ APPLIES_TO, STANDARDIZED = "model.encoders.applies_to", "standardized_by_source"
 OF_TRAINING = names_with(TrainConfig, Role.AUGMENTATION | Role.FINE_TUNING | Role.WEIGHTS | Role.NOT_INHERITED)
 
 INHERITED = [name for name in names_with(TrainConfig, Role.NETWORK) if name not in OF_TRAINING]
-"""The settings that a source run brings: its architecture and its inputs."""
+"""The settings that are inherited from a source run: its architecture and its inputs."""
 
 FORMERLY_INHERITED = ("input.jitter_px", "input.crop", "input.flip", "input.time_masks", "input.band_masks")
-"""The augmentation that it brought up to 0.6.0."""
+"""The augmentation settings that were inherited from a source run up to 0.6.0."""
 
 HOLDOUT_SETTINGS = names_with(TrainConfig, Role.HOLDOUT)
-"""Those that it also brings on its own dataset, so that the holdout set stays."""
+"""The settings that are also inherited on the source run's own dataset, so that the holdout set stays."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -41,7 +41,10 @@ class Start:
 
 
 def start_model(data: RunData, config: TrainConfig, *, seed: int) -> Start:
-    """Make the joint model, with all parameters of ``config.init`` that fit. The seed decides the others."""
+    """Make the joint model, with all parameters of ``config.init`` that fit.
+
+    The seed initializes the other parameters.
+    """
     source = load_source(config.init) if config.init else None
     shared = [] if source is None else _shared_modalities(source, data, config)
     architectures = {
@@ -68,7 +71,7 @@ def start_model(data: RunData, config: TrainConfig, *, seed: int) -> Start:
 
 
 def _shared_modalities(source: TrainedNetwork, data: RunData, config: TrainConfig) -> list[str]:
-    """Return the modalities of both for which the user has named neither another pre-trained model nor weights."""
+    """Return the modalities of both runs for which the user has named neither another pre-trained model nor weights."""
     new, old = config.model.encoders, source.config.model.encoders
     replaced = [name for name in new.pretrained() if new.paths()[name] != old.paths().get(name)]
     replaced += config.model.with_weight_file(data.modalities)
@@ -76,7 +79,7 @@ def _shared_modalities(source: TrainedNetwork, data: RunData, config: TrainConfi
 
 
 def describe_start(start: Start, config: TrainConfig, inputs: RunDatasetInfo) -> str:
-    """Return one line: what comes from the source run, what is new, what trains, and which features differ."""
+    """Return one log line: the loaded and the new parts of the model, which parts train, and which features differ."""
     assert start.source is not None
     model, loaded, encoders = start.model, start.loaded, config.model.encoders
     known, classes = len(class_rows(inputs.tasks, start.source.inputs.tasks)), sum(model.classes.values())
@@ -122,7 +125,7 @@ def describe_start(start: Start, config: TrainConfig, inputs: RunDatasetInfo) ->
 
 
 def feature_differences(modality: str, source: RunDatasetInfo, inputs: RunDatasetInfo) -> list[str]:
-    """Describe how a modality was computed otherwise for the source run."""
+    """Describe the differences in how a modality was computed for the source run."""
     if modality in STORED_MODALITIES:
         before = replace(source.features, format_version=inputs.features.format_version)
         return setting_differences(before.describe(modality), inputs.features.describe(modality))

@@ -1,4 +1,4 @@
-"""A run knows the weights that it starts from by their contents, because a path may get others."""
+"""Identify a run's initial weights by their contents, because the file at a path may be replaced."""
 
 import logging
 from collections.abc import Mapping
@@ -30,7 +30,7 @@ SOURCE_COPY, ORIGIN_FILE = f"{STATE_DIRECTORY}/source", "origin.json"
 
 
 def source_path(init: str) -> str:
-    """Return the path of a source run, given that or the path of its copy."""
+    """Return the path of a source run, given that path or the path of the run's copy."""
     return read_json(f"{init}/{ORIGIN_FILE}") if init.endswith(f"/{SOURCE_COPY}") else init
 
 
@@ -53,7 +53,10 @@ def describe_weights(config: TrainConfig) -> dict[str, Any]:
 
 
 def _model_files(name: str) -> list[str]:
-    """Return the weights of ``library:MODEL`` in a folder or the hub's cache. Those of torchvision never change."""
+    """Return the weight files of ``library:MODEL`` in a folder or the hub's cache.
+
+    torchvision's weights never change.
+    """
     folder = local_folder(hub_model(name) or name.partition(":")[2], WEIGHTS)
     files = [] if folder is None else sorted(map(str, folder.iterdir()))
     return next(filter(None, ([file for file in files if file.endswith(suffix)] for suffix in MODEL_FILES)), [])
@@ -75,7 +78,7 @@ def _checksum_of_version(path: str, _version: str) -> str:
 
 
 def compare_weights(before: Mapping[str, Any], now: Mapping[str, Any]) -> tuple[list[str], list[str]]:
-    """Return the changes of weights at the same path, and the names that need no further comparison.
+    """Return the changes of weights at the same path, and the names of the settings that need no further comparison.
 
     Both arguments are stored settings by dotted name. The same weights at another path are no change.
     """

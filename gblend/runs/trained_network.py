@@ -46,7 +46,7 @@ class TrainedNetwork:
     data: str
     """Dataset that the run was trained on."""
     annotations_file: str
-    """Name of the table there with the annotations that it was trained on; empty if there was none."""
+    """Name of the dataset's annotation table that the run was trained on; empty if there was none."""
     model: BlendModel
     """The model in eval mode, on the CPU until `to` moves it."""
     refitted: BlendModel | None
@@ -56,7 +56,7 @@ class TrainedNetwork:
 
     @property
     def choices(self) -> dict[str, Choice]:
-        """What was chosen on V, per task key; empty for a model with a single branch."""
+        """The best head and the stack's weights that were chosen on V, per task key; empty for a single branch."""
         if self.result.predictions is None:
             return {}
         return {key: choice_of(self.result.predictions, self.model.branches, key) for key in self.inputs.by_key}
@@ -188,7 +188,10 @@ def _load(module: torch.nn.Module, checkpoint: Mapping[str, torch.Tensor], path:
 
 
 def load_source(run: str) -> TrainedNetwork:
-    """Load a run. One without ``inputs.json`` needs its dataset for the names of its classes."""
+    """Load a source run.
+
+    A run without ``inputs.json`` needs its dataset for the names of its classes.
+    """
     if stored_inputs(run) is not None:
         return load_trained(run)
     return load_trained(run, info=read_dataset_info(find_dataset(run, read_run(run).config)))

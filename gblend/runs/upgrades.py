@@ -21,14 +21,14 @@ from gblend.training.train_state import APPENDED, State, without_prefix
 logger = logging.getLogger(__name__)
 
 UNRECORDED = {"gblend": "0.3.0 or earlier"}
-"""The environment of these releases, which recorded none."""
+"""The environment of runs from releases that recorded none."""
 
 FORMER_CODE = ("method_code", "transform_code")
 """Keys of ``config.json`` up to 0.6.0, which had no checksums of other custom code."""
 
 
 def state_to_resume(checkpoints: CheckpointManager, method: Method, *, title: str) -> State | None:
-    """Return the newest checkpoint, with all that `RunState.state_dict` has today; None if there is none to use."""
+    """Return the newest checkpoint, upgraded to the current keys of `RunState.state_dict`; None if none is usable."""
     if (state := checkpoints.newest()) is None:
         return None
     if has_no_epochs(state, method):
@@ -43,12 +43,12 @@ def state_to_resume(checkpoints: CheckpointManager, method: Method, *, title: st
 
 
 def has_no_epochs(state: State, method: Method) -> bool:
-    """Return whether a checkpoint is one of `linear+equal` in 0.3.0, which saved none of its training."""
+    """Return whether a checkpoint comes from `linear+equal` in 0.3.0, which saved none of its training."""
     return isinstance(method, Average) and "fusion.regression.weight" in state["lesson.0.parameters"]
 
 
 def with_one_metric(records: Sequence[EpochRecord]) -> Sequence[EpochRecord]:
-    """Measure all epochs by accuracy if a former release has measured some by that alone."""
+    """Measure all epochs by accuracy if a former release has measured some epochs by accuracy alone."""
     if len({score.metric for record in records for score in record.heldout.values()}) <= 1:
         return records
     heldout = [{head: measured_by(score, ACCURACY) for head, score in each.heldout.items()} for each in records]
@@ -102,12 +102,15 @@ def has_metric(result: RunResult, metric: str) -> bool:
 
 
 def scored_by(result: RunResult, metric: str) -> str:
-    """Return the metric of a run whose settings ask for this one. Former releases scored by accuracy only."""
+    """Return ``metric`` if a run has scores by it, and otherwise accuracy, the only metric of former releases."""
     return metric if has_metric(result, metric) else ACCURACY
 
 
 def metric_of(results: Sequence[RunResult], split: str) -> str:
-    """Return that of a split. Where no clip has labels for all tasks, former releases stored an accuracy over none."""
+    """Return the metric of a split's scores, ignoring scores over no clips.
+
+    Where no clip has labels for all tasks, former releases stored an accuracy over no clips.
+    """
     return next((s.metric for result in results for s in result.scores.get(split, {}).values() if s.count), ACCURACY)
 
 

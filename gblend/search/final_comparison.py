@@ -39,7 +39,7 @@ PAPER_SUPER_EPOCHS: dict[str, Any] = {"blend.first_epochs": 10, "blend.next_epoc
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Row:
-    """The runs of one row of the final table, and those that they build on."""
+    """The runs of one row of the final table, and the runs that they build on."""
 
     name: str
     method: str
@@ -97,7 +97,7 @@ def winner_and_baselines(
 
 
 def first_equal_rows(rows: Mapping[str, TrialConfig], recipe: TrainConfig) -> dict[str, str]:
-    """Return for each row the first one that trains the same models, which may be itself."""
+    """Return for each row the first row that trains the same models, which may be the row itself."""
 
     def identity(row: TrialConfig) -> tuple[Any, ...]:
         method, config = find_method(row.method), row.config(recipe)
@@ -111,7 +111,7 @@ def first_equal_rows(rows: Mapping[str, TrialConfig], recipe: TrainConfig) -> di
 
 
 def _paper_settings() -> dict[str, Any]:
-    """Return the paper's values of all settings that affect estimates, to replace those of the recipe.
+    """Return the paper's values of all settings that affect estimates, to replace the recipe's values.
 
     `probes` and `start` are not among them. The former says where probes train, which does not change the estimates.
     All rows start from the same models, so that the schedule is not credited with pre-training.

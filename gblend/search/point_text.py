@@ -1,4 +1,4 @@
-"""What a trial has drawn, in few characters, for the log, the verdict and the report."""
+"""Short descriptions of a trial's sampled hyperparameters, for the log, the verdict and the report."""
 
 from typing import Any
 
@@ -6,7 +6,7 @@ from gblend.search.sampling import Point
 
 
 def point_text(point: Point) -> str:
-    """Return the drawn values with their names, except for the method, which stands beside them everywhere.
+    """Return the sampled values with their names, except for the method, which is always shown beside them.
 
     >>> point_text({"method": "online", "blend.first_epochs": 2, "mixup": 0.1234})
     'first_epochs 2, mixup 0.1234'
@@ -15,7 +15,7 @@ def point_text(point: Point) -> str:
 
 
 def with_point(method: str, point: Point) -> str:
-    """Return the method of a trial, and what it has drawn.
+    """Return the method of a trial with its sampled values.
 
     >>> with_point("equal", {"mixup": 0.2}), with_point("equal", {})
     ('equal with mixup 0.2', 'equal')
@@ -24,7 +24,9 @@ def with_point(method: str, point: Point) -> str:
 
 
 def value_text(value: Any) -> str:
-    """Format the value of a setting. A short number, as a person writes into a space, is not rounded.
+    """Format the value of a setting.
+
+    A number with few digits, as typed into a search space, is not rounded.
 
     >>> [value_text(v) for v in (0.0031622776, 0.1234, 12, "noise", 1.0, (0.25, 0.75))]
     ['0.00316', '0.1234', '12', 'noise', '1', '0.25 0.75']

@@ -28,7 +28,10 @@ NOT_CHOSEN = ("starts_from_recipe", "scales_paper_schedule", LEAKS)
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class BegunSearch:
-    """What a search began with. `Search` explains the rules."""
+    """The settings and rules with which a search began.
+
+    `Search` explains the rules.
+    """
 
     settings: dict[str, Any]
     """By dotted name."""
@@ -38,7 +41,7 @@ class BegunSearch:
     starts_from_recipe: bool
     scales_paper_schedule: bool
     may_mix_metrics: bool
-    """Whether it may rank some trials by another metric than others."""
+    """Whether the search may rank some trials by another metric than the other trials."""
     workers: int | None = None
     data: str = ""
     micro_batches: int | None = None
@@ -55,7 +58,10 @@ def read_search(out: str) -> BegunSearch | None:
 
 
 def with_rules(search: Search) -> Search:
-    """Return a search with the rules for its cuts, winner and final comparison. One that has begun keeps its own."""
+    """Return a search with the rules for its cuts, winner and final comparison.
+
+    A resumed search keeps its stored rules.
+    """
     is_built_in, recipe = search.space in RECIPE_SPACES, search.recipe
     if (begun := read_search(search.out)) is None:
         fraction = search.first_cut / recipe.epochs if search.first_cut else default_rung_fraction(recipe)
@@ -73,7 +79,7 @@ def with_rules(search: Search) -> Search:
 def require_same_search(out: str, settings: Mapping[str, Any], checksums: Mapping[str, str] | None = None) -> None:
     """Raise `InputError` if the directory has a search with other settings.
 
-    Its dataset may have moved: ``checksums`` are those of the one in ``settings``.
+    Its dataset may have moved: ``checksums`` belong to the dataset that ``settings`` name.
     """
     if (begun := read_search(out)) is None:
         return

@@ -1,7 +1,7 @@
-"""The driver's part in every trial: gives it to the workers, records its end, logs it and writes ``trials.parquet``.
+"""The driver's callback for trials: it queues each trial, records and logs its end, and writes ``trials.parquet``.
 
 Ray Tune calls it when a trial starts, has a result, and ends. The threads of the workers call it when a task ends.
-Failures do not pass through Tune: for it, a failed trial is one without further results.
+Failures do not pass through Tune: to Tune, a failed trial just has no further results.
 """
 
 import logging
@@ -56,7 +56,7 @@ class TrialCallback(tune.Callback):
     expected: set[int] = field(default_factory=set)
     """Trials that Tune has not started yet, by number."""
     trials: dict[int, Trial] = field(default_factory=dict)
-    """Trials that have ended, and those that had begun before this start of the search, by number."""
+    """Trials that have ended, and trials that had begun before this start of the search, by number."""
     queue: RunQueue = field(default_factory=RunQueue)
     """Trials for the workers, and the runs that they build on."""
     lengths: dict[int, int] = field(default_factory=dict)
@@ -124,7 +124,10 @@ class TrialCallback(tune.Callback):
             self._end_training(number)
 
     def _results(self, trial: Trial, *, is_open: bool = False) -> list[EpochResult]:
-        """Return the results of a trial for Tune. If it ``is_open``, a scheduler may stop it for the last one."""
+        """Return the results of a trial for Tune.
+
+        With ``is_open``, a scheduler may still stop the trial on its last result.
+        """
         cut, undecided = self.search.first_cut_of(trial.trial_config), trial.last if is_open else None
         rung = self.search.rung_epochs_of(trial.trial_config)
         return [

@@ -1,7 +1,8 @@
 """The method and settings of a trial. The file ``best.json`` stores those of the winner.
 
-``--schedule best.json`` trains a run of the same recipe with them. They replace the recipe's settings, and flags on the
-command line replace them. If the recipe has changed since the search, the run gets the former one, which was tuned.
+``--schedule best.json`` trains a run of the same recipe with the winner's settings. These replace the recipe's
+settings, and flags on the command line replace them. If the recipe has changed since the search, the run gets the
+former recipe, which was tuned.
 """
 
 import json
@@ -29,10 +30,11 @@ FORMAT = 1
 """Version of the format of ``best.json``."""
 
 GPU_CHOICES = "gpu_choices"
-"""Key in ``about`` for what ``--gpus`` chose in the search. That is no part of the schedule, which is for any GPUs."""
+"""Key in ``about`` for the settings that ``--gpus`` chose in the search.
+The schedule omits them, to suit any GPUs."""
 
 CHOICE_OF_CLIPS = names_with(TrainConfig, Role.CHOICE_OF_CLIPS)
-"""Settings that a schedule leaves out, because it is also for other clips than those of its search."""
+"""Settings that a schedule omits, because a schedule also applies to other clips than those of its search."""
 
 
 @dataclass(frozen=True, slots=True, init=False)
@@ -63,7 +65,7 @@ class TrialConfig:
         return with_settings(recipe, self.settings_for(recipe))
 
     def settings_for(self, recipe: TrainConfig) -> dict[str, Any]:
-        """Return the settings that it gives a recipe.
+        """Return the settings that the trial applies to a recipe.
 
         A method without probes gets the default of ``blend.probes``, because it would refuse any other value. A link
         to weights keeps the recipe's signature, which no schedule stores.
@@ -82,7 +84,9 @@ class TrialConfig:
 
     @classmethod
     def from_json(cls, values: Mapping[str, Any]) -> "TrialConfig":
-        """Read what `to_json` returned. Other keys are ignored.
+        """Read the result of `to_json`.
+
+        Other keys are ignored.
 
         >>> weights = TrialConfig(method="fixed", settings={"blend.fixed_weights": (0.5, 0.5)})
         >>> TrialConfig.from_json(weights.to_json()) == weights
@@ -97,7 +101,7 @@ class TrialConfig:
 def write_schedule(path: str, winner: TrialConfig, *, about: Mapping[str, Any], version: int = VERSION) -> None:
     """Write ``best.json``.
 
-    ``about`` tells where the schedule comes from. ``version`` is that of the recipe (`gblend.config.versions`).
+    ``about`` tells where the schedule comes from. ``version`` is the recipe's version (`gblend.config.versions`).
     """
     schedule = winner.without(CHOICE_OF_CLIPS).to_json()
     write_json(path, {"format": FORMAT, VERSION_KEY: version, **schedule, "about": dict(about)})
@@ -109,7 +113,10 @@ def is_search(directory: str) -> bool:
 
 
 def read_schedule(path: str, *, for_gpus: bool = False) -> TrialConfig:
-    """Read ``best.json``, or that of a directory. ``for_gpus`` is whether ``--gpus`` chooses settings."""
+    """Read a schedule file, or a search directory's ``best.json``.
+
+    ``for_gpus``: ``--gpus`` chooses settings.
+    """
     path = _schedule_file(path)
     try:
         values = json.loads(read_bytes(path))
@@ -129,7 +136,10 @@ def read_schedule(path: str, *, for_gpus: bool = False) -> TrialConfig:
 
 
 def schedule_notes(path: str, recipe: TrainConfig) -> list[str]:
-    """Say if a schedule that `read_schedule` has accepted is of another recipe, or of a search that has not ended."""
+    """Return notes if a schedule is for another recipe, or from an unfinished search.
+
+    `read_schedule` must have accepted the schedule.
+    """
     path = _schedule_file(path)
     about, notes = read_optional(path).get("about", {}), []
     searched = {about.get("recipe"), about.get(BASE_RECIPE)} - {None, ""}

@@ -10,7 +10,7 @@ trials/NNNN/         the directory of a trial:
     run/             its run directory (`gblend.runs.run_files`)
     end.json         how it ended, and why it failed; written last
 
-A finished or stopped trial is not changed any more. Others continue from the last saved state of their run.
+A finished or stopped trial is not changed any more. Other trials continue from the last saved state of their run.
 """
 
 import re
@@ -56,7 +56,10 @@ def begin_trial(
     seed: int,
     code: Mapping[str, str] | None = None,
 ) -> None:
-    """Write ``trial.json``. ``code`` has its `gblend.runs.same_work.code_checksums`."""
+    """Write ``trial.json``.
+
+    ``code`` has the trial's `gblend.runs.same_work.code_checksums`.
+    """
     values = {"number": number, "point": point, **trial_config.to_json(), "seed": seed, "code": code or {}}
     write_json(f"{directory}/{TRIAL_FILE}", values)
 
@@ -71,7 +74,7 @@ def code_edits(trial: Trial, recipe: TrainConfig) -> list[str]:
 
 
 def take_over(directory: str, source: str, *, epoch: int, point: Point, trial_config: TrialConfig) -> bool:
-    """Let a trial go on from another one, which is not training and has finished ``epoch`` epochs.
+    """Let a trial continue from the checkpoint of a paused ``source`` trial that has finished ``epoch`` epochs.
 
     ``point`` and ``trial_config`` are new, and describe the whole run, from its start. If this was done before, nothing
     changes, and the result is False.
@@ -129,7 +132,7 @@ def retry_trial(directory: str) -> None:
 
 
 def discard_trial(trial: Trial, *, shared: str) -> None:
-    """Delete a trial that starts anew. If it has custom code, the ``shared`` runs may have its former version."""
+    """Delete a trial that starts anew, and the ``shared`` runs if they may have used the trial's former custom code."""
     code = read_json(f"{trial.directory}/{TRIAL_FILE}").get("code", {})
     if code.keys() - {trial.trial_config.method.partition("(")[0]}:  # They are runs of built-in methods.
         _delete_runs(shared)
@@ -177,7 +180,10 @@ def load_trials(out: str) -> list[Trial]:
 
 
 def collect_trials(out: str) -> list[Trial]:
-    """Return all trials when no worker trains any. Write ``trials.parquet``, and delete what a killed job has left."""
+    """Return all trials when none is training.
+
+    Write ``trials.parquet``, and delete the leftovers of a killed job.
+    """
     trials = load_trials(out)
     for at, trial in enumerate(trials):
         if trial.state == "stopped":

@@ -87,7 +87,7 @@ def _differences(before: Mapping[str, Any], now: Mapping[str, Any]) -> list[str]
 def require_usable_points(
     search: Search, options: SearchOptions, points: Sequence[Sample], tasks: Mapping[str, Task]
 ) -> None:
-    """Raise `InputError` if a trial at one of the points, or a baseline of it, cannot be trained or compared."""
+    """Raise `InputError` if a trial at one of the points, or one of its baselines, cannot be trained or compared."""
     for sample in points:
         try:
             _require_usable(search, options, sample.output, tasks)

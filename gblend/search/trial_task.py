@@ -1,8 +1,8 @@
-"""What the workers of a search do: they train the runs of trials, and runs that several trials build on.
+"""The tasks of a search's workers: they train the runs of trials, and runs that several trials build on.
 
-The directory of a trial says how far it is. So after the loss of a worker, or with the same command later, it continues
-from its last checkpoint. The objective is measured after every epoch: the score of the main predictor on the one split
-that trials have. This does not change the training.
+The directory of a trial records its progress. So after the loss of a worker, or with the same command later, the trial
+continues from its last checkpoint. The objective is measured after every epoch: the score of the main predictor on the
+one split that trials have. This does not change the training.
 """
 
 import itertools
@@ -37,7 +37,7 @@ from gblend.workers.task_inputs import TaskInputs
 from gblend.workers.worker import TrainRun, WorkerProcess
 
 SHARED_DIRECTORY = "shared"
-"""Directory of runs that several trials build on, in that of the search."""
+"""Subdirectory of a search for the runs that several trials build on."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -76,7 +76,7 @@ class TrialTask:
 
     @property
     def inputs(self) -> TaskInputs:
-        """What it reads."""
+        """The data, configuration and method that the task reads."""
         return TaskInputs(data=self.data, config=self.config, method=self.run.method)
 
     def work(self, process: WorkerProcess) -> "bool | NoObjectiveError":
@@ -113,11 +113,14 @@ class PauseError(Exception):
 
 @dataclass(kw_only=True)
 class TrialEvaluator:
-    """Called after every epoch on all processes of a worker. The first one writes the results."""
+    """Called after every epoch on all training processes of a trial.
+
+    Rank 0 writes the results.
+    """
 
     task: TrialTask
     epochs: list[TrialEpoch] = field(default_factory=list)
-    """On the first process, results of all epochs, including those before a restart."""
+    """On rank 0, results of all epochs, including the epochs before a restart."""
     objectives: dict[int, float] = field(default_factory=dict)
     """Their objectives by epoch, for log services."""
 
@@ -213,7 +216,7 @@ def add_trial(
 
 
 def shared_config(config: TrainConfig) -> TrainConfig:
-    """Return the configuration of shared runs: that of the trial without settings that these runs do not read.
+    """Return the configuration of shared runs: the trial's, without the settings that these runs do not read.
 
     `probe_fraction` stays, because T' is part of the clips that probes train on, and shared runs measure on T' too.
     """

@@ -1,8 +1,8 @@
 """Embeds or transcribes the shards of a dataset on a Ray cluster. Stored bytes and resuming do not depend on Ray.
 
-`spread_rows` runs any step for many rows in a pool of actors, each of which holds a model. There is one for each GPU,
-or for each CPU if there are no GPUs. The pool grows with the cluster. If a cluster can add GPU machines, but has none
-yet, the first actor makes it start one.
+`spread_rows` runs any step for many rows in a pool of actors, each of which holds a model. There is one actor for each
+GPU, or for each CPU if there are no GPUs. The pool grows with the cluster. If a cluster can add GPU machines, but has
+none yet, the first actor makes the autoscaler start a GPU machine.
 """
 
 from collections.abc import Callable, Generator, Sequence
@@ -46,12 +46,12 @@ def spread_rows(
     device: Literal["auto", "cpu", "cuda"],
     expectations: Sequence[Expectation] = (),
 ) -> Generator[dict[str, Any], None, None]:
-    """Yield the result for each row, as soon as it is there. Closing the generator ends the workers.
+    """Yield the result for each row, as soon as it is ready.
 
-    ``worker`` is the class of the actors, which is called with a row and returns another one. ``make_arguments`` gets
-    the device of the actors and the actor that counts attempts (`gblend.pipelines.ray_rows.attempt_row`), and returns
-    the arguments of ``worker``. The device auto takes GPUs if the cluster has some, or can add some. Each node must
-    meet the ``expectations``, besides those of every job.
+    Closing the generator ends the workers. ``worker`` is the class of the actors, each of which is called with a row
+    and returns a result row. ``make_arguments`` gets the device of the actors and the actor that counts attempts
+    (`gblend.pipelines.ray_rows.attempt_row`), and returns the arguments of ``worker``. The device auto takes GPUs if
+    the cluster has some, or can add some. Each node must meet the ``expectations``, besides those of every job.
     """
     nodes, limits, grows = cluster_nodes(), read_node_limits(), can_add_nodes()
     places = count_fitting_workers(nodes, {"GPU": 1.0, "CPU": 1.0})
@@ -125,7 +125,7 @@ class EmbedShard:
 
     @cached_property
     def embedder(self) -> Embedder:
-        """The encoder, whose weights must be those of the driver."""
+        """The encoder, whose weights must equal the driver's."""
         config: Any = self.config
         if config.device == "cuda" and isinstance(config, EmbedConfig):
             # The encoder is faster than one core can decode, so each core decodes clips of its own.

@@ -48,7 +48,7 @@ class EvaluationTask:
 
     @property
     def inputs(self) -> TaskInputs:
-        """What it reads."""
+        """The data, run and custom code that the task reads."""
         trained = load_trained(self.run, info=read_dataset_info(self.data))
         code, modalities = tuple(trained.config.custom_code().values()), trained.model.modalities
         return TaskInputs(data=self.data, run=self.run, method=trained.result.method, code=code, modalities=modalities)

@@ -1,6 +1,7 @@
-"""What ``--gpus`` chooses for a model on some nodes: arithmetic that needs neither a cluster nor a GPU.
+"""The settings that ``--gpus`` chooses for a model on some nodes: arithmetic that needs neither cluster nor GPU.
 
-Every worker has an equal part of a batch, and may land on any node. So the weakest GPU and the poorest node decide.
+Every worker has an equal part of a batch, and may land on any node. So the weakest GPU and the node with the fewest
+resources decide.
 """
 
 import logging
@@ -16,10 +17,12 @@ from gblend.workers.placement import Resources
 logger = logging.getLogger(__name__)
 
 LOCAL_NORM_CLIPS = 8
-"""Clips of a forward pass from which BatchNorm stays local. It is the usual number for each GPU in video models."""
+"""Fewest clips per forward pass for which BatchNorm stays local.
+It is the usual number per GPU in video models."""
 
 MAX_LOADERS, LOADER_BYTES = 10, 2**30
-"""An H200 needs three loaders for H.264 (docs/clusters.md), and more for flow or transforms. Each needs this memory."""
+"""Most loader processes per worker, and the memory of each.
+An H200 needs three loaders for H.264 (docs/clusters.md), and more for flow or transforms."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -75,7 +75,10 @@ def _is_local(compute: ComputeConfig) -> bool:
 
 @contextmanager
 def _nodes(compute: ComputeConfig) -> Iterator[dict[str, Resources]]:
-    """Yield the nodes with suitable GPUs by id, while connected. An autoscaler may have to add the first."""
+    """Yield the nodes with suitable GPUs by id, while connected.
+
+    An autoscaler may have to add the first GPU node.
+    """
     if _is_local(compute):
         require_accelerator([], compute)
         yield _require_gpus({"": this_machine()}, compute, "PyTorch finds {:g} on this machine")
@@ -103,7 +106,7 @@ def _nodes(compute: ComputeConfig) -> Iterator[dict[str, Resources]]:
 
 
 def _get(tasks: list[Any], *, waits: str) -> list[Any]:
-    """Return the results of tasks, and log a line now and then until they are there."""
+    """Return the results of Ray tasks, and log the line ``waits`` periodically until they finish."""
     import ray
 
     while ray.wait(tasks, num_returns=len(tasks), timeout=LINE_EVERY_S)[1]:

@@ -16,7 +16,7 @@ MIN_LOGGED_BYTES = 2**27
 """The memory for clips is logged if it is at least this large."""
 
 ACCELERATOR, ACCELERATOR_AMOUNT = "accelerator_type:", 0.001
-"""Start of the name of the resource that Ray gives a node for its type of GPU, and what a worker takes of it."""
+"""Prefix of the resource that Ray gives a node for its type of GPU, and the amount that a worker requests."""
 
 Resources = Mapping[str, float]
 """Amounts by Ray's names, such as ``CPU`` and ``GPU``."""
@@ -67,7 +67,9 @@ def count_fitting_workers(nodes: Iterable[Resources], worker: Resources) -> int:
 
 
 def workers_per_gpu(compute: ComputeConfig) -> int:
-    """Return how many workers share a GPU. None of them uses parts of two.
+    """Return how many workers share a GPU.
+
+    No worker uses parts of two GPUs.
 
     >>> [workers_per_gpu(ComputeConfig(gpus_per_worker=share)) for share in (1.0, 0.5, 0.4)]
     [1, 2, 2]
@@ -76,7 +78,10 @@ def workers_per_gpu(compute: ComputeConfig) -> int:
 
 
 def _count_parts(available: float, amount: float, *, whole: bool = False) -> int:
-    """Return how often an amount is available; with ``whole``, without parts that belong to two units."""
+    """Return how many times ``amount`` fits into ``available``.
+
+    With ``whole``, no part spans two units, such as GPUs.
+    """
     if whole and amount < 1:
         units, rest = divmod(available, 1.0)
         return int(units) * _count_parts(1.0, amount) + _count_parts(rest, amount)
@@ -117,7 +122,7 @@ def runs_at_once(nodes: Iterable[Resources], compute: ComputeConfig, plans: Sequ
 
 
 def without_clips(nodes: Iterable[Resources], compute: ComputeConfig, plans: Sequence[Plan]) -> list[Resources]:
-    """Return the nodes with the memory that is left when those with room for all clips of these runs hold them."""
+    """Return the nodes with their memory reduced by the cached clips of these runs, on nodes where all clips fit."""
     needed = max(plan.clips_bytes for plan in plans)
     return [
         {**node, "memory": node.get("memory", 0.0) - (needed if needed <= _limit_for_clips(node, compute) else 0)}
@@ -141,7 +146,10 @@ def clips_in_memory_text(nodes: Sequence[Resources], compute: ComputeConfig, pla
 
 
 def _limit_for_clips(node: Resources, compute: ComputeConfig) -> float:
-    """Return the memory that clips may take. Of this machine, ``clips`` states it."""
+    """Return the memory that clips may take on a node.
+
+    For this machine, the node's entry ``clips`` gives the limit.
+    """
     usual = FREE_SHARE * node.get("memory", 0.0) if compute.memory_bytes is None else float(compute.memory_bytes)
     return node.get("clips", usual)
 
@@ -184,7 +192,7 @@ def require_workers(nodes: Iterable[Resources], compute: ComputeConfig) -> None:
 
 
 def readers_each(nodes: Iterable[Resources], compute: ComputeConfig) -> int:
-    """Return the number of CPUs that read clips for each worker: an equal share of those that training leaves.
+    """Return the number of CPUs that read clips for each worker: an equal share of the CPUs that training leaves.
 
     >>> readers_each([{"CPU": 8.0}, {"CPU": 4.0}], ComputeConfig(workers=2))
     5

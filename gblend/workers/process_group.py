@@ -1,8 +1,8 @@
 """How the workers of a group find each other, to form PyTorch's process group.
 
 Gloo listens on the address of the host name, which Debian and Ubuntu resolve to 127.0.1.1. So each worker names the
-interface that has its Ray address. Runs on GPUs use NCCL alone, for which Ray Train sets no interface either. It keeps
-its own choice: that ignores host names, prefers InfiniBand, and may come from ``nccl.conf``.
+interface that has its Ray address. Runs on GPUs use NCCL alone, for which Ray Train sets no interface either. NCCL
+keeps its own choice, which ignores host names, prefers InfiniBand, and may come from ``nccl.conf``.
 
 Ray Train 2.60 and 2.61 always let workers meet at a ``TCPStore``, which listens on all interfaces and asks for no
 token. On a cluster that listens on loopback alone, such as the private one, they meet at a file instead.
@@ -27,7 +27,7 @@ _RayBackend: Any = TorchConfig().backend_cls
 
 
 def torch_config(*, has_gpus: bool) -> TorchConfig:
-    """Return how the workers of a group on the connected cluster find each other."""
+    """Return the Ray Train backend configuration for the workers of a group on the connected cluster."""
     if any(node["NodeManagerAddress"] != "127.0.0.1" for node in ray.nodes()):
         return _NetworkConfig()
     return _LoopbackConfig(backend="nccl" if has_gpus else "gloo", directory=process_scratch())

@@ -32,11 +32,17 @@ class RayWorker:
         self._stopped = False
 
     def start(self) -> None:
-        """Start the actor, and wait until a node has room for it. If it is lost meanwhile, another one starts."""
+        """Start the actor, and wait until a node has the resources for it.
+
+        If the actor is lost meanwhile, restart it.
+        """
         with_restarts(self._start, restarts=self._compute.restarts, is_stopped=lambda: self._stopped)
 
     def run(self, task: WorkerTask, report: Report) -> Any:
-        """Return the result of a task. A new actor replaces one that is lost, or in which a task has failed."""
+        """Return the result of a task.
+
+        An actor that is lost, or in which a task has failed, is replaced.
+        """
         attempt = partial(self._run, task, report)
         return with_restarts(attempt, task=task, restarts=self._compute.restarts, is_stopped=lambda: self._stopped)
 
@@ -82,7 +88,7 @@ class RayWorker:
         self._listener.request_stop()
 
     def stop(self) -> None:
-        """End the actor, also one that still waits for room."""
+        """End the actor, even if it still waits for resources."""
         self._stopped, actor = True, self._actor
         if actor is not None:
             ray.kill(actor)
@@ -90,7 +96,7 @@ class RayWorker:
 
 
 class WorkerActor:
-    """What the actor holds, once its node has passed the check."""
+    """The state of the actor, created once its node has passed the check."""
 
     def __init__(self, name: str, compute: ComputeConfig, log: WorkerLog) -> None:
         self._log, self._task = log, 0
@@ -109,7 +115,10 @@ class WorkerActor:
 
 
 def count_sharers(compute: ComputeConfig, *, here: int) -> int:
-    """Return the number of processes that share the cache of this node. ``here`` are those of one worker on it."""
+    """Return the number of processes that share this node's cache.
+
+    ``here`` counts one worker's processes on the node.
+    """
     if compute.ingest == "ray":
         return OPEN_SETS * max(1, int(this_node().get("CPU", 0.0)))  # Any CPU of the node may read any set of clips.
     # Workers of other runs or of probes may join on this node.

@@ -33,9 +33,10 @@ def cluster_nodes() -> list[Resources]:
 
 
 def free_nodes() -> Sequence[Resources]:
-    """Return the resources of every live node that nothing uses now.
+    """Return the unused resources of every live node.
 
-    Ray tells only how much of the whole cluster is free. What is in use is taken from the first nodes that have it.
+    Ray tells only how much of the whole cluster is free. The used amount is subtracted from the first nodes that have
+    the resource.
     """
     nodes, free = [dict(node) for node in cluster_nodes()], ray.available_resources()
     for name in {name for node in nodes for name in node}:
@@ -49,7 +50,7 @@ def free_nodes() -> Sequence[Resources]:
 
 
 def wait_text(compute: ComputeConfig) -> str:
-    """Return a line on what a run waits for while it has no workers."""
+    """Return a log line with the reason why a run has no workers yet."""
     worker, nodes, fewest = resources_of(compute), cluster_nodes(), compute.min_workers or compute.world_size
     if (room := count_fitting_workers(nodes, worker)) < fewest:
         remedy = "the autoscaler has to add nodes" if can_add_nodes() else "add a node with `ray start --address`"
@@ -68,7 +69,7 @@ def this_node() -> Resources:
 
 
 def require_room(compute: ComputeConfig, *, spread: bool) -> None:
-    """Raise `InputError` if the cluster will never have room for a run.
+    """Raise `InputError` if the cluster will never have the resources for a run.
 
     With ``spread``, probes train on groups of workers beside the run's own.
     """

@@ -57,7 +57,7 @@ minute, but repeats its tasks only when their connections time out, by default a
 ONE_THREAD = {"OMP_NUM_THREADS": "1"}
 
 WORKER_SETUP = {"worker_process_setup_hook": "gblend.process.collector.collect_rarely"}
-"""What the workers of a private cluster call before they import PyTorch."""
+"""The setup hook that the workers of a private cluster call before they import PyTorch."""
 
 SCRATCH_PREFIX = "gb-"
 """Prefix of the directories of private clusters."""
@@ -111,7 +111,10 @@ def connect(*, num_cpus: int | None = None, uses_ray_data: bool = False) -> Iter
 
 
 def _count_reservation() -> None:
-    """Learn what the entrypoint of a submitted job holds. Ray counts that as part of the cluster."""
+    """Record the resources that the entrypoint of a submitted job holds.
+
+    Ray counts them as part of the cluster.
+    """
     if submission_id := _submitted_job().get("metadata", {}).get("job_submission_id"):
         set_reservation(read_reservation(submission_id))
 
@@ -211,7 +214,10 @@ def offline_head_environment(directory: str | os.PathLike[str]) -> dict[str, str
 
 
 def _added_runtime_env() -> dict[str, Any]:
-    """Return the settings for workers that the user has not made. Ray refuses those that the submitted job has too."""
+    """Return the runtime environment that gblend adds to the user's.
+
+    Ray rejects keys that the submitted job has too.
+    """
     job = _submitted_job()
     submitted = job.get("runtime_env") or {}
     of_job = submitted.get("env_vars") or {}

@@ -1,7 +1,7 @@
 """Training many runs at the same time: hands them to workers, and tells the user how far they are and how they ended.
 
 The workers take the runs from a `gblend.workers.run_queue`. A run that fails costs itself and the runs that build on
-it. `train_here` uses processes of this machine, `train_on_cluster` those of a Ray cluster.
+it. `train_here` uses processes of this machine, `train_on_cluster` the workers of a Ray cluster.
 
 Settings and seed decide each run. Finished runs are read back and stopped ones are resumed, so a restarted worker, or
 the same command started again, continues where it was interrupted.
@@ -52,7 +52,8 @@ logger = logging.getLogger(__name__)
 
 
 NAMED_RUNS = 2
-"""Number of runs that the progress names. It counts the others."""
+"""Number of runs that the progress line names.
+The other runs are only counted."""
 
 
 def train_plans(
@@ -91,7 +92,7 @@ def train_plans(
 
 
 def log_notes(plans: Sequence[Plan]) -> None:
-    """Log what the runs start from, and what users should know about their clips."""
+    """Log the starting point of the runs, and the notes about their clips."""
     for line in dict.fromkeys(plan.start for plan in plans if plan.start):
         logger.info(line)
     for note in dict.fromkeys(note for plan in plans for note in plan.notes):
@@ -99,9 +100,10 @@ def log_notes(plans: Sequence[Plan]) -> None:
 
 
 def train_in_process(plans: Sequence[Plan], compute: ComputeConfig) -> None:
-    """Train all unfinished runs in this thread, one after another. An exception ends that, and keeps its type.
+    """Train all unfinished runs in this thread, one after another.
 
-    The progress goes to the log, because a progress bar would draw over a debugger's prompt.
+    An exception propagates with its own type. The progress goes to the log, because a progress bar would draw over a
+    debugger's prompt.
     """
     if any(plan.workers > 1 or plan.config.blend.probes == "spread" for plan in plans):
         raise InputError("in_process cannot train spread probes, or a run that several workers began; leave it out")
@@ -126,7 +128,7 @@ def can_train_here(plans: Sequence[Plan], compute: ComputeConfig) -> bool:
 def train_here(
     plans: Sequence[Plan], compute: ComputeConfig, *, report: Report, deadline_s: float | None = None
 ) -> None:
-    """Train all unfinished runs in processes of this machine, as many at the same time as it has room for.
+    """Train all unfinished runs in processes of this machine, as many at the same time as its resources allow.
 
     The log gets a line for every finished, resumed or failed run, and ``report`` the progress of all runs together. If
     runs fail, a ``RuntimeError`` names them when all others are finished.
@@ -199,7 +201,7 @@ def train_on_cluster(
 
 
 def ray_engine(compute: ComputeConfig) -> str:
-    """Return the name of what trains or evaluates a run on a cluster.
+    """Return the name of the Ray engine that trains or evaluates a run on a cluster.
 
     >>> ray_engine(ComputeConfig()), ray_engine(ComputeConfig(workers=8, ingest="ray"))
     ('a Ray actor per run', 'Ray Train with 8 workers per run, fed by Ray Data')
@@ -237,7 +239,7 @@ class RunsReport:
     _lock: threading.Lock = field(default_factory=threading.Lock)
 
     def update(self, index: int, share: float, note: str) -> None:
-        """Show the progress of all runs after that of one run has changed."""
+        """Show the progress of all runs after the progress of one run has changed."""
         with self._lock:
             self._current[index] = share, note
             self._show()

@@ -1,6 +1,6 @@
 """Workers: processes that train runs and probes, or evaluate a run.
 
-`Worker` is the driver's handle of one. There is one class for this machine and one for each size on a Ray cluster:
+`Worker` is the driver's handle of a worker. There is one class for this machine and one for each size on a Ray cluster:
 
     LocalWorker   a process of this machine                                     `gblend.workers.local_worker`
     RayWorker     a process on any node of a cluster                            `gblend.workers.ray_worker`
@@ -9,10 +9,10 @@
 So a `Worker` trains whole runs, and ``--workers`` is the number of processes in it.
 
 The handle owns the processes: it alone starts them, replaces lost ones and ends them. They stay for many tasks, because
-importing PyTorch and opening clips takes longer than a small run. A task says all that its result depends on. So when
-a process is lost, the task is given out again, and a run continues from its last save. `gblend.workers.run_queue`
-decides which worker gets which task, also in a search. Workers send lines, and how far they are as a share and a note;
-only the terminal estimates the time left.
+importing PyTorch and opening clips takes longer than a small run. A task contains all inputs that its result depends
+on. So when a process is lost, the task is given out again, and a run continues from its last save.
+`gblend.workers.run_queue` decides which worker gets which task, also in a search. Workers send log lines, and their
+progress as a fraction and a note; only the terminal estimates the time left.
 
 No process outlives a task that has failed in it. After an illegal memory access, for example, every call of CUDA fails
 until the process ends, so the worker would take one task after another from the queue, and fail them all.
@@ -48,7 +48,7 @@ logger = logging.getLogger(__name__)
 
 @dataclass(kw_only=True)
 class WorkerProcess:
-    """What a task finds in the process that works on it."""
+    """The settings, device and open clips that a process provides to its tasks."""
 
     compute: ComputeConfig
     device: torch.device
@@ -59,7 +59,7 @@ class WorkerProcess:
 
     @classmethod
     def alone(cls, compute: ComputeConfig, *, sharers: int, report: Report = lambda *_: None) -> "WorkerProcess":
-        """Return this process as one that works alone."""
+        """Return this process as a worker without a process group."""
         device = torch.device("cuda", 0) if compute.gpus_per_worker > 0 else torch.device("cpu")
         return cls(compute=compute, device=device, sharers=sharers, report=report)
 
@@ -69,7 +69,10 @@ class WorkerProcess:
         return LoaderSettings.of(self.compute, device=self.device, workers_here=self.sharers)
 
     def runner(self, plan: Plan, submit_probes: SubmitProbes | None = None) -> Runner:
-        """Return what trains the runs of a plan. Its clips stay open for the next run."""
+        """Return the `Runner` for the runs of a plan.
+
+        Its clips stay open for the next run.
+        """
         if self._opened is None or self._opened[0] != plan:
             self._opened = None  # Before the next clips are opened, those of the last plan are closed.
             runner = Runner(
@@ -108,7 +111,7 @@ request gets memory of its own, which is returned at once. The latter can be 32 
 
 
 def process_here(compute: ComputeConfig, *, sharers: int, report: Report = lambda *_: None) -> WorkerProcess:
-    """Return this process as one that works alone. From now on it computes as a worker (`set_up_process`)."""
+    """Return this process as a worker without a process group, after `set_up_process`."""
     set_up_process(compute)
     return WorkerProcess.alone(compute, sharers=sharers, report=report)
 
@@ -133,7 +136,10 @@ USER_FRAME = "gblend_user_frame"
 
 
 def run_task(task: "WorkerTask", process: WorkerProcess) -> Any:
-    """Return the result of a task. An exception takes its kind and a note on the user's code to the driver."""
+    """Return the result of a task.
+
+    An exception carries its failure kind and a note on the user's code to the driver.
+    """
     try:
         return task.work(process)
     except Exception as error:
@@ -178,7 +184,10 @@ class Worker(Protocol):
     """The driver's handle of a worker."""
 
     def start(self) -> None:
-        """Start the worker, and wait until there is room for it. Raises ``RuntimeError`` if it was stopped or lost."""
+        """Start the worker, and wait for its resources.
+
+        Raises ``RuntimeError`` if the worker was stopped or lost.
+        """
         ...
 
     def run(self, task: WorkerTask, report: Report) -> Any:
@@ -190,7 +199,10 @@ class Worker(Protocol):
         ...
 
     def stop(self) -> None:
-        """End the worker, from any thread. What it is doing then raises ``RuntimeError``."""
+        """End the worker, from any thread.
+
+        A running `start` or `run` then raises ``RuntimeError``.
+        """
         ...
 
 
@@ -215,7 +227,7 @@ class TrainRun:
 
     @property
     def needed(self) -> dict[str, str]:
-        """Directories of the runs that it builds on, by branch."""
+        """Directories of the runs that this run builds on, by branch."""
         return self.run.needed
 
     @property
@@ -225,7 +237,7 @@ class TrainRun:
 
     @property
     def inputs(self) -> TaskInputs:
-        """What it reads."""
+        """The data, configuration and method that the task reads."""
         method = self.run.spec.method
         return TaskInputs(data=self.plan.data, config=with_own_settings(method, self.plan.config), method=method)
 

@@ -1,7 +1,8 @@
-"""Output and progress that workers send to the driver, which shows them. What C code prints goes to log files of Ray.
+"""Output and progress that workers send to the driver, which shows them.
 
-The queue for them stays on the driver's node, so that losing another node loses no line. A line that cannot be sent is
-written to the worker's own log, because a message must never end a run.
+The output of C code goes to Ray's log files. The queue for output and progress stays on the driver's node, so that
+losing another node loses no line. A line that cannot be sent is written to the worker's own log, because a message must
+never end a run.
 """
 
 import itertools
@@ -38,7 +39,7 @@ POLL_S = 0.5
 """Seconds that the driver waits for a line before it checks whether the workers have finished."""
 
 STOP_POLL_S = 1.0
-"""Seconds between two looks of a worker for the request to stop."""
+"""Seconds between two checks of a worker for a stop request."""
 LOST_CLUSTER_S = 3.0
 """Time that a job gets to end in order after SIGTERM, if its cluster no longer responds."""
 
@@ -51,7 +52,10 @@ CAUSES = ("cause", "controller_failure", "health_check_failure", "_base_exc")
 
 
 def root_cause(error: BaseException) -> BaseException:
-    """Return the error behind one of Ray. If several workers have failed, it is that of a lost one, if any."""
+    """Return the root cause of a Ray error.
+
+    If several workers have failed, prefer the error of a lost worker.
+    """
     failures = getattr(error, "worker_failures", None)  # Of a `ray.train.WorkerGroupError`.
     if failures:
         causes = [root_cause(failure) for failure in failures.values()]
@@ -134,14 +138,14 @@ class WorkerLog:
 
     queue: Queue
     stop_name: str = field(default_factory=lambda: f"gblend-stop-{uuid.uuid4().hex}")
-    """Name of an actor whose existence asks the workers to stop. A busy actor takes no call, and the thread of a worker
-    of Ray Train no signal."""
+    """Name of an actor whose existence asks the workers to stop.
+    A busy actor accepts no call, and the thread of a Ray Train worker receives no signal."""
 
     levels: dict[str, int] = field(default_factory=log_levels)
     """Levels of the driver's loggers."""
 
     def forward(self) -> AbstractContextManager[None]:
-        """Send what this process prints, warns and logs during a ``with`` block."""
+        """Send this process's output, warnings and log records to the driver during a ``with`` block."""
         return forward_output(self.put, self.levels)
 
     def watch_for_stop(self) -> None:
@@ -211,7 +215,10 @@ class Listener:
             logger.info(str(message))
 
     def hear_nothing(self) -> None:
-        """Report the wait for workers if it is time to. Ray waits for ever, and without a message."""
+        """Log the wait for workers if a line is due.
+
+        Ray waits for ever, and without a message.
+        """
         if not self.workers and self.timer.is_due():
             logger.info(self.waits())
 
@@ -225,7 +232,7 @@ _numbers = itertools.count()
 
 @contextmanager
 def listen_to_workers(compute: ComputeConfig) -> Iterator[Listener]:
-    """Pass on what workers send during a ``with`` block."""
+    """Pass on the messages of workers during a ``with`` block."""
     listener = Listener(waits=partial(wait_text, compute), log=WorkerLog(queue=queue_on_this_node()))
     queue, done = listener.log.queue, threading.Event()
 

@@ -1,4 +1,4 @@
-"""What code in a worker logs, warns and prints, and how the driver shows it as if that code had run in the driver."""
+"""Forward a worker's log records, warnings and printed output, which the driver shows as if they were its own."""
 
 import io
 import logging
@@ -26,7 +26,7 @@ class Logged:
     """Whether custom code has configured logging in the worker, so that Python's last resort need not print it."""
 
     def show(self) -> None:
-        """Pass it to the handlers of the logger with the same name."""
+        """Pass the record to the handlers of the logger with the same name."""
         logger = logging.getLogger(self.name)
         if logger.isEnabledFor(self.level) and (logger.hasHandlers() or not self.is_handled):
             logger.handle(logger.makeRecord(self.name, self.level, self.filename, self.line, self.text, (), None))
@@ -43,7 +43,7 @@ class Warned:
     line: int
 
     def show(self) -> None:
-        """Issue it again, so that the filters of this process apply, too."""
+        """Issue the warning again, so that the filters of this process apply, too."""
         add_to_log(f"{self.filename}:{self.line}: {self.category.__name__}: {self.text}")
         warnings.warn_explicit(self.text, self.category, self.filename, self.line)
 
@@ -56,7 +56,10 @@ class Printed:
     stream: Literal["stdout", "stderr"]
 
     def show(self) -> None:
-        """Write them to the same stream. With ``--quiet``, standard output is for the result alone."""
+        """Write the lines to the same stream.
+
+        With ``--quiet``, standard output is for the result alone.
+        """
         add_to_log(self.text)
         is_quiet = LOGGER.level >= logging.ERROR
         print(self.text, file=sys.stderr if is_quiet else getattr(sys, self.stream), flush=True)
@@ -79,7 +82,10 @@ _custom_handlers = _RootHandlers()
 
 
 def log_levels() -> dict[str, int]:
-    """Return the levels that are set in this process, by the name of the logger. That of the root logger is empty."""
+    """Return the log levels that are set in this process, by logger name.
+
+    The root logger's name is empty.
+    """
     loggers = list(logging.root.manager.loggerDict.items())
     levels = {name: each.level for name, each in loggers if isinstance(each, logging.Logger) and each.level}
     return {"": logging.root.level, **{name: level for name, level in levels.items() if not name.startswith("ray")}}
@@ -117,7 +123,10 @@ def forward_output(send: Callable[[Output], object], levels: Mapping[str, int]) 
 
 
 class _SendingHandler(logging.Handler):
-    """Sends records as plain values. Those of a `QueueHandler` keep their ``extra``, which may not be picklable."""
+    """Sends records as plain values.
+
+    The records of a `QueueHandler` keep their ``extra``, which may not be picklable.
+    """
 
     def __init__(self, send: Callable[[Output], object]) -> None:
         super().__init__()
@@ -147,7 +156,10 @@ def _text_stream(buffer: Any) -> io.TextIOWrapper:
 
 
 class _SendingBuffer(io.BufferedIOBase):
-    """Sends whole lines, so that those of several workers do not mix. Libraries may keep it beyond its task."""
+    """Sends whole lines, so that the lines of several workers do not mix.
+
+    Libraries may keep the buffer after a task.
+    """
 
     def __init__(self, send: Callable[[Output], object], stream: Literal["stdout", "stderr"]) -> None:
         self.name, self._send, self._rest = f"<{stream}>", send, b""

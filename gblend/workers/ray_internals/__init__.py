@@ -1,7 +1,7 @@
-"""The adapter for Ray's private names, as of Ray 2.60 and 2.61. No other module uses one.
+"""The adapter for Ray's private names, as of Ray 2.60 and 2.61.
 
-Those of Ray Core are in ``access.py``, and those of Ray Jobs in ``submission.py``. Those of Ray Train are in
-``train.py``, because they take seconds to import.
+No other module uses a private name. Ray Core's names are in ``access.py``, and Ray Jobs' in ``submission.py``. Ray
+Train's names are in ``train.py``, because they take seconds to import.
 """
 
 from typing import Any

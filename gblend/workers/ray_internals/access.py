@@ -1,8 +1,8 @@
-"""Keep others out of a private Ray cluster: it wants a token of its own, and listens on loopback.
+"""Keep other users out of a private Ray cluster, which requires its own token and listens on loopback.
 
 Whoever can use a cluster can run code as its user. Ray 2.60 and 2.61 take both settings from the environment only, and
 read it once: when Ray is imported, or first needs a token. They have no public function that reads it again, so this
-adapter calls the private ones with which Ray itself changes its mode.
+adapter calls the private functions with which Ray itself changes its mode.
 """
 
 import secrets

@@ -10,7 +10,7 @@ from gblend.process.reservation import Reservation
 
 
 def read_reservation(submission_id: str) -> Reservation:
-    """Return what ``ray job submit --entrypoint-num-cpus`` and the like have reserved for a job."""
+    """Return the resources that ``ray job submit --entrypoint-num-cpus`` and similar flags reserve for a job."""
     from ray.experimental.internal_kv import _internal_kv_get
 
     job = json.loads(_internal_kv_get(f"_ray_internal_job_info_{submission_id}", namespace="job") or "{}")
