@@ -35,7 +35,7 @@ def auto(
     compare: bool = True,
     images: bool = True,
 ) -> Result:
-    """Embed labelled clips with pre-trained encoders, train OUT/model, and measure what to expect of it.
+    """Embed labelled clips with pre-trained encoders, train OUT/model, and estimate its score on new data.
 
     It prints the commands that it stands for. Run it again after a stop, or after a change of the files. It needs
     `pip install 'gblend[backbones]'`, and the first time a connection to the Hugging Face hub.
@@ -45,21 +45,21 @@ def auto(
             path and label, and optionally group and split. OUT/held-out.csv is such a table.
         out: A new directory, for the model, report.html, the runs and the dataset.
         videos: Root directory of the files that a table names. Default: the folder of the table.
-        groups: Which files of a folder have the same source, such as a speaker: those in one folder below the class
-            ("folders"), those in whose paths a regular expression finds the same text, or none ("files"). Default:
+        groups: Which files of a folder have the same source, such as a speaker: files in one folder below the class
+            ("folders"), files in whose paths a regular expression finds the same text, or none ("files"). Default:
             parts of one video, as their names tell.
-        preset: The encoders. Default: those that the directory began with, or fast.
+        preset: The encoders. Default: the encoders that the directory began with, or fast.
         visual_encoder: An encoder of images or videos in place of the preset's, as for `gblend embed`.
         audio_encoders: Encoders of audio in place of the preset's.
-        max_frames: Most frames that are encoded of a clip, which has one for every 2 s, and at least four. Default:
-            that of the last command, or 32.
+        max_frames: Most frames that are encoded of a clip, which has one for every 2 s, and at least four. Default: the
+            value of the last command, or 32.
         measure_by: Metric, if clips have one label.
         device: Device of the encoders.
         max_error_rate: The job stops if a larger fraction of the clips cannot be decoded.
         follow_links: Follow links that lead out of the folder, or of --videos.
         frame_rate: Frames per second of folders of numbered images. With it, each such folder is a video.
         compare: Also compare other methods, after the model and its score are there.
-        images: Show frames and spectrograms in the report. Leave them out to pass it on.
+        images: Show frames and spectrograms in the report. Leave them out to share the report.
     """
     made = gblend.auto(
         source,

@@ -162,8 +162,8 @@ def main(argv: Sequence[str] | None = None, *, job: str = "") -> int:
     """Run ``gblend JOB ...``; ``python -m gblend JOB ...`` is the same. With ``job``, the arguments do not name one.
 
     Without ``argv``, the command is the whole process, and tunes its garbage collector. Only then do messages have
-    a time, is the log saved, and is ``--help`` short. For a program that passes ``argv``, it lists every flag with its
-    type and default, as in all releases.
+    a time, is the log saved, and is ``--help`` short. For a program that passes ``argv``, ``--help`` lists every flag
+    with its type and default, as in all releases.
     """
     if argv is None:
         collect_rarely()
@@ -215,7 +215,7 @@ def _main(given: list[str], *, is_process: bool) -> int:
 
 
 def _flags(arguments: Sequence[str]) -> set[str]:
-    """Return the words that may be flags: those before ``--``."""
+    """Return the words before ``--``, which may be flags."""
     return set(itertools.takewhile(lambda word: word != "--", arguments))
 
 
@@ -257,7 +257,8 @@ def _plain(job: Callable[..., object]) -> Any:
 def _name_values(owner: Any, undo: ExitStack) -> None:
     """Let the help show DIR or FILE instead of STR, for the arguments of a job and the fields of its dataclasses.
 
-    tyro takes metavars only from annotations, and settings must not import it. So they are annotated until ``undo``.
+    tyro takes metavars only from annotations, and settings must not import tyro. So the annotations are changed until
+    ``undo`` exits.
     """
     hints = typing.get_type_hints(owner, include_extras=True)
     undo.callback(setattr, owner, "__annotations__", dict(owner.__annotations__))
@@ -272,11 +273,14 @@ def _name_values(owner: Any, undo: ExitStack) -> None:
 
 
 def _call(job: Job, arguments: list[str], prog: str | None) -> object:
-    """Parse the arguments and call the job. What tyro says about wrong ones is replaced by a shorter hint."""
+    """Parse the arguments and call the job.
+
+    tyro's message about wrong arguments is replaced by a shorter hint.
+    """
     stderr, complaint = sys.stderr, io.StringIO()
 
     def begin() -> None:
-        """Give standard error back once all arguments are right."""
+        """Restore standard error once the arguments are parsed."""
         sys.stderr = stderr
         print(complaint.getvalue(), end="", file=stderr)
         complaint.truncate(0)

@@ -132,7 +132,10 @@ def demo_on_ray(root: Path, *, seed: int) -> Result:
 
 
 def record_clips(plans: Sequence[ClipPlan], root: Path, *, steps: int) -> str:
-    """Play the games and list their clips, as the first two of so many steps. Return the path of the manifest."""
+    """Play the games and list their clips, as the first two of ``steps`` steps.
+
+    Return the path of the manifest.
+    """
     playing = f"playing {', '.join(dict.fromkeys(plan.game for plan in plans))}: {len(plans)} clips of 2 s with audio"
     with stage(1, playing, steps=steps), progress("play", "clips", total=len(plans)) as shown:
         made = generate(plans, root / "videos", on_progress=lambda done, total: shown.step(done, total, ""))

@@ -56,15 +56,16 @@ def embed(
         text: Column of text to encode, instead of frames or audio: one of your table, such as titles or utterances, or
             one that `gblend transcribe` has written.
         fps: Feature vectors per second. Encoders of text and of videos have one vector per clip.
-        layers: Blocks of the encoder whose outputs are joined, counted from 1. Later blocks are not computed. Those
-            in the middle suit data that differs from what the encoder was trained on. Default: the last.
-        frames: Most frames per clip, spread evenly over it. Default: no limit, or what an encoder of videos reads.
-        max_frames: Let longer clips have more than that: a frame for every 2 s, up to this number.
+        layers: Blocks of the encoder whose outputs are joined, counted from 1. Later blocks are not computed. Middle
+            blocks suit data that differs from the encoder's training data. Default: the last.
+        frames: Most frames per clip, spread evenly over it. Default: no limit, or the number that a video encoder
+            reads.
+        max_frames: Let longer clips have more than --frames: a frame for every 2 s, up to this number.
         size_px: Scale every frame to this height and width. Default: as the encoder was trained.
         crop: Read the center of a frame, as in the encoder's training. Without it, the whole frame is squeezed.
         deviation: For audio: add the standard deviation over the time of each vector to its mean.
         padding: For Whisper: fill the audio up to 30 s, as in its training. Without it, short clips are faster.
-        loop_s: For audio: repeat shorter clips up to this length, so that the embeddings do not tell theirs.
+        loop_s: For audio: repeat shorter clips up to this length, so that the embeddings do not reveal a clip's length.
         precision: auto computes in bf16 on devices where that is faster.
         batch_size: Images or texts per batch, from several clips.
         device: Device of the encoder. auto takes all GPUs of this machine, or of the Ray cluster in RAY_ADDRESS.

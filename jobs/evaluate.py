@@ -68,8 +68,8 @@ def evaluate(
         split: The split to score. Of files without a test split, val is scored, or else all.
         clips: Windows per clip, spread evenly in time. With 1, the central window is used, as in training.
         crops: Crops per window: the centre, or three along the longer side of the frame.
-        missing: Clips that lack a modality: drop leaves them out; with zero, each head is scored on those that it can
-            predict for. auto does what training did, but keeps them if no clip has all modalities.
+        missing: Clips that lack a modality: drop leaves them out; with zero, each head is scored on the clips that it
+            can predict. auto does what training did, but keeps them if no clip has all modalities.
         without: Modalities to hide from the model, as if every clip lacked them.
         over_time: Score events in whole videos instead of clips: average precision, and the share of right seconds.
         annotations: For --events, the events: the table that `gblend manifest events` writes beside the manifest, or
@@ -87,7 +87,7 @@ def evaluate(
         smooth: For --events, the number of steps over which probabilities are averaged.
         shortest: For --events, the length in seconds below which an event is left out.
         out: JSON file to write. Default: RUN/evaluation/SPLIT-<clips>x<crops>.json, or SPLIT-over-time.json.
-        gpus: Number of GPUs. It chooses those of the next four flags that you leave out.
+        gpus: Number of GPUs. It chooses the values of the next four flags, unless you set them.
         workers: Processes that share the clips.
         gpus_per_worker: GPUs per worker. 0 computes on the CPU.
         cpus_per_worker: CPU cores, and threads, per worker.

@@ -1,4 +1,7 @@
-"""The short text of ``--help``. tyro writes that of ``--help-all``, with more than a hundred flags for some jobs."""
+"""The short text of ``--help``.
+
+tyro writes the text of ``--help-all``, with more than a hundred flags for some jobs.
+"""
 
 import re
 from collections.abc import Iterable
@@ -86,7 +89,7 @@ METAVARS = {
     "other": "MODALITY ENCODER",
     "raft_weights_sha256": "SHA256",
 }
-"""What arguments of text take, unless their own name tells it."""
+"""Metavars of string arguments, unless the argument's name serves as its metavar."""
 
 
 def metavar(argument: str, kind: object) -> str:

@@ -63,17 +63,17 @@ def predict(
         files: Video files or folders, as paths or fsspec URLs. - reads paths from standard input, one per line.
             Or one table: a manifest, a list of clips (path, and perhaps start, end and id), or the features of a run on
             features.
-        run: Run directory, written by `gblend train`, or that of a search. Default: the first of FILES.
+        run: Run directory, written by `gblend train`, or the directory of a search. Default: the first of FILES.
         videos: Root directory of the paths in a table. Default: the folder of the table.
         data: Dataset of the run. Only runs whose `inputs.json` is missing, or names no encoder, need it.
         top: Number of classes to print.
         clips: Windows per file, spread evenly in time. With 1, the central window is used, as in training. A run on
-            embeddings takes up to so many, of files that are longer than its training clips.
+            embeddings takes up to this many, and only of files that are longer than its training clips.
         crops: Crops per window: the centre, or three along the longer side of the frame.
         every: Detect events: a window slides over each file with this stride, in seconds. On a Ray
             cluster, files are predicted side by side.
         threshold: With --stride-s, the smallest probability of an event. The default of this flag and the next two is
-            what `gblend evaluate --events` has chosen on val, or else 0.5, 3 and 0.
+            the value that `gblend evaluate --events` has chosen on val, or else 0.5, 3 and 0.
         smooth: With --stride-s, the number of steps over which probabilities are averaged. 1 changes nothing.
         shortest: With --stride-s, the length in seconds below which an event is left out.
         page: With --stride-s, an HTML page to write: video and audio along a time line, and a curve for each class.

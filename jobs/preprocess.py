@@ -51,7 +51,7 @@ def preprocess(
         videos: Root directory of the media files, or of `.npz` or `.npy` files with features, or a table of features.
             Path or fsspec URL.
         out: Dataset directory to write. Path or fsspec URL.
-        modalities: Modalities to compute. Those that the dataset has already stay in it.
+        modalities: Modalities to compute. Modalities that the dataset has already stay in it.
         max_error_rate: The job fails if a larger share of the clips fails.
         clips_per_shard: Most clips per shard, the unit of work and of resuming. Default: chosen for the manifest, so
             that all cores have work until the end.
@@ -88,7 +88,7 @@ def preprocess(
 
 
 def _preview(config: PreprocessConfig) -> Result:
-    """Describe what a job will take, without writing to its dataset."""
+    """Describe the estimated time and size of a job, without writing to its dataset."""
     estimate, cores = preview(config, cluster=partial(connect, uses_ray_data=True))
     if estimate is None:
         return Result(text="there is nothing to decode", data={"clips": 0})

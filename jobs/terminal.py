@@ -89,7 +89,7 @@ _has_times = False
 
 @contextmanager
 def as_process(command: str) -> Iterator[None]:
-    """Give messages their time, and keep them for the job's directory, during a ``with`` block."""
+    """Add the time to messages, and collect them for the job's log file, during a ``with`` block."""
     global _has_times
     _has_times = True
     try:

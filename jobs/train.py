@@ -42,7 +42,7 @@ def train(
             Flags that only estimated weights need choose online.
         seed: Seed of the initialization, batches, windows and dropout. Default: 0. A run as the recipe brings its
             method and seed.
-        schedule: `best.json` of a search. Its settings replace those of the recipe, and flags replace both.
+        schedule: `best.json` of a search. Its settings replace the recipe's settings, and flags replace both.
         compute: Workers and their resources.
         recipe: The configuration without flags.
         given: The recipe and the flags of a command, in place of ``config`` and ``recipe``.

@@ -48,12 +48,13 @@ logger = logging.getLogger(__name__)
 MeasureBy = Literal["auto", "accuracy", "balanced-accuracy", "f1"]
 
 MIN_EPOCH_STEPS = 16
-"""A third of the recipe's. Beside the regression, longer training of the network gains nothing on few clips."""
+"""A third of the recipe's value.
+Beside the regression, longer training of the network gains nothing on few clips."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class AutoResult:
-    """What `auto` has made."""
+    """The outputs of `auto`."""
 
     model: Run
     """The run in ``model``. Its score ``test`` is that of `scores`."""
@@ -66,9 +67,10 @@ class AutoResult:
     command: str
     """The command that classifies a file with the model."""
     scores: tuple[ModelScore, ...] = ()
-    """What to expect of the model on new data, for each task."""
+    """The expected score of the model on new data, for each task."""
     held_out: str = ""
-    """Path of the CSV file with the held-out prediction of every clip. Of files, it is a table for `auto`."""
+    """Path of the CSV file with the held-out prediction of every clip.
+    For media files, `auto` can read it as a table."""
 
 
 def auto(
@@ -89,7 +91,7 @@ def auto(
     compare: bool = True,
     images: bool = True,
 ) -> AutoResult:
-    """Embed labelled clips with pre-trained encoders, train a model on them, and measure what to expect of it.
+    """Embed labelled clips with pre-trained encoders, train a model on them, and estimate its score on new data.
 
     Every step is logged as the command that it stands for. The same call resumes, and follows changes of the files.
 
@@ -100,14 +102,14 @@ def auto(
         out: A new directory, for ``model``, ``report.html`` and the work on the way.
         videos: Root directory of the files that a table names. Default: the folder of the table.
         groups: Which files of a folder have the same source, such as a speaker, as in `Manifest.from_folder`.
-        preset: The encoders. Default: those that the directory began with, or ``fast``.
+        preset: The encoders. Default: the encoders that the directory began with, or ``fast``.
         visual_encoder: An encoder of images or videos in place of the preset's, as for `Dataset.embed`.
         audio_encoders: Encoders of audio in place of the preset's.
-        max_frames: Most frames that are encoded of a clip, which has one for every 2 s, and at least four. Default:
-            that of the last call, or 32.
+        max_frames: Most frames that are encoded of a clip, which has one for every 2 s, and at least four. Default: the
+            value of the last call, or 32.
         measure_by: Metric, if clips have one label.
         device: Device of the encoders.
-        max_error_rate: It is a `JobError` if a larger fraction of the clips cannot be decoded.
+        max_error_rate: `JobError` is raised if a larger fraction of the clips cannot be decoded.
         follow_links: Follow links that lead out of the folder, or of ``videos``.
         frame_rate: Frames per second of folders of numbered images. With it, each such folder is a video.
         compare: Also compare other methods, after the model and its score are there.
@@ -179,14 +181,17 @@ def auto(
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class _Training:
-    """What the model and the comparison share. The paths are as the user wrote them."""
+    """Data and settings that the model and the comparison share.
+
+    The paths are as the user wrote them.
+    """
 
     data: str
     out: str
     clips: RunData
     config: TrainConfig
     flags: list[str]
-    """They turn the recipe ``features`` into ``config``."""
+    """The command-line flags that turn the recipe ``features`` into ``config``."""
     optional_audio: tuple[str, ...]
     """The modalities of audio, if the model is to predict videos without them."""
 
@@ -214,7 +219,10 @@ def _prepare(dataset: Dataset, *, data: str, out: str, measure_by: MeasureBy, en
 def _train(
     training: _Training, checks: ClipChecks, notes: Sequence[str]
 ) -> tuple[tuple[ModelScore, ...], list[UnseenClips]]:
-    """Train the model, and log its scores. Return these, and the held-out predictions with the scored ones first."""
+    """Train the model and log its scores.
+
+    Return the scores, and the held-out predictions with the scored clips first.
+    """
     root, data, clips = absolute(training.out), absolute(training.data), training.clips
     given = given_split(data)
     refit_on, method, run = "val" if given == "test" else "val+test", Average().name, f"{root}/{FINAL}"

@@ -43,7 +43,7 @@ logger = logging.getLogger(__name__)
 MANIFEST_FILE = "clips.parquet"
 
 MAX_ERROR_RATE = 0.05
-"""As in `preprocess`."""
+"""The default ``max_error_rate``, as in `preprocess`."""
 
 FRACTION = 0.1
 """Fraction of the clips for val, and for test, if the user has given no such split."""
@@ -132,7 +132,10 @@ def list_clips(
 def embedded_dataset(
     manifest: Manifest, settings: AutoSettings, *, out: str, device: Device, max_error_rate: float, follow_links: bool
 ) -> Dataset:
-    """Return the dataset with the embeddings of what its clips have. Files that have changed are read again."""
+    """Return the dataset with embeddings of the media that its clips have.
+
+    Files that have changed are read again.
+    """
     data, uris = f"{out}/{AUTO_DATA}", manifest.table["uri"]
     require_same_collection(uris.to_pylist(), videos=manifest.videos, data=data, follow_links=follow_links)
     places = ["--manifest", f"{out}/{MANIFEST_FILE}", "--videos", manifest.videos, "--out", data, *REDO]
@@ -186,6 +189,9 @@ def embedded_dataset(
 
 
 def _is_outdated(stored: EmbeddingSource, by: PresetEncoder) -> bool:
-    """Whether a modality differs only in the options that `auto` changes. Otherwise, it is the user's work."""
+    """Whether stored embeddings differ only in options that `auto` changes.
+
+    Otherwise, the user has made them.
+    """
     updated = replace(stored.options, max_frames=by.options.max_frames, loop_s=by.options.loop_s)
     return stored.encoder == with_absolute_folder(by.encoder) and stored.options != updated == by.options

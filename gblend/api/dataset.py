@@ -35,15 +35,15 @@ OnChange = Literal["refuse", "redo"]
 class Dataset:
     """A finished dataset at a path or URL, as `preprocess` writes it. It can be passed wherever a path can.
 
-    Methods that add a modality write it into the same directory and return the dataset. If one is stopped, the same
-    call finishes it. They use Ray Data if a cluster is connected.
+    Methods that add a modality write it into the same directory and return the dataset. If such a call is stopped, the
+    same call finishes the work. These methods use Ray Data if a cluster is connected.
     """
 
     def __init__(self, path: PathLike, *, counts: Mapping[str, Any] | None = None) -> None:
         self.path = absolute(path)
         """The directory."""
         self.counts = dict(counts or {})
-        """What the call that returned this object has done: numbers of clips and shards, as ``--json`` prints them."""
+        """Numbers of clips and shards from the call that returned this object, as ``--json`` prints them."""
         read_dataset_info(self.path)  # A wrong path fails here.
 
     @classmethod
@@ -147,15 +147,16 @@ class Dataset:
             name: Name of the modality: letters, digits and underscores.
             text: Column of text to encode, instead of frames or audio.
             fps: Feature vectors per second.
-            layers: Blocks of the encoder whose outputs are joined, counted from 1. Later blocks are not computed. Those
-                in the middle suit data that differs from what the encoder was trained on. Default: the last.
+            layers: Blocks of the encoder whose outputs are joined, counted from 1. Later blocks are not computed.
+                Middle blocks suit data that differs from the encoder's training data. Default: the last.
             frames: Most frames per clip, spread evenly over it. Default: no limit.
-            max_frames: Let longer clips have more than that: a frame for every 2 s, up to this number.
+            max_frames: Let longer clips have more than ``frames``: a frame for every 2 s, up to this number.
             size_px: Scale every frame to this height and width. Default: as the encoder was trained.
             crop: Read the center of a frame, as in the encoder's training. Without it, the whole frame is squeezed.
             deviation: For audio: add the standard deviation over the time of each vector to its mean.
             padding: For Whisper: fill the audio up to 30 s, as in its training. Without it, short clips are faster.
-            loop_s: For audio: repeat shorter clips up to this length, so that the embeddings do not tell theirs.
+            loop_s: For audio: repeat shorter clips up to this length, so that the embeddings do not reveal a clip's
+                length.
             precision: auto computes in bf16 on devices where that is faster.
             batch_size: Images or texts per batch.
             device: ``auto`` takes all GPUs of this machine or of the cluster.
@@ -196,7 +197,7 @@ class Dataset:
         device: Device = "auto",
         on_change: OnChange = "refuse",
     ) -> "Dataset":
-        """Add what a custom `Extractor` computes from every clip as a modality.
+        """Add the features that a custom `Extractor` computes from every clip as a modality.
 
         Args:
             extractor: An instance, a class, or its name as ``module:Class``.
@@ -269,7 +270,7 @@ class Dataset:
 
         Args:
             split: ``train``, ``val`` or ``test``. Default: all.
-            modalities: Those to decode. Default: all.
+            modalities: Modalities to decode. Default: all.
         """
         from gblend.workers.ray_dataset import read_clips
 
@@ -311,7 +312,10 @@ class Dataset:
 
 @dataclass(frozen=True, kw_only=True, slots=True, repr=False)
 class DatasetSummary:
-    """What ``gblend inspect`` reports. ``print`` shows it."""
+    """The report of ``gblend inspect``.
+
+    ``print`` shows it.
+    """
 
     findings: tuple[str, ...]
     """Problems of the dataset, in sentences."""

@@ -44,7 +44,7 @@ class Evaluation(Tabular):
         self.path = path
         """The JSON file with the scores; empty if the run directory is read-only and no other file was named."""
         self.clips_path = clip_scores_path(path)
-        """The Parquet file with the log-probabilities of every clip, also of unlabelled ones; empty with `path`."""
+        """The Parquet file with the log-probabilities of every clip, labelled or not; empty if `path` is empty."""
         self._scores = scores
         self._by_name = scores.heads | {name: score for name, score in scores.ways.items() if name not in scores.heads}
 
@@ -81,7 +81,10 @@ class Evaluation(Tabular):
 
 
 def are_labelled_files(data: Any) -> bool:
-    """Tell a folder of media files or a table from a dataset directory, which may be unfinished or missing."""
+    """Return whether ``data`` is a folder of media files or a table, and not a dataset directory.
+
+    A dataset directory may be unfinished or missing.
+    """
     if not isinstance(data, str | os.PathLike) or not os.fspath(data):
         return data is not None and not isinstance(data, str)
     store = Store(absolute(data))
@@ -108,7 +111,10 @@ def device_for_files(compute: ComputeConfig | None, *, missing: str, without: Se
 
 
 def evaluate_dataset(run: FinishedRun, task: EvaluationTask, compute: ComputeConfig | None, *, out: str) -> Evaluation:
-    """Score a split, and write its files. An empty ``task.data`` or ``out`` stands for that of the run."""
+    """Score a split, and write its files.
+
+    An empty ``task.data`` or ``out`` means the run's dataset or default path.
+    """
     is_other = bool(task.data) and not is_dataset_of(task.run, run.config, task.data)
     data = task.data or absolute(find_dataset(task.run, run.config))
     dataset = data.rpartition("/")[2] if is_other else ""

@@ -77,12 +77,12 @@ class FileEvaluation(Tabular):
 
     @property
     def clips_path(self) -> str:
-        """The CSV file with `clips`; empty with `path`."""
+        """The CSV file with `clips`; empty if `path` is empty."""
         return self.path and f"{os.path.splitext(self.path)[0]}.clips.csv"
 
     @property
     def report(self) -> str:
-        """The HTML report; empty with `path`."""
+        """The HTML report; empty if `path` is empty."""
         return self.path and f"{os.path.splitext(self.path)[0]}.report.html"
 
     def to_arrow(self) -> pa.Table:
@@ -102,7 +102,10 @@ class FileEvaluation(Tabular):
 def list_files(
     source: Any, *, videos: Any, groups: str, split: str, follow_links: bool, frame_rate: float | None = None
 ) -> Manifest:
-    """Return the clips of a split if the user has given it. Without a test split, that is val, or else all clips."""
+    """Return the clips of ``split`` if the files define it.
+
+    Without a test split, return val, or else all clips.
+    """
     manifest, _ = read_source(source, videos, groups=groups, follow_links=follow_links, frame_rate=frame_rate, val=0.0)
     table = manifest.table
     given = {*table["split"].unique().to_pylist()} - {*DrawnSplits.of(table.schema).splits}
@@ -118,7 +121,10 @@ def list_files(
 
 
 def default_path(run: str, source: Any, manifest: Manifest, *, split: str, views: Views) -> str:
-    """Return a JSON file in the run's directory. Other files or labels get another one."""
+    """Return the default JSON path in the run's directory.
+
+    The path depends on the files and their labels.
+    """
     name = absolute(source).rpartition("/")[2] if isinstance(source, str | os.PathLike) else "table"
     labels = [_names(manifest.table, task) for task in manifest.tasks]
     digest = fingerprint_of([manifest.videos, manifest.table["clip_id"].to_pylist(), labels])
@@ -208,7 +214,7 @@ def _names(table: pa.Table, given: Task) -> list[list[str] | None]:
 
 
 def _known_labels(table: pa.Table, given: Task, task: Task) -> pa.Array:
-    """Return the labels as the run numbers them, without the classes that it lacks."""
+    """Return the labels as the run's class indices, without the classes that the run lacks."""
     numbers = {name: at for at, name in enumerate(task.classes)}
     known = [names and [numbers[name] for name in names if name in numbers] for names in _names(table, given)]
     return pa.array(known if task.kind == "multi" else [each[0] if each else None for each in known], task.arrow_type)
@@ -220,7 +226,7 @@ def _why_not_predicted(prediction: Prediction) -> str:
 
 
 def _known_files(manifest: Manifest, run: str, *, follow_links: bool) -> tuple[np.ndarray, list[str], list[str]]:
-    """Return which clips have the contents of a training file, the source runs with some, and notes on unsure ones."""
+    """Return a mask of the clips that match a training file, the source runs with a match, and notes."""
     uris, runs = manifest.table["uri"].to_pylist(), seen_by(run)
     digests = digest_media(manifest.videos, uris, follow_links=follow_links)
     digests |= {uri: file.digest for uri, file in list_remote_media(manifest.videos, uris).items()}

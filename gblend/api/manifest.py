@@ -153,7 +153,10 @@ class Manifest(Tabular):
 
     @property
     def tasks(self) -> tuple[Task, ...]:
-        """The tasks, each with its kind and its class names. Labels are positions in these."""
+        """The tasks, each with its kind and its class names.
+
+        Labels are indices into the class names.
+        """
         return decode_tasks(self.table.schema.metadata, what="the manifest")
 
     def to_arrow(self) -> pa.Table:
@@ -186,7 +189,10 @@ def as_arrow(table: Any) -> pa.Table:
 
 
 def _from_data_frame(frame: Any) -> pa.Table:
-    """Convert a DataFrame of pandas. Named levels of its index become columns, unless it has these already."""
+    """Convert a pandas DataFrame.
+
+    Named levels of its index become columns, unless columns with these names exist.
+    """
     levels = [name for name in frame.index.names if name is not None and name not in frame.columns]
     columns = [(name, frame.index.get_level_values(name).to_series()) for name in levels] + list(frame.items())
     names = [str(name) for name, _ in columns]
@@ -217,7 +223,10 @@ def _as_text(value: Any) -> Any:
 
 
 def _arguments(name: str, options: dict[str, Any]) -> dict[str, Any]:
-    """Sort options into the arguments of a source, some of which are configurations with several of them."""
+    """Distribute options among the arguments of a source.
+
+    An argument that is a dataclass takes several options.
+    """
     arguments, known = {}, []
     options = {
         key: tuple(map(_as_text, v)) if isinstance(v, list | tuple) else _as_text(v) for key, v in options.items()

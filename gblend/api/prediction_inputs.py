@@ -1,4 +1,4 @@
-"""What `Run.predict` was given: media files, a list of clips, or features."""
+"""The inputs of `Run.predict`: media files, a list of clips, or features."""
 
 import os
 from collections.abc import Iterable, Iterator, Mapping
@@ -40,7 +40,8 @@ class Inputs:
     sources: Iterable[Source] | None = None
     features: Iterable[FeatureClip] = ()
     total: int | None
-    """Their number. None: they come from an iterator, which is not read ahead."""
+    """Number of clips.
+    None: they come from an iterator, which is not read ahead."""
 
 
 def open_inputs(
@@ -89,7 +90,7 @@ def _is_table_file(given: Any) -> bool:
 
 
 def _is_numbers(given: Any) -> bool:
-    """Whether something is an array or a tensor of numbers, and not one of paths."""
+    """Whether the input is an array or a tensor of numbers, rather than an array of paths."""
     return isinstance(given, torch.Tensor) or getattr(getattr(given, "dtype", None), "kind", "O") in "fiub"
 
 

@@ -50,14 +50,14 @@ def preprocess(
     Args:
         manifest: A `Manifest`, or its Parquet file.
         out: Dataset directory.
-        videos: Root directory of the media files. Default: that of the `Manifest`.
-        modalities: Some of ``rgb``, ``flow``, ``logmel`` and ``waveform``. Those that the dataset has stay in it.
+        videos: Root directory of the media files. Default: the root of the `Manifest`.
+        modalities: Some of ``rgb``, ``flow``, ``logmel`` and ``waveform``. Modalities that are stored already stay.
         rgb: Frame sampling. Optical flow is computed on the same frames.
         flow: Optical flow.
         logmel: Log-mel spectrogram.
         waveform: Audio for pre-trained encoders and extractors.
         limits: Limits for one clip. A clip that exceeds one fails.
-        max_error_rate: It is a `JobError` if a larger fraction of the clips fails.
+        max_error_rate: `JobError` is raised if a larger fraction of the clips fails.
         clips_per_shard: Most clips per shard, the unit of work and of resuming. Default: chosen for the manifest.
         on_change: What to do with shards that were made from other rows or with other settings.
         follow_links: Read files behind links that lead out of ``videos``. Otherwise their clips fail.
@@ -85,7 +85,7 @@ def preprocess(
 
 
 def feature_spec(modalities: Sequence[str], **specs: Any) -> FeatureSpec:
-    """Return what to compute, with the modalities in their stored order and the weights of RAFT found."""
+    """Return the feature spec, with the modalities in their stored order and the weights of RAFT resolved."""
     modalities = [modalities] if isinstance(modalities, str) else modalities
     for name in modalities:
         require_one_of("modalities", name, STORED_MODALITIES)

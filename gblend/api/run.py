@@ -74,7 +74,7 @@ class Run:
 
     @property
     def config(self) -> TrainConfig:
-        """The settings that it was trained with."""
+        """The settings that the run was trained with."""
         stored, known = self._finished.config, {item.name for item in fields(TrainConfig)}
         return TrainConfig(name="").with_settings({name: value for name, value in stored.items() if name in known})
 
@@ -182,9 +182,10 @@ class Run:
         return evaluate_dataset(self._finished, task, compute, out=out)
 
     def warm_up(self, *, device: Literal["cpu", "cuda"] = "cpu", raft_weights: PathLike | None = None) -> Self:
-        """Load the model, its encoders and a decoder now, and predict an example clip. It raises if any of that fails.
+        """Load the model, its encoders and a decoder now, and predict an example clip.
 
-        A service calls it before it reports that it is ready. The arguments are those of `iter_predictions`.
+        Any failure is raised. A service calls this method before it reports that it is ready. The arguments are those
+        of `iter_predictions`.
         """
         require_device(device, may_be_remote=False)
         require_working(*self._load(device, None, LIMITS, raft_weights))
@@ -193,7 +194,7 @@ class Run:
     def predict(self, files: Any, **options: Any) -> Predictions:
         """Classify media files or features. A clip that fails is logged, and has an ``error``.
 
-        The arguments are those of `iter_predictions`. It is a `JobError` if no clip can be predicted.
+        The arguments are those of `iter_predictions`. `JobError` is raised if no clip can be predicted.
         """
         return Predictions(_with_logged_errors(self.iter_predictions(files, **options)))
 
@@ -211,15 +212,16 @@ class Run:
         follow_links: bool = False,
         frame_rate: float | None = None,
     ) -> Iterator[Prediction]:
-        """Yield the prediction for each clip as soon as it is there.
+        """Yield the prediction for each clip as soon as it is ready.
 
         Args:
             files: Media files or folders, as paths, URLs, bytes or open files; an iterator is read one file at a time.
                 Or a `Manifest`, or a table with ``path`` and perhaps ``start``, ``end`` and ``id``. A run on features
                 takes arrays by modality, a table of features, or ``.npz`` files. A table is a file or a DataFrame.
             videos: Root of the paths in a table. Default: that of the `Manifest`, or the folder of the table's file.
-            views: Windows per file, spread evenly in time. For a run on embeddings, at most so many, and only of files
-                that are longer than its training clips. Given features are read in as many windows as cover them.
+            views: Windows per file, spread evenly in time. For a run on embeddings, this is a maximum, and applies only
+                to files that are longer than its training clips. Given features are read in as many windows as cover
+                them.
             crops: Crops per window: ``centre``, or ``three`` along the longer side of the frame.
             device: Device of the model.
             data: The dataset of the run. Only runs of release 0.1.0 may need it.
@@ -255,9 +257,10 @@ class Run:
     ) -> PredictionFiles:
         """Write a row for every clip into a directory of Parquet files: with Ray Data if a cluster is connected.
 
-        A clip that fails has a row with the reason. It is a `JobError` if more than the fraction ``max_error_rate``
+        A clip that fails has a row with the reason. `JobError` is raised if more than the fraction ``max_error_rate``
         fail: by default 0.05, or two clips. The same call predicts only clips that are new, changed or may succeed now.
-        It takes at most ``max_cpus`` of this machine or the cluster. Other arguments are those of `iter_predictions`.
+        The job uses at most ``max_cpus`` of this machine or the cluster. Other arguments are those of
+        `iter_predictions`.
         """
         windows = Views(windows_in_time=views, crops=crops)
         require_device(device, may_be_remote=True)
@@ -271,7 +274,7 @@ class Run:
     def detect_events(self, files: Files, **options: Any) -> "gblend.api.detections.Detections":
         """Find when the classes happen in videos. A video that fails is logged, and has an ``error``.
 
-        ``options`` are those of `iter_detections`. It is a `JobError` if no video can be predicted.
+        ``options`` are those of `iter_detections`. `JobError` is raised if no video can be predicted.
         """
         from gblend.api.detections import Detections
 
@@ -299,7 +302,7 @@ class Run:
         Args:
             files: Videos or folders, as paths or URLs.
             stride_s: Distance between two windows.
-            threshold: Smallest probability of an event. The default of this argument and the next two is what
+            threshold: Smallest probability of an event. The default of this argument and the next two is the value that
                 `evaluate_events` has chosen on val, or else 0.5, 3 and 0.
             smooth: Number of windows over which probabilities are averaged.
             min_duration_s: Shorter events are left out.
@@ -421,7 +424,7 @@ class Run:
     def _load(
         self, device: Literal["cpu", "cuda"], data: PathLike | None, limits: DecodeLimits, raft_weights: PathLike | None
     ) -> tuple[LoadedModel, DecodeJob]:
-        """Return the model, which the first call loads, and how to decode files for it."""
+        """Return the model, which the first call loads, and the settings for decoding its input files."""
         models, key = self._models, (device, absolute(data) if data else "")
         if key not in models:
             with computing():
@@ -450,7 +453,7 @@ class Run:
         self.close()
 
     def __getstate__(self) -> dict[str, Any]:
-        """Leave out what another process loads by itself."""
+        """Omit the loaded models, which another process loads by itself."""
         return {**self.__dict__, "_models": {}}
 
     def __fspath__(self) -> str:
@@ -466,7 +469,7 @@ def load_run(path: PathLike, *, unfinished: bool = False) -> Run:
     With ``unfinished``, a stopped or running run gives the model of its last checkpoint. That needs the dataset of the
     run, and is stored as a run of its own in ``epochs/``, without scores.
 
-    Using it imports the custom code that it names, such as a method, a fusion or an extractor. So use only runs that
+    Using a run imports the custom code that it names, such as a method, a fusion or an extractor. So use only runs that
     you trust.
     """
     path = absolute(path)
@@ -489,7 +492,10 @@ def require_device(device: str, *, may_be_remote: bool) -> None:
 
 
 def _with_logged_errors(results: Iterable[Any]) -> list[Any]:
-    """Return the results of all files. Those that failed are logged, and at least one must have succeeded."""
+    """Return the results of all files, and log the failures.
+
+    Raise `JobError` if all files failed.
+    """
     listed = list(results)
     errors = [f"{result.file}: {result.error}" for result in listed if result.error is not None]
     if errors and len(errors) == len(listed):

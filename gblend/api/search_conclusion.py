@@ -1,4 +1,4 @@
-"""What `gblend.tune` does after its trials: the race, the schedules, the final comparison and the report."""
+"""The steps of `gblend.tune` after its trials: the race, the schedules, the final comparison and the report."""
 
 import logging
 from collections.abc import Callable, Mapping, Sequence
@@ -106,7 +106,7 @@ class Conclusion:
         return {name: getattr(self.search.recipe, name) for name in GPU_SETTINGS if name in chosen}
 
     def _schedule_of(self, trial: Trial) -> TrialConfig:
-        """Return the settings of a trial with the user's changes, because it was chosen among runs with them."""
+        """Return the settings of a trial with the user's changes, because the trial was ranked with these changes."""
         config = trial.trial_config.config(self.search.recipe)
         derived = {*self._gpu_choices, *self.settings.names_from(Origin.SOURCE)}
         names = [name for name in settings_to_repeat(self.plain, config) if name not in derived]
@@ -186,7 +186,7 @@ def _required(selection: Selection | None, trials: Sequence[Trial]) -> Selection
 
 
 def _front_text(front: Sequence[Trial]) -> str:
-    """Return the Pareto front as a table: what a cheaper schedule loses."""
+    """Return the Pareto front as a table, with the score that each cheaper schedule loses."""
     best = max(front, key=lambda trial: trial.objective)
     shown = {
         "number": "trial",

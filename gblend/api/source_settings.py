@@ -1,4 +1,4 @@
-"""The settings that a run takes from the one that it starts from (``init``), or from its files of weights."""
+"""The settings that a run inherits from its source run (``init``), or from its weight files."""
 
 import logging
 from dataclasses import replace
@@ -38,7 +38,7 @@ OTHER_ENCODERS = "model.encoders.other"
 def with_source_run(
     traced: TracedConfig, begun: dict[str, Any], info: DatasetInfo, data: str, *, out: str, has_folds: bool
 ) -> TracedConfig:
-    """Fill in the architecture and the inputs of the source run, and on its dataset what keeps its holdout set."""
+    """Fill in the architecture and inputs of the source run and, on the same dataset, its holdout settings."""
     path = absolute(traced.config.init)
     try:
         run = read_run(_source_directory(path, begun))
@@ -84,7 +84,10 @@ def with_source_run(
 
 
 def _source_directory(path: str, begun: dict[str, Any]) -> str:
-    """Return the run that ``init`` names. Begun work keeps its checkpoint of a source that has trained on since."""
+    """Return the run directory that ``init`` names.
+
+    If the source is unfinished, resumed work keeps the checkpoint that it started from.
+    """
     if is_search(path):
         return winner_directory(path)
     if not is_unfinished(path):
@@ -93,7 +96,7 @@ def _source_directory(path: str, begun: dict[str, Any]) -> str:
 
 
 def _scaled_augmentation(traced: TracedConfig, source: InputConfig) -> dict[str, Any]:
-    """Return the recipe's augmentation that is in pixels or frames, in proportion to the windows of the source."""
+    """Return the recipe's augmentation settings in pixels or frames, scaled to the windows of the source run."""
     recipe, scaled = traced.config.input, dict[str, Any]()
     if recipe.jitter_px and traced.is_open("input.crop_px"):
         scaled["input.jitter_px"] = [round(side * source.crop_px / recipe.crop_px) for side in recipe.jitter_px]
@@ -125,7 +128,7 @@ def _loaded_columns(
 
 
 def with_stored_network(traced: TracedConfig) -> TracedConfig:
-    """Keep the network of a ``config.json`` against its source, also where it has the built-in recipe's values."""
+    """Keep a ``config.json``'s model settings over its source run's, even where they equal the built-in recipe's."""
     names = [*INHERITED, *HOLDOUT_SETTINGS] if traced.config.init else []
     names += [POOLING] if traced.origin("model.visual_weights") is Origin.RECIPE else []
     return traced.fill({name: setting_of(traced.config, name) for name in names}, Origin.RECIPE)
@@ -151,7 +154,7 @@ def with_pooling_of_weights(traced: TracedConfig, begun: dict[str, Any]) -> Trac
 
 
 def with_weight_files(traced: TracedConfig) -> TracedConfig:
-    """Let a flag for fine-tuning apply to the encoders with files of weights, even if it repeats its default."""
+    """Apply a fine-tuning flag to the encoders with weight files, even if the flag repeats its default."""
     model = traced.config.model
     if model.encoders.applies_to == "loaded" and not model.weight_files():
         raise InputError(f"{APPLIES_TO} loaded needs --init or a file of weights; leave it out").about(APPLIES_TO)

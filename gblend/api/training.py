@@ -76,7 +76,7 @@ def fit(
             that has started in ``out``, or ``equal``.
         seed: Seed of the initialization, batches, windows and dropout. Default: 0.
         schedule: ``best.json`` of a search. It replaces the settings of a recipe that is given by name or as a
-            function. Of a `TrainConfig`, it replaces those that equal the built-in recipe.
+            function. Of a `TrainConfig`, it replaces the settings that equal the built-in recipe.
         init: A `Run` or `SearchResult` to start from, or its directory (`TrainConfig.init`).
         compute: Workers and their resources. Default: one process on the CPU.
     """
@@ -170,7 +170,7 @@ def compare(
         folds: Column of the dataset with folds, for cross-validation instead of seeds. Each fold is the test split
             once; the next fold is val, and the others train.
         schedule: ``best.json`` of a search. It replaces the settings of a recipe that is given by name or as a
-            function. Of a `TrainConfig`, it replaces those that equal the built-in recipe.
+            function. Of a `TrainConfig`, it replaces the settings that equal the built-in recipe.
         init: A `Run` or `SearchResult` to start from, or its directory (`TrainConfig.init`).
         compute: Workers and their resources. Default: one process on the CPU for each run, on all cores.
     """

@@ -90,7 +90,7 @@ def tune(  # pyright: ignore[reportInconsistentOverload]
     """Search hyperparameters, and compare the winner with no search, the paper's schedule and equal weights.
 
     A trial is one run, scored on val after every epoch. In a built-in space, the first trial is the recipe's own
-    ``online``, and another one wins only if it also leads on further seeds. Only the winner and its baselines are
+    ``online``, and another trial wins only if it also leads on further seeds. Only the winner and its baselines are
     scored on test. The same call continues a stopped search, and retries failed trials. Without a Ray cluster, it
     starts a private one.
 
@@ -109,8 +109,8 @@ def tune(  # pyright: ignore[reportInconsistentOverload]
         final_seeds: Seeds of the final runs. They must differ from ``seed``.
         compute: Workers of each trial and their resources.
         init: A `Run` or `SearchResult` to start from, or its directory (`TrainConfig.init`).
-        recipe: What ``config`` was made from. ``best.json`` has the differences to it, and a custom space must draw
-            none of them, which it would ignore. Default: the built-in recipe with the name of ``config``.
+        recipe: The recipe that ``config`` was made from. ``best.json`` has the differences to it, and a custom space
+            must draw none of them, which it would ignore. Default: the built-in recipe with the name of ``config``.
         first_cut_epoch: First epoch after which ``asha`` or ``median`` may stop a trial. Default: half of the trial's
             epochs, but after its warm-up and its first super-epoch.
         time_limit_s: End with the winner so far when all calls for ``out`` together have taken this time.

@@ -11,8 +11,9 @@ from gblend.schemas.checks import require, require_choices
 ROBUST: dict[str, Any] = {"probe_end": "best-v", "overfitting_floor": "standard-error", "shrinkage": "noise"}
 """Rules against noise, without a value to tune. With few clips in V, they give nearly equal weights.
 
-``probe_end="best-v"`` belongs to them because docs/results.md compares the three together. It hardly changes the
-weights on its own."""
+``probe_end="best-v"`` is included because docs/results.md compares the three rules together. It hardly changes the
+weights on its own.
+"""
 
 PAPER: dict[str, Any] = {"probe_end": "last", "overfitting_floor": "none", "shrinkage": 0.0}
 """The same settings with the values of the paper."""
@@ -38,10 +39,10 @@ class BlendConfig:
     next_epochs: int = 5
     """Length of the following super-epochs. The last one gets the epochs that remain."""
     track_since: Literal["super-epoch", "start"] = field(default="super-epoch", metadata=roles(Role.LATER))
-    """Since when ``tracked`` takes O and G: the beginning of the last ``super-epoch``, or the ``start`` of the run."""
+    """From when ``tracked`` measures O and G: the start of the last ``super-epoch``, or the ``start`` of the run."""
     encoder_rates: Literal["equal", "weighted"] = field(default="equal", metadata=roles(Role.LATER))
     """Learning rates of the encoders with ``online``, ``tracked`` and ``fixed``. The paper has ``equal``.
-    ``weighted`` multiplies each by the loss weight of its modality, over the largest weight of a modality."""
+    ``weighted`` multiplies each rate by the loss weight of its modality, over the largest weight of a modality."""
     measure: Literal["loss", "accuracy"] = "loss"
     """Measure from which O and G are computed.
     ``loss`` is the loss in nats, as in the tables of the paper.
@@ -84,12 +85,12 @@ class BlendConfig:
     """Largest length of the probes of ``online``, in epochs. 0, as in the paper, means as long as the super-epoch."""
     probe_fraction: float = field(default=1.0, metadata=roles(Role.SAMPLING))
     """Share of the training clips that the probes of ``online`` train on. Whole groups are chosen, stratified by class.
-    T' is part of them, because O compares V with clips that the probe has trained on."""
+    T' is part of these clips, because O compares V with clips that the probe has trained on."""
     reuse: Literal["none", "offline"] = "none"
     """``offline`` takes the weights of the first super-epoch of ``online`` from the estimate of ``offline``.
     This saves time in a comparison, where the full-length probes of ``offline`` are trained anyway."""
     start: Literal["new", "uni"] = "new"
-    """What a run of all heads starts from.
+    """Initial parameters of a run of all heads.
     ``new``: random parameters, and pre-trained weights if there are any.
     ``uni``: encoders and heads of the finished unimodal runs, which a comparison trains once for all methods."""
     refit_epochs: int = 2

@@ -16,7 +16,7 @@ from gblend.schemas.checks import require, require_choices, require_one_of
 
 GPU_RESOURCES = ("workers", "gpus_per_worker", "cpus_per_worker", "loader_processes")
 GPU_SETTINGS = names_with(TrainConfig, Role.GPU)
-"""What ``gpus`` chooses: fields of `ComputeConfig`, and fields of `TrainConfig`, which affect the result."""
+"""Settings that ``gpus`` chooses: fields of `ComputeConfig`, and fields of `TrainConfig`, which affect the result."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -57,8 +57,8 @@ class ComputeConfig:
     cache_gib: float = 100.0
     """Largest size of the cache. The least recently used files are deleted first, but none that is in use."""
     memory_gib: float | None = None
-    """Memory of each node for clips that all runs share, so that each is read once. What does not fit is read again.
-    None: half of the free memory."""
+    """Memory of each node for clips that all runs share, so that each clip is read once.
+    Clips that do not fit are read again. None: half of the free memory."""
     restarts: int = 2
     """How often a run continues on new workers from the same save, after a worker or node was lost.
     The count starts again with every new save, so a run that makes progress survives any number of losses."""
@@ -71,13 +71,13 @@ class ComputeConfig:
     """Memory layout of the built-in encoders. Results differ only by rounding."""
     cudnn: Literal["heuristics", "benchmark"] = "heuristics"
     """How convolutions on a GPU get their algorithms.
-    ``benchmark`` times several whenever a batch has a new size, and keeps the fastest. Results then differ by rounding.
-    """
+    ``benchmark`` times several algorithms whenever a batch has a new size, and keeps the fastest. Results then differ
+    by rounding."""
     log: tuple[Literal["tensorboard", "mlflow", "wandb"], ...] = ()
     """Services that get the curves while a run trains, in addition to ``history.jsonl``.
     Each needs its Python package on the first worker; mlflow and wandb are configured by environment variables."""
     log_every: int = 50
-    """Steps between two records of losses, gradient norms and speed, in ``steps.jsonl`` and at these services.
+    """Steps between two records of losses, gradient norms and speed, in ``steps.jsonl`` and at the services of ``log``.
     A run that diverges ends within as many steps."""
     in_process: bool = False
     """Train in the calling process, one run after another, for ``breakpoint()``, a profiler or a class in a notebook.
@@ -121,7 +121,7 @@ class ComputeConfig:
             raise InputError("cudnn benchmark is for GPUs, and gpus_per_worker is 0; set it to 1, or leave cudnn out")
 
     def leaves_open(self, name: str, config: Any = None) -> bool:
-        """Return whether one of these fields, or one of a `TrainConfig`, has its default and is not in ``keep``."""
+        """Return whether a field of this object, or of ``config``, has its default and is not in ``keep``."""
         owner = config or self
         return name not in self.keep and getattr(owner, name) == owner.__dataclass_fields__[name].default
 

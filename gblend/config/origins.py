@@ -58,7 +58,7 @@ class TracedConfig:
             return TracedConfig(config=self.config.with_settings(values), origins=origins)
 
     def fill(self, settings: Settings, origin: Origin) -> "TracedConfig":
-        """Replace those values that are open."""
+        """Replace the values that nothing has set yet."""
         return self.set({origin: {name: value for name, value in settings.items() if self.is_open(name)}})
 
     @contextmanager

@@ -1,4 +1,4 @@
-"""What a setting means to the code that does not read it. Its field declares that, and all lists of names follow.
+"""Roles of settings: each field declares its roles, and all lists of setting names are derived from them.
 
 A setting without a role identifies a run, may differ between the methods of a comparison, and stays the same throughout
 a run. Every new setting needs `Role.LATER`, and a default with which runs train as before.
@@ -9,38 +9,41 @@ from enum import Flag, auto
 
 
 class Role(Flag):
-    """A property of a setting. That of a section holds for all settings in it."""
+    """A property of a setting.
+
+    The role of a section holds for all settings in the section.
+    """
 
     LATER = auto()
-    """It was added after directories had been named by hashes of all settings, so its default is left out of these."""
+    """The setting is newer than the hashes of all settings that name directories, so they omit its default."""
     CHANGEABLE = auto()
-    """``later`` can change it. It must not decide which epochs, clips or models a run has."""
+    """``later`` can change the setting, which must not decide which epochs, clips or models a run has."""
     NO_IDENTITY = auto()
-    """It identifies no run: it changes no result, or another setting or the data's fingerprint shows its effect."""
+    """The setting identifies no run: it changes no result, or another setting or the data's fingerprint shows that."""
     CLIPS = auto()
-    """It decides the clips or the windows on which all methods are trained and measured."""
+    """The setting decides the clips or the windows on which all methods are trained and measured."""
     HOLDOUT = auto()
-    """It decides the holdout set, which a run on the dataset of its source run keeps."""
+    """The setting decides the holdout set, which a run on the dataset of its source run keeps."""
     CHOICE_OF_CLIPS = auto()
-    """It names a part of one dataset, so a schedule leaves it out."""
+    """The setting names a part of one dataset, so a schedule omits it."""
     SAMPLING = auto()
-    """It decides which of the training clips and modalities a step sees."""
+    """The setting decides which of the training clips and modalities a step sees."""
     SHARED = auto()
-    """All methods of a comparison share it, as they do those with `CLIPS` or `SAMPLING`."""
+    """All methods of a comparison share the setting, as they share the settings with `CLIPS` or `SAMPLING`."""
     SOLVER = auto()
-    """It matters to a method without gradient steps, as those with `CLIPS` do."""
+    """The setting matters to a method without gradient steps, as the settings with `CLIPS` do."""
     GPU = auto()
-    """``gpus`` chooses it."""
+    """``gpus`` chooses the value of the setting."""
     NETWORK = auto()
-    """A source run (``init``) brings it, unless it has one of the next four roles."""
+    """The setting is inherited from a source run (``init``), unless it has one of the next four roles."""
     AUGMENTATION = auto()
-    """It changes training windows only."""
+    """The setting changes training windows only."""
     FINE_TUNING = auto()
-    """It says how pre-trained encoders are trained."""
+    """The setting controls how pre-trained encoders are trained."""
     WEIGHTS = auto()
-    """It names parameters to start from, which a run knows by their contents."""
+    """The setting names initial weights, which a run identifies by their contents."""
     NOT_INHERITED = auto()
-    """It belongs to one training for another reason."""
+    """The setting is not inherited from a source run, for another reason."""
 
 
 def roles(declared: Role) -> dict[type, Role]:

@@ -37,7 +37,7 @@ def setting_of(config: TrainConfig, name: str) -> Any:
 
 
 def settings_to_repeat(before: TrainConfig, now: TrainConfig) -> dict[str, Any]:
-    """Return what `with_settings` needs to make one configuration from another.
+    """Return the changes with which `with_settings` turns ``before`` into ``now``.
 
     >>> settings_to_repeat(TrainConfig(name="doc"), TrainConfig(name="doc", epochs=3))
     {'epochs': 3}
@@ -51,7 +51,7 @@ def _differ(value: Any, other: Any) -> bool:
 
 
 def with_defaults(settings: Settings, defaults: Settings | None = None) -> dict[str, Any]:
-    """Return the nested settings of a run with today's defaults for those that an earlier version did not have.
+    """Return the nested settings of a run, with today's defaults for the settings that an earlier version lacked.
 
     >>> new = with_defaults({"name": "doc", "epochs": 3, "optim": {"name": "adamw"}})
     >>> new["epochs"], new["micro_batches"], new["optim"]["name"], new["optim"]["clip_norm"]
@@ -70,7 +70,7 @@ LATER_SETTINGS = names_with(TrainConfig, Role.LATER, whole_sections=True)
 
 
 def settings_to_hash(config: TrainConfig) -> dict[str, Any]:
-    """Return the nested settings without those of `LATER_SETTINGS` that have their defaults, so that hashes stay."""
+    """Return the nested settings without the `LATER_SETTINGS` that have their defaults, so that hashes stay stable."""
     settings = config.to_json()
     del settings["base_recipe"]
     del settings["loss"]["multi_label"]  # All runs in a directory have the same value, which was "mean" before it.

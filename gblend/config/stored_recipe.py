@@ -40,9 +40,9 @@ def is_stored_recipe(name: str) -> bool:
 
 
 def read_recipe(path: str, recipes: Mapping[str, Callable[[], TrainConfig]]) -> StoredRecipe:
-    """Read and check the settings in a file, or in that of a run directory. Nothing that they name is imported.
+    """Read and check the settings in a JSON file, or in a run's ``config.json``.
 
-    A setting that the file lacks has the value of its ``base_recipe`` among ``recipes``.
+    No custom code is imported. A setting that the file lacks has the value of its ``base_recipe`` among ``recipes``.
     """
     file = absolute(path) if path.endswith(".json") else f"{absolute(path)}/{CONFIG_FILE}"
     if not exists(file):

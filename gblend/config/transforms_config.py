@@ -29,7 +29,7 @@ LIBRARIES = ("torch.", "torchvision.", "torchaudio.")
 class TransformsConfig:
     """Transforms of training windows, as ``module:name`` or ``module:Class(argument=value)``; in Python also objects.
 
-    Each gets one window before its standardization, and returns a tensor of the same shape and type.
+    Each transform gets one window before its standardization, and returns a tensor of the same shape and type.
     """
 
     rgb: str | None = None
@@ -55,13 +55,16 @@ class TransformsConfig:
         return {modality: name for modality, name in (known | self.other).items() if name is not None}
 
     def custom_code(self) -> dict[str, str]:
-        """Return those that are the user's own code, by setting and without their arguments."""
+        """Return the transforms that are the user's own code, by setting and without their arguments."""
         own = {modality: name for modality, name in self.names().items() if not name.startswith(LIBRARIES)}
         return {f"{SECTION}.{modality}": name.partition("(")[0] for modality, name in own.items()}
 
 
 class _Variable(str):
-    """The name of a variable that held a transform when a configuration got it. Other processes get only the name."""
+    """The name of a variable that held a transform when it was configured.
+
+    Other processes get only the name.
+    """
 
     held: object
 
@@ -121,7 +124,7 @@ def _class_path(kind: type) -> str:
 
 
 def _constructor_call(transform: object, setting: str) -> str:
-    """Return a call with the attributes of an object as arguments; empty unless it gives the same attributes again."""
+    """Return a constructor call with a transform's attributes as arguments; empty unless the call reproduces them."""
     kind, attributes = type(transform), getattr(transform, "__dict__", {})
     try:
         arguments = {
@@ -136,7 +139,7 @@ def _constructor_call(transform: object, setting: str) -> str:
 
 
 def _variable_of(transform: object) -> str:
-    """Return a global variable of the user that holds an object, if possible not one of the running script."""
+    """Return the name of a user's global variable that holds a transform, preferably outside the running script."""
     names = [
         f"{name}:{variable}"
         for name, module in list(sys.modules.items())

@@ -27,7 +27,8 @@ MULTI_LABEL_LOSS, HOLDOUT_LIMIT = "loss.multi_label", "blend.holdout_max_clips"
 RIVALS = "blend.rivals"
 
 BASE_RECIPE = "base_recipe"
-"""It identifies no work, because the settings that follow from it do. Up to version 3, ``name`` stood for it."""
+"""This key identifies no work, because the settings derived from it do.
+Up to version 3, ``name`` stood for it."""
 
 FEATURES_OF_VERSION_1 = {
     "min_epoch_steps": 0,
@@ -80,7 +81,9 @@ def former_defaults(version: int, *, recipe: str, has_multi_label: bool) -> dict
 
 
 def upgrade_settings(stored: Settings, *, has_multi_label: bool) -> dict[str, Any]:
-    """Return stored settings, nested, with their version and all that it implied. Other settings have their defaults.
+    """Return stored settings, nested, with their version and its former defaults.
+
+    Other settings have their defaults.
 
     >>> upgraded = upgrade_settings({"name": "demo", "blend": {"probe_pass": "spread"}}, has_multi_label=False)
     >>> upgraded["blend"], upgraded["base_recipe"], upgraded["settings_version"]
@@ -99,7 +102,10 @@ def upgrade_settings(stored: Settings, *, has_multi_label: bool) -> dict[str, An
 
 
 def unchosen_settings(stored: Settings) -> dict[str, Any]:
-    """Return the settings that the version of stored work did not offer. The work keeps them, whatever is asked now."""
+    """Return the settings that the version of stored work did not offer.
+
+    The work keeps their former values.
+    """
     kept = flatten_settings(upgrade_settings(stored, has_multi_label=True))
     return {name: kept[name] for name, since in ((MULTI_LABEL_LOSS, 3), (RIVALS, 4)) if kept[VERSION_KEY] < since}
 

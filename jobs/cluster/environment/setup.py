@@ -1,4 +1,4 @@
-"""What ``runtime-env.yaml`` installs: the dependencies of gblend without Ray, and the command ``gblend``.
+"""The package that ``runtime-env.yaml`` installs: gblend's dependencies without Ray, and the command ``gblend``.
 
 gblend itself comes with every job's upload. Installing it would leave a stale copy in Ray's cache of environments, and
 let pip replace the cluster's Ray.
@@ -13,14 +13,14 @@ from setuptools import setup
 CLONE = Path(__file__).resolve().parents[3]
 
 FOR_RAY = ["pandas", "tensorboardX"]
-"""What Ray Data, Train and Tune need besides ``ray[default]`` and gblend's own dependencies."""
+"""Packages that Ray Data, Train and Tune need besides ``ray[default]`` and gblend's own dependencies."""
 
 OTHER_EXTRAS = ("dev", "docs", "lightning", "test")
 """Extras that no job needs."""
 
 
 def requirements() -> list[str]:
-    """Return the packages. A cluster that cannot run gblend gets none, so that the job says why at once."""
+    """Return the packages to install; none on an unsupported cluster, so that the job reports the reason at once."""
     # -E: pip hides the cluster's packages from a build through environment variables. -c: no folder of gblend is put
     # on the path, where its modules would hide others.
     check = (CLONE / "gblend" / "supported.py").read_text()
