@@ -15,9 +15,9 @@ RAY = (2, 60), (2, 61)
 
 
 def version_error(python: tuple[int, int], ray: str, *, has_packages: bool) -> str:
-    """Return one line on a version that is not supported; empty if both are.
+    """Return a one-line error about an unsupported version of Python or Ray; empty if both are supported.
 
-    A later Python is fine for those who have installed the packages themselves.
+    A later Python is fine if the user has installed the packages (``has_packages``).
 
     >>> version_error((3, 12), "2.49.1", has_packages=False)
     'the cluster has Ray 2.49.1, and gblend needs 2.60 to 2.61; use a cluster with such a Ray'

@@ -1,4 +1,4 @@
-"""The directory of `auto`: outdated runs are deleted, and whatever holds files of the user is set aside."""
+"""The directory of `auto`: outdated runs are deleted, and runs that hold files of the user are set aside."""
 
 import json
 import logging
@@ -23,7 +23,8 @@ from gblend.workers.cross_validation import FOLD_FILE
 logger = logging.getLogger(__name__)
 
 MODEL, FINAL, FOLDS, RUNS = "model", "final", "folds", "runs"
-"""What `auto` has in its directory, besides the dataset. ``final`` is the run that ``model`` is a copy of."""
+"""Subdirectories of `auto`'s directory, besides the dataset.
+``final`` is the run that ``model`` is a copy of."""
 
 HELD_OUT_FILE = "held-out.csv"
 
@@ -31,7 +32,7 @@ Trained = TypeVar("Trained")
 
 
 def former_versions(root: str, name: str) -> dict[int, str]:
-    """Return the paths at which `set_aside` has kept something, by their numbers."""
+    """Return the paths of the former versions of ``name`` that `set_aside` has kept, by their numbers."""
     stem, dot, extension = name.rpartition("/")[2].partition(".")
     pattern = rf"former-{re.escape(stem)}-(\d+){re.escape(dot + extension)}"
     matches = (re.fullmatch(pattern, each) for each in list_directory(root))
@@ -65,7 +66,7 @@ def _discard_run(root: str, name: str) -> None:
 
 
 def discard_outdated(root: str, clips: RunData, config: TrainConfig, *, is_rewritten: bool) -> AutoSettings:
-    """Delete what `auto` has trained on other clips, labels or features, and return the settings to train with.
+    """Delete the runs that `auto` trained on other clips, labels or features, and return the settings to train with.
 
     Runs do not notice other bytes under the same ids. If their clips are unknown, ``is_rewritten`` decides.
     """
@@ -85,7 +86,10 @@ def discard_outdated(root: str, clips: RunData, config: TrainConfig, *, is_rewri
 
 
 def again_if_changed(root: str, train: Callable[[], Trained]) -> Trained:
-    """Train, and first delete those of the needed runs that have other settings."""
+    """Call ``train``.
+
+    If stored runs have other settings, discard these runs and call it again.
+    """
     try:
         return train()
     except OtherRunsError as error:

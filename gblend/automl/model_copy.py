@@ -22,7 +22,7 @@ logger = logging.getLogger(__name__)
 def write_model(
     root: str, unseen: UnseenClips, scores: Sequence[ModelScore], *, masks_silence: bool
 ) -> tuple[ModelScore, ...]:
-    """Copy the final run, and return its scores beside those of the former model."""
+    """Copy the final run, and return its scores together with the former model's scores."""
     final, model = Store(f"{root}/{FINAL}"), Store(f"{root}/{MODEL}")
     inputs = read_object(f"{final.url}/{INPUTS_FILE}") | ({"masks_silence": True} if masks_silence else {})
     has_model = model.size(RESULT_FILE) is not None or files_of_user(model.url)  # Its copying may have been stopped.

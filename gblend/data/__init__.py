@@ -1,4 +1,6 @@
-"""Stored clips to batches. The way of one clip from its shard to a batch:
+"""Stored clips to batches.
+
+The path of one clip from its shard to a batch:
 
     run_data.py                     `load_run_data` makes a dataset of T, V and each other split
       run_clips.py                  opens the splits and holds V out of train, once for all processes of a machine
@@ -15,5 +17,5 @@
             crops.py                its frames and flow fields
         batch_slots.py              hands the batch of a loader process to its worker
 
-``folds.py`` draws the folds of a cross-validation. `gblend.runs` has the way from there to a step.
+``folds.py`` draws the folds of a cross-validation. `gblend.runs` describes the path from a batch to a step.
 """

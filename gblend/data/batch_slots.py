@@ -23,7 +23,8 @@ from gblend.data.batches import Batch
 from gblend.data.stored_clip_dataset import Layout
 
 ALIGNMENT_BYTES = 64
-"""Each array begins at a multiple of this. The bytes before the first one tell whether the slot is in use."""
+"""Each array begins at a multiple of this.
+The bytes before the first array tell whether the slot is in use."""
 
 _of_worker: "weakref.WeakValueDictionary[str, BatchSlots]" = weakref.WeakValueDictionary()
 """The slots that this process receives batches through, by their token."""
@@ -41,7 +42,10 @@ class BatchSlots:
         return {**self.__dict__, "_slots": {}}
 
     def take(self, layout: Layout) -> "Slot":
-        """Return a free slot with room for some arrays, in a loader process. It makes one if there is none."""
+        """Return a free slot that fits the arrays of ``layout``, in a loader process.
+
+        If none is free, allocate one.
+        """
         offsets = _offsets(layout)
         free = (key for key, memory in self._slots.items() if not memory.numpy()[0])
         key = next(free, (os.getpid(), len(self._slots)))
@@ -69,7 +73,7 @@ class Slot:
         }
 
     def message(self, batch: Batch, on_error: Callable[[Exception], object]) -> "Message":
-        """Mark the slot as used, and return what sends a batch whose arrays are those of the slot."""
+        """Mark the slot as used, and return the message that sends a batch whose arrays lie in the slot."""
         rest = replace(batch, arrays={}).map(Tensor.numpy)
         packed = bytes(ForkingPickler.dumps((self, rest)))
         self.memory.numpy()[0] = True

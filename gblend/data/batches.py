@@ -125,7 +125,7 @@ def training_batches(
 
     The clips of `sample_epoch` are divided into nearly equal batches, and each batch is divided among the workers.
     Batch sizes differ by at most one clip, so no clip is dropped. The number of workers does not change the batches.
-    With ``weights``, there is one for every clip, and ``count`` clips are drawn. Too many workers are an error, because
+    With ``weights``, one for every clip, ``count`` clips are sampled by weight. Too many workers are an error, because
     larger batches with the same learning rate would be a different training.
 
     >>> a = training_batches(10, batch_size=4, entropy=(1,), rank=0, world=2)
@@ -154,8 +154,8 @@ def training_loader(
 ) -> Iterator[Batch]:
     """Load batches of random windows. ``entropy`` and the position of the clip decide a window.
 
-    With ``first_step``, the number of the first batch, the step does too. So a clip that is drawn many times in an
-    epoch shows many windows.
+    With ``first_step``, the number of the first batch, the step also decides the window. So a clip that is drawn many
+    times in an epoch shows many windows.
     """
     if first_step is None:
         return _load(data, [(batch, entropy) for batch in batches])
@@ -172,11 +172,11 @@ def measuring_loader(
 
 
 BATCHES_AHEAD = 2
-"""Number of its next batches whose bytes a process requests from a store while it decodes one."""
+"""Number of upcoming batches whose bytes a process requests from a store while it decodes the current batch."""
 
 
 def upcoming(batches: Sequence[BatchIndex], at: int, *, processes: int = 1) -> Sequence[BatchIndex]:
-    """Return the batches that a process reads after one, if several processes take turns.
+    """Return the batches that a process reads after batch ``at``, if several processes take turns.
 
     >>> upcoming([([i], None) for i in range(8)], 1, processes=3)
     [([4], None), ([7], None)]

@@ -179,7 +179,10 @@ def choose_window(
 
 
 def _draw_boxes(clip: StoredClip, config: InputConfig, rng: np.random.Generator) -> tuple[Box, ...]:
-    """Return a crop for each frame. Consecutive frames share one, which keeps their motion."""
+    """Return a crop box for each frame.
+
+    Consecutive frames share one box, which keeps their motion.
+    """
     count, may_flip = config.frames if config.frame_sampling == "segments" else 1, config.flip == "horizontal"
     boxes = tuple(draw_box(rng, height=clip.height, width=clip.width, may_flip=may_flip) for _ in range(count))
     return boxes * (config.frames // count)
@@ -226,7 +229,7 @@ def window_mel_positions(
 def window_mel_samples(
     window: Window, config: InputConfig, spec: FeatureSpec, *, stored: int
 ) -> Float[np.ndarray, "mel_frames samples"]:
-    """Return the positions in the stored log-mel whose mean is each frame of a window."""
+    """Return, for each log-mel frame of a window, the positions in the stored log-mel that are averaged."""
     is_averaged = config.mel_alignment == "stretch" and spec.rules.averages_mel
     hops = audio_length_s(config, spec) / spec.logmel.hop_s / config.mel_frames if is_averaged else 1.0
     return spread_positions(window_mel_positions(window, config, spec, stored=stored), hops=hops)

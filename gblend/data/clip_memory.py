@@ -1,8 +1,8 @@
-"""Clips in memory: what training needs of a dataset, read and decoded once for all processes of a machine.
+"""Clips in memory: the training inputs of a dataset, read and decoded once for all processes of a machine.
 
 A custom modality is one array with the tensors of all clips, so that a batch is an index into it. Images are kept in
-the size that windows have, or in their stored size if windows differ, and sounds as samples, from the moment when one
-is first needed. Without room, clips are read from their shards every time (`gblend.data.shard_reader`).
+the size that windows have, or in their stored size if windows differ, and audio as samples, from their first use on.
+Without enough memory, clips are read from their shards every time (`gblend.data.shard_reader`).
 `gblend.storage.shared_memory` limits the memory.
 """
 
@@ -35,7 +35,8 @@ from gblend.storage.shard_files import ShardFiles
 from gblend.storage.shared_memory import SharedMemory, SharedRow, SharedRows, make_row
 
 Share = Callable[[str, int, int], SharedRow]
-"""Takes a modality, the number of its images or sounds, and the size of each in bytes. Returns what keeps them."""
+"""Takes a modality, the number of its images or waveforms, and the bytes of each.
+Returns their shared cache."""
 
 IMAGES: tuple[Literal["rgb", "flow"], ...] = ("rgb", "flow")
 """Modalities whose images are decoded one by one."""
@@ -44,8 +45,9 @@ IMAGES: tuple[Literal["rgb", "flow"], ...] = ("rgb", "flow")
 def decode_once(
     clip: StoredClip, modalities: Sequence[str], config: InputConfig, spec: FeatureSpec, share: Share | None = None
 ) -> StoredClip:
-    """Return a clip in the form of raw storage. Each image is decoded when a window first needs it, and then kept, by
-    ``share`` for other processes too.
+    """Return a clip in the form of raw storage, whose images are decoded on first use and then cached.
+
+    With ``share``, other processes use the same cache.
     """
     height, width = _size(clip, config)
     decoded: dict[str, Any] = {}
@@ -89,12 +91,15 @@ class _DecodedImages(Sequence[Encoded]):
 
 
 def decoded_form(modality: str, config: InputConfig) -> str:
-    """Return what the decoded form of a modality depends on. Runs with the same form can share it."""
+    """Return a key for the settings that a decoded modality depends on.
+
+    Runs with the same key share decoded clips.
+    """
     return "stored" if not config.has_one_scale or modality == "waveform" else f"{config.scale_px} {config.crop_px}"
 
 
 def _size(clip: StoredClip, config: InputConfig) -> tuple[int, int]:
-    """Return the height and width of decoded frames: those of windows, or the stored size if windows differ."""
+    """Return the height and width of decoded frames: the size of windows, or the stored size if windows differ."""
     is_stored_size = clip.height == 0 or not config.has_one_scale  # A height of 0 means no frame.
     return (clip.height, clip.width) if is_stored_size else scaled_size(clip.height, clip.width, config, None)
 
@@ -119,7 +124,8 @@ BLOCK_VALUES = 2**22
 class ClipMemory:
     """The clips of a dataset in memory, numbered in the order of the shards.
 
-    All readers of a dataset on this machine share the memory, at most ``limit_bytes``. A changed dataset has another.
+    All readers of a dataset on this machine share the memory, at most ``limit_bytes``. A changed dataset gets new
+    memory.
     """
 
     def __init__(self, files: ShardFiles, info: DatasetInfo, limit_bytes: int | None) -> None:
@@ -142,7 +148,10 @@ class ClipMemory:
         return clip_numbers(self._shards, list(clips.shards.counts()), clips.shards.codes(), clips.rows)
 
     def buffer(self, name: str, make: Callable[[], pa.Buffer]) -> pa.Buffer:
-        """Return bytes that follow from the dataset and their name, which one process of this machine makes."""
+        """Return a shared buffer that the dataset and ``name`` determine.
+
+        One process of this machine makes it.
+        """
         return self._memory.buffer(name, make)
 
     def may_keep(self, config: InputConfig, modalities: Sequence[str]) -> bool:
@@ -153,14 +162,17 @@ class ClipMemory:
         )
 
     def share(self, clip: int, config: InputConfig, modality: str, count: int, size: int) -> SharedRow:
-        """Return what keeps the decoded images or the audio of a clip: ``count`` rows of ``size`` bytes."""
+        """Return the shared cache for the decoded images or the audio of a clip: ``count`` rows of ``size`` bytes."""
         key = f"{modality} {decoded_form(modality, config)}"
         if key not in self._decoded:
             self._decoded[key] = SharedRows(self._memory, key, clips=self.clips)
         return self._decoded[key].of(clip, count=count, size=size)
 
     def inputs(self, name: str, spec: TensorSpec) -> Float32[np.ndarray, "clips channels ..."] | None:
-        """Return the tensors as models see them; None if there is no room. Rows of clips without one mean nothing."""
+        """Return the tensors as models see them; None without enough memory.
+
+        Rows of clips without a tensor are undefined.
+        """
         if (name, spec) not in self._arrays:
 
             def fill(inputs: np.ndarray) -> None:
@@ -176,7 +188,7 @@ class ClipMemory:
         return self._arrays[name, spec]
 
     def stored(self, name: str, spec: TensorSpec) -> Float32[np.ndarray, "clips ..."] | None:
-        """Return the tensors as they are stored, stretched to the shape of the spec; None if there is no room."""
+        """Return the tensors as they are stored, stretched to the shape of the spec; None without enough memory."""
 
         def fill(tensors: np.ndarray) -> None:
             for shard in self._shards:

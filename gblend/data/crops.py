@@ -20,7 +20,7 @@ from gblend.schemas import FeatureSpec
 Visual = Literal["rgb", "flow"]
 
 STILL_LEVEL = 128
-"""The level of flow that is stored for no motion."""
+"""The quantized flow value that stands for no motion."""
 
 
 def crops_shape(modality: Visual, config: InputConfig) -> tuple[int, ...]:
@@ -82,7 +82,10 @@ def _fill(crop: np.ndarray, part: np.ndarray, *, mirrored: bool) -> None:
 
 
 def short_side_px(stored_px: int, config: InputConfig, window: Window | None) -> int:
-    """Return the length to which the short side of a frame is resized; without a window, that of central windows."""
+    """Return the length to which the short side of a frame is resized.
+
+    Without a window, assume a central window.
+    """
     if window is not None and window.short_side_px is not None:
         return window.short_side_px
     return config.scale_px if config.scale_px is not None else max(stored_px, config.crop_px)
@@ -98,7 +101,10 @@ def scaled_size(height: int, width: int, config: InputConfig, window: Window | N
 
 
 def resize(image: np.ndarray, size: tuple[int, ...], out: np.ndarray | None = None) -> np.ndarray:
-    """Resize a frame to this height and width. One that has them is returned itself."""
+    """Resize a frame to this height and width.
+
+    A frame of that size is returned without a copy.
+    """
     if image.shape[:2] == size:
         return image
     is_smaller = min(size) < min(image.shape[:2])

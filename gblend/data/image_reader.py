@@ -22,8 +22,8 @@ WHOLE = slice(None)
 class ImageReader:
     """The images of one modality of a clip: uint8 (height, width, 3) for ``rgb``, (2, height, width) for ``flow``.
 
-    An H.264 frame needs those before it, back to a key frame. So use one reader for all images, in ascending order.
-    Indexing has two steps, which windows take apart: `decode`, and then `pixels` or `field`.
+    An H.264 frame needs the frames before it, back to a key frame. So use one reader for all images, in ascending
+    order. Indexing has two steps, which the code for windows calls separately: `decode`, and then `pixels` or `field`.
     """
 
     def __init__(self, clip: StoredClip, modality: Literal["rgb", "flow"], spec: FeatureSpec) -> None:
@@ -43,7 +43,7 @@ class ImageReader:
         return np.ascontiguousarray(self.pixels(decoded)) if self._modality == "rgb" else self.field(decoded)
 
     def decode(self, at: int) -> np.ndarray | Planes:
-        """Return an image as its codec gives it."""
+        """Return a decoded image without color conversion or resizing: an array, or the planes of an H.264 frame."""
         if self._modality == "flow":
             size = self._spec.flow.stored_size(self._height, self._width)
             return self._image(at, self._spec.flow.codec, cv2.IMREAD_GRAYSCALE).reshape(2, *size)

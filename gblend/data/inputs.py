@@ -39,11 +39,12 @@ def cut_window(
     columns: Mapping[str, TensorSpec] | None = None,
     out: Mapping[str, np.ndarray] | None = None,
 ) -> dict[str, np.ndarray]:
-    """Return the arrays of a window per modality. One that the clip lacks is zero.
+    """Return the arrays of a window per modality.
 
-    ``rgb`` is uint8 (frames, crop, crop, 3), ``flow`` uint8 (frames, 2, crop, crop), quantised, ``logmel`` float32
-    (mel_frames, mels), and ``waveform`` float32 (1, samples). ``columns`` has the specs of custom modalities, whose
-    tensors do not depend on the window (`custom_input`). With ``out``, the arrays are written into those.
+    A modality that the clip lacks is all zeros. ``rgb`` is uint8 (frames, crop, crop, 3), ``flow`` uint8 (frames, 2,
+    crop, crop), quantised, ``logmel`` float32 (mel_frames, mels), and ``waveform`` float32 (1, samples). ``columns``
+    has the specs of custom modalities, whose tensors do not depend on the window (`custom_input`). With ``out``, the
+    window is written into the given arrays.
     """
     arrays: dict[str, np.ndarray] = {}
     for modality in modalities:
@@ -142,7 +143,9 @@ def stretch(
 def custom_input(
     values: Float32[np.ndarray, "*axes"] | None, spec: TensorSpec, transform: Transform | None = None
 ) -> Float32[np.ndarray, "*moved"]:
-    """Return a custom tensor as its model sees it: every channel standardized, channels first. Without one, zeros.
+    """Return a custom tensor as its model sees it: every channel standardized, channels first.
+
+    None gives zeros.
 
     >>> spec = TensorSpec(shape=(2, 1), mean=(1.0,), sd=(2.0,), sha256="")
     >>> custom_input(np.array([[3.0], [5.0]], dtype=np.float32), spec).tolist()

@@ -64,22 +64,23 @@ class RunData:
     annotations: str = ""
     """Hash of the annotations of the clips (`gblend.data.fingerprints`); empty if unknown."""
     annotations_file: str = ""
-    """Name of the table with them in the dataset directory; empty if there is none."""
+    """Name of the annotation table in the dataset directory; empty if there is none."""
     excluded: dict[str, int] | None = None
     """Per split, number of clips that the missing-modality policy left out."""
     unlabelled: dict[str, int] | None = None
     """Per split, number of clips left out because no task has a label for them."""
     notes: tuple[str, ...] = ()
-    """What users should know about the clips that are used, in sentences."""
+    """Notes for the user about the clips that are used, as sentences."""
     probe_part: Sequence[int] | None = None
     """Positions in ``train`` of the clips that short probes train on; they include ``train_slice``. None: all clips."""
     class_counts: Mapping[str, Sequence[int]] | None = None
     """Per task key, the number of clips of every class in T, from which class weights are computed."""
     sampling_weights: ClipWeights | None = None
-    """Weight of every clip of T, by which an epoch draws them (`gblend.data.sampler`). None: every clip comes once."""
+    """Sampling weight of every clip of T (`gblend.data.sampler`).
+    None: every clip comes once per epoch."""
     inputs: RunDatasetInfo | None = None
-    """What the model reads and predicts, for ``inputs.json`` of a run. None if the clips do not come from a dataset
-    directory."""
+    """The model's inputs and tasks, for ``inputs.json`` of a run.
+    None if the clips come from no dataset directory."""
 
     @property
     def tasks(self) -> Mapping[str, Task]:
@@ -159,7 +160,7 @@ def load_run_data(data: str, config: TrainConfig, feeding: LoaderSettings | None
 
 
 def _with_source_statistics(columns: dict[str, TensorSpec], config: TrainConfig) -> dict[str, TensorSpec]:
-    """Standardize the inputs of loaded encoders as in their training."""
+    """Standardize the inputs of loaded encoders with the statistics of the source run."""
     if not (config.init and config.standardized_by_source):
         return columns
     if not exists(path := f"{config.init}/{INPUTS_FILE}"):
@@ -188,7 +189,7 @@ def without_heldout(data: RunData) -> RunData:
 
 
 def with_training_clips(data: RunData, clips: WindowDataset) -> RunData:
-    """Return the data with other training clips of the same dataset, and the class counts and weights of these."""
+    """Return the data with other training clips of the same dataset, and their class counts and sampling weights."""
     labels = cast(StoredClipDataset, clips).index.labels
     return replace(
         data,
@@ -201,7 +202,7 @@ def with_training_clips(data: RunData, clips: WindowDataset) -> RunData:
 
 
 def without_test(data: RunData, where: str) -> RunData:
-    """Return the data of the trials of a search, with the one split that chooses among them.
+    """Return the data for the trials of a search, with only the split on which trials are ranked.
 
     That is val if there is also test. Otherwise it is V, because the final comparison needs the only split.
     """

@@ -1,10 +1,11 @@
 """Loader processes: they cut windows while the model computes, and run for as long as their worker trains.
 
-All datasets of a worker share one pool, because only one is read at a time and a process takes seconds to start. Each
-request names what to read, and it alone decides the result. So neither the number of processes nor their order changes
-a bit.
+All datasets of a worker share one pool, because only one dataset is read at a time and a process takes seconds to
+start. Each request names the dataset and the windows to read, and alone decides the result. So neither the number of
+processes nor their order changes a bit.
 
-The processes come from `gblend.process.fork_server`. Each ends when its parent does, even if the parent is killed.
+The processes come from `gblend.process.fork_server`. Each process ends when its parent does, even if the parent is
+killed.
 
 The process that makes a batch also pickles it (`gblend.data.batch_slots`), because it can still report an error. The
 queue between the processes would pickle the batch in a thread that drops it on an error, for example if /dev/shm is
@@ -43,7 +44,7 @@ from gblend.storage.store_errors import is_storage_fault
 logger = logging.getLogger(__name__)
 
 Request = tuple[str, tuple[str, ...], BatchIndex, Sequence[BatchIndex]]
-"""Name of a dataset, modalities, the index of a batch, and those of the batches that the same process reads next."""
+"""Name of a dataset, modalities, the index of a batch, and the indices of the same process's next batches."""
 
 SAMPLED_WINDOWS = 8
 """Number of windows from which the bytes of an epoch are estimated."""
@@ -65,8 +66,8 @@ class LoaderSettings:
     cache: ShardCache | None = None
     """Cache for datasets that are not on a local file system. None: remote files are read by byte ranges."""
     memory_bytes: int | None = None
-    """Memory of this machine for what all processes read (`gblend.storage.shared_memory`). None: a part of what is
-    free."""
+    """Memory for the clips that this machine's processes share (`gblend.storage.shared_memory`).
+    None: a fraction of the free memory."""
     workers_here: int = 1
     """Number of workers that share ``/dev/shm``."""
 
@@ -88,7 +89,10 @@ class LoaderSettings:
 
 
 def describe_reading(dataset: WindowDataset) -> str | None:
-    """Return a line on how a remote dataset is read, and what that transfers. None for a local one."""
+    """Return a log line on how a remote dataset is read, and how many bytes that transfers.
+
+    None for a local dataset.
+    """
     if not isinstance(dataset, StoredClipDataset) or (cache := (files := dataset.reader.files).cache) is None:
         return None
     size, limit = bytes_text(files.total_bytes), bytes_text(cache.limit_bytes)
@@ -116,7 +120,7 @@ class Failure:
     line: str
     trace: str
     of_the_user: bool
-    """Whether it was an `InputError`: the user can correct its cause, and the line says how."""
+    """Whether the error was an `InputError`: the user can correct its cause, and the line says how."""
     of_storage: bool = False
     """Whether a disk or a store has failed."""
 
@@ -184,7 +188,7 @@ class SharedLoader:
                 yield batch
 
     def _fit_processes(self, dataset: StoredClipDataset, indices: Sequence[BatchIndex]) -> int:
-        """Shrink the pool until ``/dev/shm`` has room for these batches, and return its size."""
+        """Shrink the pool until these batches fit into ``/dev/shm``, and return the number of processes."""
         batch_bytes = dataset.sample_bytes() * max((len(positions) for positions, _ in indices), default=0)
         needed_bytes = batch_bytes * PREFETCHED_BATCHES * min(len(indices), self._processes)
         if needed_bytes > self._room_bytes:
@@ -228,7 +232,10 @@ class SharedLoader:
 
     @contextmanager
     def _prefetch(self, dataset: StoredClipDataset, indices: Sequence[BatchIndex]) -> Iterator[Callable[[int], object]]:
-        """Fetch files of coming batches inside the context. Call what it yields with the number of each batch read."""
+        """Prefetch the files of coming batches.
+
+        Call the yielded function with the number of each batch that is read.
+        """
         if (cache := dataset.reader.files.copies) is None or not dataset.modalities_read:
             yield lambda step: None
             return
@@ -263,7 +270,7 @@ class _DatasetsByName:
     """All datasets as one, indexed by requests."""
 
     slots: BatchSlots
-    """Those of the present pool of processes."""
+    """The shared-memory slots of the current pool of processes."""
 
     def __init__(self, datasets: Mapping[str, StoredClipDataset]) -> None:
         self._datasets = dict(datasets)

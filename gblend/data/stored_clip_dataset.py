@@ -36,7 +36,8 @@ Sample = dict[str, Any]
 modality. ``enlarged`` (`gblend.data.inputs.enlargement`) is optional and defaults to 1."""
 
 BatchIndex = tuple[Sequence[int], tuple[int, ...] | None]
-"""Positions of the clips of a batch. With an entropy, each clip has a random window, which its position decides too."""
+"""Positions of the clips of a batch, and an entropy.
+The entropy and a clip's position seed its random window; None selects central windows."""
 
 Feed = Callable[[tuple[str, ...], Sequence[BatchIndex]], Iterator[Any]]
 """Maps modalities and the indices of batches to batches (`gblend.data.batches.Batch`)."""
@@ -86,8 +87,8 @@ class StoredClipDataset(Dataset):
     Training and measuring read whole batches, by `stacked`. Single samples are for other loaders.
 
     With several views, every window is a sample at position ``clip * views + view``. So the code that measures central
-    windows measures these too, on any number of workers. Successive windows of a clip share its decoded images. If
-    batches with windows of one clip go to two processes, both decode the clip.
+    windows measures these views too, on any number of workers. Successive windows of a clip share its decoded images.
+    If batches with windows of one clip go to two processes, both decode the clip.
     """
 
     feed: Feed | None = None
@@ -127,11 +128,14 @@ class StoredClipDataset(Dataset):
         }
 
     def __getstate__(self) -> dict:
-        """Leave out what a copy, or another process, reads by itself."""
+        """Omit the caches and pending requests, which a copy or another process rebuilds."""
         return {**self.__dict__, "_last": None, "_inputs": {}, "_layout": {}, "_requested": {}}
 
     def select_modalities(self, modalities: tuple[str, ...]) -> "StoredClipDataset":
-        """Return a dataset that decodes only these modalities. Its windows lie where those of the full dataset do."""
+        """Return a dataset that decodes only these modalities.
+
+        Its windows have the positions of the full dataset's.
+        """
         selection = copy.copy(self)
         selection.modalities = tuple(name for name in self.modalities if name in modalities)
         return selection
@@ -139,14 +143,14 @@ class StoredClipDataset(Dataset):
     def for_network(
         self, index: ClipIndex, tasks: Mapping[str, Task], columns: Mapping[str, TensorSpec]
     ) -> "StoredClipDataset":
-        """Return some of the clips, with the classes and the custom tensors that a model was trained on."""
+        """Return a dataset of the clips in ``index``, with the classes and custom tensors of a trained model."""
         changed = copy.copy(self)
         changed.columns = {name: columns[name] for name in self.columns}
         changed._set_clips(index, tasks)
         return changed
 
     def with_windows_of(self, features: FeatureSpec) -> "StoredClipDataset":
-        """Return a dataset that pads flow and shortens log-mel as the format does that a model was trained on."""
+        """Return a dataset that pads flow and shortens log-mel by the rules of a model's training format."""
         changed = copy.copy(self)
         changed._spec = replace(self._spec, format_version=features.format_version)
         changed._raw_spec = changed._spec.as_raw()
@@ -172,7 +176,7 @@ class StoredClipDataset(Dataset):
         return self._files_of(others) if (others := self._others()) else ()
 
     def shards_of(self, positions: Sequence[int]) -> TextColumn:
-        """Return the shard that holds each of some windows."""
+        """Return the shard of the window at each position."""
         return self.index.shards.take(np.asarray(positions, dtype=np.int64) // self.views.count)
 
     def __len__(self) -> int:
@@ -195,7 +199,7 @@ class StoredClipDataset(Dataset):
         """Return the windows of a batch as one sample, stacked along the first axis.
 
         ``upcoming`` are the batches that this process reads next. From a store, their bytes are requested now.
-        With ``out``, which has the arrays of `batch_layout`, the windows are written into those.
+        With ``out``, which has the arrays of `batch_layout`, the windows are written into these arrays.
         """
         positions = np.asarray(batch[0], dtype=np.int64)
         clips, in_memory, others = positions // self.views.count, self.inputs_in_memory(), self._others()
@@ -235,7 +239,7 @@ class StoredClipDataset(Dataset):
         return {name: inputs for name in self.modalities if (inputs := self._inputs[name]) is not None}
 
     def memory_bytes(self) -> int:
-        """Estimate the memory that all clips of the dataset take, from the first that has each modality."""
+        """Estimate the memory that all clips of the dataset take, from the first clip that has each modality."""
         clip_bytes = 0
         for name in self.modalities:
             if name in self.columns:
@@ -246,7 +250,10 @@ class StoredClipDataset(Dataset):
         return 0 if self._memory is None else clip_bytes * self._memory.clips
 
     def batch_layout(self, windows: int, modalities: tuple[str, ...] | None = None) -> Layout:
-        """Return the arrays of a batch, by default of all modalities. It reads no clip."""
+        """Return shape and dtype of each array of a batch, by default for all modalities.
+
+        No clip is read.
+        """
         names = self.modalities if modalities is None else modalities
         if missing := tuple(name for name in names if name not in self._layout):
             central = Window(start_frame=0, top=0.5, left=0.5, mirrored=False)
@@ -259,7 +266,7 @@ class StoredClipDataset(Dataset):
         return sum(math.prod(shape) * dtype.itemsize for shape, dtype in self.batch_layout(1).values())
 
     def window_bytes(self, position: int) -> int:
-        """Return the bytes that the central window of a clip takes from a store. It reads them."""
+        """Return the number of bytes that a store transfers for the central window of a clip, by reading it."""
         files = [self.reader.file(self.index.shards[position], name) for name in self.modalities_read]
         counted = [file for file in files if isinstance(file, RangeFile)]
         before = sum(file.bytes_read for file in counted)
@@ -298,7 +305,7 @@ class StoredClipDataset(Dataset):
         return {number: (tuple(of_clip), modalities) for number, of_clip in by_clip.items()}
 
     def _read_part(self, indices: Sequence[WindowIndex], modalities: tuple[str, ...]) -> StoredClip:
-        """Read what some windows need of their clip, by byte ranges."""
+        """Read the parts of a clip that some of its windows need, by byte ranges."""
 
         def choose(clip: StoredClip) -> dict[str, range]:
             return window_parts(clip, [self._window(clip, i) for i in indices], self._config, self._spec, modalities)
@@ -338,7 +345,7 @@ class StoredClipDataset(Dataset):
         }
 
     def _decode_once(self, clip: StoredClip, number: int, modalities: tuple[str, ...]) -> StoredClip:
-        """Return a clip that keeps its decoded images for other windows, or the clip itself if nothing would."""
+        """Return a clip that caches its decoded images for other windows; the clip itself if no cache applies."""
         if self.views.count > 1:  # They are cut at once, so that other processes have no use for the images.
             return decode_once(clip, modalities, self._config, self._spec)
         if self._memory is None or self._numbers is None or not self._memory.may_keep(self._config, modalities):

@@ -130,7 +130,10 @@ class ClipDataset(Dataset[dict[str, Any]]):
 
     @property
     def classes(self) -> Any:
-        """Class names, at the positions that the labels name. With several tasks, a dict with those of each."""
+        """Class names, indexed by label.
+
+        With several tasks, a dict with the class names of each task.
+        """
         return single_or_dict({key: task.classes for key, task in self._clips.tasks.items()})
 
     @property
@@ -226,7 +229,7 @@ def for_network(
 ) -> ClipDataset:
     """Return a dataset with the classes of a model, matched by name, and with its lengths of custom tensors.
 
-    Clips without a label that the model knows are left out, unless all are so.
+    Clips without a label that the model knows are left out, unless no clip has such a label.
     """
     changed, stored = copy.copy(clips), clips._clips.with_windows_of(features)
     index, _ = translate_clips(stored.index, stored.tasks, tasks)

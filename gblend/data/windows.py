@@ -20,7 +20,7 @@ from jaxtyping import Bool, Float, Int
 Alignment = Literal["stretch", "exact"]
 
 AVERAGED_HOPS = 2.0
-"""If the frames of a window are this many stored frames apart, interpolation would leave some of those unread."""
+"""Stride, in stored log-mel frames, from which a window averages frames, because interpolation would skip some."""
 
 
 def start_count(stored: int, *, frames: int, step: int) -> int:

@@ -33,8 +33,9 @@ logger = logging.getLogger(__name__)
 HOST = "127.0.0.1"
 
 SUBMIT = ("ray", "job", "submit", "--no-wait", "--")
-"""What stands before the command of a job. The address and the token are in the environment. A client that waits
-would add three seconds and sixteen lines to every job, and exit with 0 for a job that somebody has stopped."""
+"""The command prefix that submits a job.
+The address and the token are in the environment. A client that waits would add three seconds and sixteen lines to every
+job, and exit with 0 for a job that somebody has stopped."""
 
 ENDED = ("SUCCEEDED", "FAILED", "STOPPED")
 
@@ -96,7 +97,7 @@ class RayHead:
                 return job
 
     def _stop(self, name: str) -> None:
-        """Give a job the time to save its work."""
+        """Stop a job, and wait for it to save its work."""
         deadline_s = time.monotonic() + GRACE_S
         try:
             self._request("POST", f"{name}/stop")

@@ -57,7 +57,7 @@ def plan_game(videos: Path, *, seed: int) -> tuple[ClipPlan, ...]:
 
 
 def score_predictions(predictions: pa.Table, plans: Sequence[ClipPlan]) -> tuple[ModelScore, str]:
-    """Return the accuracy of the rows that `gblend predict` has written, and a table of those of the first episode."""
+    """Return the accuracy of the rows that `gblend predict` has written, and a table of the first episode's rows."""
     by_name = {Path(row["file"]).name: row for row in predictions.to_pylist()}
     pairs = [(plan, by_name[Path(plan.path).name]) for plan in plans if plan.split == "test"]
     is_right = np.array([row["label"] == plan.action for plan, row in pairs])

@@ -51,7 +51,7 @@ class Curves:
     probabilities: Mapping[str, Float32[np.ndarray, "step class"]]
     """Per task key. NaN where the predictor has no prediction, for example because there is no audio."""
     notes: tuple[str, ...]
-    """What is damaged or has no prediction."""
+    """Notes on damaged parts of the video, and on parts without a prediction."""
 
     @property
     def edges_s(self) -> Float64[np.ndarray, " edge"]:
@@ -83,7 +83,7 @@ def predict_curves(
     report: Callable[[float, float | None], object] = lambda *_: None,
     watch: Callable[[VideoPart], object] | None = None,
 ) -> Curves | ClipFailure:
-    """Let the main predictor of a run predict for every step of a video, or return why it cannot.
+    """Return the main predictor's probabilities for every step of a video, or the failure.
 
     The video is called ``name`` in the result, by default ``uri``, its path below ``job.videos``. ``report`` receives
     the seconds that are done, and the length that the video states, if it does. ``watch`` receives every part of the
@@ -146,7 +146,7 @@ def predict_curves(
 
 
 def with_window_rate(features: FeatureSpec, trained: TrainedNetwork) -> FeatureSpec:
-    """Raise the frame rate until a window has ``rgb.min_frames``, as the stored clips of an encoder of videos have."""
+    """Raise the frame rate until a window has ``rgb.min_frames``, like the stored clips for a video encoder."""
     if not (count := features.rgb.min_frames):
         return features
     fps = max(features.rgb.fps, float(min(PAIR_RATE_HZ, math.ceil(count / window_s(trained)))))
@@ -156,8 +156,8 @@ def with_window_rate(features: FeatureSpec, trained: TrainedNetwork) -> FeatureS
 def window_s(trained: TrainedNetwork) -> float:
     """Return the length of the window that slides over a video.
 
-    It is that of the model's own windows, or of the clips whose features it reads. Raises `InputError` if the
-    model reads the transcript, which has no such length.
+    The window has the length of the model's own windows, or of the clips whose features it reads. Raises `InputError`
+    if the model reads the transcript, which has no such length.
     """
     require_media_modalities(trained)
     config, features, inputs = trained.config.input, trained.inputs.features, trained.inputs

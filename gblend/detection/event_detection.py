@@ -31,7 +31,7 @@ class Detection:
     duration_s: float = 0.0
     """Length of the video."""
     notes: tuple[str, ...] = ()
-    """What is damaged or has no prediction."""
+    """Notes on damaged parts of the video, and on parts without a prediction."""
     error: str | None = None
     """Why there is no prediction."""
     reason: str | None = None

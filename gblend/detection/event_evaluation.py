@@ -46,7 +46,7 @@ class EventEvaluation:
     path: str
     """The JSON file with the scores; empty if the run directory is read-only and no other file was named."""
     scores: dict[str, Any]
-    """Its contents: ``average_precision`` by class and overlap, ``right_seconds``, and the detected ``events``."""
+    """The JSON contents: ``average_precision`` by class and overlap, ``right_seconds``, and the detected ``events``."""
     summary: str
     """Which videos were scored, and the fraction of their seconds that is right."""
 

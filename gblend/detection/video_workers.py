@@ -38,7 +38,7 @@ MAX_AT_ONCE = 4
 """Videos that are predicted at once on one machine. Each takes about half a gigabyte, and more than one core."""
 
 MAX_WAITING = 32
-"""Predictions that wait for that of an earlier video."""
+"""Most predictions that wait for the prediction of an earlier video."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -67,7 +67,10 @@ class VideoPredictor:
     def predict(
         self, source: Source, report: Callable[[float, float | None], object] = lambda *_: None
     ) -> VideoPrediction:
-        """Predict one video. ``report`` is that of `predict_curves`."""
+        """Predict one video.
+
+        ``report`` is the progress callback of `predict_curves`.
+        """
         timeline = Timeline(features=with_window_rate(self.job.features, self.model.trained)) if self.for_page else None
         if not source.uri:
             return VideoPrediction(curves=EMPTY_FOLDER, timeline=timeline)

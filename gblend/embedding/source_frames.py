@@ -1,4 +1,4 @@
-"""Frames that a dataset of bursts does not store, from the videos that it was made of."""
+"""Decode the frames that a dataset of bursts does not store, from its source videos."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace

@@ -26,8 +26,8 @@ class ClipClassifier(nn.Module):
     """A trained model in eval mode, with its preprocessing and the predictors that combine its heads.
 
     It takes the batches of a `ClipDataset` and returns probabilities by head and by predictor, each float (batch,
-    classes). With several tasks, the names are ``<task>/<head>``. A clip that lacks what a head needs has NaN there.
-    `gblend.load_network` makes it.
+    classes). With several tasks, the names are ``<task>/<head>``. A clip that lacks a head's modalities has NaN for
+    that head. `gblend.load_network` makes this module.
     """
 
     def __init__(self, trained: TrainedNetwork) -> None:
@@ -40,7 +40,10 @@ class ClipClassifier(nn.Module):
 
     @property
     def predict_by(self) -> Any:
-        """Name of the head or predictor by which the run is scored. With several tasks, a dict with that of each."""
+        """Name of the head or predictor by which the run is scored.
+
+        With several tasks, a dict with a name for each task.
+        """
         return single_or_dict({key: head_name(key, self.trained.result.primary) for key in self.trained.inputs.by_key})
 
     @property
@@ -53,7 +56,10 @@ class ClipClassifier(nn.Module):
 
     @property
     def classes(self) -> Any:
-        """Class names in the order of the probabilities. With several tasks, a dict with those of each."""
+        """Class names in the order of the probabilities.
+
+        With several tasks, a dict with the class names of each task.
+        """
         return single_or_dict({key: task.classes for key, task in self.trained.inputs.by_key.items()})
 
     @property
@@ -156,7 +162,10 @@ class ClipClassifier(nn.Module):
         return {name: predictions[name] for name in self.output_names}
 
     def _logits(self, inputs: Mapping[str, Tensor], present: Mapping[str, Tensor]) -> dict[str, Tensor]:
-        """Return the logits of all heads. The refitted head reads what the fused one reads, from the same encoders."""
+        """Return the logits of all heads.
+
+        The refitted head gets the same features as the fused head.
+        """
         outputs = {}
         for name, values in self.network.read(inputs, present):
             outputs[name] = self.network.heads[name](values)
@@ -190,7 +199,10 @@ class ClipClassifier(nn.Module):
 
 
 def _keep_refitted_head(classifier: nn.Module, state: dict[str, Any], prefix: str, *_: object) -> None:
-    """Complete a state that was saved before classifiers held the refitted head. Its run has the same one."""
+    """Add the refitted head to a state dict that was saved before classifiers held it.
+
+    The run has the same head.
+    """
     for name, values in classifier.state_dict().items():
         if name.startswith("refitted_head."):
             state.setdefault(prefix + name, values)

@@ -25,7 +25,7 @@ class Clip:
 
     source: Source
     versions: list[str | None]
-    """Of its files (`Source.files`); None for one that is missing, or whose store tells none."""
+    """Version strings of the clip's files (`Source.files`); None for a missing file, or if its store has no version."""
     key: str
 
 
@@ -68,5 +68,5 @@ def local_digests(clips: Iterable[Clip]) -> dict[str, dict[str, str]]:
 
 
 def _identity(root: str, uri: str) -> str:
-    """Name a file. A new signature leaves it the same, unless only a token tells which file a link means."""
+    """Return a file's URL for a clip key, without the signature unless only the signed URL identifies the file."""
     return f"{root if is_media(uri) else whole_link(root)}/{uri}"

@@ -1,7 +1,7 @@
 """The clips that a manifest or a user's table lists, as sources to predict. They need neither labels nor splits.
 
-Columns, times, paths and audio files are read by the functions that make a manifest. Unlike there, every row stays: one
-with a missing file or an empty span fails when it is predicted.
+Columns, times, paths and audio files are read by the functions that make a manifest. Unlike in a manifest, every row
+stays: a row with a missing file or an empty span fails when it is predicted.
 """
 
 import logging
@@ -50,9 +50,10 @@ def sources_of_table(
     is_matched: bool = False,
     frame_rate: float | None = None,
 ) -> list[Source]:
-    """Return a source for every row. Its path is below ``videos``, and ``what`` names the table in errors.
+    """Return a source for every row.
 
-    A manifest ``is_matched``: its files and their audio have been found already.
+    Paths are below ``videos``, and ``what`` names the table in errors. A manifest ``is_matched``: its files and their
+    audio have been found already.
     """
     clips = _read_clips(cells, videos=videos, what=what)
 
@@ -122,7 +123,10 @@ def _match_files(clips: Annotations, *, follow_links: bool, frame_rate: float | 
 
 
 def _files_below(clips: Annotations, *, follow_links: bool, frame_rate: float | None) -> Any:
-    """List the root near the clips. If that is not possible, as on most web servers, return the files of the table."""
+    """List the folders of the root near the clips.
+
+    If listing fails, as on most web servers, return the table's files.
+    """
     columns = [name for name in ("name", OWN_PREFIX + clips.audio_column) if name in clips.table.column_names]
     named = pc.unique(pa.concat_arrays([to_array(clips.table[name]) for name in columns]).drop_null())
     problem = "it is the whole file system"

@@ -1,6 +1,6 @@
 """Decode as much of a file as a model reads.
 
-Where its windows lie follows from the length that the file states. If decoding finds another length, the file is
+The positions of the windows follow from the length that the file states. If decoding finds another length, the file is
 decoded again, so a wrong header costs only time.
 """
 
@@ -22,7 +22,7 @@ from gblend.pipelines.features.flow_timing import frames_ahead
 from gblend.runs.trained_network import TrainedNetwork
 
 SAME_LENGTH_S = 0.1
-"""The stated length of an intact file is wrong by less."""
+"""The stated length of an intact file differs from its decoded length by less than this."""
 
 MAX_READ = 0.8
 """If a larger fraction of the frames is read, all are decoded."""
@@ -71,7 +71,7 @@ class FileDecoder:
     def _request(
         self, request: SourceRequest, job: DecodeJob, decoder: DecoderClient
     ) -> Iterator[EncodedClip | ClipFailure]:
-        """Yield the clips in order, with a second pass for encoders that read more frames than the bursts."""
+        """Yield the clips in order, with a second pass for encoders that read more frames than the bursts hold."""
         outcomes = (each.outcome for each in in_order(decoder.clips(request, job)))
         sources = self.trained.inputs.encoders
         if not any(sources[name].dense_frames for name in self.trained.model.modalities if name in sources):
@@ -89,7 +89,7 @@ class FileDecoder:
         return self.job.features.is_sparse and (clip.end_s or math.inf) - (clip.start_s or 0.0) > longest_s
 
     def _in_frames(self, clip: ClipRequest, stated_s: float, decode: Decode) -> DecodedFile:
-        """Decode the clip of a model whose frames lie at fixed times, without those that no window reads."""
+        """Decode the clip for a model whose frames lie at fixed times, skipping the frames that no window reads."""
         frames = self._frames_read(stated_s)
         (decoded,) = decode([replace(clip, only_frames=frames)])
         if frames is not None and isinstance(decoded, EncodedClip) and decoded.presence["has_rgb"]:
@@ -139,7 +139,7 @@ class FileDecoder:
         return {int(at) for each in windows for count in counts for at in window_frames(each, config, stored=count)}
 
     def _in_windows(self, clip: ClipRequest, stated_s: float, decode: Decode) -> DecodedFile:
-        """Decode the clip of a model of bursts and excerpts, or else each of its windows."""
+        """Decode a clip for a model of bursts and excerpts: whole or, if the clip is too long, window by window."""
         if (cut := cut_file(stated_s, self.trained, self.views)) is not None:
             requests = self._window_requests(clip, cut)
             after_end = replace(clip, start_s=(clip.start_s or 0.0) + stated_s + SAME_LENGTH_S)
@@ -170,5 +170,8 @@ def _breaks_off(window: EncodedClip) -> bool:
 
 
 def _goes_on(last: EncodedClip, rest: EncodedClip | ClipFailure) -> bool:
-    """Tell whether a file has more than it states. Audio after the last frame does not count."""
+    """Return whether a file is longer than its header states.
+
+    Audio after the last frame does not count.
+    """
     return isinstance(rest, EncodedClip) and rest.presence["has_rgb"] == last.presence["has_rgb"]

@@ -1,4 +1,4 @@
-"""Classify media files with a finished run: decode each as its dataset was, and predict it by every head."""
+"""Classify media files with a finished run: decode each file like the run's dataset, and predict it by every head."""
 
 import logging
 from collections import Counter, deque
@@ -76,8 +76,8 @@ def predict_files(
 ) -> Iterator[Prediction]:
     """Yield the prediction for every source. Each is computed alone, so it does not depend on the others.
 
-    With ``looks_ahead``, the next files are decoded meanwhile. Of standard input, no file waits for the next one. With
-    ``catches``, an exception of a model costs only its clip, if the model still works afterwards.
+    With ``looks_ahead``, the next files are decoded meanwhile. Without it, as for standard input, no file waits for the
+    next file. With ``catches``, an exception of a model costs only its clip, if the model still works afterwards.
     """
     if not isinstance(sources, Sequence) or not all(source.is_tensors for source in sources):
         model.encoders(start_decoder=bool(job.features.modalities))
@@ -120,7 +120,7 @@ def _require_still_working(model: LoadedModel, job: DecodeJob, views: Views, *, 
 
 
 def require_working(model: LoadedModel, job: DecodeJob, *, on_features: bool = False) -> None:
-    """Load all that a model needs, and raise `JobError` unless it predicts noise as long as its training clips."""
+    """Load a model's encoders and decoder, and raise `JobError` unless the model predicts an example clip of noise."""
     trained = model.trained
     columns = {name: spec for name, spec in trained.inputs.columns.items() if name in trained.model.modalities}
     on_features = on_features or not columns.keys().isdisjoint(trained.inputs.not_in_videos)
@@ -152,7 +152,10 @@ def _broken(model: LoadedModel, when: str, why: str) -> JobError:
 def with_progress(
     predictions: Iterable[Prediction], modalities: Sequence[str], total: int | None
 ) -> Iterator[Prediction]:
-    """Pass predictions on while showing the progress. At the end, log how many clips lack one of the modalities."""
+    """Yield the predictions while showing the progress.
+
+    At the end, log how many clips lack one of the modalities.
+    """
     good = bad = 0
     lacking, noted = Counter[str](), Counter[str]()
     with progress("predict", "files", total=total, is_shown=total != 1) as bar:
@@ -172,10 +175,11 @@ def with_progress(
 def _decode_ahead(
     sources: Iterable[Source], reader: FileDecoder, decoders: DecoderPool, *, most: int, only_remote: bool
 ) -> Iterator[tuple[Source, Decoded]]:
-    """Yield every source with its clip, or with the reason why there is none. At ``most`` so many files wait.
+    """Yield every source with its clip or its failure.
 
-    The consecutive segments of a file are requested together, so that it is read once. With ``only_remote``, local
-    files are not decoded ahead: without a spare core, that takes a quarter more CPU time and ends no sooner.
+    At most ``most`` files are decoded ahead. The consecutive segments of a file are requested together, so that the
+    file is read once. With ``only_remote``, local files are not decoded ahead: without a spare core, that takes a
+    quarter more CPU time and ends no sooner.
     """
     by_file = groupby(
         sources, key=lambda each: (each.root, each.uri, each.audio, each.frame_rate_hz) if each.is_segment else object()

@@ -1,4 +1,4 @@
-"""A directory of predictions: its Parquet files, what they may be replaced by, and when it is complete.
+"""A directory of predictions: its Parquet files, the jobs that may replace them, and when it is complete.
 
 Pandas, Arrow, Spark and Ray Data ignore its other files, whose names begin with ``_`` or ``.``.
 """
@@ -30,7 +30,8 @@ FORMAT = 2
 PART_NAME = re.compile(r"part-(\d{5,})-([0-9a-f]{16})\.parquet")
 
 MAX_ERROR_RATE, TOLERATED_CLIPS = 0.05, 2
-"""By default, the fraction of `gblend preprocess` may fail. In a small job, a few clips say nothing about a rate."""
+"""By default, the same fraction of clips may fail as in `gblend preprocess`, and at least `TOLERATED_CLIPS`.
+In a small job, a few clips say nothing about a rate."""
 
 
 class PredictionDirectory:
@@ -74,7 +75,7 @@ class PredictionDirectory:
         return InputError(f"{self.path} has the predictions of {of}; choose another --out, or delete it")
 
     def require_same_files(self, files: set[str]) -> None:
-        """Refuse to replace the predictions of other files, if these are all that the directory has."""
+        """Raise `InputError` if the directory has predictions, and none of them is for one of ``files``."""
         example = None
         for name in self.parts:
             stored = self.read(name, ["file", "error"])
@@ -96,11 +97,14 @@ class PredictionDirectory:
         self._relabels = False
 
     def has_too_many(self, failed: Counter[str]) -> bool:
-        """Whether the job fails for these clips, by reason."""
+        """Whether too many clips have failed, given their counts by reason."""
         return failed.total() > self._allowed or failed.total() == self.clips
 
     def require_few(self, failed: Counter[str], *, restores: bool = False) -> None:
-        """Raise `JobError` if too many clips have failed. If it ``restores``, the directory is then as it was."""
+        """Raise `JobError` if too many clips have failed.
+
+        With ``restores``, first restore the directory's former state.
+        """
         if not self.has_too_many(failed):
             return
         rows = f"the column error in {self.path} has why"

@@ -53,7 +53,7 @@ EMPTY_FOLDER = ClipFailure(stage="open", reason="missing-file", message="the fol
 UNUSED_RATE = "--frame-rate changes nothing without --format label-studio or a folder of frames; leave it out"
 
 UNNAMED = "<bytes>"
-"""Name of contents that come without one."""
+"""Name of bytes or of an open file without a name."""
 
 UPLOAD = "upload"
 """Name of the temporary file for bytes."""
@@ -65,7 +65,7 @@ EXTENSIONS = (
     (rb"....jP  ", ".jp2"),
     (rb"P[56]\s", ".ppm"),
 )
-"""First bytes of the images that the decoder tells from videos by their extension alone."""
+"""Magic bytes and extensions of the image formats that the decoder tells from videos by extension alone."""
 
 HEAD_BYTES = 16
 
@@ -87,17 +87,18 @@ class Source:
     contents: Any = None
     """The bytes, or an open file, in place of ``root``. ``uri`` then only has the extension."""
     clip_id: str | None = None
-    """Of a clip in a table: its id."""
+    """The id of the clip, if it comes from a table."""
     start_s: float | None = None
     end_s: float | None = None
     text: str | None = None
-    """The text that its table has for an encoder of text. None: that of a file beside it."""
+    """The clip's text in its table, for a text encoder.
+    None: the text of a sidecar file."""
     frame_rate_hz: float | None = None
     """Frames per second, if ``uri`` is a folder of frames."""
 
     @property
     def is_tensors(self) -> bool:
-        """Whether the file has features."""
+        """Whether the file holds feature tensors."""
         return self.uri.lower().endswith(TENSOR_EXTENSIONS)
 
     @property
@@ -106,7 +107,7 @@ class Source:
         return (self.start_s is not None or self.end_s is not None) and not self.is_tensors
 
     def files(self, *, with_text: bool) -> list[tuple[str, str]]:
-        """Return root and path of the file, of its audio file, and of the texts that may lie beside it."""
+        """Return root and path of the file, of its audio file, and of its possible sidecar text files."""
         root, name = self.root_and_name
         texts = [(root, without_extension(name) + ending) for ending in ENDINGS if with_text]
         audio = [(self.audio.root or self.root, self.audio.uri)] if self.audio else []
@@ -114,7 +115,7 @@ class Source:
 
     @contextmanager
     def on_disk(self) -> Iterator["Source"]:
-        """Yield the source as a file that a decoder process can open: ``contents`` are written to a temporary one."""
+        """Yield the source as a file that a decoder process can open: ``contents`` are written to a temporary file."""
         if self.contents is None:
             yield self
             return
@@ -142,7 +143,10 @@ class Source:
 
     @property
     def root_and_name(self) -> tuple[str, str]:
-        """The folder in which the user sees the file, and its path there. A link leads elsewhere."""
+        """The folder in which the user sees the file, and its path there.
+
+        Symbolic links are not resolved.
+        """
         if "://" in self.name or self.name == f"{self.root.rstrip('/')}/{self.uri}":
             return self.root, self.uri
         folder, name = os.path.split(os.path.abspath(self.name))
@@ -157,7 +161,7 @@ class Source:
 def sources_below(
     root: str, uris: list[str], files: pa.Array, *, follow_links: bool, frame_rate: float | None = None
 ) -> Iterator[Source]:
-    """Yield some of the files below a root, named by their paths there, each with its audio among ``files``."""
+    """Yield a source for each of ``uris`` below a root, paired with its audio file among ``files``."""
     audio = {uri: AudioFile(uri=path) for uri, path in audio_beside(pa.array(uris, pa.string()), files).items()}
     for uri in uris:
         rate_hz = float(frame_rate) if frame_rate and is_frame_folder(uri) else None
@@ -169,7 +173,10 @@ def sources_below(
 def sources_of(
     files: Iterable[Any], *, follow_links: bool = False, tensors: bool = False, frame_rate: float | None = None
 ) -> Iterator[Source]:
-    """Yield every file, those of a folder in the order of their paths. ``tensors``: folders may have features."""
+    """Yield a source for each file, a folder's files ordered by path.
+
+    ``tensors``: folders may hold feature files.
+    """
     audio_in_store = cache(_audio_in_store)
     for file in files:
         if isinstance(file, Source):
@@ -201,14 +208,20 @@ def sources_of(
 
 
 def _source_on_web(url: str) -> Source:
-    """Return the source of a link. Its root has the whole query, because that may choose the file."""
+    """Return the source for an HTTP URL.
+
+    Its root keeps the whole query string, which may select the file.
+    """
     address, mark, query = whole_link(url).partition("?")
     folder, _, name = address.rpartition("/")
     return Source(name=str(url), root=folder + mark + query, uri=unquote(name))
 
 
 def is_folder(name: str) -> bool:
-    """Whether a path is a folder. A URL is one if it ends with a slash, or if its store has files below it."""
+    """Whether a path is a folder.
+
+    A URL is a folder if it ends with a slash, or if its store has files below it.
+    """
     if "://" not in name:
         return os.path.isdir(name)
     if name.endswith("/") or name.startswith(WEB) or os.path.splitext(name)[1]:
@@ -280,7 +293,7 @@ def _source_of_frames(folder: str, files: Any, *, frame_rate: float, follow_link
 
 
 def _frame_notes(folder: str, files: Any, clips: Any) -> list[str]:
-    """Return a note if images are probably frames: they are left out beside audio, or are counted as frames are."""
+    """Return a note if images are probably frames: they are left out beside audio, or are numbered like frames."""
     images = files.filter(pa.array(are_media(files, IMAGES_AND_GIF)))
     if len(images) < 2:
         return []
@@ -295,7 +308,7 @@ def _frame_notes(folder: str, files: Any, clips: Any) -> list[str]:
 
 
 def _left_out_notes(folder: str, files: Any, clips: Any) -> list[str]:
-    """Count the files of a folder that get no prediction, except hidden ones and the texts beside clips."""
+    """Count the files of a folder that get no prediction, except hidden files and sidecar text files."""
     others = files.filter(pa.array(~are_hidden(files) & (index_in(files, clips) < 0)))
     stems = [without_extensions(paths) for paths in (others, clips)]
     others = others.filter(pa.array(~(are_media(others, ENDINGS) & (index_in(*stems) >= 0))))

@@ -1,5 +1,6 @@
-"""Decode a video in consecutive parts, so that a long video takes no more memory than a short one, and cut windows from
-them, each as a clip that the model could have been trained on.
+"""Decode a video in consecutive parts, and cut windows from them that look like the model's training clips.
+
+A long video then takes no more memory than a short one.
 
 The window of a step is centred on it. A part has all frames that the windows of its steps need, so parts overlap. The
 decoder reads the video once and gives every frame to all parts that need it.
@@ -58,17 +59,18 @@ PART_S = 10.0
 parts overlap less."""
 
 WINDOWS_PER_PART = 4
-"""A part has at least the length of so many windows."""
+"""A part is at least as long as this number of windows."""
 
 MAX_PARTS = 3000
 """Parts that are requested together. The length that a video states may be wrong."""
 
 DECODER_THREADS = 4
 """Threads that decode the frames of a video, because one process decodes it all. The number is the same on all
-machines, because what decoders make of a damaged video may depend on it."""
+machines, because the decoded frames of a damaged video may depend on it."""
 
 COSTLY = frozenset({DecoderCrashError.reason, OutOfMemoryError.reason, TooSlowError.reason})
-"""Failures after which the decoder starts again. The rest of a video is not tried after `MAX_COSTLY` of them."""
+"""Failures after which the decoder restarts.
+The rest of a video is skipped after `MAX_COSTLY` such failures."""
 
 MAX_COSTLY = 3
 
@@ -81,12 +83,13 @@ class SlidingWindow:
     """Length of a step."""
     length_s: float
     reads: Sequence[int] | None = None
-    """Frames that the model reads, counted from the first of the window. None: perhaps all, and those around it."""
+    """Frames that the model reads, counted from the window's first frame.
+    None: any frame in or around the window."""
 
     def starts_s(self, steps: Iterable[int], *, part_s: float, end_s: float = math.inf) -> list[float]:
         """Return where the windows of some steps begin, from the start of a part at ``part_s``.
 
-        They stay within the video, which may end in this part, at ``end_s`` from its start.
+        The windows stay within the video, which may end in this part, at ``end_s`` from its start.
 
         >>> SlidingWindow(every_s=1.0, length_s=2.0).starts_s(range(4), part_s=0.0, end_s=4.0)
         [0.0, 0.5, 1.5, 2.0]
@@ -110,7 +113,8 @@ class VideoPart:
     start_s: float
     """Where the part starts in the video."""
     outcome: EncodedClip | ClipFailure
-    """Its data, or why there is none. A part after the end of the video is a failure."""
+    """The encoded part, or the reason for its failure.
+    A part after the end of the video is a failure."""
     video_s: float | None
     """Length that the video states, if it does. It may be wrong."""
 
@@ -185,10 +189,10 @@ def _decode_local(
 def _request(
     steps: range, job: DecodeJob, window: SlidingWindow, *, video_s: float | None, seen_s: float
 ) -> ClipRequest:
-    """Return the span of a part. It begins earlier than its first window, which moves if the video ends in it.
+    """Return the request for a part.
 
-    It begins at a whole second, so that the stored frames of all parts show the same moments. The video does not end
-    before ``seen_s``.
+    It begins before its first window, which moves back if the video ends early. The part begins at a whole second, so
+    that the stored frames of all parts show the same moments. The video does not end before ``seen_s``.
     """
     fps = job.features.rgb.fps
     first_s, last_s = (steps[0] + 0.5) * window.every_s, (steps[-1] + 0.5) * window.every_s
@@ -215,14 +219,17 @@ def _request(
 
 
 def _is_whole(result: ClipResult[EncodedClip], clip: ClipRequest, *, fps: float) -> bool:
-    """Tell whether a part does not end before its span, so that the video goes on."""
+    """Return whether a part fills its requested span, which means that the video goes on."""
     if isinstance(result.outcome, ClipFailure) or clip.end_s is None:
         return False
     return result.outcome.presence["duration_s"] > clip.end_s - (clip.start_s or 0.0) - 1 / fps
 
 
 class Slice(Sequence[Encoded]):
-    """Some of the images of a clip. Each is decoded once for all windows, when one needs it."""
+    """A subset of the images of a clip.
+
+    Each image is decoded lazily, and once for all windows.
+    """
 
     def __init__(self, images: Sequence[Encoded], span: Sequence[int]) -> None:
         self._images, self._span = images, span
@@ -240,7 +247,7 @@ def count_frames(length_s: float, fps: float) -> int:
 
 
 def frames_read(length_s: float, config: InputConfig, fps: float) -> range:
-    """Return which frames the model reads of a window of this length, counted from its first."""
+    """Return which frames the model reads of a window of this length, counted from the window's first frame."""
     if config.frame_sampling == "segments":
         return range(count_frames(length_s, fps))
     starts = start_count(count_frames(length_s, fps), frames=config.frames, step=config.frame_step)
@@ -257,7 +264,7 @@ def cut_windows(
 ) -> list[StoredClip]:
     """Return a clip for every window of a decoded file, with raw frames and the features that the model reads.
 
-    Features of frames are computed once for all windows. Those of audio depend on what lies before and after, so
+    Features of frames are computed once for all windows. Audio features depend on their context, so
     every window is encoded alone, as a clip of the dataset was.
     """
     clip, features = decode_clip_rows(rows, {}), trained.inputs.features
@@ -323,7 +330,7 @@ def _as_in_bursts(span: range, modality: str, length_s: float, features: Feature
 
 
 def pairs_within(times_s: Sequence[float], start_s: float, length_s: float) -> range:
-    """Return the flow fields of `FlowSpec.pairs` that lie in a window; the one before it if none does.
+    """Return the flow fields of `FlowSpec.pairs` that lie in a window, or else the last field before the window.
 
     >>> pairs_within([0.0, 0.1, 0.2, 0.3, 0.4], 0.1, 0.3), pairs_within([0.0, 0.1], 5.0, 1.0)
     (range(1, 3), range(1, 2))

@@ -55,7 +55,10 @@ class SplitCounts:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ClassCounts:
-    """Counts of the clips of one task, by split. ``counts`` has those of each class."""
+    """Counts of the clips of one task, by split.
+
+    ``counts`` has the count of each class.
+    """
 
     task: str
     kind: str
@@ -286,7 +289,7 @@ def _clips_to_drop(info: DatasetInfo, indexes: Mapping[str, ClipIndex]) -> tuple
 
 
 def _name_leaks(indexes: Mapping[str, ClipIndex]) -> list[str]:
-    """Return a sentence about clips of one source video in several splits, if only the names of their files tell.
+    """Return a note on clips of one source video in several splits, if only their file names reveal the leak.
 
     Groups in several splits are a finding of their own, so their clips are left out.
     """

@@ -1,4 +1,4 @@
-"""Says what an inventory holds: text tables for the terminal, and findings for readers who do not want to study them.
+"""Formats an inventory: text tables for the terminal, and findings for readers who do not want to study the tables.
 
 A finding is anything that makes scores less meaningful: missing clips, classes that a split lacks, splits that differ
 by more than chance, groups in two splits, and contradictions between the dataset's documents. Long tables show only the
@@ -33,7 +33,8 @@ IF_EMPTY = {"val": "methods cannot be chosen", "test": "final scores cannot be m
 """Consequences of a split without clips."""
 
 CLIPPED_PERCENT, CLIPPED_CLIPS = 5.0, 0.05
-"""Clipped flow is a finding from this percentage of a field in this fraction of the clips. Cuts alone stay below."""
+"""Clipped flow is reported if this percentage of a field is clipped in this fraction of the clips.
+Scene cuts alone stay below these limits."""
 
 
 def to_text(inventory: Inventory) -> str:

@@ -19,7 +19,7 @@ DATA_SETTINGS = names_with(TrainConfig, Role.CLIPS | Role.SAMPLING)
 """The settings that decide the clips and windows of a run."""
 
 SHARED_SETTINGS = names_with(TrainConfig, Role.CLIPS | Role.SAMPLING | Role.SHARED)
-"""Those that all methods of a comparison share, because they decide its clips, its scores or its workers."""
+"""The settings that all methods of a comparison share, because they decide its clips, its scores or its workers."""
 
 DEFAULTS = TrainConfig(name="")
 SETTINGS = setting_names(DEFAULTS)
@@ -31,9 +31,10 @@ def is_custom(name: str) -> bool:
 
 
 def split_settings(name: str) -> tuple[str, dict[str, Any]]:
-    """Return the name of a method without its settings, and these by dotted name.
+    """Return the name of a method without its settings, and the settings by dotted name.
 
-    The end of a setting's name is enough if no other has it. A custom method keeps the arguments of its class.
+    The end of a setting's name is enough if no other setting has that ending. A custom method keeps the arguments of
+    its class.
 
     >>> split_settings("ogm-ge(alpha=0.8, optim.name='sgd')")
     ('ogm-ge', {'blend.ogm_alpha': 0.8, 'optim.name': 'sgd'})
@@ -70,7 +71,7 @@ def join_settings(name: str, settings: Mapping[str, Any]) -> str:
 
 
 def with_own_settings(name: str, config: TrainConfig) -> TrainConfig:
-    """Return the configuration of a method, given the one that a comparison shares."""
+    """Return the configuration of a method, given the shared configuration of a comparison."""
     _, settings = split_settings(name)
     try:
         return config.with_settings(settings) if settings else config

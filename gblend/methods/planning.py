@@ -48,7 +48,7 @@ def default_methods(modalities: Sequence[str], config: TrainConfig) -> tuple[str
 
 
 def with_controls(methods: Sequence[str], modalities: Sequence[str], config: TrainConfig) -> tuple[str, ...]:
-    """Add what every comparison has, whichever methods the user names: on feature vectors, logistic regression."""
+    """Add the control methods that every comparison has: on feature vectors, logistic regression."""
     return tuple(dict.fromkeys([*methods, *[Linear().name] * reads_features(modalities, config)]))
 
 
@@ -80,7 +80,7 @@ def asks_for_online(config: TrainConfig, recipe: TrainConfig, methods: Sequence[
 
 
 def repeated_methods(methods: Sequence[str], modalities: Sequence[str], config: TrainConfig) -> dict[str, str]:
-    """Return the methods that would train the same model as another one of these, each with the reason."""
+    """Return the methods that would train the same model as another method of the list, each with the reason."""
     runs = with_needed_runs([RunSpec(method=name, seed=0) for name in methods], modalities, config)
     dropout, naive = Dropout().name, Naive().name
     if config.model.fused_dropout == 0.0 or not {naive, dropout} <= {run.method for run in runs}:
@@ -100,7 +100,8 @@ def check_methods(
 
     An unread setting is rejected because two rows of a comparison would otherwise be the same training under two names.
     One method that reads it is enough, because a comparison has one configuration for all its methods. Without
-    ``tasks`` (by task key, `gblend.schemas.heads`), clips have one label. What ``recipe`` sets need not be read.
+    ``tasks`` (by task key, `gblend.schemas.heads`), clips have one label. Settings that come from ``recipe`` need not
+    be read.
     """
     given, methods = methods, [split_settings(name)[0] for name in methods]
     allowed = all_methods(modalities)
@@ -176,9 +177,10 @@ def _require_own_settings_used(name: str, own: TrainConfig, shared: TrainConfig)
 def needing_holdout(
     methods: Sequence[str], modalities: Sequence[str], config: TrainConfig, *, has_begun: bool = False
 ) -> list[str]:
-    """Return those of the methods, and of the ones that they build on, that decide anything by holdout clips.
+    """Return the methods that decide anything by holdout clips, among ``methods`` and the methods that they build on.
 
-    Release 0.4.0 trained most custom methods on all clips. Work that ``has_begun`` so needs only what they declare.
+    Release 0.4.0 trained most custom methods on all clips. So for work that ``has_begun``, a method needs holdout clips
+    only if it declares that.
     """
 
     def needs(method: Method) -> bool:
@@ -230,7 +232,7 @@ def has_fused_head(methods: Sequence[str]) -> bool:
 def unread_settings(
     methods: Sequence[str], config: TrainConfig, recipe: TrainConfig | None = None
 ) -> dict[str, tuple[str, ...]]:
-    """Return the settings that the user has set and none of the methods reads, each with the built-in ones that do.
+    """Return the user's settings that none of the methods reads, each with the built-in methods that do read it.
 
     >>> config = TrainConfig(name="doc", blend=BlendConfig(staleness=1), later=("1 blend.smoothing 0.5",))
     >>> unread_settings(["equal"], config)
@@ -271,7 +273,10 @@ def needed_runs(run: RunSpec, modalities: Sequence[str], config: TrainConfig) ->
 
 
 def with_needed_runs(runs: Sequence[RunSpec], modalities: Sequence[str], config: TrainConfig) -> list[RunSpec]:
-    """Add the runs that the given ones need. Each run is listed once, after those that it needs."""
+    """Add the prerequisites of the given runs.
+
+    Each run is listed once, after its prerequisites.
+    """
     ordered: dict[RunSpec, None] = {}
     for run in runs:
         needed = with_needed_runs([*needed_runs(run, modalities, config).values()], modalities, config)

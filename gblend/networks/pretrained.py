@@ -83,7 +83,7 @@ def load_pretrained(trunk: Trunk, path: str, *, modality: str = "rgb") -> None:
 
 
 def trained_pooling(path: str) -> Literal["max", "none"] | None:
-    """Return the pooling after the visual stem in a run, or in that of a ``checkpoint.pt``. None for other weights."""
+    """Return the pooling after the visual stem of a run, given its directory or ``checkpoint.pt``; otherwise None."""
     path = hide_signature(path).rstrip("/")
     if path.startswith(WEB):
         return None
@@ -106,9 +106,9 @@ def warn_of_other_pooling(path: str, pooling: str) -> None:
 
 
 def _encoder_of_run(modality: str, state: Mapping[str, Tensor], path: str) -> dict[str, Tensor]:
-    """Return the parameters of an encoder from the model of a run. Empty if these are of another model.
+    """Return the parameters of an encoder from the state dict of a run.
 
-    Flow can start from the encoder of rgb, and the reverse.
+    Empty if the state dict is not of a run. Flow can start from the encoder of rgb, and the reverse.
     """
     encoders = {name.split(".")[1] for name in state if name.startswith("encoders.")}
     if not encoders:
@@ -122,7 +122,7 @@ def _encoder_of_run(modality: str, state: Mapping[str, Tensor], path: str) -> di
 
 
 def _trunk_name(name: str) -> str:
-    """Return our name of a parameter for torchvision's.
+    """Convert the name of a parameter from torchvision's to ours.
 
     >>> _trunk_name("layer2.0.conv1.0.3.weight"), _trunk_name("layer4.1.bn2.bias"), _trunk_name("bn1.weight")
     ('stages.1.0.convs.0.0.3.weight', 'stages.3.1.convs.1.1.bias', 'stem.1.weight')
@@ -141,7 +141,7 @@ def adapt_channels(weight: Tensor, channels: int) -> Tensor:
 
 
 def readable_path(path: str) -> str:
-    """Return the path or URL from which weights are read: for a link of the web, their copy on this machine."""
+    """Return the path or URL from which weights are read: for an HTTP URL, the downloaded copy on this machine."""
     if path.startswith(WEB):
         return cached_download(path, f"{torch.hub.get_dir()}/checkpoints")
     return f"{path.rstrip('/')}/{CHECKPOINT_FILE}" if Store(path).is_directory() else path

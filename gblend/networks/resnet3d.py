@@ -132,7 +132,10 @@ def _with_norm(conv: nn.Module, outputs: int) -> nn.Sequential:
 
 
 def _spatial(kind: str, inputs: int, outputs: int, stride: Size, *, middle: int) -> nn.Module:
-    """Return what replaces a 3x3x3 convolution. ``middle`` is the number of channels between the parts of r2plus1d."""
+    """Return the block's replacement for a 3x3x3 convolution.
+
+    ``middle``: the channels between the parts of r2plus1d.
+    """
     if kind == "r3d":
         return _conv(inputs, outputs, (3, 3, 3), stride)
     if kind in ("mc3", "r2d"):

@@ -13,18 +13,18 @@ from gblend.schemas import Task
 from gblend.schemas.heads import FUSED
 
 DERIVED = (EXTRA_STATE, "segments")
-"""Entries of a state that follow from the architecture, or from the length of the sequences that are pooled."""
+"""Entries of a state dict that follow from the architecture, or from the length of the sequences that are pooled."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Transfer:
-    """The parts of a model that come from another one."""
+    """The parts of a model that were copied from a source model."""
 
     encoders: tuple[str, ...]
     partial_encoders: tuple[str, ...]
     """Encoders of which only some layers fit."""
     heads: tuple[str, ...]
-    """Heads with all layers below their last one. Of that, they have the rows of the classes that both know."""
+    """Heads whose hidden layers were copied, and the rows of the last layer for the classes that both models know."""
 
 
 def class_rows(tasks: Iterable[Task], source_tasks: Iterable[Task]) -> dict[int, int]:
@@ -84,7 +84,10 @@ def _shapes(layer: Mapping[str, Tensor]) -> dict[str, torch.Size]:
 
 
 def _copy_head(head: nn.Module, source: nn.Module, rows: Mapping[int, int]) -> bool:
-    """Copy hidden layers and the rows of the last one, and return True; nothing if the heads differ in more."""
+    """Copy the hidden layers and the ``rows`` of the last layer.
+
+    Return False if the heads differ in more than classes.
+    """
     new, old = [*head.parameters()], [*source.parameters()]
     if [each.shape[1:] for each in new] != [each.shape[1:] for each in old]:
         return False

@@ -1,4 +1,4 @@
-"""What concerns the running process, and not its work.
+"""Utilities for the running process itself, apart from its work.
 
 logs.py              the logger of gblend
 progress.py          bars and lines of progress; durations.py measures speed and time left

@@ -22,7 +22,8 @@ RESULT = "gblend.result"
 """Name of the logger for warnings that the commands print as a part of their result, and so not from the log."""
 
 RUN_NOTES = "gblend.notes"
-"""Name of the logger for what limits the scores of a run. Its result and its report have the same notes."""
+"""Name of the logger for caveats about the scores of a run.
+The run's result and report have the same notes."""
 
 
 @contextmanager
@@ -40,7 +41,10 @@ def muted(name: str) -> Iterator[None]:
 
 
 def log_engine(job: str, engine: str) -> None:
-    """Name what does the work of a job. The line counts as progress, because programs read the output of some jobs."""
+    """Log the engine that runs a job.
+
+    The line counts as progress, because programs read the output of some jobs.
+    """
     logging.getLogger(PROGRESS).info(f"engine of {job}: {engine}")
 
 

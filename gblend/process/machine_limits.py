@@ -1,4 +1,4 @@
-"""What a process may use: cores, memory and GPUs of its allocation on this machine, or of a Ray cluster.
+"""The cores, memory and GPUs that a process may use: its allocation on this machine, or a Ray cluster.
 
 ``ray up`` puts the node types of a cluster into a file on the head node, where submitted jobs run. Ray has no public
 function that returns them, and on Kubernetes only KubeRay knows them.
@@ -40,7 +40,10 @@ _max_cpus: int | None = None
 
 @contextmanager
 def limit_cpus(max_cpus: int | None) -> Iterator[None]:
-    """Take at most so many CPUs of this machine or of a cluster during a ``with`` block. None changes nothing."""
+    """Use at most ``max_cpus`` of this machine or of a cluster during a ``with`` block.
+
+    None changes nothing.
+    """
     global _max_cpus
     if max_cpus is None:
         yield
@@ -70,9 +73,9 @@ def count_cores() -> int:
 
 
 def count_threads() -> int:
-    """Return the threads with which a model may compute: one for each core, or fewer if OMP_NUM_THREADS says so.
+    """Return the number of threads for a model: one per core, or OMP_NUM_THREADS if that is lower.
 
-    PyTorch's own default knows no quota of a cgroup. OpenMP ignores a value that is no positive number, and reads a
+    PyTorch's own default ignores cgroup quotas. OpenMP ignores a value that is no positive number, and reads a
     list as the threads of nested levels.
     """
     wanted = os.environ.get("OMP_NUM_THREADS", "").partition(",")[0].strip()
@@ -92,7 +95,8 @@ CLUSTER_CONFIG_FILE = "ray_bootstrap_config.yaml"
 
 
 GPU_LABEL = "gblend-gpu"
-"""Label of nodes with GPUs, with the value ``yes``. Work for CPUs stays away from them."""
+"""Label of nodes with GPUs, with the value ``yes``.
+CPU tasks avoid these nodes."""
 
 
 def is_on_cluster() -> bool:
@@ -103,7 +107,7 @@ def is_on_cluster() -> bool:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class NodeLimits:
-    """What all nodes together can have after an autoscaler has added as many as it may."""
+    """The total resources of a cluster after its autoscaler has added as many nodes as it may."""
 
     cpus: int
     """CPUs of the nodes without GPUs."""
@@ -148,6 +152,9 @@ def read_node_limits() -> NodeLimits | None:
 
 
 def _read_cluster_config() -> Mapping[str, Any] | None:
-    """Return the configuration of a cluster of ``ray up``. Other heads have no such file, or an empty one."""
+    """Return the configuration of a cluster of ``ray up``.
+
+    Other head nodes lack the file, or have an empty one.
+    """
     path = Path.home() / CLUSTER_CONFIG_FILE
     return (json.loads(path.read_text().strip() or "{}") or None) if os.access(path, os.R_OK) else None

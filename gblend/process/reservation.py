@@ -1,4 +1,7 @@
-"""What the entrypoint of a submitted job holds until the job ends. Workers that count on it would wait for ever."""
+"""Resources that the entrypoint of a submitted job holds until the job ends.
+
+Workers would wait for them for ever.
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -22,7 +25,7 @@ class Reservation:
         return {name: total - held.get(name, 0.0) for name, total in node["Resources"].items()}
 
     def left_in(self, cluster: Mapping[str, float], name: str) -> float:
-        """Return how much of one of ``ray.cluster_resources()`` workers can have."""
+        """Return the amount of resource ``name`` in ``ray.cluster_resources()`` that workers can have."""
         return cluster.get(name, 0.0) - self.amounts.get(name, 0.0)
 
     @property
@@ -44,7 +47,10 @@ _own = Reservation()
 
 
 def own_reservation() -> Reservation:
-    """Return that of this process, once it has connected to its cluster. Only a driver has one."""
+    """Return the reservation of this process, once it has connected to its cluster.
+
+    Only a driver has one.
+    """
     return _own
 
 

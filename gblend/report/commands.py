@@ -1,4 +1,4 @@
-"""Commands shown to users: those that train given runs again, and those to continue with."""
+"""Commands shown to users: to train given runs again, and for the next steps."""
 
 import math
 import shlex
@@ -95,7 +95,7 @@ def changed_flags(config: Mapping[str, Any], methods: Sequence[str] = ()) -> lis
 
 
 def _read_by(methods: Sequence[str], changed: dict[str, Any], config: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the changed settings of a run, by dotted name, without those that none of the methods reads."""
+    """Return the changed settings of a run, by dotted name, without the settings that none of the methods reads."""
     unread = {f"blend.{name}" for name in METHOD_SETTINGS if not any(method_of_row(m).reads(name) for m in methods)}
     if not any(method_of_row(method).has_former_variant for method in methods):
         unread.add(RIVALS)
@@ -118,14 +118,14 @@ EXAMPLE_IMAGE = "photo.jpg"
 """Name of an image in commands for users."""
 
 EVERY = ("--stride-s", "0.5")
-"""Flags for models that know when nothing happens. People want to know when something does."""
+"""Flags for event detection, for models with a background class, whose users want to know when events happen."""
 
 
 def next_commands(run: FinishedRun, *, data: str, out: str, compute: ComputeConfig) -> list[str]:
-    """Return the command that trains the model of a run on more clips, and the one that uses the new model.
+    """Return the command that trains the model of a run on more clips, and the command that uses the new model.
 
-    On features, that is `Average`. Otherwise, the run itself is used if it has trained on all training clips, or if its
-    recipe is custom. ``out`` is the directory of the new model.
+    On features, the new model's method is `Average`. Otherwise, the run itself is used if it has trained on all
+    training clips, or if its recipe is custom. ``out`` is the directory of the new model.
     """
     method = name_in_row(run.result.method)
     if averaged := _average_flags(run, data):
@@ -146,7 +146,7 @@ def next_commands(run: FinishedRun, *, data: str, out: str, compute: ComputeConf
 def _average_flags(run: FinishedRun, data: str) -> list[str]:
     """Return the flags for `Average` on train and val, which on features is better than the best run of a comparison.
 
-    There are none if that run has a custom method, a source run or a single modality, which the average lacks.
+    There are no flags if that run has a custom method, a source run or a single modality, which the average lacks.
     """
     method, settings = name_in_row(run.result.method), with_defaults(run.config)
     modalities = settings["modalities"]
@@ -161,12 +161,12 @@ def _average_flags(run: FinishedRun, data: str) -> list[str]:
 
 
 def final_settings(run: FinishedRun, data: str) -> dict[str, Any]:
-    """Return the settings for the model to use: those of a run of the comparison, but with a smaller V if possible.
+    """Return the settings of the final model: a comparison run's settings, but with a smaller V if possible.
 
     Models on images train until val stops improving, if the comparison had the epochs of its recipe. Only methods
-    that estimate loss weights, and early stopping, need a large V. The others just join their heads on it.
-    The new model learns from today's annotations, in the splits of the dataset instead of folds, and predicts with
-    the predictor that was compared.
+    that estimate loss weights, and early stopping, need a large V. Other methods only fit the combination of their
+    heads on V. The new model learns from today's annotations, in the splits of the dataset instead of folds, and
+    predicts with the predictor that was compared.
     """
     settings = {**with_defaults(run.config), ANNOTATIONS_FILE: "", PREDICT_BY: run.result.predict_by, "fold": ""}
     info = find_dataset_info(data)
@@ -198,7 +198,7 @@ def final_settings(run: FinishedRun, data: str) -> dict[str, Any]:
 
 
 def use_command(run: FinishedRun, *, directory: str, data: str) -> str:
-    """Return the command that classifies a file with a model like that of a run, which lies in ``directory``.
+    """Return the command that classifies a file with the model in ``directory``, which has the inputs of ``run``.
 
     A model on the user's own features, or on texts of a table, finds neither in a video, so it is scored on the data
     set.
@@ -217,7 +217,7 @@ def use_command(run: FinishedRun, *, directory: str, data: str) -> str:
 
 
 def example_file(data: str) -> str:
-    """Return a name for a file of the kind that a dataset was made of. If it cannot be read, that is a video."""
+    """Return an example file name for the kind of media in a dataset; a video if the dataset cannot be read."""
     from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS  # Only here, as above.
     from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS
 

@@ -1,4 +1,4 @@
-"""Gather what the report on finished runs shows besides their scores: data, sample clips, notes and commands."""
+"""Gather the contents of the report on finished runs besides their scores: data, sample clips, notes and commands."""
 
 from collections.abc import Sequence
 from itertools import combinations
@@ -41,7 +41,7 @@ def report_on(
     """Find the data, sample clips and commands of a comparison, write its page, and return the path.
 
     `gblend.Comparison.write_report` explains most arguments. ``next_steps`` are the commands to continue with. None
-    takes those of the recommended run. ``checksum`` is for `gblend.report.freshness`.
+    takes the commands of the recommended run. ``checksum`` is for `gblend.report.freshness`.
     """
     runs = comparison.runs
     samples, predictions, summary, notes = (), None, None, [*notes, *comparison.notes, *_difference_notes(runs)]

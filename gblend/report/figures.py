@@ -1,4 +1,4 @@
-"""Figures of what happened in training: losses and loss weights, with captions that say what they show for these runs.
+"""Figures of the losses and loss weights during training, with captions that are computed from the runs.
 
 A figure consists of small panels of equal size. The page arranges them side by side or below each other, so that no
 panel has to shrink on a phone. Means over seeds are drawn strong, single seeds faint. A figure without data has no
@@ -99,7 +99,7 @@ def compared_curves(runs: Sequence[FinishedRun], task: str = "") -> tuple[str, d
     """Return the loss curves that show best how each head overfits by itself, and the start of a sentence about them.
 
     These are the curves of single modalities and, with them, of the fused head after naive training. If no modality was
-    trained alone, they are those of all heads of the first method.
+    trained alone, they are the curves of all heads of the first method.
     """
     by_method = runs_by_method(runs)
     alone = {

@@ -19,7 +19,8 @@ from gblend.results.text_format import decimal
 from gblend.scoring.metrics import rank_clips
 
 MAX_TASKS, MAX_MISTAKES, MAX_CLASSES, MAX_EXAMPLES = 8, 100, 600, 400
-"""The last three are divided among the tasks."""
+"""Limits of the page.
+The limits on mistakes, classes and examples are divided among the tasks."""
 
 EXAMPLES_PER_CLASS, NAMED_CLASSES = 3, 6
 
@@ -69,7 +70,7 @@ class TaskDetails:
     mistakes: list[WrongClip]
     all_mistakes: int
     classes: list[ClassRow]
-    """From the lowest recall on."""
+    """Sorted by ascending recall."""
     all_classes: int
     confusion: Figure | None
     thresholds: list[tuple[float, float, float]]
@@ -78,7 +79,7 @@ class TaskDetails:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ModelReport:
-    """What the page says about the model."""
+    """The contents of the page about the model."""
 
     title: str
     scores: Sequence[ModelScore]
@@ -87,9 +88,9 @@ class ModelReport:
     table: str
     """The CSV file."""
     command: str = ""
-    """It uses the model."""
+    """The command that uses the model."""
     repeat_command: str = ""
-    """It reads the corrected CSV file."""
+    """The command that trains again from the corrected CSV file."""
 
     def write(self, out: str) -> str:
         """Write the page without a comparison of methods, and return its path."""

@@ -1,4 +1,4 @@
-"""What all pages share: the templates in ``templates/``, sections with figures, settings and versions.
+"""The shared parts of all pages: the templates in ``templates/``, sections with figures, settings and versions.
 
 A page is one file that needs no model and no font. A short script sorts tables; without it the page is complete too.
 
@@ -107,7 +107,7 @@ def panel(name: str, label: str, *, heads: tuple[str, ...], size_px: tuple[int, 
     """Open a panel to draw on; its SVG is complete when the block ends.
 
     ``name`` is the prefix of the ids in the SVG, so it must be unique on the page. ``label`` describes the panel for
-    screen readers. ``heads`` are those whose colors may be used (`head_ink`). The size is width and height.
+    screen readers. ``heads`` are the heads whose colors may be used (`head_ink`). The size is width and height.
     """
     style: dict[Any, Any] = {
         # Only for the layout: the page has narrower fonts, so no text overlaps there.
@@ -175,7 +175,10 @@ def _grow(axes: Axes, height_px: float) -> None:
 
 
 def name_rows(axes: Axes, names: Sequence[str]) -> None:
-    """Name the rows of a panel at its left, the first one on top. It grows for names of more than two lines."""
+    """Label the rows of a panel at its left, the first on top.
+
+    The panel grows for labels of more than two lines.
+    """
     _grow(axes, LINE_PX * len(names) * max([0, *(name.count("\n") - 1 for name in names)]))
     axes.set_yticks(range(len(names)), names, color=INK)
     axes.set_ylim(len(names) - 0.4, -0.6)
@@ -300,7 +303,7 @@ def with_menu(content: str) -> Markup:
 
 
 def with_code(text: str) -> Markup:
-    """Escape a message, and show as code what it has in backticks.
+    """Escape a message, and render its backtick spans as code.
 
     >>> print(with_code("try `a <b>`"))
     try <code>a &lt;b&gt;</code>

@@ -20,7 +20,8 @@ from gblend.scoring.head_outputs import HeadOutputs, load_outputs
 from gblend.storage.dataset_files import read_dataset_info
 
 SHOWN_CLIPS = 9
-"""Mistakes of each task. Every one costs a read of its clip at the end of each training."""
+"""Number of mistakes shown per task.
+Each costs a read of its clip at the end of every training."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -66,7 +67,7 @@ def load_mistakes(run: FinishedRun, data: str, *, split: str) -> list[TaskMistak
 
 
 def _with_main_prediction(run: FinishedRun, outputs: HeadOutputs, task: str) -> HeadOutputs:
-    """Return the outputs of the predictor that the run is scored by, and then those of single modalities."""
+    """Return the outputs of the run's primary predictor, followed by the outputs of the unimodal heads."""
     main, primary = main_prediction(run.result, outputs, task=task), run.result.primary
     single = [at for at, head in enumerate(outputs.heads) if head not in (FUSED, primary, *outputs.untrained)]
     return replace(

@@ -1,4 +1,4 @@
-"""What the report on a single run begins with: its scores, its curves by epoch, its loss weights and its mistakes."""
+"""The first sections of the report on a single run: scores, curves by epoch, loss weights and mistakes."""
 
 import math
 from collections.abc import Callable
@@ -114,7 +114,10 @@ def _score_panel(
 
 
 def _weights(run: FinishedRun) -> Section:
-    """Draw estimated weights as the comparison does, and others by epoch. Constant ones need only a sentence."""
+    """Plot estimated loss weights as a comparison does, and other weights by epoch.
+
+    Constant weights get a sentence.
+    """
     title, heads, epochs = "Loss weights over time", all_heads([run]), run.history[1:]
     if run.estimates:
         return figure_section(title, weights_figure([run], size_px=PAIR_PX), legend=heads, layout="panels wide")

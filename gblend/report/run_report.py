@@ -1,4 +1,7 @@
-"""Writes the HTML report about finished runs. All that it says of them is computed in `gblend.results`."""
+"""Writes the HTML report about finished runs.
+
+All its findings are computed in `gblend.results`.
+"""
 
 from collections.abc import Sequence
 from typing import Any
@@ -55,10 +58,10 @@ def write_report(
 ) -> str:
     """Write the report to a path or fsspec URL, and return this path.
 
-    Without samples, predictions or a summary of the dataset, the page lacks what they would show. ``command`` are those
-    that train the runs and write the page, shown at its end. ``next_steps`` train and use the recommended method.
-    The page of `gblend auto` begins with its ``model``, and leaves out sections that would only say why they are empty.
-    So does that of a single run, which begins with its `run_overview` and its ``mistakes``.
+    Without samples, predictions or a summary of the dataset, the page lacks their sections. ``command`` has the
+    commands that train the runs and write the page, shown at its end. ``next_steps`` train and use the recommended
+    method. The page of `gblend auto` begins with its ``model``, and leaves out sections that would only say why they
+    are empty. So does the page of a single run, which begins with its `run_overview` and its ``mistakes``.
     ``unfinished`` are the directories of further runs, whose steps are shown.
     """
     runs, table, advice = comparison.runs, comparison.table, comparison.advice

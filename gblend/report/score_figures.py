@@ -63,7 +63,7 @@ def advice_caption(advice: Advice) -> str:
 
 
 def accuracy_figure(table: ComparisonTable) -> Figure:
-    """Draw the scores of all methods: primary scores in one panel, those of all heads of joint models in another."""
+    """Plot the scores of all methods: primary scores in one panel, and the heads of joint models in another."""
     joint_rows = [row for row in table.rows if len(table.scores(row)) > 1]
     rows = [row for row in table.rows if math.isfinite(table.score(row))]
     if not rows:
@@ -106,7 +106,7 @@ def _accuracy_panel(
 
 
 def _caption(table: ComparisonTable) -> str:
-    """Explain the figure, and compare a modality inside a joint model with the same one alone."""
+    """Explain the figure, and compare a modality inside a joint model with the same modality trained alone."""
     text = "Each dot is a run; the bar is their mean."
     if not table.best_single:
         return text
@@ -115,7 +115,7 @@ def _caption(table: ComparisonTable) -> str:
 
 
 def _inside_joint(table: ComparisonTable) -> str:
-    """Compare the head of the best unimodal model inside joint models with the same one trained alone."""
+    """Compare the best modality's head inside joint models with its unimodal model."""
     best = table.row(table.best_single) if table.best_single else None
     alone = None if best is None else table.scores(best).get(best.primary)
     if best is None or alone is None:

@@ -32,7 +32,7 @@ MIN_TRIALS = 6
 def importance(trials: Sequence[Trial], domains: Mapping[int, Mapping[str, Domain]], *, seed: int) -> dict[str, float]:
     """Return the importance of each setting that has several values in enough finished trials.
 
-    ``domains`` has the domain of each drawn setting by trial number. ``seed`` is that of the random forest that
+    ``domains`` has the domain of each drawn setting by trial number. ``seed`` seeds the random forest that
     estimates the importance.
     """
     finished = [trial for trial in trials if trial.state == "finished" and math.isfinite(trial.objective)]
@@ -165,7 +165,10 @@ def _sorted_values(values: Collection[Any]) -> list[Any]:
 
 
 def curves_figure(trials: Sequence[Trial], metric: str, names: tuple[str, ...]) -> Figure:
-    """Draw the objective after every epoch, with a dot at the end of finished trials and a cross at that of others."""
+    """Plot the objective after every epoch.
+
+    Finished trials end with a dot, stopped and failed trials with a cross.
+    """
     shown = [trial for trial in trials if trial.reached]
     if not shown:
         return Figure(missing="No trial has come to the end of an epoch.")

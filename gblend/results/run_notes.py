@@ -1,5 +1,6 @@
-"""What readers must know about runs before they trust the scores: clips that were left out, heads that were never
-trained, scores that do not exist, and losses that are not numbers. It also names what sets runs of one method apart.
+"""Notes that readers need before they trust the scores of runs, and names that set runs of one method apart.
+
+The notes are about omitted clips, heads that were never trained, missing scores, and non-finite losses.
 """
 
 import math
@@ -70,7 +71,7 @@ def without_diverged_scores(run: FinishedRun) -> RunResult:
 
 
 def was_still_improving(run: FinishedRun) -> bool:
-    """Whether a run with ``patience`` was ended by the number of its epochs."""
+    """Whether a run with ``patience`` reached its last epoch before early stopping ended it."""
     patience, kept = run.config.get("patience", 0), run.result.kept_epoch
     return patience > 0 and kept is not None and run.result.epochs - kept < patience
 
@@ -106,7 +107,7 @@ def _unscored(result: RunResult) -> list[str]:
 
 
 def _untrained(run: FinishedRun) -> str:
-    """Report which heads were never trained, and what predicts in place of the fused one."""
+    """Report which heads were never trained, and which predictor replaces the fused head."""
     untrained = run.result.untrained_heads
     if not untrained:
         return ""
@@ -116,7 +117,7 @@ def _untrained(run: FinishedRun) -> str:
 
 
 def name_by_settings(runs: Sequence[FinishedRun]) -> list[FinishedRun]:
-    """Add the settings in which runs of one method differ to its name, so that each setting has a row of its own.
+    """Extend a method's name by the settings in which its runs differ, so that each variant has a row of its own.
 
     Runs with the same settings and seed are named by their directories.
     """
@@ -143,14 +144,14 @@ def name_by_settings(runs: Sequence[FinishedRun]) -> list[FinishedRun]:
 
 
 def _version_text(run: FinishedRun, alike: Sequence[FinishedRun]) -> list[str]:
-    """Name the data and the custom code of a run, where others had other versions."""
+    """Name the data and the custom code of a run, if other runs of its method had other versions."""
     mine, others = stored_code(run.config), [stored_code(other.config) for other in alike]
     is_edited = any(code_changes(mine, other) for other in others)
     return [*_data_text(run, alike), *[f"{CODE} {fingerprint_of(mine)[:8]}"] * is_edited]
 
 
 def _data_text(run: FinishedRun, alike: Sequence[FinishedRun]) -> list[str]:
-    """Name the dataset of a run, or the version of its annotations, if others were trained on another one.
+    """Name the dataset of a run, or the version of its annotations, if other runs of its method differ in these.
 
     A dataset that was moved has the same fingerprint. With folds, only the fingerprint differs.
     """

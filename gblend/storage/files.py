@@ -53,7 +53,7 @@ NO_SPACE = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 
 
 class ReplacedError(StoreError):
-    """This process may write no more, because another one has got its work, or its job has ended."""
+    """This process may no longer write, because another process has taken over its work, or its job has ended."""
 
 
 _owners: list["Store"] = []
@@ -232,7 +232,7 @@ class Store:
     def put(self, name: str, data: bytes) -> None:
         """Write a small file atomically, without waiting until the disk has its new name (4 ms a file).
 
-        After a crash, the file may be the former one.
+        After a crash, the file may have its former contents.
         """
         if self.is_local:
             with self._renamed([name]) as paths:
@@ -241,7 +241,10 @@ class Store:
             self._send(name, lambda fs, path: fs.pipe_file(path, data))
 
     def append(self, name: str, data: bytes) -> None:
-        """Add bytes to a small file, which may be new. A local one grows in place, so that ``tail -f`` follows it."""
+        """Add bytes to a small file, which may be new.
+
+        A local file grows in place, so that ``tail -f`` follows it.
+        """
         if not self.is_local:
             self.put(name, (self.read(name) or b"") + data)
             return
@@ -365,7 +368,7 @@ def delete(url: str) -> None:
 def new_directory(directory: str) -> Iterator[Store]:
     """Yield a directory to fill. Until the block succeeds, it is marked as unfinished.
 
-    What an interrupted job has left there is deleted first. Anything else is an `InputError`.
+    The files of an interrupted job are deleted first. Any other contents raise `InputError`.
     """
     store = Store(directory)
     names = [name for name in store.entries() if not name.startswith(CLAIM)]
@@ -403,7 +406,10 @@ def one_line_no_space(directory: str, hint: str) -> Iterator[None]:
 
 
 def _type(entry: dict[str, Any]) -> str:
-    """Return the type of an entry of a listing. A link has that of what it leads to, which fsspec does not say."""
+    """Return the type of an entry of a listing.
+
+    A link has the type of its target, which fsspec does not report.
+    """
     if not entry.get("islink"):
         return entry["type"]
     return "directory" if os.path.isdir(entry["name"]) else "file"

@@ -40,7 +40,10 @@ def require_encoder() -> None:
 def encode_h264(
     frames: Sequence[UInt8[np.ndarray, "height width 3"]], *, crf: int, settings: Mapping[str, Any] = H264
 ) -> list[bytes]:
-    """Return a packet for each frame. Their channels are blue, green, red. ``settings`` are `FeatureSpec.h264`."""
+    """Return a packet for each frame, whose channels are blue, green, red.
+
+    ``settings`` are `FeatureSpec.h264`.
+    """
     require_encoder()
     height, width = frames[0].shape[:2]
     encoder: Any = av.CodecContext.create(ENCODER, "w")

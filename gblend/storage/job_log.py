@@ -19,13 +19,15 @@ from gblend.storage.urls import without_secrets
 LOG_FILE = "job.log"
 
 WAITING_LINES = 10_000
-"""Lines that are kept before there is a directory. A job that never has one may print millions."""
+"""Number of lines that are buffered until there is a directory.
+A job without a directory may print millions."""
 
 LOCAL_EVERY_S, REMOTE_EVERY_S = 1.0, 20.0
 """Time between two writes. Object stores cannot append, so each write moves the whole file."""
 
 CLOSE_S, CLOSE_AFTER_SIGTERM_S = 20.0, 3.0
-"""Time for the last write. A store that has ended the job would take minutes to fail again."""
+"""Timeout of the last write.
+A store whose outage has ended the job would take minutes to fail again."""
 
 
 class JobLog:
@@ -42,7 +44,7 @@ class JobLog:
             self._lines.append((time.time(), text))
 
     def save_to(self, path: str) -> None:
-        """Append all lines to a file from now on, unless they go to one already."""
+        """Append all lines to a file from now on, unless the log has a file already."""
         with self._lock:
             if self._writer is None:
                 self._lines = deque(self._lines)
@@ -50,7 +52,7 @@ class JobLog:
                 self._writer.start()
 
     def close(self) -> None:
-        """Write the rest."""
+        """Write the remaining lines."""
         self._closed.set()
         if self._writer is not None:
             self._writer.join(CLOSE_AFTER_SIGTERM_S if is_stop_requested() else CLOSE_S)
@@ -79,7 +81,10 @@ class JobLog:
 
 
 def _entry(time_s: float, text: str) -> str:
-    """Begin a message with its time. One of several lines begins below it, so that a table stays aligned."""
+    """Prefix a message with its time.
+
+    A multi-line message begins below the time, so that a table stays aligned.
+    """
     stamp = time.strftime("%Y-%m-%d %H:%M:%S%z", time.localtime(time_s))
     return f"{stamp}\n{text.strip(chr(10))}\n" if "\n" in text else f"{stamp} {text}\n"
 
@@ -110,7 +115,7 @@ def add_to_log(text: str) -> None:
 
 
 def save_log(name: str = LOG_FILE) -> None:
-    """Begin to save that log, in the first directory that the command has claimed."""
+    """Begin to save the log of the running command, in the first directory that the command has claimed."""
     from gblend.storage.outputs import held_claims  # Not at the top, so that `gblend --help` responds at once.
 
     if _log is not None and (claims := held_claims()):

@@ -17,7 +17,10 @@ class Planes:
         self._frame = frame
 
     def to_rgb(self, rows: range, columns: range) -> UInt8[np.ndarray, "rows columns 3"]:
-        """Convert a part of the frame. Its pixels are those of the whole frame, because chroma is not interpolated."""
+        """Convert a crop of the frame.
+
+        It equals that crop of the converted frame, because chroma is not interpolated.
+        """
         top, left = rows.start & ~1, columns.start & ~1
         height, width = (rows.stop - top + 1) & ~1, (columns.stop - left + 1) & ~1
         padded = width + -width % VECTOR_PX

@@ -1,7 +1,7 @@
 """Reads parts of a remote modality file by byte ranges, and checks every byte against the file's index.
 
-A file without an index (earlier releases wrote none) is read once from start to end to make one. A reader with a cache
-also adds that index to the dataset, so that other nodes and later jobs find it.
+A file without an index (earlier releases wrote none) is read once from start to end to build the index. A reader with a
+cache also adds that index to the dataset, so that other nodes and later jobs find it.
 """
 
 import logging

@@ -44,7 +44,7 @@ FOLLOWED_SETTINGS = frozenset(
         *("config_kwargs.max_pool_connections", "config_kwargs.region_name"),
     )
 )
-"""Arguments of s3fs that a presigned URL follows, or that do not concern a byte range."""
+"""Arguments of s3fs that a presigned URL honors, or that do not affect a range request."""
 
 
 def read_range(fs: Any, path: str, start: int, end: int) -> bytes:
@@ -54,7 +54,7 @@ def read_range(fs: Any, path: str, start: int, end: int) -> bytes:
 
 
 def follows_settings(options: Mapping[str, Any]) -> bool:
-    """Whether presigned URLs follow all arguments of a file system.
+    """Whether presigned URLs honor all arguments of a file system.
 
     >>> follows_settings({"profile": "lab", "client_kwargs": {"region_name": "eu-west-1"}})
     True
@@ -68,9 +68,10 @@ def follows_settings(options: Mapping[str, Any]) -> bool:
 
 @lru_cache(maxsize=16)
 def _reader_of(fs: Any, identity: int, process: int) -> "_SignedReader | None":
-    """Return the reader of a file system, if its settings allow one.
+    """Return the presigned-URL reader of a file system; None if its settings or a proxy rule out presigned URLs.
 
-    One that replaces it, with new credentials, is equal to it but needs new URLs. A fork needs its own connections.
+    A file system with new credentials equals the one that it replaces, but needs new URLs. A fork needs its own
+    connections.
     """
     from botocore.utils import get_environ_proxies  # Only S3 needs botocore.
 
@@ -79,7 +80,10 @@ def _reader_of(fs: Any, identity: int, process: int) -> "_SignedReader | None":
 
 
 def _keep_version_4(signature_version: Any, **_: Any) -> str | None:
-    """Presign as other requests are signed. botocore would take version 2, which newer buckets refuse."""
+    """Presign with Signature Version 4, like other requests.
+
+    botocore would use version 2, which new buckets reject.
+    """
     return "s3v4-query" if signature_version in ("v4-query", "s3v4-query") else None
 
 
@@ -132,7 +136,10 @@ class _SignedReader:
         return data
 
     def _get(self, url: _SignedUrl, headers: dict[str, str]) -> tuple[int, bytes]:
-        """Return the status, and the body of a range. The connection is kept if that has arrived."""
+        """Return the HTTP status and the body of a range request.
+
+        The connection is reused if the body has arrived.
+        """
         idle = self._idle[url.origin]
         try:
             connection, is_new = idle.pop(), False

@@ -1,7 +1,7 @@
-"""Secrets in URLs, and URLs that have become paths.
+"""Secrets in URLs, and URLs that were mangled into local paths.
 
-A password is refused. A signed link of the web is used, as a `SignedUrl`: its text lacks the signature, so whatever
-prints, stores or compares it is safe without knowing about signatures. Only a request sends the whole link.
+A password is refused. A signed HTTP URL becomes a `SignedUrl`: its string value lacks the signature, so code that
+prints, stores or compares the URL is safe without knowing about signatures. Only a request sends the whole URL.
 """
 
 import os
@@ -24,7 +24,7 @@ SECRET = re.compile(
 """Matches the parameters of a query that grant access, in the clouds and in content delivery networks."""
 
 KEY = re.compile(r"(?i)(?![^=]*(api|app|access|auth|secret|sig|token|private|subscription|pass))[^=]*key=")
-"""Matches those of them that may choose the file instead, unless the path names one."""
+"""Matches ``key`` parameters that may select the file instead of granting access, unless the path names a file."""
 
 FILE_NAME = re.compile(
     r"(?i)\.(mp[34g]|m4[av]|mov|mkv|web[mp]|avif?|m?ts|3gp|wav|flac|og[gv]|opus|aac|jpe?g|png|gif|hei[cf]"
@@ -36,7 +36,8 @@ SIGNING = re.compile(
     r"(?i)(x-(amz|goog|oss)-[^=]*|(aws|oss)accesskeyid|googleaccessid|expires|policy|key-pair-id|keyname"
     r"|s[eiprstv]|s(pr|ip|rt|dd|es)|sk(oid|tid|[estv]))="
 )
-"""Matches those that come with a signature and do not choose the file. The short ones are Azure's."""
+"""Matches the parameters that accompany a signature and do not select the file.
+The short names are Azure's."""
 
 QUERY = re.compile(r"(:/[^\s?]*)\?([^\s\"<>\\]*[^\s\"<>\\',.;:)\]])")
 """Finds the query of a URL in a text."""
@@ -46,14 +47,18 @@ PASSWORD = re.compile(r"://[^\s/@]*:[^\s/@]*@")
 
 SECRET_VARIABLE = re.compile(r"(?i)(^|_)(token|secret|password|passwd|key|key_id|connection_string)$")
 MIN_SECRET_LENGTH = 8
-"""Shorter values of such variables would also match ordinary words and numbers."""
+"""Shortest value of a `SECRET_VARIABLE` that is masked.
+Shorter values would also match ordinary words and numbers."""
 
 COLLAPSED = re.compile(r"(^|/)(s3a?|gs|gcs|abfss?|az|adl|https?|hf|hdfs|s?ftp|oss|r2|memory):/(?!/)")
-"""Finds what ``pathlib`` and ``os.path`` leave of the start of a URL."""
+"""Finds a URL scheme whose double slash ``pathlib`` or ``os.path`` has collapsed."""
 
 
 class SignedUrl(str):
-    """The text of a link without its signature. Copies and pickles, as for workers, keep the link; JSON does not."""
+    """A URL string without its signature.
+
+    Copies and pickles, as for workers, keep the signed URL; JSON does not.
+    """
 
     link: str
 
@@ -68,7 +73,7 @@ class SignedUrl(str):
 
 
 def hide_signature(url: str) -> str:
-    """Return a signed link of the web as a `SignedUrl`, and any other path or URL as it is.
+    """Return a signed HTTP URL as a `SignedUrl`, and any other path or URL as it is.
 
     >>> url = hide_signature("https://host/a.pt?versionId=7&Expires=9&Signature=abc")
     >>> url, whole_link(url)
@@ -117,7 +122,9 @@ def _unsigned(url: str) -> str:
 
 
 def _public_part(parameter: str, address: str) -> str:
-    """Return what may be shown of a parameter. A key that may be a secret, or choose the file, becomes a digest.
+    """Return the public form of a query parameter.
+
+    A key that may be a secret, or select the file, becomes a digest.
 
     >>> [_public_part(key, "https://host/get") for key in ("key=a.mp4", "key=8f3k", "api_key=8f3k")]
     ['key=a.mp4', 'key=sha256-...', '']

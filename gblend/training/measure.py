@@ -106,7 +106,7 @@ def measure(
 ) -> dict[str, HeadLosses]:
     """Measure the loss of every clip for every head. The model, gradients and random state stay the same.
 
-    ``positions`` are those of the clips to measure, in the order of the result; None means all clips.
+    ``positions`` select the clips to measure, in the order of the result; None means all clips.
     """
     chosen = list(range(len(data))) if positions is None else list(positions)
     heads, multilabel = model.head_names, {key: task for key, task in data.tasks.items() if task.kind == "multi"}
@@ -184,7 +184,10 @@ def measure_outputs(
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ClipOutputs:
-    """What a model computes for a set of clips, on its device and without gradients. Every clip has one row."""
+    """A model's outputs for a set of clips, on its device and without gradients.
+
+    Every clip has one row.
+    """
 
     features: dict[str, Tensor]
     """Output of every encoder by modality, float32. It is zero for a clip that lacks the modality."""
@@ -238,7 +241,10 @@ def pieces_of(clips: int, model: BlendModel, *, views: int = 1) -> Iterator[rang
 
 
 def keep_on_first_worker(pieces: Iterable[Mapping[str, HeadOutputs]], clips: int) -> dict[str, HeadOutputs]:
-    """Join the outputs for `pieces_of` some clips on worker 0. The others help to compute them, and return none."""
+    """Join the outputs of the pieces (`pieces_of`) on worker 0.
+
+    Other workers help to compute them, and return none.
+    """
     return concatenate_outputs((piece for piece in pieces if distributed.rank() == 0), clips)
 
 
