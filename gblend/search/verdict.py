@@ -22,6 +22,11 @@ from gblend.search.winner import Selection
 BASELINES = {PAPER_SCHEDULE: "the paper's schedule", EQUAL: label_of_row(EQUAL)}
 """Baselines with the winner's other settings, with their names in a sentence."""
 
+WITHOUT_SCHEDULE = (
+    f"{BEST_FILE} still has the winner; to train the recipe's own schedule, give --method online instead of --schedule."
+)
+"""Advice if the winner scores below no search. The final comparison never changes the winner."""
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class FinalResult:
@@ -139,7 +144,8 @@ def _against_no_search(table: ComparisonTable, *, is_same: bool) -> str:
     if difference is None or not math.isfinite(difference.mean):
         return f"The search cannot be compared with no search on the same clips: {scores}."
     outcome = "does not clearly beat" if not difference.is_clear else "beats" if difference.mean > 0 else "loses to"
-    return f"The search {outcome} no search: {scores}. The difference is {_difference_text(difference)}."
+    advice = f" {WITHOUT_SCHEDULE}" if difference.mean < 0 else ""
+    return f"The search {outcome} no search: {scores}. The difference is {_difference_text(difference)}.{advice}"
 
 
 def _difference_text(difference: Difference) -> str:

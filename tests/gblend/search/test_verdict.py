@@ -53,6 +53,15 @@ def test_the_verdict_is_about_no_search_first(tmp_path, found, unsearched, start
     assert final(tmp_path, {"found": found, "unsearched": unsearched}).headline.startswith(f"The search {start}")
 
 
+@pytest.mark.parametrize(
+    ("found", "unsearched", "is_advised"),
+    [(LOW, HIGH, True), (UNSTABLE, LOW, True), (LOW, UNSTABLE, False), (HIGH, LOW, False)],
+)
+def test_a_winner_below_no_search_comes_with_the_flag_to_train_instead(tmp_path, found, unsearched, is_advised):
+    headline = final(tmp_path, {"found": found, "unsearched": unsearched}).headline
+    assert headline.endswith("give --method online instead of --schedule.") == is_advised
+
+
 def test_an_unstable_third_row_hides_no_difference(tmp_path):
     compared = final(tmp_path, {"found": HIGH, PAPER: UNSTABLE})
     by_seeds = scipy.stats.ttest_rel(HIGH, LOW).confidence_interval().high - 0.12
