@@ -5,6 +5,9 @@
 The first two are compositions of `benchmarks.studies.digit_clips`, and FEATURES is a real dataset of feature vectors
 with val and test. Every search is `gblend.tune` with its defaults and five final seeds. The same command continues
 after a stop.
+
+docs/results.md has the searches on DIGITS and FEATURES. OTHER_DIGITS may be a copy of DIGITS in a folder with another
+name.
 """
 
 import argparse
