@@ -7,6 +7,12 @@ The three jobs share one node, so that one fault hits them all. With ``--workers
 group that trains on two nodes. A new node then joins. A frozen host thaws when all jobs have resumed, and one that is
 cut off keeps the storage to the end. Every output must equal that of an undisturbed job, times aside, and no file may
 change in the three minutes after the last job.
+
+The hosts are Linux namespaces, so the script needs root, and gcc. The times in docs/clusters.md were measured once
+each, on hosts that shared two busy hyperthreads of an AMD EPYC.
+
+No clock decides which attempt may write. An owner file is also deleted when its job ends or another job takes the
+directory, and the successor of a run or a shard deletes its predecessor's temporary files.
 """
 
 import argparse

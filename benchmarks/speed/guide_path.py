@@ -5,6 +5,11 @@ with `COPIES` of each video and a job with one. Then all readers take turns at t
 16 frames from a random start, a short side of 256 or 320 px, a random crop of 224 px, and a flip. Only gblend also
 reads log-mel. From S3, the time is that of the worker and its two loader processes, with the copy that pins a batch,
 and without the server. Each ratio is the median over the rounds.
+
+The table in docs/benchmarks.md is from nine videos of 240 to 360 px, cut to 10 s: the samples of MMAction2 (3), decord
+(1), Synchformer (3) and video_features (2). The other readers crop before they resize, as gblend does. A loader writes
+each window into shared memory, and the worker copies the batch once, into pinned memory. Of the 9.0 ms for a window
+from a disk, decoding takes 5.1.
 """
 
 import importlib.util

@@ -5,6 +5,10 @@
 Frames are those of the guides' flags. PSNR is that of every fifth RGB frame, against the frame before encoding in the
 same chroma format. Distance is the cosine distance of DINOv2-small's embedding from that of this lossless frame, for
 the central crop of `EMBEDDED` frames of each video.
+
+On the nine videos of `benchmarks.speed.guide_path`, the packets take 1.26 times the bytes of format 9 at the same PSNR
+of 36.6 dB, and have 1.03 times the distance. The limits for these means are 1.4, a loss of 0.3 dB, and 1.15. Single
+videos have 1.17 to 1.37, -0.18 to 0.33 dB, and 0.77 to 1.89.
 """
 
 import argparse

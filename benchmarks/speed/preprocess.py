@@ -11,6 +11,8 @@ table has it in a separate column, beside the CPU time of the whole run.
 
 The speed of a core depends on the other programs on the machine. So the job and the plain loop run in turns, each run
 of the job is compared with the loops before and after it, and the median of these ratios counts.
+
+Single runs vary greatly, so docs/benchmarks.md has medians of three runs.
 """
 
 import argparse

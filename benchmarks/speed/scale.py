@@ -6,6 +6,10 @@ The content is trivial (`benchmarks.speed.scale_datasets`), so what grows with t
 and datasets lie in an S3 server on loopback, which adds latency and counts requests and bytes. `train` is one epoch of
 ``online`` with its probes. Memory is the peak of the largest process. The time in metrics is sampled by py-spy, which
 comes with Ray: it is that in `gblend.scoring`, which also combines the heads and fits the stack.
+
+Scoring takes 13 % of `train` for AudioSet, and may take 20 %. For the table in docs/benchmarks.md, ``--only audioset``
+ran beside ``--only kinetics epic`` for the first half of its time. That raises CPU times, and may lower AudioSet's
+factors from `train` on.
 """
 
 import argparse

@@ -4,6 +4,9 @@
 
 Each video first becomes a clip like those of Kinetics: looped or cut to 10 s, with 340 x 256 px and 30 frames/s.
 The table has the least and the greatest value over the videos.
+
+The clip is encoded without audio, by x264 with ``veryfast`` and CRF 18. The videos for docs/benchmarks.md are
+``demo.mp4`` and ``test.mp4`` of MMAction2, ``00018.mp4`` of Synchformer, and ``v_GGSY1Qvo990.mp4`` of video_features.
 """
 
 import argparse

@@ -6,6 +6,14 @@ Clips have 10 s, 340 x 256 px and 30 frames/s, and the windows are those of ``pa
 windows, and V and T' in central ones. Each simulated node has a process, a cache of 1 % of the dataset, and its part of
 every batch; the bytes include opening the dataset. Speed is that of one loader, in turns from the disk and from an S3
 server on loopback. The server and the client's requests run on this machine too, so they need a second core.
+
+These are the flags for compact storage and for the guides:
+
+    python -m benchmarks.store -- --rgb.codec h264 --flow.downscale 2
+    python -m benchmarks.store -- --modalities rgb logmel --rgb.fps 15 --rgb.codec h264
+
+With the latter, a window takes 2.3 requests on one node, including those that open the small dataset. The sizing in
+docs/clusters.md assumes three.
 """
 
 import argparse

@@ -4,6 +4,8 @@
 
 The clips are those of the demo's games, whose sprites are small, stored at 128 x 128 px. The model is that of the
 recipe ``demo`` on windows of 64 px. No setting is chosen, so val is not used.
+
+There are 576 training and 432 test clips, and guessing scores 0.167.
 """
 
 import argparse

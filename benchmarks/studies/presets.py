@@ -5,6 +5,8 @@
 Each table has the columns path, label and split, and may have group. The model of `auto` is cross-validated in the same
 five folds of train and val, which is the score to choose by. Then it is trained on both, and scored on test. X-CLIP
 reads its own eight frames, and its embeddings are added to the dataset of ``accurate``. The same command resumes.
+
+The table in docs/encoders.md takes 80 minutes on an AMD EPYC. No other settings were tried.
 """
 
 import argparse
