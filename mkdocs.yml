@@ -30,6 +30,7 @@ nav:
   - Tutorial on Ray: tutorial.md
   - Architecture: architecture.md
   - Guides:
+      - Your own videos on GPUs: guides/own-videos.md
       - Kinetics: guides/kinetics.md
       - AudioSet: guides/audioset.md
       - EPIC-KITCHENS: guides/epic-kitchens.md
