@@ -20,6 +20,16 @@ def test_every_job_the_readme_runs_exists():
     assert {job for pair in named for job in pair if job} <= set(JOBS)
 
 
+@pytest.mark.parametrize("name", ["README.md", "CHANGELOG.md", "CONTRIBUTING.md"])
+def test_links_lead_to_files_and_headings(name):
+    """`make docs` checks only the links within the manual."""
+    for path, anchor in re.findall(r"\]\((?!https?:)([^)#]+)#?([^)]*)\)", (ROOT / name).read_text()):
+        assert (ROOT / path).exists(), path
+        if anchor:
+            headings = re.findall(r"^#+ (.*)", (ROOT / path).read_text(), flags=re.MULTILINE)
+            assert anchor in {re.sub(r"[^\w -]", "", each.lower()).replace(" ", "-") for each in headings}, anchor
+
+
 def test_what_its_commands_write_is_not_offered_to_git():
     if not (ROOT / ".git").exists():
         pytest.skip("no git checkout")
