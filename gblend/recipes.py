@@ -5,9 +5,10 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from gblend.aliases import old_names
-from gblend.config import BlendConfig, InputConfig, ModelConfig, OptimConfig, TrainConfig
+from gblend.config import BlendConfig, EncodersConfig, InputConfig, ModelConfig, OptimConfig, TrainConfig
 from gblend.config.blend_config import ROBUST
 from gblend.config.custom_code import import_object
+from gblend.config.model_config import AFTER_REGRESSION
 from gblend.config.settings import Settings, settings_to_repeat
 from gblend.config.stored_recipe import StoredRecipe, is_stored_recipe, read_recipe
 from gblend.config.train_config import Auto
@@ -63,6 +64,46 @@ def features() -> TrainConfig:
         optim=replace(base.optim, learning_rate=2e-3, weight_decay=0.1),
         blend=replace(base.blend, holdout_share=0.0, refit_epochs=0),
         predict_by="fused",
+    )
+
+
+def pretrained() -> TrainConfig:
+    """Fine-tune SigLIP 2 on frames and the Audio Spectrogram Transformer on the waveform, for a few thousand videos.
+
+    A window has eight frames from the whole clip, and 10 s of audio. The heads are fitted first, and then train
+    together with the last two blocks of each encoder. With these settings, ``tracked`` is Gradient-Blending without
+    probes. docs/guides/own-videos.md has the dataset that it needs, and its results.
+    """
+    return TrainConfig(
+        name="pretrained",
+        base_recipe="pretrained",
+        modalities=("rgb", "waveform"),
+        missing="zero",
+        epochs=3,
+        batch_size=16,
+        input=InputConfig(
+            frames=8, frame_sampling="segments", scale_px=224, crop_px=224, mel_frames=1000, mel_alignment="clip"
+        ),
+        model=ModelConfig(
+            encoders=EncodersConfig(
+                rgb="transformers:google/siglip2-base-patch16-224",
+                waveform="transformers:MIT/ast-finetuned-audioset-10-10-0.4593",
+                whisper_padding="none",
+                **AFTER_REGRESSION,
+            ),
+            fused_layers=0,
+            head_init="regression",
+        ),
+        optim=OptimConfig(name="adamw", learning_rate=3e-5, weight_decay=0.05, warmup_epochs=0.5, clip_norm=1.0),
+        blend=BlendConfig(
+            holdout_share=0.0,
+            first_epochs=1,
+            next_epochs=1,
+            track_since="start",
+            encoder_rates="weighted",
+            refit_epochs=0,
+            **ROBUST,
+        ),
     )
 
 
@@ -167,6 +208,7 @@ def for_dataset(config: TrainConfig, *, clips: int) -> TrainConfig:
 RECIPES: dict[str, Callable[[], TrainConfig]] = {
     "small-cpu": small_cpu,
     "features": features,
+    "pretrained": pretrained,
     "paper-r3d50": paper_r3d50,
     "ogm-resnet18": ogm_resnet18,
     "demo": demo,

@@ -3,7 +3,8 @@
 A setting has the value of the last of these origins that gives it one:
 
     1  the built-in recipe
-    2  the dataset              batch size and modalities of ``features``, and whether all clips train
+    2  the dataset              batch size and modalities of ``features``, the encoders that ``pretrained`` leaves out,
+                                and whether all clips train
     3  the hardware             precision, micro-batches and BatchNorm, with ``gpus``
     4  work that has begun      what 1 to 3 gave when it began
     5  the source run           architecture and windows, with ``init``; the pooling, with ``model.visual_weights``
@@ -23,6 +24,7 @@ from typing import Any
 
 from gblend.api.begun_work import started_settings
 from gblend.api.gpus import gpu_settings
+from gblend.api.pretrained_dataset import require_features
 from gblend.api.source_settings import with_pooling_of_weights, with_source_run, with_stored_network, with_weight_files
 from gblend.api.training_clips import choose_training_clips, has_choice_of_clips
 from gblend.config import ComputeConfig, TrainConfig
@@ -42,6 +44,7 @@ from gblend.recipes import (
     features,
     for_dataset,
     load_recipe,
+    pretrained,
     recipe_of,
     recipe_to_tune,
     stored_recipe,
@@ -182,6 +185,10 @@ def _with_dataset(traced: TracedConfig, info: DatasetInfo, data: str) -> TracedC
                 f"the recipe features needs feature vectors, which {data} lacks; add some with `gblend embed`"
             )
         settings["modalities"] = tuple(sorted(info.columns))
+    if config.base_recipe == pretrained().base_recipe and not config.init:
+        require_features(config, info, data)
+        unread = [name for name in pretrained().modalities if name not in (config.modalities or info.modalities)]
+        traced = traced.fill({f"model.encoders.{name}": None for name in unread}, Origin.DATASET)
     return traced.set({Origin.DATASET: settings})
 
 

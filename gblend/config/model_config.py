@@ -10,7 +10,7 @@ reached an accuracy of 0.21 to 0.24 with global pooling (chance is 0.17) and 0.3
 import math
 from collections.abc import Iterable
 from dataclasses import dataclass, field, fields
-from typing import Literal, get_args
+from typing import Any, Literal, get_args
 
 from gblend.config.roles import Role, names_with, roles
 from gblend.errors import InputError
@@ -34,6 +34,10 @@ Trained = Literal["none", "norms", "last-blocks", "all"]
 
 POOLING = "model.visual_pooling"
 """Pooling has no parameters, so weights fit a network with any value, and only their run knows the right one."""
+
+AFTER_REGRESSION: dict[str, Any] = {"last_blocks": 2, "learning_rate_factor": 1.0}
+"""How the recipe ``pretrained`` trains its encoders. These values come from a recipe and not from the user, so they are
+accepted with any ``trained``."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -74,6 +78,9 @@ class EncodersConfig:
     size_px: int | None = None
     """Height and width of the frames that pre-trained models read. None is the size they were trained with.
     A smaller size is faster. Some models take one size only."""
+    whisper_padding: Literal["silence", "none"] = field(default="silence", metadata=roles(Role.LATER))
+    """``silence`` fills the audio of a window up to the 30 s with which Whisper was trained.
+    ``none`` encodes the window alone, which is faster. Other encoders do not have this choice."""
 
     def __post_init__(self) -> None:
         for name, path in self.paths().items():
@@ -104,7 +111,7 @@ class EncodersConfig:
         require(self.size_px is None or self.size_px >= 1, "model.encoders.size_px", "at least 1", self.size_px)
         unused = {"last_blocks": self.trained != "last-blocks", "learning_rate_factor": self.trained == "none"}
         for item in fields(self):
-            if unused.get(item.name) and getattr(self, item.name) != item.default:
+            if unused.get(item.name) and getattr(self, item.name) not in (item.default, AFTER_REGRESSION[item.name]):
                 raise InputError(
                     f"model.encoders.{item.name} has no effect with model.encoders.trained {self.trained}; leave it out"
                 )
@@ -204,6 +211,11 @@ class ModelConfig:
     """Width of the hidden layers of the fused head, and of the output of ``lmf`` and ``tokens``."""
     fused_dropout: float = 0.0
     """Dropout on the fused features."""
+    head_init: Literal["random", "regression"] = field(
+        default="random", metadata=roles(Role.LATER | Role.NOT_INHERITED)
+    )
+    """``regression`` fits the last layer of every head on the frozen encoders before the first step, also of a loaded
+    head. A ``random`` head distorts pre-trained features while it learns (Kumar et al., ICLR 2022)."""
 
     def __post_init__(self) -> None:
         positive = ("visual_width", "visual_grid", "audio_width", "tensor_width", "fused_hidden")
@@ -247,6 +259,11 @@ class ModelConfig:
             raise InputError(
                 f"model.fused_hidden ({self.fused_hidden}) must be a multiple of model.token_heads "
                 f"({self.token_heads}) with fusion tokens; change one of them"
+            )
+        if self.fusion == "mid" and self.head_init == "regression":
+            raise InputError(
+                "model.head_init regression needs feature vectors, and model.fusion mid joins feature maps; choose "
+                "another fusion, or model.head_init random"
             )
         if self.audio_stem == "authors":
             require(self.audio_width % 4 == 0, "model.audio_width", "a multiple of 4 (stem authors)", self.audio_width)

@@ -31,6 +31,8 @@ STRENGTHS = (1e-4, 1e-3, 1e-2, 0.1, 1.0, 10.0)
 """Values of scikit-learn's C that val chooses from, from the strongest regularization on. With two classes, its C is
 twice as large, because it then fits one vector of weights instead of two."""
 
+STRENGTH_WITHOUT_VAL = 0.1
+
 CHOICE_CLIPS = 20_000
 """Of more training clips, a sample of this size serves to choose the hyperparameters. One fit on all clips follows."""
 
@@ -152,6 +154,20 @@ def fit_again(model: BlendModel, data: RunData, config: TrainConfig, chosen: Map
     """Fit a model on other training clips, with the hyperparameters of `choose_fits`."""
     train, fitters = _examples(model, data.train, regression_layer(model)), _fitters(model, data, config)
     _write_fits(model, [next(fitters[key](train, fit.columns, [fit.strength])) for key, fit in chosen.items()])
+
+
+def fit_by_val_loss(
+    train: Examples, val: Examples | None, *, key: str, classes: int, class_weights: Tensor | None
+) -> Fit:
+    """Return the regression of one task on all features, with the regularization that has the lowest loss on val."""
+    fit_task = partial(_fits, train, torch.arange(train.features.shape[1]), key=key, classes=classes)
+    if val is None:
+        return next(fit_task([STRENGTH_WITHOUT_VAL], class_weights=class_weights))
+    labels = val.labels[key]
+    return min(
+        fit_task(STRENGTHS, class_weights=class_weights),
+        key=lambda fit: float(clip_losses(torch.addmm(fit.bias, val.features, fit.weight.T), labels).sum()),
+    )
 
 
 def _fitters(model: BlendModel, data: RunData, config: TrainConfig) -> dict[str, Callable[..., Iterator[Fit]]]:

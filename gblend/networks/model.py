@@ -158,7 +158,7 @@ class BlendModel(nn.Module):
                 read = {modality: values.detach() for modality, values in read.items()}
             if name == FUSED and fused is not None:
                 read, known = {modality: _keep(fused[modality], values) for modality, values in read.items()}, fused
-            values = self._read_by(name, read, known)
+            values = self.head_input(name, read, known)
             if name == FUSED and self.experts:
                 values = torch.cat([values, self._expert_logits(inputs, masks, known)], dim=1)
             yield name, values
@@ -208,8 +208,8 @@ class BlendModel(nn.Module):
         by_task = {name: values.split(list(self.classes.values()), dim=1) for name, values in outputs.items()}
         return {head_name(key, name): by_task[name][i] for i, key in enumerate(self.classes) for name in outputs}
 
-    def _read_by(self, head: str, features: Mapping[str, Tensor], present: Mapping[str, Tensor | None]) -> Tensor:
-        """Return the input of a head's first layer: (batch, dim)."""
+    def head_input(self, head: str, features: Mapping[str, Tensor], present: Mapping[str, Tensor | None]) -> Tensor:
+        """Return the input of a head's first layer, (batch, dim), given the features of the encoders."""
         if head == FUSED:
             assert self.fusion is not None
             masks = [mask for name in features if (mask := present[name]) is not None]

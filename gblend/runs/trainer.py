@@ -22,6 +22,7 @@ from gblend.methods import SuperEpoch, find_method
 from gblend.process.logs import RUN_NOTES
 from gblend.runs.divergence import DivergenceCheck
 from gblend.runs.former_members import FormerMembers
+from gblend.runs.head_regression import fit_heads
 from gblend.runs.history import RunHistory
 from gblend.runs.learning_check import first_judged_epoch
 from gblend.runs.recorder import RunRecorder
@@ -30,9 +31,11 @@ from gblend.runs.saver import RunSaver
 from gblend.runs.step_monitor import StepMonitor
 from gblend.training.loop import RUN_STREAM, EpochRange, continue_refit, train_networks
 
+logger = logging.getLogger(__name__)
+
 Stage = Literal["start", "weights", "epochs", "refit", "scores"]
-"""What a run does next: measure the untrained model, decide the loss weights of a super-epoch, train its epochs,
-refit the fused head, or compute the scores."""
+"""What a run does next: initialize and measure the untrained model, decide the loss weights of a super-epoch, train
+its epochs, refit the fused head, or compute the scores."""
 
 
 class _DivergedError(Exception):
@@ -62,6 +65,8 @@ class Trainer(RunState, FormerMembers):
             self._call_after_epoch()  # The run may have stopped between the save and this call.
         while (stage := self.stage) != "scores":
             if stage == "start":
+                if self.config.model.head_init == "regression":
+                    self._fit_heads()
                 self._measure(0, {}, 0.0, {})
             elif stage == "weights":
                 with self.monitor.timing("probes"):
@@ -117,6 +122,12 @@ class Trainer(RunState, FormerMembers):
             self.recorder.write(*estimates)
             self.recorder.progress.show_weights(super_epoch, weights)
         return weights
+
+    def _fit_heads(self) -> None:
+        if self.recorder is not None:
+            logger.info(f"{self.spec.method} seed {self.spec.seed}: fitting the heads on the frozen encoders")
+        with self.monitor.timing("measuring"):
+            fit_heads(self.model, self.data, self.config.loss)
 
     def _train_super_epoch(self, super_epoch: EpochRange) -> None:
         """Train up to its end, a change of settings, or an epoch that may be the last one. `train` calls it again."""

@@ -204,15 +204,18 @@ class ClipOutputs:
         return only_label(self.labels)
 
 
-def measure_features(model: BlendModel, data: WindowDataset, *, spec: FeatureSpec) -> ClipOutputs:
-    """Return the features, logits and labels of all clips, on every worker."""
+def measure_features(
+    model: BlendModel, data: WindowDataset, positions: Sequence[int] | None = None, *, spec: FeatureSpec
+) -> ClipOutputs:
+    """Return the features, logits and labels of the clips at ``positions``, or of all clips, on every worker."""
+    chosen = list(range(len(data))) if positions is None else list(positions)
     device = next(model.parameters()).device
     filled: dict[str, dict[str, Tensor]] = {part.name: {} for part in fields(ClipOutputs)}
-    for batch in _forward_clips(model, data, list(range(len(data))), spec):
+    for batch in _forward_clips(model, data, chosen, spec):
         for part, tensors in filled.items():
             for name, values in getattr(batch, part).items():
                 if name not in tensors:
-                    tensors[name] = torch.zeros(len(data), *values.shape[1:], device=device)
+                    tensors[name] = torch.zeros(len(chosen), *values.shape[1:], device=device)
                 tensors[name][batch.indices] = values.to(device, torch.float32, non_blocking=True)
     # Worker 0 has clips, and another one may have none.
     shapes = {part: {name: list(values.shape) for name, values in tensors.items()} for part, tensors in filled.items()}

@@ -33,14 +33,18 @@ a restart would change them, and workers that skip different layers could not av
 class AudioFeatures(nn.Module):
     """An audio encoder that returns one feature vector per clip: its own summary, or the mean over time."""
 
-    def __init__(self, model: nn.Module, extractor: Any) -> None:
+    def __init__(self, model: nn.Module, extractor: Any, *, pads_whisper: bool = True) -> None:
         super().__init__()
         self.model = model
         self._extractor = extractor
         self._prepare = PREPARATIONS[type(extractor).__name__]
+        self._is_unpadded = self._prepare is whisper_log_mel and not pads_whisper
 
     def forward(self, x: Tensor) -> Tensor:
         """Map samples (n, 1, samples) to (n, channels)."""
+        if self._is_unpadded:
+            _require_at_most(self._extractor.n_samples, x[:, 0].float(), self._extractor)
+            return _whisper_states(self.model, self._extractor, x[:, 0].float()).mean(dim=1)
         with torch.autocast(x.device.type, enabled=False):
             prepared = self._prepare(x[:, 0].float(), self._extractor)
         features = features_of(self.model(prepared))
@@ -72,11 +76,13 @@ def encode_audio(network: Any, extractor: Any, audio: Any) -> Float[Tensor, "ste
 
 
 @quiet_transformers()
-def load_audio_backbone(name: str, *, architecture: Mapping[str, Any] | None = None) -> Backbone:
+def load_audio_backbone(
+    name: str, *, architecture: Mapping[str, Any] | None = None, pads_whisper: bool = True
+) -> Backbone:
     """Load an audio encoder, ``transformers:NAME`` or ``transformers:FOLDER``.
 
     With ``architecture``, which is `Backbone.architecture` of the same model, it has random weights, and nothing is
-    read or downloaded.
+    read or downloaded. Without ``pads_whisper``, Whisper reads the audio alone, and not 30 s with silence.
     """
     if architecture is not None:
         transformers = import_transformers()
@@ -96,7 +102,7 @@ def load_audio_backbone(name: str, *, architecture: Mapping[str, Any] | None = N
                 "store its features with `gblend embed`, or choose wav2vec 2.0, HuBERT, WavLM, Whisper or AST"
             )
     return Backbone(
-        network=AudioFeatures(network, extractor),
+        network=AudioFeatures(network, extractor, pads_whisper=pads_whisper),
         output_dim=config.hidden_size,
         format=None,
         sample_rate_hz=extractor.sampling_rate,
@@ -166,18 +172,21 @@ def _log_mel(waveforms: Waveforms, extractor: Any) -> Float32[Tensor, "clip mel 
 def encode_unpadded(network: Any, extractor: Any, audio: Tensor) -> Float[Tensor, "step channel"]:
     """Return the features by Whisper's encoder of up to 30 s of audio, without the silence that would fill it up.
 
-    The library refuses shorter input, so this calls the layers itself. The audio is padded to whole seconds, because
-    oneDNN makes new kernels for every new length.
+    The audio is padded to whole seconds, because oneDNN makes new kernels for every new length.
     """
-    padded = F.pad(audio, (0, -len(audio) % extractor.sampling_rate))
-    with torch.autocast(audio.device.type, enabled=False):
-        log_mel = _log_mel(padded[None], extractor)
+    return _whisper_states(network, extractor, F.pad(audio, (0, -len(audio) % extractor.sampling_rate))[None])[0]
+
+
+def _whisper_states(network: Any, extractor: Any, waveforms: Waveforms) -> Float[Tensor, "clip step channel"]:
+    """Run the layers of Whisper's encoder, whose own ``forward`` refuses less than 30 s."""
+    with torch.autocast(waveforms.device.type, enabled=False):
+        log_mel = _log_mel(waveforms, extractor)
     states = F.gelu(network.conv2(F.gelu(network.conv1(log_mel)))).transpose(1, 2)
     states = (states + network.embed_positions.weight[: states.shape[1]]).contiguous()
     for layer in network.layers:
         output = layer(states, None)
         states = output if isinstance(output, Tensor) else output[0]  # A tuple up to transformers 5.3.
-    return network.layer_norm(states)[0]
+    return network.layer_norm(states)
 
 
 def ast_log_mel(waveforms: Waveforms, extractor: Any) -> Float32[Tensor, "clip time mel"]:

@@ -261,7 +261,7 @@ def make_pretrained_encoder(
     name = f"model.encoders.{modality} ({path})"
     values = None if architecture is None else json.loads(bytes(architecture.tolist()))
     if modality == "waveform":
-        backbone = load_audio_backbone(path, architecture=values)
+        backbone = load_audio_backbone(path, architecture=values, pads_whisper=config.whisper_padding == "silence")
     else:
         backbone = load_backbone(path, architecture=values, size_px=config.size_px)
     encoder = PretrainedEncoder(backbone, name=name, in_channels=in_channels)
