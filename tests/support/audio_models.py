@@ -48,10 +48,12 @@ def write_whisper(folder: Path, *, seconds: int = 1, depth: int = 1) -> Path:
     return folder
 
 
-def write_ast(folder: Path, *, steps: int = 100) -> Path:
+def write_ast(folder: Path, *, steps: int = 100, depth: int = 1, stride: int = 10) -> Path:
     """Write an Audio Spectrogram Transformer that reads so many steps of 10 ms instead of 1024."""
     torch.manual_seed(0)
-    ASTModel(ASTConfig(**SMALL, max_length=steps)).save_pretrained(folder)
+    ASTModel(ASTConfig(**{**SMALL, "num_hidden_layers": depth}, max_length=steps, time_stride=stride)).save_pretrained(
+        folder
+    )
     ASTFeatureExtractor(max_length=steps).save_pretrained(folder)
     return folder
 

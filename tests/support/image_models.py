@@ -108,10 +108,10 @@ def rgb_input(levels: torch.Tensor) -> torch.Tensor:
     return to_inputs({"rgb": levels}, FeatureSpec())["rgb"]
 
 
-def write_siglip(folder: Path) -> Path:
+def write_siglip(folder: Path, *, depth: int = 2) -> Path:
     """Write a SigLIP for images of 224 px."""
     torch.manual_seed(0)
-    vision = {**SMALL, "image_size": 224, "patch_size": 56}
+    vision = {**SMALL, "image_size": 224, "patch_size": 56, "num_hidden_layers": depth}
     config = transformers.SiglipConfig(vision_config=vision, text_config={**SMALL, "vocab_size": 9})
     transformers.SiglipModel(config).save_pretrained(folder)
     transformers.SiglipImageProcessor().save_pretrained(folder)

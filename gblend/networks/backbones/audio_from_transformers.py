@@ -3,6 +3,7 @@
 import json
 import math
 from collections.abc import Callable, Mapping
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 
 import numpy as np
@@ -45,13 +46,18 @@ class AudioFeatures(nn.Module):
         if self._is_unpadded:
             _require_at_most(self._extractor.n_samples, x[:, 0].float(), self._extractor)
             return _whisper_states(self.model, self._extractor, x[:, 0].float()).mean(dim=1)
-        with torch.autocast(x.device.type, enabled=False):
+        with _without_autocast(x.device):
             prepared = self._prepare(x[:, 0].float(), self._extractor)
         features = features_of(self.model(prepared))
         # Whisper reads 30 s, whatever the length of the audio.
         samples = x.shape[2]
         steps = math.ceil(features.shape[1] * samples / getattr(self._extractor, "n_samples", samples))
         return features[:, :steps].mean(dim=1)
+
+
+def _without_autocast(device: torch.device) -> AbstractContextManager[object]:
+    """Return a context for log-mel in fp32. The meta device, on which memory is counted, has no autocast."""
+    return nullcontext() if device.type == "meta" else torch.autocast(device.type, enabled=False)
 
 
 def features_of(outputs: Any) -> Float[Tensor, "clip step channel"]:
@@ -179,7 +185,7 @@ def encode_unpadded(network: Any, extractor: Any, audio: Tensor) -> Float[Tensor
 
 def _whisper_states(network: Any, extractor: Any, waveforms: Waveforms) -> Float[Tensor, "clip step channel"]:
     """Run the layers of Whisper's encoder, whose own ``forward`` refuses less than 30 s."""
-    with torch.autocast(waveforms.device.type, enabled=False):
+    with _without_autocast(waveforms.device):
         log_mel = _log_mel(waveforms, extractor)
     states = F.gelu(network.conv2(F.gelu(network.conv1(log_mel)))).transpose(1, 2)
     states = (states + network.embed_positions.weight[: states.shape[1]]).contiguous()

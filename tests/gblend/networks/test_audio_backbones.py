@@ -60,6 +60,20 @@ def test_features_are_those_of_the_library(folders, name):
     torch.testing.assert_close(features, expected, atol=1e-4, rtol=0)
 
 
+def test_whisper_without_padding_is_the_library_s_model_for_the_length_of_the_window(tmp_path):
+    folder, audio = write_whisper(tmp_path, seconds=3, depth=2), waveforms(1.0)
+    shorter = transformers.AutoModel.from_pretrained(folder).get_encoder().eval()
+    shorter.config.max_source_positions = 50
+    shorter.embed_positions = torch.nn.Embedding.from_pretrained(shorter.embed_positions.weight[:50])
+    inputs = transformers.WhisperFeatureExtractor(chunk_length=1)([*audio], sampling_rate=16_000, return_tensors="pt")
+    encoder = encoder_of(folder, whisper_padding="none").eval()
+    with torch.inference_mode():
+        expected = shorter(inputs["input_features"]).last_hidden_state.mean(dim=1)
+        torch.testing.assert_close(encoder(torch.from_numpy(audio)[:, None]), expected, atol=1e-4, rtol=0)
+        with pytest.raises(ValueError, match="reads at most 3 s, and the windows have 4 s"):
+            encoder(torch.zeros(1, 1, 64_000))
+
+
 @pytest.mark.parametrize("name", ["wav2vec2", "whisper", "ast"])
 def test_the_state_is_enough_to_make_the_network_again(folders, tmp_path, name):
     moved = shutil.copytree(folders[name], tmp_path / "model")

@@ -1,0 +1,115 @@
+"""The recipe ``pretrained``. tests/jobs/test_submit_own_videos.py runs its guide."""
+
+import json
+import re
+import shlex
+from dataclasses import asdict
+
+import pytest
+import torch
+import transformers
+
+import gblend as gb
+from gblend.api.pretrained_dataset import preprocess_flags
+from gblend.config.settings import to_flags
+from gblend.jobs.cli import main
+from gblend.networks.backbones.backbone import ImageFormat
+from gblend.networks.backbones.from_transformers import config_to_json
+from gblend.networks.model import make_model
+from gblend.runs.memory_count import MEASURED_CLIPS, count_memory
+from tests.support.default_encoders import write_class_folders, write_encoders
+from tests.support.gpu_memory import A10G
+from tests.support.trained_runs import estimates_of, parameters
+from tests.test_guides import guide_commands
+
+pytestmark = pytest.mark.slow
+
+RECIPE = gb.recipes.pretrained()
+
+
+@pytest.fixture(scope="module")
+def root(tmp_path_factory):
+    root = tmp_path_factory.mktemp("pretrained")
+    videos = write_class_folders(root / "videos", range(6))
+    assert main(shlex.split(f"manifest folder --videos {videos} --out {root}/clips.parquet --val 0.2 --test 0.2")) == 0
+    assert main([*preprocess(root, "data"), *preprocess_flags(RECIPE)]) == 0
+    return root
+
+
+@pytest.fixture(scope="module")
+def encoders(root):
+    return write_encoders(root)
+
+
+def preprocess(root, name):
+    return shlex.split(f"preprocess --manifest {root}/clips.parquet --videos {root}/videos --out {root}/{name}")
+
+
+def train(data, out, *flags):
+    return main(["train", "pretrained", "--data", str(data), "--out", str(out), "--in-process", *flags])
+
+
+@pytest.mark.parametrize(
+    ("flags", "stored"),
+    [
+        ("--modalities rgb logmel --rgb.short-side-px 224", "rgb of 224 px, logmel"),
+        ("--modalities rgb waveform", "rgb of 128 px, waveform"),
+    ],
+)
+def test_a_dataset_with_other_features_gets_the_command_of_the_guide(root, tmp_path, capsys, flags, stored):
+    assert main([*preprocess(root, tmp_path.name), *flags.split()]) == 0
+    capsys.readouterr()
+    assert train(root / tmp_path.name, tmp_path / "run") == 1
+    (line,) = capsys.readouterr().err.splitlines()
+    assert f"reads rgb of 224 px, waveform, and {root / tmp_path.name} has {stored};" in line
+    assert shlex.split(re.findall("`gblend (.*)`", line)[0])[7:] == guide_commands("own-videos", "/shared")[1][7:]
+    assert not (tmp_path / "run").exists()
+
+
+def test_a_modality_that_is_left_out_needs_no_encoder(root, encoders, tmp_path):
+    flags = ["--modalities", "rgb", "--model.encoders.rgb", encoders["model.encoders.rgb"]]
+    for _ in range(2):  # The second command finds the finished run.
+        assert train(root / "data", tmp_path, *flags, "--model.encoders.trained", "none") == 0
+    run = gb.load_run(tmp_path)
+    assert (run.method, run.config.model.encoders.waveform, run.scores["test"]) == ("uni:rgb", None, 1.0)
+
+
+def test_tracked_estimates_after_every_epoch_and_trains_only_the_last_two_blocks(root, encoders, tmp_path):
+    assert train(root / "data", tmp_path, *to_flags(encoders), "--method", "tracked") == 0
+    assert len(estimates_of(tmp_path)) == 2
+    assert gb.load_run(tmp_path).scores["test"] == 1.0
+    start = make_model(RECIPE.modalities, 3, RECIPE.with_settings(encoders).model, seed=0).state_dict()
+    changed = [name for name, values in parameters(tmp_path).items() if not torch.equal(values, start[name])]
+    for modality in RECIPE.modalities:
+        blocks = re.findall(rf"encoders\.{modality}\.\S*layers?\.(\d)\.", " ".join(changed))
+        assert set(blocks) == {"1", "2"}
+    assert not [name for name in changed if "embeddings" in name]
+
+
+def default_architectures():
+    """Return the extra states of the default encoders. The defaults of transformers are those of both base models."""
+    half = (0.5, 0.5, 0.5)
+    image = ImageFormat(height_px=224, width_px=224, short_side_px=None, interpolation="bilinear", mean=half, sd=half)
+    described = {
+        "rgb": {"config": config_to_json(transformers.SiglipConfig()), "format": asdict(image)},
+        "waveform": {
+            "config": config_to_json(transformers.ASTConfig()),
+            "extractor": json.loads(transformers.ASTFeatureExtractor().to_json_string()),
+        },
+    }
+    return {name: torch.tensor([*json.dumps(each).encode()], dtype=torch.uint8) for name, each in described.items()}
+
+
+def test_the_default_encoders_fit_two_gpus_of_24_gb_without_micro_batches():
+    """On the meta device, the count cannot fall back to computing values, which would take the driver's memory."""
+    architectures = default_architectures()
+    shapes = {"rgb": (3, 8, 224, 224), "waveform": (1, 160_000)}
+    with torch.device("meta"):
+        model = make_model(RECIPE.modalities, 400, RECIPE.model, seed=0, architectures=architectures)
+        inputs = {name: torch.empty(MEASURED_CLIPS, *shape) for name, shape in shapes.items()}
+    millions = [round(sum(each.numel() for each in encoder.parameters()) / 1e6) for encoder in model.encoders.values()]
+    assert millions == [93, 86]
+    memory, clips = count_memory(model, inputs, RECIPE), RECIPE.batch_size // 2 + 1
+    for precision in ("bf16", "fp32"):
+        peak = memory.peak_bytes(clips=clips, micro_batches=1, precision=precision, gpu_bytes=A10G.memory_bytes)
+        assert peak < A10G.memory_bytes
