@@ -118,10 +118,11 @@ class _SignedReader:
         if now_s < self._paused_until_s:
             return fs.cat_file(path, start=start, end=end)
         known = self._urls.get(path)
-        url = known if known is not None and now_s < known.used_until_s else self._sign(fs, path)
+        if known is not None and now_s >= known.used_until_s:
+            known = None
         try:
-            status, data = self._get(url, {"Range": f"bytes={start}-{end - 1}"})
-        except (HTTPException, OSError) as error:
+            status, data = self._get(known or self._sign(fs, path), {"Range": f"bytes={start}-{end - 1}"})
+        except Exception as error:  # Signing raises the errors of botocore and of its providers of credentials.
             failure = type(error).__name__  # Its message may have the signature.
         else:
             if status == HTTPStatus.PARTIAL_CONTENT:
@@ -131,7 +132,7 @@ class _SignedReader:
         with self._lock:
             self._urls.pop(path, None)
         data = fs.cat_file(path, start=start, end=end)
-        if url is not known:
+        if known is None:
             self._count_failure(failure)
         return data
 

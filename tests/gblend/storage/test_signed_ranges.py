@@ -6,6 +6,7 @@ import ssl
 import subprocess
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from unittest.mock import Mock
 from urllib.parse import parse_qs, urlsplit
 
 import fsspec.config
@@ -124,6 +125,16 @@ def test_a_store_that_refuses_urls_is_read_by_s3fs_with_one_note(server, lines):
     assert ways(server) == ["url", "header"] * signed_ranges.MAX_FAILURES + ["header"] * 3
     (note,) = lines
     assert "refuses presigned URLs (HTTP 403)" in note
+
+
+def test_s3fs_reads_a_range_whose_url_cannot_be_signed(server, monkeypatch):
+    from botocore.exceptions import NoCredentialsError
+
+    with monkeypatch.context() as patch:
+        patch.setattr("s3fs.S3FileSystem.sign", Mock(side_effect=NoCredentialsError()))
+        read()
+    read()
+    assert [(way, "FIRST/" in credential) for way, credential, *_ in server.seen] == [("header", True), ("url", True)]
 
 
 def test_settings_that_a_url_does_not_carry_keep_s3fs(server, monkeypatch):
