@@ -54,7 +54,7 @@ RUN_FILES = frozenset(
     | {CHECKPOINT_FILE, REFIT_FILE, OUTPUTS_FILE, LOSSES_FILE, LAST_FINITE_FILE, STATE_DIRECTORY, REPORT_FILE}
     | {SEEN_FILE}
 )
-"""The names that training without a tracker writes into the directory of a run."""
+"""The names that training without a tracker writes into the directory of a run. A command adds its log."""
 
 BEST_HEAD, MEAN, STACK, REFIT = "best-head", "mean", "stack", "refit"
 """Names of predictors (`gblend.scoring.predictors`). ``refit`` is a new fused head, trained on the run's frozen

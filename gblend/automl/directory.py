@@ -17,6 +17,7 @@ from gblend.runs.leaks import FORMER_FILE
 from gblend.runs.run_files import OtherRunsError
 from gblend.schemas.run import FIGURE_FILE, RUN_FILES, TABLE_FILE
 from gblend.storage.files import CLAIM, TEMPORARY, Store, delete, list_directory
+from gblend.storage.job_log import LOG_FILE
 from gblend.storage.own_files import delete_own
 from gblend.workers.cross_validation import FOLD_FILE
 
@@ -52,7 +53,7 @@ def files_of_user(directory: str) -> list[str]:
     return [
         name
         for name in list_directory(directory)
-        if name not in {*RUN_FILES, FORMER_FILE} and not name.startswith((TEMPORARY, CLAIM))
+        if name not in {*RUN_FILES, FORMER_FILE, LOG_FILE} and not name.startswith((TEMPORARY, CLAIM))
     ]
 
 
