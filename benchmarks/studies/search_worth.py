@@ -1,13 +1,10 @@
 """Asks whether a search beats no search, and whether it recovers from a poor start.
 
-    python -m benchmarks.search_worth DIGITS OTHER_DIGITS FEATURES --out DIR [--check]
+    python -m benchmarks.search_worth DIGITS [OTHER_DIGITS] FEATURES --out DIR [--check]
 
-The first two are compositions of `benchmarks.studies.digit_clips`, and FEATURES is a real dataset of feature vectors
-with val and test. Every search is `gblend.tune` with its defaults and five final seeds. The same command continues
-after a stop.
-
-docs/results.md has the searches on DIGITS and FEATURES. OTHER_DIGITS may be a copy of DIGITS in a folder with another
-name.
+DIGITS is a composition of `benchmarks.studies.digit_clips`, and FEATURES is a real dataset of feature vectors with val
+and test. OTHER_DIGITS, a second composition in a folder with another name, adds three searches. Every search is
+`gblend.tune` with its defaults and five final seeds. The same command continues after a stop.
 """
 
 import argparse
@@ -103,7 +100,8 @@ def outcomes_text(outcomes: Mapping[str, Outcome]) -> str:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
-    parser.add_argument("digits", type=Path, nargs=2, help="folders with weak-audio and both")
+    parser.add_argument("digits", type=Path, help="folder with weak-audio and both")
+    parser.add_argument("other_digits", type=Path, nargs="?", help="another such folder, for three more searches")
     parser.add_argument("features", type=Path, help="dataset of feature vectors")
     parser.add_argument("--out", type=Path, required=True, help="directory that keeps the searches")
     parser.add_argument("--check", action="store_true", help="exit with 1 if a search misses a limit")
@@ -111,7 +109,9 @@ def main() -> int:
     logging.getLogger("gblend").setLevel(logging.ERROR)
     outcomes, starts = dict[str, Outcome](), []
     for composition, level, optimizer, space in SEARCHES:
-        folder, config = args.digits[composition], recipe(optimizer, RATES[optimizer])
+        folder, config = (args.digits, args.other_digits)[composition], recipe(optimizer, RATES[optimizer])
+        if folder is None:
+            continue
         data = digit_dataset(folder / level, out=args.out / folder.name / level / "data").path
         name = f"{folder.name}-{level}-{optimizer}"
         outcomes[name] = search(data, config, space, args.out / name)
