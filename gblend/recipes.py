@@ -42,8 +42,8 @@ def demo() -> TrainConfig:
 
 
 UNTIL_LEARNED = {"epochs": 40, "patience": 8}
-"""Settings with which `small_cpu` and `demo` train a model to use. Their own epochs are for comparisons in minutes,
-and more of them gain much (docs/results.md)."""
+"""Settings with which `small_cpu` and `demo` train a final model. Their default epochs are for quick comparisons,
+and more epochs gain much (docs/results.md)."""
 
 
 def features() -> TrainConfig:
@@ -186,12 +186,12 @@ def ogm_resnet18() -> TrainConfig:
 
 
 MIN_STEPS, MAX_BATCH = 200, 128
-"""Limits for larger batches of `features`: steps that all clips of the dataset make, and clips per step. Accuracy was
-not measured with more clips per step."""
+"""Limits for larger batches of `features`: the fewest steps in a pass over the dataset, and the most clips per step.
+Accuracy was not measured with more clips per step."""
 
 
 def for_dataset(config: TrainConfig, *, clips: int) -> TrainConfig:
-    """Replace the numbers of a recipe that nobody has chosen (`Auto`) by those for a dataset of this size.
+    """Replace an `Auto` batch size by the batch size for a dataset with this number of clips.
 
     Half as many steps take about half of the time, and score the same if there are enough of them
     (docs/benchmarks.md).
@@ -251,7 +251,7 @@ def load_recipe(recipe: Recipe) -> TrainConfig:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ChangedRecipe:
-    """A recipe, and apart from it the user's settings, which may even repeat its values."""
+    """A recipe and, kept separately, the user's settings, which may repeat the recipe's values."""
 
     recipe: TrainConfig
     changes: Settings
@@ -280,7 +280,7 @@ def built_in_defaults(config: TrainConfig) -> TrainConfig:
 
 
 def recipe_to_tune(config: TrainConfig) -> TrainConfig:
-    """Return the settings that a search or its schedule may replace.
+    """Return the recipe whose settings a search or its schedule may replace.
 
     As `gblend.tune` documents, a program declares all of them open by giving a configuration a name of its own.
     """

@@ -4,9 +4,9 @@
 
 TABLE has the columns path, label, split, group and COLUMN. Each fold is test once, and the next one val. The recipe
 gets the encoders of `auto` and smaller windows (`SMALL`), so that a CPU can train it. Each core trains one run at a
-time, and the same command resumes.
+time. The same command keeps the results of finished runs, so other settings need another DIR.
 
-CPU time is that of one fold, without decoding the videos. For `auto`, it includes embedding all clips. For the recipe,
+CPU time is that of one fold, without `preprocess`. For `auto`, it includes embedding all clips. For the recipe,
 it includes what `benchmarks.studies.frozen_blocks` saves, so it stands for a run without that cache.
 
 A second table separates the inputs from the training: one logistic regression reads the frozen features of a central
@@ -18,6 +18,7 @@ import json
 import logging
 import multiprocessing
 import os
+import shutil
 import time
 from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor
@@ -104,6 +105,7 @@ class Study:
         """Return the test accuracy of each head in one fold, and the CPU time."""
         data, config, method = ROWS[row]
         out, config = self.out / "runs" / f"{row}-{number}", config.with_settings({"fold": self.folds[number]})
+        shutil.rmtree(out, ignore_errors=True)  # A resumed run would count only a part of its CPU time.
         start_s = time.process_time() + CACHE.saved_s
         with CACHE.in_use():
             gb.fit(

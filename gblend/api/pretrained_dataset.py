@@ -1,7 +1,9 @@
 """What the recipe ``pretrained`` needs of a dataset, and the `gblend preprocess` command that stores it."""
 
+import logging
 import math
 import shlex
+from collections.abc import Iterable
 from typing import Any
 
 from gblend.config import TrainConfig
@@ -9,7 +11,10 @@ from gblend.config.settings import to_flags
 from gblend.data.choose_window import audio_length_s
 from gblend.errors import InputError
 from gblend.schemas import DatasetInfo, FeatureSpec
+from gblend.schemas.bursts import MIN_FRAMES
 from gblend.schemas.features import STORED_MODALITIES
+
+logger = logging.getLogger(__name__)
 
 FRAMES_PER_SEGMENT = 2, 4
 """Fewest and most stored frames for each frame of a window, among which training chooses at random."""
@@ -34,19 +39,24 @@ def preprocess_flags(config: TrainConfig) -> list[str]:
     return to_flags(flags)
 
 
-def require_features(config: TrainConfig, info: DatasetInfo, data: str) -> None:
-    """Raise `InputError` with the whole command, if a dataset lacks a modality or its frames are too small."""
-    features, wanted_px = info.features, config.input.scale_px or config.input.crop_px
-    stored_px = min(features.rgb.fixed_size_px or (features.rgb.short_side_px,))
+def check_features(config: TrainConfig, info: DatasetInfo, data: str) -> None:
+    """Refuse a dataset that lacks a modality or has too small frames, and warn of too few. Both name the command."""
+    rgb, wanted_px = info.features.rgb, config.input.scale_px or config.input.crop_px
+    stored_px = min(rgb.fixed_size_px or (rgb.short_side_px,))
     wanted = [name for name in config.modalities if name in STORED_MODALITIES]
-    if {*wanted} <= {*features.modalities} and ("rgb" not in wanted or stored_px >= wanted_px):
-        return
+    command = f"gblend preprocess --manifest MANIFEST --videos VIDEOS --out NEW {shlex.join(preprocess_flags(config))}"
 
-    def listed(modalities: list[str], side_px: int) -> str:
+    def listed(modalities: Iterable[str], side_px: int) -> str:
         return ", ".join(f"rgb of {side_px} px" if name == "rgb" else name for name in modalities)
 
-    command = f"gblend preprocess --manifest MANIFEST --videos VIDEOS --out NEW {shlex.join(preprocess_flags(config))}"
-    raise InputError(
-        f"the recipe {config.base_recipe} reads {listed(wanted, wanted_px)}, and {data} has "
-        f"{listed([*info.stored_modalities], stored_px)}; write another dataset with `{command}`"
-    )
+    if not {*wanted} <= {*info.features.modalities} or ("rgb" in wanted and stored_px < wanted_px):
+        raise InputError(
+            f"the recipe {config.base_recipe} reads {listed(wanted, wanted_px)}, and {data} has "
+            f"{listed(info.stored_modalities, stored_px)}; write another dataset with `{command}`"
+        )
+    fewest = max(min(MIN_FRAMES, rgb.max_frames), rgb.min_frames or 0) if rgb.max_frames else math.inf
+    if "rgb" in wanted and fewest < config.input.frames:
+        logger.warning(
+            f"note: {data} has only {fewest} frames of a short clip, so a window of {config.input.frames} repeats "
+            f"them; for more frames, write another dataset with `{command}`"
+        )

@@ -24,7 +24,7 @@ from typing import Any
 
 from gblend.api.begun_work import started_settings
 from gblend.api.gpus import gpu_settings
-from gblend.api.pretrained_dataset import require_features
+from gblend.api.pretrained_dataset import check_features
 from gblend.api.source_settings import with_pooling_of_weights, with_source_run, with_stored_network, with_weight_files
 from gblend.api.training_clips import choose_training_clips, has_choice_of_clips
 from gblend.config import ComputeConfig, TrainConfig
@@ -72,7 +72,7 @@ class Resolved(TracedConfig):
     """The settings of a job."""
 
     preset: TrainConfig
-    """The recipe with the schedule. Unlike the user's settings, theirs need not be read by any method."""
+    """The recipe with the schedule. Unlike the user's settings, its settings need not be read by any method."""
     schedule: TrialConfig | None
     methods: tuple[str, ...]
     folds: tuple[str, ...]
@@ -141,7 +141,7 @@ def resolve_config(config: Recipe, *, data: str, out: str) -> TrainConfig:
 def _chosen_settings(
     given: Recipe, schedule: TrialConfig | None, *, keep: Sequence[str]
 ) -> tuple[TracedConfig, TrainConfig]:
-    """Return what recipe, schedule and user have chosen, and `Resolved.preset`."""
+    """Return the configuration that recipe, schedule and user have set, and `Resolved.preset`."""
     if isinstance(given, TrainConfig):  # `dataclasses.replace` leaves no trace of a change but the value.
         start, recipe = given, recipe_to_tune(given)
         changes = settings_to_repeat(recipe, given)
@@ -167,7 +167,7 @@ def _chosen_settings(
 def _with_begun_work(
     traced: TracedConfig, begun: dict[str, Any], compute: ComputeConfig, *, has_multi_label: bool
 ) -> TracedConfig:
-    """Fill in what the dataset, the hardware and the defaults of that time gave when the work began."""
+    """Fill in the values that the dataset, the hardware and the former defaults gave when the work began."""
     names = changed_defaults(begun, has_multi_label=has_multi_label)
     names += GPU_SETTINGS if compute.gpus else ()
     names = [BASE_RECIPE, *filter(traced.is_open, names)]
@@ -186,9 +186,14 @@ def _with_dataset(traced: TracedConfig, info: DatasetInfo, data: str) -> TracedC
             )
         settings["modalities"] = tuple(sorted(info.columns))
     if config.base_recipe == pretrained().base_recipe and not config.init:
-        require_features(config, info, data)
+        check_features(config, info, data)
         unread = [name for name in pretrained().modalities if name not in (config.modalities or info.modalities)]
         traced = traced.fill({f"model.encoders.{name}": None for name in unread}, Origin.DATASET)
+        if not traced.config.model.encoders.pretrained():
+            raise InputError(
+                "the recipe pretrained has no pre-trained encoder left to fine-tune; add rgb or waveform to "
+                "--modalities, or choose another recipe"
+            )
     return traced.set({Origin.DATASET: settings})
 
 

@@ -24,16 +24,16 @@ Residual = Literal["basic", "bottleneck"]
 
 
 LIBRARIES = {"timm": ("rgb", "flow"), "torchvision": ("rgb", "flow"), "transformers": ("rgb", "waveform")}
-"""Libraries whose pre-trained models can be named (`gblend.networks.backbones.encoder`), and what these read."""
+"""Libraries whose pre-trained models can be named (`gblend.networks.backbones.encoder`), with their modalities."""
 
 Fusion = Literal["concat", "mid", "se-gate", "nl-gate", "lmf", "tokens"]
 """The built-in fusions."""
 
 Trained = Literal["none", "norms", "last-blocks", "all"]
-"""What is trained of a pre-trained model."""
+"""The layers of a pre-trained model that are trained."""
 
 POOLING = "model.visual_pooling"
-"""Pooling has no parameters, so weights fit a network with any value, and only their run knows the right one."""
+"""Name of the pooling setting. Pooling has no parameters, so only the run of a weight file knows its value."""
 
 AFTER_REGRESSION: dict[str, Any] = {"last_blocks": 2, "learning_rate_factor": 1.0}
 """How the recipe ``pretrained`` trains its encoders. These values come from a recipe and not from the user, so they are
@@ -73,7 +73,8 @@ class EncodersConfig:
     applies_to: Literal["auto", "named", "loaded"] = field(
         default="auto", metadata=roles(Role.LATER | Role.NOT_INHERITED)
     )
-    """Encoders that these three settings apply to: pre-trained models by name, or all that have ``loaded`` parameters.
+    """Encoders to which ``trained``, ``last_blocks`` and ``learning_rate_factor`` apply.
+    ``named``: pre-trained models by name. ``loaded``: all encoders with loaded parameters.
     ``auto`` is ``loaded`` with ``init``, and if you set one of the three and name no pre-trained model."""
     size_px: int | None = None
     """Height and width of the frames that pre-trained models read. None is the size they were trained with.
@@ -279,13 +280,13 @@ class ModelConfig:
         return {name: path for name, path in files.items() if path is not None}
 
     def with_weight_file(self, modalities: Iterable[str]) -> list[str]:
-        """Return those modalities whose encoder starts from one of these files."""
+        """Return the modalities whose built-in encoder starts from ``visual_weights`` or ``audio_weights``."""
         files = {"rgb": self.visual_weights, "flow": self.visual_weights, "logmel": self.audio_weights}
         return [name for name in modalities if files.get(name) and name not in self.encoders.paths()]
 
     @property
     def fine_tunes_loaded(self) -> bool:
-        """Whether `FINE_TUNING` applies to encoders that start from such a file or from a run."""
+        """Whether `FINE_TUNING` applies to encoders that start from a weight file or a source run."""
         if self.encoders.applies_to != "auto":
             return self.encoders.applies_to == "loaded"
         is_set = any(getattr(self.encoders, name) != getattr(EncodersConfig(), name) for name in FINE_TUNING)

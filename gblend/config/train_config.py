@@ -29,7 +29,7 @@ from gblend.storage.paths import path_text
 
 
 class Auto(int):
-    """A number of a recipe that nobody has chosen. `gblend.recipes.for_dataset` replaces it by one that suits the data.
+    """A recipe's default number, which `gblend.recipes.for_dataset` adapts to the dataset.
 
     Anywhere else it is a plain number. A setting or a flag replaces it by an ``int``, even by one of the same value.
     """
@@ -45,7 +45,7 @@ class InputConfig:
     """Distance between the frames of a window, in stored frames."""
     frame_sampling: Literal["consecutive", "segments"] = field(default="consecutive", metadata=roles(Role.LATER))
     """``segments`` divides the clip into ``frames`` equal segments, and takes one frame from each.
-    That is a random one in training, with a crop of its own if crops are ``resized``, and else the central one."""
+    Training takes a random frame, with its own crop if crops are ``resized``; measurements take the central frame."""
     scale_px: int | None = None
     """Resize frames to this length of the short side before cropping. None keeps the stored size."""
     jitter_px: tuple[int, ...] = field(default=(), metadata=roles(Role.AUGMENTATION))
@@ -59,7 +59,7 @@ class InputConfig:
     mel_alignment: Literal["stretch", "exact", "clip"] = "stretch"
     """``stretch`` resizes the log-mel of the visual window to ``mel_frames``, as in the authors' code.
     ``exact`` takes ``mel_frames`` stored frames from the start of the window.
-    ``clip`` takes them from the start of the clip, and repeats the audio of a shorter one."""
+    ``clip`` takes the frames from the start of the clip, and repeats the audio of a shorter clip."""
     flip: Literal["none", "horizontal"] = field(default="none", metadata=roles(Role.AUGMENTATION))
     """``horizontal`` mirrors half of the training windows. Do not use it if classes depend on left and right."""
     time_masks: tuple[int, int] = field(default=(0, 0), metadata=roles(Role.AUGMENTATION))
@@ -215,7 +215,7 @@ class TrainConfig:
     """A label for these settings."""
     # tyro makes no flag of this type.
     base_recipe: LiteralString = field(default="", metadata=roles(Role.SHARED | Role.NO_IDENTITY))
-    """The built-in recipe that they were made from, if any. It tells which of them the user has changed."""
+    """The built-in recipe that the settings derive from, if any. It shows which settings the user has changed."""
     init: str = field(default="", metadata=roles(Role.LATER | Role.SHARED | Role.WEIGHTS))
     """A finished run or search to start from. It brings its architecture, the size of its windows, and all parameters
     that fit, but no augmentation. ``model.encoders.trained`` says how much of its encoders is trained."""
@@ -260,7 +260,7 @@ class TrainConfig:
     ``drop`` leaves them out.
     ``zero`` keeps them and trains only the heads that have an input."""
     modality_dropout: float = field(default=0.0, metadata=roles(Role.SAMPLING))
-    """Share of the training clips of which the fused head gets all modalities but one, chosen at random.
+    """Fraction of the training clips for which one random modality is hidden from the fused head.
     So it also learns to predict for clips that lack one. The heads of the modalities see all clips."""
     input: InputConfig = field(default_factory=InputConfig, metadata=roles(Role.CLIPS | Role.NETWORK))
     """Windows that the model sees."""
@@ -306,7 +306,7 @@ class TrainConfig:
 
     @property
     def missing_in_training(self) -> Literal["drop", "zero"]:
-        """What the fused head has learned from: complete clips only (``drop``), or also clips that lack a modality."""
+        """The missing-modality policy that the fused head is trained with: ``zero`` if modality dropout is on."""
         return "zero" if self.modality_dropout > 0 else self.missing
 
     def with_settings(self, settings: Mapping[str, Any]) -> "TrainConfig":

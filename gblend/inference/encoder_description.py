@@ -226,13 +226,28 @@ def describe_frames(trained: TrainedNetwork) -> list[str]:
         "exact": f"{window.mel_frames} hops from the start of the window",
         "clip": f"{window.mel_frames} hops from the start of the file, which repeats if it is shorter",
     }[window.mel_alignment]
+    waveform = [
+        *_excerpt_steps(trained.inputs.features),
+        "The waveform of a window covers the same time as its log-mel would, in the audio that remains.",
+    ]
     return [
         *_decoding_steps(trained.inputs.features),
         *([resize] if window.scale_px else []),
         f"Crop the central {window.crop_px} x {window.crop_px} px, at a rounded offset.",
         f"Cut {views} windows of {window.frames} frames. {sampling}",
         f"Log-mel is that of {audio}. Average the probabilities of the windows.",
+        *(waveform if "waveform" in trained.model.modalities else []),
     ]
+
+
+def _excerpt_steps(features: FeatureSpec) -> list[str]:
+    """Describe which audio of a long clip a dataset stores."""
+    most_s = features.waveform.max_duration_s
+    excerpts = (
+        f"Of a file or window of more than {most_s} s, join the middles of ceil({most_s} / {bursts.EXCERPT_S:g}) equal "
+        f"parts, which last {most_s} s together."
+    )
+    return [excerpts] * bool(most_s)
 
 
 def _image_steps(source: EmbeddingSource, recipe: Mapping[str, Any]) -> list[str]:
@@ -274,13 +289,8 @@ def _audio_steps(source: EmbeddingSource, features: FeatureSpec, recipe: Mapping
     layers = f"the outputs of the blocks {[*options.layers]}, counted from 1" if options.layers else "the last block"
     loop = f"repeat it up to {options.loop_s} s if it is shorter, " if options.loop_s else ""
     statistics = "the mean and then the standard deviation (ddof 0)" if options.deviation else "the mean"
-    most_s = features.waveform.max_duration_s
-    excerpts = (
-        f"Of a file or window of more than {most_s} s, join the middles of ceil({most_s} / {bursts.EXCERPT_S:g}) equal "
-        f"parts, which last {most_s} s together."
-    )
     return [
-        *[excerpts] * bool(most_s),
+        *_excerpt_steps(features),
         f"Decode mono audio from -1 to 1 at {features.waveform.sample_rate_hz} Hz, {loop}and cut it into {pieces}.",
         run,
         f"Take {layers}; the model's last block stands for its pooler_output, or else its last_hidden_state. Drop the "

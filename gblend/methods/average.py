@@ -49,7 +49,7 @@ class Average(Method, name="linear+equal"):
         if config.init:
             raise InputError(f"method {self.name} fits its members from scratch; leave --init out, or use equal")
         if config.model.head_init != "random":
-            raise InputError(f"method {self.name} has a regression of its own; leave --model.head-init out")
+            raise InputError(f"method {self.name} already fits a regression; leave --model.head-init out")
 
     def configure(self, config: TrainConfig) -> TrainConfig:
         """Let ``patience`` follow the fused head of the network, which is the one that is averaged."""

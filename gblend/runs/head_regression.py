@@ -5,15 +5,15 @@ to read them (Kumar et al., ICLR 2022). The regression takes one forward pass ov
 steps an epoch has.
 """
 
-from collections.abc import Iterator
+from typing import cast
 
 import numpy as np
 import torch
 from torch import Tensor, nn
 
 from gblend.config import LossConfig
-from gblend.data.run_data import RunData, without_heldout
-from gblend.data.stored_clip_dataset import WindowDataset
+from gblend.data.run_data import RunData
+from gblend.data.stored_clip_dataset import StoredClipDataset, WindowDataset
 from gblend.methods.linear import CHOICE_CLIPS, Examples, fit_by_val_loss
 from gblend.networks import distributed
 from gblend.networks.model import BlendModel, eager, eval_mode
@@ -31,17 +31,15 @@ huge weight, and would decide the prediction as soon as fine-tuning moves it."""
 def fit_heads(model: BlendModel, data: RunData, loss: LossConfig) -> None:
     """Set the last layer of every head to a logistic regression on its inputs. V chooses the regularization.
 
-    All workers call this together. A head of a method's own class keeps its parameters, and so does a head without
-    labelled clips.
+    All workers call this together. A head without labelled clips keeps its parameters, and so does a head that a method
+    has replaced by a class of its own, or shares between branches.
     """
-    data = without_heldout(data) if data.trains_on_heldout and len(data.heldout) else data
-    train, heldout = (_measure_sample(model, clips, data.spec) for clips in (data.train, data.heldout))
+    train = _measure_sample(model, data.train, _outside_heldout(data), data.spec)
+    heldout = _measure_sample(model, data.heldout, np.arange(len(data.heldout)), data.spec)
     if train is None:
         return
-    device = next(model.parameters()).device
-    class_weights = class_weights_by_task(loss, data.class_counts or {}, data.tasks, device)
-    counts = list(model.classes.values())
-    for branch, layer in _last_layers(model):
+    class_weights, counts = _class_weights(data, loss, next(model.parameters()).device), list(model.classes.values())
+    for branch, layer in _last_layers(model).items():
         for key, weight, bias in zip(model.classes, layer.weight.split(counts), layer.bias.split(counts), strict=True):
             examples = _examples(model, train, branch=branch, key=key)
             if not len(examples.features):
@@ -53,16 +51,39 @@ def fit_heads(model: BlendModel, data: RunData, loss: LossConfig) -> None:
                 target.copy_(distributed.all_reduce_sum(values * (distributed.rank() == 0)))
 
 
-def _measure_sample(model: BlendModel, clips: WindowDataset, spec: FeatureSpec) -> ClipOutputs | None:
-    """Return the features of at most `CHOICE_CLIPS` clips, always the same ones; None if there is no clip."""
-    positions = np.sort(np.random.default_rng(0).permutation(len(clips))[:CHOICE_CLIPS]).tolist()
-    return measure_features(model, clips, positions, spec=spec) if positions else None
+def _outside_heldout(data: RunData) -> np.ndarray:
+    """Return the positions of the training clips that are not in V."""
+    if not data.trains_on_heldout:
+        return np.arange(len(data.train))
+    train, heldout = (cast(StoredClipDataset, clips).index.clip_ids for clips in (data.train, data.heldout))
+    return np.flatnonzero(~train.is_in(heldout))
 
 
-def _last_layers(model: BlendModel) -> Iterator[tuple[str, nn.Linear]]:
-    for branch, head in model.heads.items():
-        if isinstance(layer := head[-1] if isinstance(head, nn.Sequential) else head, nn.Linear):
-            yield branch, layer
+def _measure_sample(
+    model: BlendModel, clips: WindowDataset, positions: np.ndarray, spec: FeatureSpec
+) -> ClipOutputs | None:
+    """Return the features of at most `CHOICE_CLIPS` of the clips at some positions; None if there is no position."""
+    sample = np.sort(np.random.default_rng(0).permutation(positions)[:CHOICE_CLIPS]).tolist()
+    return measure_features(model, clips, sample, spec=spec) if sample else None
+
+
+def _class_weights(data: RunData, loss: LossConfig, device: torch.device) -> dict[str, Tensor | None]:
+    """Return the class weights by task key. Balanced class weights stand for balanced sampling."""
+    counts = data.class_counts or {}
+    if data.sampling_weights is not None and loss.class_weights == "equal":
+        loss = LossConfig(class_weights="balanced")
+        counts = {key: [max(1, count) for count in of_task] for key, of_task in counts.items()}
+    return class_weights_by_task(loss, counts, data.tasks, device)
+
+
+def _last_layers(model: BlendModel) -> dict[str, nn.Linear]:
+    """Return the last layers that a regression can replace, by branch."""
+    layers = {branch: head[-1] if type(head) is nn.Sequential else head for branch, head in model.heads.items()}
+    return {
+        branch: layer
+        for branch, layer in layers.items()
+        if type(layer) is nn.Linear and layer.bias is not None and [*layers.values()].count(layer) == 1
+    }
 
 
 def _examples(model: BlendModel, outputs: ClipOutputs, *, branch: str, key: str) -> Examples:

@@ -1,4 +1,4 @@
-"""What a run starts from: the model that its method trains, its optimizer, and what the method changes in a step."""
+"""Build the initial `Learner` of a run: the method's model, its optimizer and its step hooks."""
 
 import copy
 import logging

@@ -108,6 +108,8 @@ def describe_start(start: Start, config: TrainConfig, inputs: RunDatasetInfo) ->
     )
     if augmentation := setting_differences(then, now):
         parts.append(f"augmentation differs ({'; '.join(augmentation)})")
+    if heads and config.model.head_init == "regression":
+        parts.append("the last layers of the heads are fitted again (--model.head-init)")
     if isinstance(start.source.model.fusion, BothLogits):
         parts.append("its regression and its temperature are left out")
     if start.source.model.experts:

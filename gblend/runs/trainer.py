@@ -19,6 +19,7 @@ from gblend.errors import InputError
 from gblend.estimation.probes import SubmitProbes
 from gblend.estimation.weight_estimator import WeightEstimator
 from gblend.methods import SuperEpoch, find_method
+from gblend.networks.model import BlendModel
 from gblend.process.logs import RUN_NOTES
 from gblend.runs.divergence import DivergenceCheck
 from gblend.runs.former_members import FormerMembers
@@ -65,8 +66,7 @@ class Trainer(RunState, FormerMembers):
             self._call_after_epoch()  # The run may have stopped between the save and this call.
         while (stage := self.stage) != "scores":
             if stage == "start":
-                if self.config.model.head_init == "regression":
-                    self._fit_heads()
+                self._fit_heads(self.model)
                 self._measure(0, {}, 0.0, {})
             elif stage == "weights":
                 with self.monitor.timing("probes"):
@@ -123,14 +123,16 @@ class Trainer(RunState, FormerMembers):
             self.recorder.progress.show_weights(super_epoch, weights)
         return weights
 
-    def _fit_heads(self) -> None:
+    def _fit_heads(self, model: BlendModel) -> None:
+        if self.config.model.head_init != "regression":
+            return
         if self.recorder is not None:
             logger.info(f"{self.spec.method} seed {self.spec.seed}: fitting the heads on the frozen encoders")
         with self.monitor.timing("measuring"):
-            fit_heads(self.model, self.data, self.config.loss)
+            fit_heads(model, self.data, self.config.loss)
 
     def _train_super_epoch(self, super_epoch: EpochRange) -> None:
-        """Train up to its end, a change of settings, or an epoch that may be the last one. `train` calls it again."""
+        """Train until the super-epoch ends or a setting changes; with ``patience``, train one epoch."""
         self.train_state.learners = [replace(self.train_state.learners[0], weights=self.weights)]
         epoch, after_epoch = self.train_state.epoch, partial(self._end_epoch, super_epoch)
         if self.method.has_solver:
@@ -177,7 +179,9 @@ class Trainer(RunState, FormerMembers):
                 logging.getLogger(RUN_NOTES).warning(f"warning: {warning}")
 
     def _refit(self) -> None:
-        self.refit_state = self.refit_state or self._begin_refit()
+        if self.refit_state is None:
+            self.refit_state = self._begin_refit()
+            self._fit_heads(self.refit_state.learners[0].model)
         continue_refit(
             self.refit_state,
             self.data,

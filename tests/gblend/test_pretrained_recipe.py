@@ -5,13 +5,17 @@ import re
 import shlex
 from dataclasses import asdict
 
+import numpy as np
+import onnxruntime
 import pytest
 import torch
 import transformers
 
 import gblend as gb
 from gblend.api.pretrained_dataset import preprocess_flags
+from gblend.api.settings import resolve_config
 from gblend.config.settings import to_flags
+from gblend.inference.onnx_export import MASK_PREFIX, OUTPUT_PREFIX
 from gblend.jobs.cli import main
 from gblend.networks.backbones.backbone import ImageFormat
 from gblend.networks.backbones.from_transformers import config_to_json
@@ -66,6 +70,15 @@ def test_a_dataset_with_other_features_gets_the_command_of_the_guide(root, tmp_p
     assert not (tmp_path / "run").exists()
 
 
+def test_too_few_stored_frames_get_the_command_as_a_note(root, tmp_path, caplog):
+    flags = "--modalities rgb waveform --rgb.short-side-px 224 --rgb.max-frames 32"
+    assert main([*preprocess(root, "few"), *flags.split()]) == 0
+    for name in ("data", "few"):
+        resolve_config(RECIPE, data=str(root / name), out=str(tmp_path))
+    (note,) = [line for line in caplog.messages if "--rgb.min-frames 16" in line]
+    assert f"{root / 'few'} has only 4 frames of a short clip" in note
+
+
 def test_a_modality_that_is_left_out_needs_no_encoder(root, encoders, tmp_path):
     flags = ["--modalities", "rgb", "--model.encoders.rgb", encoders["model.encoders.rgb"]]
     for _ in range(2):  # The second command finds the finished run.
@@ -74,12 +87,31 @@ def test_a_modality_that_is_left_out_needs_no_encoder(root, encoders, tmp_path):
     assert (run.method, run.config.model.encoders.waveform, run.scores["test"]) == ("uni:rgb", None, 1.0)
 
 
-def test_tracked_estimates_after_every_epoch_and_trains_only_the_last_two_blocks(root, encoders, tmp_path):
-    assert train(root / "data", tmp_path, *to_flags(encoders), "--method", "tracked") == 0
-    assert len(estimates_of(tmp_path)) == 2
-    assert gb.load_run(tmp_path).scores["test"] == 1.0
+@pytest.fixture(scope="module")
+def tracked(root, encoders):
+    assert train(root / "data", root / "tracked", *to_flags(encoders), "--method", "tracked") == 0
+    return root / "tracked"
+
+
+def test_the_onnx_file_takes_any_batch_of_waveforms(tracked, tmp_path):
+    assert main(shlex.split(f"export onnx --run {tracked} --out {tmp_path}/model.onnx")) == 0
+    session, rng = onnxruntime.InferenceSession(tmp_path / "model.onnx"), np.random.default_rng(0)
+    inputs = {
+        "rgb": rng.integers(256, size=(3, 8, 3, 224, 224), dtype=np.uint8),
+        "waveform": rng.uniform(-0.1, 0.1, size=(3, 160_000)).astype(np.float32),
+    }
+    masks = {f"{MASK_PREFIX}{name}": np.ones(3, dtype=bool) for name in inputs}
+    (exported,) = session.run([f"{OUTPUT_PREFIX}waveform"], inputs | masks)
+    with torch.no_grad():
+        expected = gb.load_network(tracked)(inputs)
+    np.testing.assert_allclose(exported, expected["waveform"], atol=1e-2)
+
+
+def test_tracked_estimates_after_every_epoch_and_trains_only_the_last_two_blocks(tracked, encoders):
+    assert len(estimates_of(tracked)) == 2
+    assert gb.load_run(tracked).scores["test"] == 1.0
     start = make_model(RECIPE.modalities, 3, RECIPE.with_settings(encoders).model, seed=0).state_dict()
-    changed = [name for name, values in parameters(tmp_path).items() if not torch.equal(values, start[name])]
+    changed = [name for name, values in parameters(tracked).items() if not torch.equal(values, start[name])]
     for modality in RECIPE.modalities:
         blocks = re.findall(rf"encoders\.{modality}\.\S*layers?\.(\d)\.", " ".join(changed))
         assert set(blocks) == {"1", "2"}

@@ -30,6 +30,8 @@ WITHOUT_MASKS = {"mask_time_prob": 0.0, "mask_feature_prob": 0.0, "layerdrop": 0
 """Settings against what the models hide or skip at random in training. The masks come from NumPy's global generator, so
 a restart would change them, and workers that skip different layers could not average their gradients."""
 
+KALDI_PREEMPHASIS = 0.97
+
 
 class AudioFeatures(nn.Module):
     """An audio encoder that returns one feature vector per clip: its own summary, or the mean over time."""
@@ -200,8 +202,16 @@ def ast_log_mel(waveforms: Waveforms, extractor: Any) -> Float32[Tensor, "clip t
     from torchaudio.compliance import kaldi  # Other encoders do not need it.
 
     _require_at_most(extractor.max_length * extractor.sampling_rate // 100, waveforms, extractor)  # Every 10 ms.
-    settings = {"sample_frequency": extractor.sampling_rate, "num_mel_bins": extractor.num_mel_bins}
-    log_mel = torch.stack([kaldi.fbank(audio[None], window_type="hanning", **settings) for audio in waveforms])
+    # This is `kaldi.fbank` with a Hann window, which takes one clip at a time and so cannot be exported for any batch.
+    rate_hz = extractor.sampling_rate
+    frames = waveforms.unfold(1, length := rate_hz * 25 // 1000, rate_hz // 100)
+    frames = frames - frames.mean(dim=2, keepdim=True)
+    frames = frames - KALDI_PREEMPHASIS * torch.cat([frames[..., :1], frames[..., :-1]], dim=2)
+    n_fft, window = 1 << (length - 1).bit_length(), torch.hann_window(length, periodic=False, device=frames.device)
+    power = torch.fft.rfft(F.pad(frames * window, (0, n_fft - length))).abs().square()
+    filters, _ = kaldi.get_mel_banks(extractor.num_mel_bins, n_fft, rate_hz, 20.0, 0.0, 100.0, -500.0, 1.0)
+    mel = power[..., :-1] @ filters.to(frames.device, non_blocking=True).T
+    log_mel = mel.clamp(min=torch.finfo(torch.float32).eps).log()
     log_mel = F.pad(log_mel, (0, 0, 0, extractor.max_length - log_mel.shape[1]))
     return (log_mel - extractor.mean) / (2 * extractor.std) if extractor.do_normalize else log_mel
 
@@ -221,5 +231,5 @@ def _require_at_most(samples: int, waveforms: Waveforms, extractor: Any) -> None
         longest_s, window_s = (count / extractor.sampling_rate for count in (samples, waveforms.shape[1]))
         raise InputError(
             f"the encoder of waveform reads at most {longest_s:g} s, and the windows have {window_s:g} s; lower "
-            "--input.frames or --input.frame-step, or --input.mel-frames with --input.mel-alignment exact"
+            "--input.frames or --input.frame-step, or --input.mel-frames with --input.mel-alignment exact or clip"
         )

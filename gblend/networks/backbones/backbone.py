@@ -168,7 +168,7 @@ class PatchLayer(nn.Conv3d):
 
 
 def use_patch_layers(network: nn.Module) -> None:
-    """Compute all 3D convolutions of patches in a model as linear layers. Names and values of parameters stay.
+    """Replace each ``Conv3d`` whose stride equals its kernel size by a `PatchLayer` with the same parameters.
 
     >>> import torch
     >>> first = nn.Conv3d(3, 8, kernel_size=(2, 4, 4), stride=(2, 4, 4))

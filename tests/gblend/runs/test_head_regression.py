@@ -16,6 +16,7 @@ from gblend.config import BlendConfig, ComputeConfig, LossConfig
 from gblend.methods import RunSpec
 from gblend.methods.linear import STRENGTHS
 from gblend.networks.model import make_model
+from gblend.runs.finished_runs import read_run
 from gblend.runs.head_regression import fit_heads
 from gblend.runs.runner import Runner
 from gblend.training.measure import measure, measure_features
@@ -77,6 +78,30 @@ def test_a_head_without_clips_keeps_its_parameters():
     fit_heads(model, data, LossConfig())
     assert torch.equal(model.heads["logmel"].weight, before)
     assert all(each.isfinite().all() for each in measure_features(model, data.train, spec=data.spec).logits.values())
+
+
+def test_a_layer_that_a_method_shares_between_heads_is_left_alone():
+    data = tiny_data()
+    model = make_model(data.modalities, data.classes, tiny_config().model, seed=0)
+    model.heads["flow"] = model.heads["rgb"]
+    before = model.heads["rgb"].weight.clone()
+    fit_heads(model, data, LossConfig())
+    assert torch.equal(model.heads["rgb"].weight, before)
+
+
+def test_balanced_sampling_gives_a_rare_class_its_weight(tmp_path):
+    """Noise tells nothing of the class, so the regression predicts the weighted frequencies: 1/2 instead of 5/6."""
+    noise = np.random.default_rng(0).normal(size=(len(SPLITS), 2)).astype(np.float32)
+    data = write_features(tmp_path, {"a": noise}, {"label": ["rare", *["usual"] * 5] * (len(SPLITS) // 6)})
+    gb.fit(data, UNTRAINED.with_settings({"sampling": "balanced"}), out=tmp_path / "run", compute=HERE)
+    assert history_of(tmp_path / "run")[0].heldout["a"].loss_nats == pytest.approx(np.log(2), abs=0.05)
+
+
+def test_a_refitted_head_is_fitted_too(tmp_path):
+    config = UNTRAINED.with_settings({"blend.refit_epochs": 1})
+    gb.fit(write_features(tmp_path, VECTORS), config, method="equal", out=tmp_path / "run", compute=HERE)
+    scores = read_run(str(tmp_path / "run")).result.predictions.scores["val"]
+    assert scores["refit"].loss_nats == pytest.approx(scores["fused"].loss_nats, abs=5e-3)
 
 
 ONLINE = tiny_config(
