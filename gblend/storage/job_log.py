@@ -60,7 +60,7 @@ class JobLog:
     def _write(self, path: str) -> None:
         from gblend.storage.files import Store  # Not at the top, so that `gblend --help` responds at once.
 
-        store, has_warned, is_last = Store(path), False, False
+        store, has_warned, has_saved, is_last = Store(path), False, False, False
         while not is_last:
             is_last = self._closed.is_set()
             with self._lock:
@@ -68,7 +68,11 @@ class JobLog:
             try:
                 if lines:
                     text = without_secrets("".join(_entry(*line) for line in lines), os.environ)
+                    if store.is_local and not has_saved:
+                        # A job that fails at once removes its empty directory before this thread has written.
+                        os.makedirs(os.path.dirname(store.path("")), exist_ok=True)
                     store.append("", text.encode(errors="backslashreplace"))
+                    has_saved = True
             except OSError as error:  # The work goes on without its log.
                 if not has_warned:
                     print(f"warning: the log is not saved in {store.url}: {error}", file=sys.stderr, flush=True)

@@ -14,7 +14,7 @@ from gblend.jobs.terminal import Result, as_process, echo
 from gblend.runs.finished_runs import read_run
 from gblend.runs.progress import GROUP_SCORES_EVERY_S, ProgressReporter
 from gblend.schemas.run import EpochRecord, HeadScore
-from gblend.storage.job_log import save_log
+from gblend.storage.job_log import JobLog, save_log
 from gblend.storage.outputs import claim_output
 from tests.support.paths import ROOT
 
@@ -56,6 +56,14 @@ def test_the_traceback_of_a_bug_is_saved(tmp_path):
     with pytest.raises(KeyError):
         command(str(tmp_path), "bug")
     assert (tmp_path / "job.log").read_text().endswith("KeyError: 'half way'\n")
+
+
+def test_the_log_is_saved_if_a_failed_job_has_removed_its_empty_directory_first(tmp_path):
+    log = JobLog()
+    log.add("error: half way")
+    log.save_to(f"{tmp_path}/out/job.log")
+    log.close()
+    assert (tmp_path / "out/job.log").read_text().endswith("error: half way\n")
 
 
 def test_a_refused_job_leaves_no_directory(tmp_path):
