@@ -29,6 +29,7 @@ from gblend.api.source_settings import with_pooling_of_weights, with_source_run,
 from gblend.api.training_clips import choose_training_clips, has_choice_of_clips
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.compute_config import GPU_SETTINGS
+from gblend.config.model_config import AFTER_REGRESSION
 from gblend.config.origins import Origin, TracedConfig
 from gblend.config.settings import setting_of, settings_to_repeat
 from gblend.config.train_config import Auto
@@ -95,6 +96,7 @@ def resolve_settings(
     if not isinstance(schedule, TrialConfig):
         schedule = read_schedule(file, for_gpus=bool(compute.gpus)) if file else None
     traced, preset = _chosen_settings(recipe, schedule, keep=[name for name in compute.keep if name in GPU_SETTINGS])
+    traced.config.model.encoders.refuse_unused(n for n in AFTER_REGRESSION if not traced.is_open(f"model.encoders.{n}"))
     for note in schedule_notes(file, traced.config) if file else ():
         logger.warning(f"warning: {note}")
     info = read_dataset_info(data)

@@ -36,8 +36,8 @@ POOLING = "model.visual_pooling"
 """Name of the pooling setting. Pooling has no parameters, so only the run of a weight file knows its value."""
 
 AFTER_REGRESSION: dict[str, Any] = {"last_blocks": 2, "learning_rate_factor": 1.0}
-"""How the recipe ``pretrained`` trains its encoders. These values come from a recipe and not from the user, so they are
-accepted with any ``trained``."""
+"""How the recipe ``pretrained`` trains its encoders. A configuration accepts these values with any ``trained``, and
+`gblend.api.settings.resolve_settings` refuses them if they come from the user and have no effect."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -110,11 +110,16 @@ class EncodersConfig:
         factor = self.learning_rate_factor
         require(0.0 < factor < math.inf, "model.encoders.learning_rate_factor", "positive", factor)
         require(self.size_px is None or self.size_px >= 1, "model.encoders.size_px", "at least 1", self.size_px)
+        self.refuse_unused(name for name, value in AFTER_REGRESSION.items() if getattr(self, name) != value)
+
+    def refuse_unused(self, chosen: Iterable[str]) -> None:
+        """Raise `InputError` if one of the ``chosen`` fields differs from its default, and ``trained`` ignores it."""
         unused = {"last_blocks": self.trained != "last-blocks", "learning_rate_factor": self.trained == "none"}
-        for item in fields(self):
-            if unused.get(item.name) and getattr(self, item.name) not in (item.default, AFTER_REGRESSION[item.name]):
+        defaults = {item.name: item.default for item in fields(self)}
+        for name in chosen:
+            if unused[name] and getattr(self, name) != defaults[name]:
                 raise InputError(
-                    f"model.encoders.{item.name} has no effect with model.encoders.trained {self.trained}; leave it out"
+                    f"model.encoders.{name} has no effect with model.encoders.trained {self.trained}; leave it out"
                 )
 
     def paths(self) -> dict[str, str]:

@@ -70,7 +70,7 @@ def _measure_sample(
 def _class_weights(data: RunData, loss: LossConfig, device: torch.device) -> dict[str, Tensor | None]:
     """Return the class weights by task key. Balanced class weights stand for balanced sampling."""
     counts = data.class_counts or {}
-    if data.sampling_weights is not None and loss.class_weights == "equal":
+    if data.sampling_weights is not None and loss.class_weights == LossConfig().class_weights:
         loss = LossConfig(class_weights="balanced")
         counts = {key: [max(1, count) for count in of_task] for key, of_task in counts.items()}
     return class_weights_by_task(loss, counts, data.tasks, device)

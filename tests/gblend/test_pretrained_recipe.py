@@ -79,6 +79,11 @@ def test_too_few_stored_frames_get_the_command_as_a_note(root, tmp_path, caplog)
     assert f"{root / 'few'} has only 4 frames of a short clip" in note
 
 
+def test_a_value_of_the_recipe_that_has_no_effect_is_refused_as_a_flag(root, tmp_path, capsys):
+    assert train(root / "data", tmp_path, "--model.encoders.trained", "all", "--model.encoders.last-blocks", "2") == 1
+    assert "has no effect with" in capsys.readouterr().err
+
+
 def test_a_modality_that_is_left_out_needs_no_encoder(root, encoders, tmp_path):
     flags = ["--modalities", "rgb", "--model.encoders.rgb", encoders["model.encoders.rgb"]]
     for _ in range(2):  # The second command finds the finished run.

@@ -20,7 +20,7 @@ def default_method(folder, config):
 
 @pytest.mark.parametrize("recipe", RECIPES)
 def test_on_frames_and_audio_it_is_the_same_for_every_recipe(tmp_path, recipe):
-    assert default_method(tmp_path, RECIPES[recipe]()) == "equal"
+    assert default_method(tmp_path, RECIPES[recipe]().with_settings({"modalities": ["rgb", "logmel"]})) == "equal"
 
 
 @pytest.mark.parametrize(
