@@ -18,13 +18,16 @@ def write_encoders(root: Path) -> dict[str, str]:
 
 
 def write_class_folders(root: Path, numbers: range, *, seconds: float = 0.4) -> Path:
-    """Write a video of each class for every number. The videos with number 0 have no audio."""
+    """Write a video of each class for every number. The videos with number 0 have no audio.
+
+    The frames of a video are equal. The flow of noise would give `auto` more random features than there are videos.
+    """
     for at, (label, (color, hz)) in enumerate(CLASSES.items()):
         for number in numbers:
             write_media(
                 root / label / f"{label}{chr(ord('a') + number)}.mkv",
                 pts_s=steady(seconds),
-                image=lambda i, color=color, seed=100 * at + number: image(color, seed=1000 * seed + i),
+                image=lambda _, color=color, seed=100 * at + number: image(color, seed=seed),
                 waveform=tone(hz + 3 * number, seconds=seconds) if number else None,
             )
     return root
