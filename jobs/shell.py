@@ -9,7 +9,10 @@ from pathlib import Path
 def gblend_here() -> str:
     """Return how to call gblend from this shell, whose virtual environment may not be active."""
     beside = Path(sys.executable).with_name("gblend")
-    return "gblend" if shutil.which("gblend") or not beside.exists() else os.path.relpath(beside)
+    if shutil.which("gblend") or not beside.exists():
+        return "gblend"
+    # A submitted job works in a temporary directory, so a path that leads out of it is wrong in the user's shell.
+    return os.path.relpath(beside) if Path.cwd() in beside.parent.parents else str(beside)
 
 
 def as_typed_here(command: str) -> str:
