@@ -86,16 +86,16 @@ class ClipIndex:
     @classmethod
     def from_arrow(cls, batch: pa.RecordBatch) -> "ClipIndex":
         """Return the index in the result of `to_arrow`, without copying it."""
-
-        def columns(prefix: str) -> dict[str, pa.Array]:
-            return {name.removeprefix(prefix): batch[name] for name in batch.schema.names if name.startswith(prefix)}
-
         return cls(
-            labels=columns("labels."),
-            present={name: mask.to_numpy().view(bool) for name, mask in columns("present.").items()},
+            labels=_columns(batch, "labels."),
+            present={name: mask.to_numpy().view(bool) for name, mask in _columns(batch, "present.").items()},
             rows=batch["rows"].to_numpy(),
             **{name: TextColumn(batch[name]) for name in TEXT_FIELDS},
         )
+
+
+def _columns(batch: pa.RecordBatch, prefix: str) -> dict[str, pa.Array]:
+    return {name.removeprefix(prefix): batch[name] for name in batch.schema.names if name.startswith(prefix)}
 
 
 def resolve_modalities(

@@ -83,15 +83,14 @@ class ClipReader:
 
     def file(self, shard: str, modality: str) -> ClipFile:
         """Return the open file of a modality."""
-
-        def open_and_check() -> ClipFile:
-            path, opened = self.files.path(shard, file), self.files.open_clips(shard, file)
-            require_file(opened.schema, modality, self._info, path)
-            require_clips(opened.num_record_batches, self._clips[shard], path)
-            return opened
-
         file = feature_file(modality)
-        return self._open.get(shard, file, open_and_check)
+        return self._open.get(shard, file, lambda: self._open_and_check(shard, file, modality))
+
+    def _open_and_check(self, shard: str, file: str, modality: str) -> ClipFile:
+        path, opened = self.files.path(shard, file), self.files.open_clips(shard, file)
+        require_file(opened.schema, modality, self._info, path)
+        require_clips(opened.num_record_batches, self._clips[shard], path)
+        return opened
 
 
 class _OpenFiles:

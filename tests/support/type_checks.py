@@ -1,7 +1,8 @@
 """Check the annotations of gblend's functions whenever tests call them.
 
 jaxtyping also compares the axes of arrays, but a call costs ten times as much as with beartype alone. So it checks only
-the modules that need it.
+the modules that need it. Both compile the check of a nested function each time that its `def` runs, so a nested
+function on the path of every sample slows the tests.
 """
 
 import os

@@ -4,6 +4,8 @@ import subprocess
 import sys
 import time
 
+import pytest
+
 import gblend as gb
 from benchmarks.shared.job import environment
 from benchmarks.shared.nodes import simulated_nodes
@@ -13,7 +15,8 @@ from tests.support.paths import ROOT
 from tests.support.small_classifiers import photo_model, write_photos
 
 
-def test_a_killed_driver_and_a_killed_node_change_no_row(tmp_path, s3_client, s3_bucket):
+@pytest.mark.slow
+def test_a_killed_driver_and_a_killed_node_change_no_row(tmp_path, s3_client, s3_bucket, monkeypatch):
     run = photo_model(tmp_path, "tests.support.slow_colours:encode")
     for file in write_photos(tmp_path / "new", count=40).glob("*/*"):
         s3_client.upload_file(str(file), s3_bucket, f"new/{file.parent.name}/{file.name}")
@@ -31,6 +34,7 @@ def test_a_killed_driver_and_a_killed_node_change_no_row(tmp_path, s3_client, s3
             assert job.poll() is None, "the job has ended before it could be disturbed"
             time.sleep(0.1)
 
+    monkeypatch.setenv("ENCODER_PAUSE_S", "0.3")
     with simulated_nodes(2) as nodes:
         command = [sys.executable, "-m", "gblend.jobs.predict", "--run", run.path, media, "--out", out]
         with subprocess.Popen(command, cwd=ROOT, env=environment(nodes.address)) as job:

@@ -83,6 +83,7 @@ def test_a_source_of_an_earlier_release_is_checked_by_its_dataset_or_called_unkn
     assert "source may have trained on" in words(run.evaluate(split="test").path)
 
 
+@pytest.mark.slow
 def test_files_that_only_the_source_has_trained_on_are_marked():
     write_two_classes(Path("videos"))
     stored = {"modalities": ["rgb"], "rgb": RgbSpec(fps=8, short_side_px=32)}
