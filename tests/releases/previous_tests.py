@@ -73,9 +73,10 @@ def run_tests(commit=PREVIOUS_RELEASE, *pytest_arguments):
         for package in PACKAGES:
             shutil.rmtree(code / package)
             shutil.copytree(ROOT / package, code / package, symlinks=True)
-        (code / "tests/test_site.py").unlink(
-            missing_ok=True
-        )  # It reads the repository, and the tests that change here.
+        for name in (".rayignore", "tests/changed_defaults.json"):  # They describe the source.
+            shutil.copy(ROOT / name, code / name)
+        # It reads the repository, and the tests that change here.
+        (code / "tests/test_site.py").unlink(missing_ok=True)
         for file in code.glob("tests/**/test_*.py"):
             file.write_text(only_documented(file.read_text(), documented))
         quick = ["-n", "2", "-m", "not slow", "--continue-on-collection-errors", "-o", "testpaths=tests"]
