@@ -15,7 +15,7 @@ import sys
 import tarfile
 import tempfile
 import time
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import psutil
@@ -26,6 +26,7 @@ from tests.support.tone_videos import write_videos
 
 HERE = Path(__file__).parent
 
+PROGRAM = (sys.executable, "-m", "jobs.cli")
 MANIFEST = "manifest folder --videos videos --out clips.parquet"
 PREPROCESS = "preprocess --manifest clips.parquet --videos videos --out data --rgb.short-side-px 32 --clips-per-shard 6"
 TRAIN = (
@@ -37,9 +38,9 @@ TRAIN = (
 STOP_AFTER_EPOCHS = 7
 
 
-def kill_on_its_way(job, run):
+def kill_on_its_way(job, run, *, epochs=STOP_AFTER_EPOCHS):
     history = run / "history.jsonl"
-    while not history.exists() or len(history.read_text().splitlines()) <= STOP_AFTER_EPOCHS:
+    while not history.exists() or len(history.read_text().splitlines()) <= epochs:
         assert job.poll() is None, "the run has ended before it could be killed"
         processes = [job, *psutil.Process(job.pid).children(recursive=True)]
         time.sleep(0.01)
@@ -52,32 +53,38 @@ def kill_on_its_way(job, run):
 
 def portable(entry):
     """Leave out pages, which are written again, and what names this machine."""
-    is_left_out = Path(entry.name).name.startswith((".gblend-job", "report.html", "ray-", ".ray"))
+    is_left_out = Path(entry.name).name.startswith((".gblend-job", "job.log", "report.html", "ray-", ".ray"))
     entry.uid, entry.gid, entry.uname, entry.gname = 0, 0, "", ""
     return None if is_left_out else entry
 
 
-def add_release(commit, *preprocess_flags):
-    archive = HERE / f"{commit}.tar.xz"
+@contextmanager
+def new_archive(commit, archive):
+    """Yield the options for processes of a release, and then pack their working directory."""
     if archive.exists():
         sys.exit(f"{archive} exists, and what a release stored is never made again")
     with tempfile.TemporaryDirectory(prefix="release-") as scratch:
         code, out = Path(scratch, "code"), Path(scratch, "stored")
         subprocess.run(["git", "clone", "--quiet", "--no-checkout", ROOT, code], check=True)
         subprocess.run(["git", "checkout", "--quiet", commit], cwd=code, check=True)
+        yield {"cwd": out, "env": os.environ | offline_head_environment(scratch) | {"PYTHONPATH": str(code)}}
+        with tarfile.open(archive, "w:xz") as file:
+            file.add(out, arcname=".", filter=portable)
+
+
+def add_release(commit, *preprocess_flags):
+    with new_archive(commit, HERE / f"{commit}.tar.xz") as options:
+        code, out = Path(options["env"]["PYTHONPATH"]), options["cwd"]
         write_videos(out / "videos")
-        options = {"cwd": out, "env": os.environ | offline_head_environment(scratch) | {"PYTHONPATH": str(code)}}
-        program, preprocess = [sys.executable, "-m", "jobs.cli"], " ".join([PREPROCESS, *preprocess_flags])
+        preprocess = " ".join([PREPROCESS, *preprocess_flags])
         train = TRAIN.replace(" flow ", " ") if "--flow.pairs" in preprocess_flags else TRAIN  # They fill no window.
         for command in (MANIFEST, preprocess, f"{train} --out finished"):
-            subprocess.run([*program, *command.split()], check=True, **options)
-        kill_on_its_way(subprocess.Popen([*program, *train.split(), "--out", "stopped"], **options), out / "stopped")
+            subprocess.run([*PROGRAM, *command.split()], check=True, **options)
+        kill_on_its_way(subprocess.Popen([*PROGRAM, *train.split(), "--out", "stopped"], **options), out / "stopped")
         release = json.loads(subprocess.check_output([sys.executable, HERE / "interface.py", code], **options))
         changed = code / "tests/changed_defaults.json"
         release["changed_defaults"] = json.loads(changed.read_text()) if changed.exists() else {}
         (out / "release.json").write_text(json.dumps({"preprocess": preprocess, "train": train, **release}, indent=1))
-        with tarfile.open(archive, "w:xz") as file:
-            file.add(out, arcname=".", filter=portable)
 
 
 if __name__ == "__main__":

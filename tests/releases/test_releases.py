@@ -52,7 +52,7 @@ def is_declared(name, release):
 
 def test_every_archive_is_tested_and_all_are_small():
     assert {path.name.partition(".")[0] for path in ARCHIVES} == FORMATS.keys()
-    assert sum(path.stat().st_size for path in ARCHIVES) < 3e6
+    assert sum(path.stat().st_size for path in Path(__file__).parent.rglob("*.tar.xz")) < 3e6
 
 
 def test_documented_names_take_the_same_arguments(release):
