@@ -72,6 +72,7 @@ def test_the_default_flow_keeps_the_motion_of_a_small_object_at_any_stored_size(
         (25, 3, FlowSpec(algorithm="farneback")),
     ],
 )
+@pytest.mark.guarantee("true-features")
 def test_steady_motion_has_steady_flow_at_any_frame_rate(tmp_path, fps, step_px, flow):
     write_pan(tmp_path, fps=fps, step_px=step_px)
     speeds = speeds_px(loaded(tmp_path, replace(FLOW, flow=flow))["flow"])
@@ -134,6 +135,7 @@ def knocks(folder, version, fps):
     return loaded(folder, features, gb.InputConfig(frames=16))["logmel"]
 
 
+@pytest.mark.guarantee("true-features")
 def test_every_knock_leaves_a_trace_in_a_window_of_eight_seconds(tmp_path):
     def traces(version):
         level = knocks(tmp_path / str(version), version, fps=2.0)[:, 8:].mean(axis=1)
