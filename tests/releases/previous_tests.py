@@ -18,7 +18,7 @@ from pathlib import Path
 
 from tests.support.paths import ROOT
 
-PREVIOUS_RELEASE = "33c0269"
+PREVIOUS_RELEASE = "1108393"
 
 PACKAGES = ("gblend", "jobs", "pipelines", "schemas")
 

@@ -26,6 +26,7 @@ FORMATS = {
     "a904245": 5,
     "9f80c55": 8,
     "33c0269": 9,
+    "1108393": 10,
 }
 CHANGED_DEFAULTS = json.loads((ROOT / "tests/changed_defaults.json").read_text())
 
