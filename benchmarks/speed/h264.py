@@ -12,6 +12,7 @@ videos have 1.17 to 1.37, -0.18 to 0.33 dB, and 0.77 to 1.89.
 """
 
 import argparse
+import importlib
 import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -20,7 +21,6 @@ from typing import Any
 import cv2
 import numpy as np
 import torch
-from transformers import AutoModel
 
 from benchmarks.shared.table import table
 from gblend.data.image_reader import ImageReader
@@ -71,7 +71,8 @@ def main() -> int:
     parser.add_argument("--sheet", type=Path, help="image with a crop of each video: lossless, format 9, and new")
     parser.add_argument("--check", action="store_true", help="exit with 1 if the mean misses a limit")
     options = parser.parse_args()
-    model, figures, sheet = AutoModel.from_pretrained("facebook/dinov2-small").eval(), [], []
+    transformers = importlib.import_module("transformers")  # An import would let the type checker read all its models.
+    model, figures, sheet = transformers.AutoModel.from_pretrained("facebook/dinov2-small").eval(), [], []
     for video in options.videos:
         frames = source_frames(video)
         lossless = [cv2.cvtColor(cv2.cvtColor(each, cv2.COLOR_BGR2YUV_I420), cv2.COLOR_YUV2RGB_I420) for each in frames]
