@@ -6,7 +6,7 @@ USER_STAMP := $(VENV)/.installed-user
 BOUNDS_VENV = .venv-$@
 USER_EXTRAS := azure,backbones,demo,gcs,huggingface,lance,lightning,mlflow,onnx,s3,tensorboard,tune,wandb,webdataset
 
-.PHONY: install venv demo demo-ray test test-slow compat previous-tests lower-bounds upper-bounds lint types docs clean
+.PHONY: install venv demo demo-ray test test-quick test-slow compat previous-tests lower-bounds upper-bounds lint types docs clean
 
 # For users: what the README's commands need.
 install: $(USER_STAMP)
@@ -40,9 +40,12 @@ demo: install
 demo-ray: install
 	$(VENV)/bin/gblend demo --ray --out demo-out
 
-# Every test is in exactly one of these two. TESTS selects a part of the slow ones.
+# The type checker uses one core for a minute, so the tests begin beside it.
 test: venv
-	$(MAKE) --jobs=2 --output-sync=target --no-print-directory types docs lint
+	$(MAKE) --jobs=2 --no-print-directory types lint docs test-quick
+
+# Every test is in exactly one of these two. TESTS selects a part of the slow ones.
+test-quick: venv
 	$(VENV)/bin/python -m pytest -n 2 -m 'guarantee or not slow'
 
 test-slow: venv

@@ -70,6 +70,7 @@ def test_the_last_checkpoint_is_scored_and_predicts_and_the_run_goes_on_undistur
 
 
 @pytest.mark.parametrize("method", ["uni:a", "umt", "linear+equal", "online", "i2m2"])
+@pytest.mark.slow
 def test_every_kind_of_method_has_a_model(method):
     train_until(2, config=CONFIG.with_settings({"predict_by": "fused"}), method=method)
     assert gb.load_run("run", unfinished=True).evaluate(split="test").scores["accuracy"] > 0.6
