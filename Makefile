@@ -6,7 +6,7 @@ USER_STAMP := $(VENV)/.installed-user
 BOUNDS_VENV = .venv-$@
 USER_EXTRAS := azure,backbones,demo,gcs,huggingface,lance,lightning,mlflow,onnx,s3,tensorboard,tune,wandb,webdataset
 
-.PHONY: install venv demo demo-ray test test-quick test-slow compat previous-tests lower-bounds upper-bounds lint types docs clean
+.PHONY: install venv demo demo-ray test test-quick test-slow test-deep compat previous-tests lower-bounds upper-bounds lint types docs clean
 
 # For users: what the README's commands need.
 install: $(USER_STAMP)
@@ -50,6 +50,11 @@ test-quick: venv
 
 test-slow: venv
 	$(VENV)/bin/python -m pytest -n 2 -m 'slow and not guarantee' $(TESTS)
+
+# The properties with many more cases. `make test-deep SEED=N` repeats a run, and TESTS selects some of them.
+test-deep: venv
+	@seed=$(or $(SEED),$$(od -An -N3 -tu4 /dev/urandom | tr -d ' ')); echo "make test-deep SEED=$$seed"; \
+	GBLEND_DEEP_SEED=$$seed $(VENV)/bin/python -m pytest -n 2 --timeout 0 --hypothesis-seed $$seed $(or $(TESTS),tests/properties)
 
 # Programs written against earlier releases, and data stored with them, must work with this one. `make test` includes this.
 compat: venv

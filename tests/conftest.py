@@ -18,8 +18,8 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from hypothesis import HealthCheck, Phase, settings
 
+from tests.support.cases import load_profile
 from tests.support.paths import ROOT, SHARED
 from tests.support.type_checks import check_types
 
@@ -33,18 +33,7 @@ os.environ.setdefault("OMP_NUM_THREADS", "1")
 # Without credentials, the clients of S3 and Google Cloud would ask a metadata address for some.
 os.environ["AWS_EC2_METADATA_DISABLED"] = os.environ["NO_GCE_CHECK"] = "true"
 
-# Every run tries the same examples. `pytest tests/properties --hypothesis-profile long` tries many new ones.
-settings.register_profile(
-    "long",
-    max_examples=3000,
-    phases=[Phase.explicit, Phase.generate],  # Shrinking one failure can take minutes.
-    derandomize=False,
-    deadline=None,
-    database=None,
-    suppress_health_check=[HealthCheck.too_slow],
-)
-settings.register_profile("seeded", settings.get_profile("long"), max_examples=60, derandomize=True)
-settings.load_profile("seeded")
+load_profile()
 
 FIXTURES = SHARED / "fixtures"
 
