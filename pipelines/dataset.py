@@ -156,6 +156,9 @@ def _plan(config: PreprocessConfig) -> DatasetPlan:
         f"preprocess: {manifest.table.num_rows} clips in {len(dataset_plan.shards)} shards, {work['keep']} already "
         f"finished{more}"
     )
+    if repairs := [plan for plan in dataset_plan.shards if plan.wrong_color_rows]:
+        clips = sum(len(plan.wrong_color_rows) for plan in repairs)
+        logger.info(f"preprocess: {clips} clips in {len(repairs)} shards have wrong colors, and are decoded again")
     if dataset_plan.info is not None:
         for line in find_changes(dataset_plan.store, dataset_plan.info, manifest):
             logger.info(f"preprocess: {line}")
@@ -221,6 +224,7 @@ def _write_missing(
             rows=manifest.table.take(plan.positions[plan.positions >= 0]),
             in_dataset=plan.name in known,
             only_grows=plan.finished is not None and not is_made_of(plan.finished, manifest, plan.positions),
+            wrong_color_rows=plan.wrong_color_rows,
             shared_source=shared_sources.get(plan.name, ""),
             digests=dataset_plan.digests,
         )
@@ -253,6 +257,7 @@ def _resolve_features(dataset_plan: DatasetPlan) -> FeatureSpec:
             shard is None or modality not in stored_modalities(shard.done, features) for shard in finished
         )
 
-    if features.rgb.codec == "h264" and is_computed("rgb"):
+    has_repairs = any(plan.wrong_color_rows for plan in dataset_plan.todo)
+    if features.rgb.codec == "h264" and (is_computed("rgb") or has_repairs):
         require_encoder()
     return replace(features, flow=resolve_flow_spec(features.flow)) if is_computed("flow") else features

@@ -148,6 +148,7 @@ def _to_row(source: str, tasks: Iterable[ShardTask], *, with_digests: bool) -> R
             "rows": to_bytes(task.rows),
             "in_dataset": task.in_dataset,
             "only_grows": task.only_grows,
+            "wrong_color_rows": list(task.wrong_color_rows),
             "digests": json.dumps(_own_digests(task) if with_digests else {}),
         }
         for task in tasks

@@ -137,6 +137,9 @@ class DatasetInfo:
     """SHA-256 of ``index.parquet`` (`gblend.schemas.indexes`); empty if the dataset has none."""
     drawn_splits: tuple[str, ...] = ()
     """Splits that gblend has drawn without being asked to, and that `gblend.auto` may therefore train on."""
+    wrong_color_clips: int | None = None
+    """Clips that release 0.7.0 stored with wrong colors, and whose videos were missing for the repair. None without
+    H.264, or if that release or an earlier one wrote this file (`gblend.storage.wrong_colors`)."""
     format_version: int = FORMAT_VERSION
     """Format of the directory. That of `features` says how media files were decoded."""
 
@@ -147,6 +150,8 @@ class DatasetInfo:
         for name in ("columns", "partial_columns", "annotations", "index", "drawn_splits"):
             if not values[name]:
                 del values[name]
+        if self.wrong_color_clips is None:
+            del values["wrong_color_clips"]
         return json.dumps(values, sort_keys=True, indent=1) + "\n"
 
     @classmethod
@@ -179,6 +184,7 @@ class DatasetInfo:
                 annotations=require_annotations_name(values.get("annotations", "")),
                 index=str(values.get("index", "")),
                 drawn_splits=tuple(values.get("drawn_splits", ())),
+                wrong_color_clips=values.get("wrong_color_clips"),
                 format_version=values["format_version"],
             )
         except KeyError as error:

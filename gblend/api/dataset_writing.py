@@ -13,6 +13,7 @@ from gblend.api.manifest import Manifest
 from gblend.data.clip_texts import have_texts_changed
 from gblend.data.dataset_summary import leaked_labels, noted_clips, summarize_dataset
 from gblend.data.embedding_source import EmbeddingSource, read_embedding_sources
+from gblend.data.wrong_color_notes import wrong_color_notes
 from gblend.errors import InputError
 from gblend.pipelines.dataset import (
     PreprocessConfig,
@@ -70,6 +71,9 @@ def _log_summary(summary: PreprocessSummary, embedded: dict[str, EmbeddingSource
     warnings = [*noted_clips(summarize_dataset(summary.out)), *leaked_labels(summary.out)]
     if warnings:
         logger.warning(f"Note: {'; '.join(warnings)}")
+    if info is not None:
+        for note in wrong_color_notes(summary.out, info, info.stored_modalities):
+            logger.warning(f"Note: {note}")
     for name in summary.lost_columns:
         clips = "the new clips" if name in summary.incomplete_columns else "all clips"
         command = f"gblend column --data {shlex.quote(summary.out)} --name {name} --values FILE"

@@ -29,6 +29,7 @@ from gblend.data.split import (
     untrained_classes,
     untrained_note,
 )
+from gblend.data.wrong_color_notes import wrong_color_notes
 from gblend.errors import InputError, shorten
 from gblend.holdout import hold_out, sample_groups
 from gblend.schemas import SPLITS, DatasetInfo, ShardEntry, Task, TensorSpec
@@ -134,6 +135,7 @@ def _choose_clips(
     standardised = standardise(info, opened["train"].stored, reader, memory, shards=shards)
     columns = dict(RunDatasetInfo.of(standardised, modalities).columns)
     notes = [*run_notes(opened, tasks, class_counts, empty=empty), *_fold_notes(reader, info, config.fold)]
+    notes += wrong_color_notes(reader.files.data, info, modalities)
     if trains_on_heldout:
         notes.append(
             "There is no val, and no clip is held out: holdout losses, best-head and stack use training clips."

@@ -15,6 +15,7 @@ import pyarrow as pa
 from gblend.data.clip_index import ClipIndex, resolve_modalities
 from gblend.data.dataset_summary import DatasetCounts, MissingClips, leaked_labels, summarize_dataset
 from gblend.data.split import choose_clips, count_classes, left_out_notes, open_split
+from gblend.data.wrong_color_notes import wrong_color_notes
 from gblend.inspection.drift import Drift, class_drift, number_drift
 from gblend.inspection.media_statistics import MediaStatistics, measure_media, summary_statistics
 from gblend.pipelines.annotations.source_names import leak_notes
@@ -104,8 +105,8 @@ class Inventory:
     shared_groups: dict[tuple[str, str], int]
     """For each two splits, the number of groups that have clips in both."""
     notes: tuple[str, ...]
-    """Contradictions between the dataset's documents, clips that training leaves out because they lack a modality, and
-    names or features that suggest a leak."""
+    """Clips with wrong colors, contradictions between the dataset's documents, clips that training leaves out because
+    they lack a modality, and names or features that suggest a leak."""
 
     @property
     def missing(self) -> tuple[MissingClips, ...]:
@@ -169,6 +170,7 @@ def take_inventory(data: str) -> Inventory:
         drifts=tuple(drift for pair in pairs for drift in _compare_splits(pair, classes, columns, media)),
         shared_groups={pair: len(indexes[pair[0]].groups.shared_with(indexes[pair[1]].groups)) for pair in pairs},
         notes=(
+            *(note[0].lower() + note[1:-1] for note in wrong_color_notes(data, info, info.stored_modalities)),
             *_contradictions(info, summary, splits),
             *_clips_to_drop(info, indexes),
             *_name_leaks(indexes),

@@ -16,6 +16,12 @@ class Planes:
     def __init__(self, frame: Any) -> None:
         self._frame = frame
 
+    def arrays(self) -> list[np.ndarray]:
+        """Return views of the planes Y, U and V."""
+        return [
+            np.frombuffer(plane, np.uint8).reshape(plane.height, -1)[:, : plane.width] for plane in self._frame.planes
+        ]
+
     def to_rgb(self, rows: range, columns: range) -> UInt8[np.ndarray, "rows columns 3"]:
         """Convert a crop of the frame.
 
@@ -26,8 +32,7 @@ class Planes:
         padded = width + -width % VECTOR_PX
         part = np.empty((height * 3 // 2, padded), np.uint8)
         targets = part[:height], *part[height:].reshape(2, height // 2, padded // 2)
-        for plane, target, step in zip(self._frame.planes, targets, (1, 2, 2), strict=True):
-            lines = np.frombuffer(plane, np.uint8).reshape(plane.height, -1)
+        for lines, target, step in zip(self.arrays(), targets, (1, 2, 2), strict=True):
             area = np.s_[top // step : (top + height) // step, left // step : (left + width) // step]
             target[:, : width // step] = lines[area]
         image = cv2.cvtColor(part, cv2.COLOR_YUV2RGB_I420)

@@ -3,7 +3,8 @@
 A finished shard stays if it was made with the same settings. It may hold clips that the manifest no longer has, and
 other annotations than the manifest: the dataset has its annotations beside the shards. While ``dataset.json`` exists, a
 job only adds modalities to the shards that it names. New clips, and failed clips that may succeed now, go to additional
-shards. So the dataset stays readable until ``dataset.json`` is replaced.
+shards. So the dataset stays readable until ``dataset.json`` is replaced. That also holds while wrong colors are
+repaired (`gblend.pipelines.shards.color_repair`).
 
 The driver looks at all shards before a job begins, and the task that writes a shard looks at it again, because a task
 of a stopped job may have finished it in the meantime.
@@ -23,6 +24,7 @@ from gblend.errors import InputError
 from gblend.pipelines.manifest import CheckedManifest
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.cold_storage import require_restored
+from gblend.pipelines.shards.color_repair import is_being_repaired
 from gblend.pipelines.shards.finished_shards import (
     THREADS,
     FinishedShard,
@@ -41,12 +43,14 @@ from gblend.pipelines.shards.media_digests import digest_media, is_replaced, lis
 from gblend.pipelines.shards.plan import ShardPlan, is_shard_name, plan_shards, shard_index
 from gblend.pipelines.shards.tensors import find_changed_features
 from gblend.schemas.features import FeatureSpec
+from gblend.schemas.indexes import DATASET_INDEX_FILE
 from gblend.schemas.layout import DATASET_FILE, DONE_FILE, DatasetInfo
 from gblend.schemas.tables import AUDIO_URI, FRAME_RATE, SPLITS, own_columns, pc
 from gblend.schemas.task import Task, class_names
 from gblend.storage.dataset_files import find_dataset_info, find_done
 from gblend.storage.files import Store
 from gblend.storage.upgrades import stored_annotations
+from gblend.storage.wrong_colors import find_wrong_rows, has_h264, listed_rows, needs_examination
 
 logger = logging.getLogger(__name__)
 
@@ -160,6 +164,10 @@ def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig) -> Dataset
             shards.append(replace(plan, work="repeat") if repeats else as_it_is)
         else:
             shards.append(plan)
+    if has_h264(features):
+        examined = set[str]() if info is None or needs_examination(info) else named
+        with ThreadPoolExecutor(THREADS) as pool:
+            shards = list(pool.map(lambda plan: _with_repair(store, plan, is_examined=plan.name in examined), shards))
     if media.cold:
         todo = (manifest.table["uri"].take(p.positions[p.positions >= 0]) for p in shards if p.work != "keep")
         uris, allowed = [uri for each in todo for uri in each.to_pylist()], config.max_error_rate * len(manifest.table)
@@ -261,9 +269,31 @@ def _plan_finished(shard: FinishedShard, positions: Int[np.ndarray, " rows"], fe
     )
 
 
+def _with_repair(store: Store, plan: ShardPlan, *, is_examined: bool) -> ShardPlan:
+    """Add the repair of wrong colors to the plan of a finished shard that needs it.
+
+    ``is_examined`` tells that an earlier job has looked at the shard, so that its ``done.json`` lists such clips.
+    """
+    if plan.finished is None:
+        return plan
+    done = plan.finished.done
+    listed = listed_rows(done)
+    if listed is None:
+        rows = [] if is_examined else find_wrong_rows(store.url, plan.name, done)
+    else:
+        rows = listed if is_being_repaired(done) or len(plan.positions_of(listed)) else []
+    if not rows:
+        return plan
+    return replace(plan, work="repair" if plan.work == "keep" else plan.work, wrong_color_rows=tuple(rows))
+
+
 def remove_outdated(dataset_plan: DatasetPlan) -> None:
     """Remove the files that would make readers take outdated shards for finished ones."""
-    named = {shard.name for shard in dataset_plan.info.shards} if dataset_plan.info is not None else set()
+    info = dataset_plan.info
+    named = {shard.name for shard in info.shards} if info is not None else set()
+    if info is not None and any(plan.wrong_color_rows for plan in dataset_plan.shards):
+        # The index has the checksums of the files to replace. Without it, readers take those of each done.json.
+        dataset_plan.store.remove(DATASET_INDEX_FILE)
     if any(plan.name in named and plan.finished is None for plan in dataset_plan.shards):
         # Without dataset.json nobody reads a dataset while its shards change.
         dataset_plan.store.remove(DATASET_FILE)

@@ -58,6 +58,7 @@ from gblend.schemas.tensor import MOST_STEPS
 from gblend.storage.dataset_files import read_shard_table
 from gblend.storage.own_files import delete_own
 from gblend.storage.upgrades import notes_by_row, with_notes
+from gblend.storage.wrong_colors import has_h264, listed_rows
 
 logger = logging.getLogger(__name__)
 
@@ -151,6 +152,7 @@ def finalize_dataset(dataset_plan: DatasetPlan, tally: Tally, *, wall_s: float) 
         annotations=f"{ANNOTATIONS}{hashlib.sha256(annotations).hexdigest()[:16]}.parquet" if annotations else "",
         index=hashlib.sha256(index).hexdigest(),
         drawn_splits=() if manifest.drawn.is_requested else manifest.drawn.splits,
+        wrong_color_clips=_count_wrong_colors(plans, done) if has_h264(features) else None,
         format_version=max(features.directory_format, ANNOTATIONS_FORMAT if annotations else 0),
     )
     _publish(dataset_plan, info, annotations=annotations, ledger=_to_parquet(ledger), index=index)
@@ -294,6 +296,11 @@ def _count_present(
             for index in splits[plan.positions[stored]][used[stored] & has]:
                 present[SPLITS[index]][name] += 1
     return present
+
+
+def _count_wrong_colors(plans: Iterable[ShardPlan], done: dict[str, ShardDone]) -> int:
+    """Count the clips in use that could not be repaired."""
+    return sum(len(plan.positions_of(rows)) for plan in plans if (rows := listed_rows(done[plan.name])))
 
 
 def _is_told_by_shards(dataset_plan: DatasetPlan, tally: Tally) -> bool:

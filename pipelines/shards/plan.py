@@ -18,7 +18,7 @@ import itertools
 import math
 import re
 from collections import Counter
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
@@ -43,11 +43,21 @@ class ShardPlan:
     positions: np.ndarray
     """Positions of its rows in the manifest, in the order of the shard's ledger. -1 in a finished shard: the dataset no
     longer has this clip, or another shard holds it."""
-    work: Literal["write", "repeat", "extend", "keep"] = "write"
+    work: Literal["write", "repeat", "extend", "repair", "keep"] = "write"
     """What the job does with it. It repeats a finished shard of an unfinished dataset if a failed clip may succeed now,
-    and any shard if its features or media files have changed. It extends a finished shard that lacks modalities."""
+    and any shard if its features or media files have changed. It extends a finished shard that lacks modalities,
+    and repairs one that only has clips with wrong colors."""
     finished: FinishedShard | None = None
-    """The shard to extend or keep, as it is before the job."""
+    """The shard to extend, repair or keep, as it is before the job."""
+    wrong_color_rows: tuple[int, ...] = ()
+    """Rows of the finished shard to repair, also if it is extended (`gblend.pipelines.shards.color_repair`)."""
+
+    def positions_of(self, rows: Sequence[int]) -> Int[np.ndarray, " clips"]:
+        """Return the manifest positions of those clips in some rows of the finished shard that the dataset uses."""
+        if self.finished is None:
+            return np.zeros(0, np.int64)
+        is_listed = pc.is_in(self.finished.ledger["row"], value_set=pa.array(rows, pa.int32())).to_numpy()
+        return self.positions[is_listed & (self.positions >= 0)]
 
 
 def plan_shards(

@@ -1,6 +1,6 @@
 """The work on one shard, which is the same for every engine (`gblend.pipelines.engines`)."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field, replace
 from itertools import groupby
@@ -10,6 +10,7 @@ import pyarrow as pa
 from gblend.errors import JobError, StoreError
 from gblend.pipelines.decoding.downloads import keep_download
 from gblend.pipelines.settings import PreprocessConfig
+from gblend.pipelines.shards.color_repair import repair_colors
 from gblend.pipelines.shards.finished_shards import FinishedShard
 from gblend.pipelines.shards.write_shard import LostClipError, extend_shard, write_shard
 
@@ -32,6 +33,8 @@ class ShardTask:
     """Whether ``dataset.json`` names it. Otherwise it has no readers, and may be made again at will."""
     only_grows: bool = False
     """Whether it is finished and was made from other rows, so that it only gets modalities."""
+    wrong_color_rows: Sequence[int] = ()
+    """Rows of the finished shard whose colors are repaired first."""
     shared_source: str = ""
     """A remote video that neighbouring tasks read too, so that one download serves all. Empty if there is none."""
     digests: Mapping[str, str] = field(default_factory=dict)
@@ -56,6 +59,8 @@ def write_task(task: ShardTask, config: PreprocessConfig) -> FinishedShard:
     if not task.in_dataset:
         config = replace(config, on_change="redo")
     try:
+        if task.wrong_color_rows:
+            repair_colors(task.name, task.wrong_color_rows, config)
         if task.only_grows:
             return extend_shard(task.name, task.rows, config)
         return write_shard(task.name, task.rows, config)

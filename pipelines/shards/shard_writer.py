@@ -37,6 +37,7 @@ from gblend.schemas.task import decode_tasks
 from gblend.storage.files import Store, sha256_of
 from gblend.storage.range_index import make_range_index
 from gblend.storage.upgrades import with_notes
+from gblend.storage.wrong_colors import WRONG_COLORS_KEY
 
 
 class ShardWriter:
@@ -68,6 +69,10 @@ class ShardWriter:
     def describe(self, modality: str, *, fingerprint: str, spec: dict[str, Any]) -> None:
         """Enter into ``done.json`` how a modality was made."""
         self._fingerprints[modality], self._specs[modality] = fingerprint, spec
+
+    def list_wrong_colors(self, rows: list[int]) -> None:
+        """Enter into ``done.json`` which H.264 clips have wrong colors (`gblend.storage.wrong_colors`)."""
+        self._specs[WRONG_COLORS_KEY] = {"rows": rows}
 
     def add(self, clip: EncodedClip | ClipFailure) -> None:
         """Add the clip of the next manifest row to a new shard, or the reason why there is none."""

@@ -97,7 +97,7 @@ def _write_all(store: Store, name: str, rows: pa.Table, config: PreprocessConfig
     modalities = config.features.modalities
     schemas = {modality: feature_schema(modality, config.features) for modality in modalities}
     with write_new_shard(store, name, rows, config, schemas) as shard:
-        for _, clip in _decode_clips(rows.to_pylist(), modalities, config):
+        for _, clip in decode_rows(rows.to_pylist(), modalities, config):
             shard.add(clip)
         _describe(shard, modalities, config)
     return _written(store, name, shard.ledger)
@@ -116,7 +116,7 @@ def _add_modalities(
     has = {modality: has_modality(clips, modality, config.features) for modality in modalities}
     schemas = {modality: feature_schema(modality, config.features) for modality in modalities}
     with write_modalities(store, name, done, schemas) as shard:
-        for index, (row, clip) in enumerate(_decode_clips(clips.to_pylist(), modalities, config)):
+        for index, (row, clip) in enumerate(decode_rows(clips.to_pylist(), modalities, config)):
             problem, batches = "", {}
             if isinstance(clip, ClipFailure):
                 problem = f"{clip.reason}: {clip.message}"
@@ -141,10 +141,12 @@ def _describe(shard: ShardWriter, modalities: tuple[StoredModality, ...], config
     for modality in modalities:
         spec = config.features.describe(modality)
         shard.describe(modality, fingerprint=config.features.fingerprint(modality), spec=spec)
+    if "rgb" in modalities and config.features.rgb.codec == "h264":
+        shard.list_wrong_colors([])
     shard.versions = shared_decoder().versions()
 
 
-def _decode_clips(
+def decode_rows(
     rows: list[dict[str, Any]], modalities: tuple[StoredModality, ...], config: PreprocessConfig
 ) -> Iterator[tuple[dict[str, Any], EncodedClip | ClipFailure]]:
     """Yield every row with its decoded clip or the reason why there is none. Each source file is decoded once."""
