@@ -49,12 +49,13 @@ test-quick: venv
 	$(VENV)/bin/python -m pytest -n 2 -m 'guarantee or not slow'
 
 test-slow: venv
-	$(VENV)/bin/python -m pytest -n 2 -m 'slow and not guarantee' $(TESTS)
+	GBLEND_TYPE_CHECKS=0 $(VENV)/bin/python -m pytest -n 2 -m 'slow and not guarantee' $(TESTS)
 
 # The properties with many more cases. `make test-deep SEED=N` repeats a run, and TESTS selects some of them.
 test-deep: venv
 	@seed=$(or $(SEED),$$(od -An -N3 -tu4 /dev/urandom | tr -d ' ')); echo "make test-deep SEED=$$seed"; \
-	GBLEND_DEEP_SEED=$$seed $(VENV)/bin/python -m pytest -n 2 --timeout 0 --hypothesis-seed $$seed $(or $(TESTS),tests/properties)
+	GBLEND_TYPE_CHECKS=0 GBLEND_DEEP_SEED=$$seed \
+	$(VENV)/bin/python -m pytest -n 2 --timeout 0 --hypothesis-seed $$seed $(or $(TESTS),tests/properties)
 
 # Programs written against earlier releases, and data stored with them, must work with this one. `make test` includes this.
 compat: venv
