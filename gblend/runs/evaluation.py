@@ -25,6 +25,7 @@ from gblend.data.split import (
     untrained_note,
 )
 from gblend.data.stored_clip_dataset import StoredClipDataset
+from gblend.data.wrong_color_notes import wrong_color_notes
 from gblend.errors import InputError
 from gblend.networks import distributed
 from gblend.networks.model import BlendModel
@@ -113,6 +114,7 @@ def open_evaluation(
     if unlabelled := int((~opened.clips.labelled()).sum()):
         notes += (f"{unlabelled} of {len(opened.clips)} {split} clips have no label: they are predicted, not scored.",)
     notes += _embedding_notes(trained, info, views)
+    notes += tuple(wrong_color_notes(data, info, inputs.modalities))
     notes += unknown_class_notes(tasks_by_key(info.tasks), inputs.by_key)
     for key, count in trained.result.untrained_classes.items():
         names = trained.result.untrained_class_names.get(key, [f"{count} of them, which the run's report names"])
