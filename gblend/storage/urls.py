@@ -11,6 +11,7 @@ from hashlib import sha256
 from typing import Any, Self
 
 from gblend.errors import InputError
+from gblend.storage.secret_masking import mask_secrets
 
 WEB = ("http://", "https://")
 
@@ -41,14 +42,6 @@ The short names are Azure's."""
 
 QUERY = re.compile(r"(:/[^\s?]*)\?([^\s\"<>\\]*[^\s\"<>\\',.;:)\]])")
 """Finds the query of a URL in a text."""
-
-PASSWORD = re.compile(r"://[^\s/@]*:[^\s/@]*@")
-"""Finds the user and the password of a URL in a text."""
-
-SECRET_VARIABLE = re.compile(r"(?i)(^|_)(token|secret|password|passwd|key|key_id|connection_string)$")
-MIN_SECRET_LENGTH = 8
-"""Shortest value of a `SECRET_VARIABLE` that is masked.
-Shorter values would also match ordinary words and numbers."""
 
 COLLAPSED = re.compile(r"(^|/)(s3a?|gs|gcs|abfss?|az|adl|https?|hf|hdfs|s?ftp|oss|r2|memory):/(?!/)")
 """Finds a URL scheme whose double slash ``pathlib`` or ``os.path`` has collapsed."""
@@ -102,10 +95,7 @@ def without_secrets(text: str, environment: Mapping[str, str]) -> str:
     >>> without_secrets("401 for abcd1234 at https://me:pw@host/a?sig=1", {"HF_TOKEN": "abcd1234", "A": "https://"})
     '401 for *** at https://***@host/a'
     """
-    values = (value for name, value in environment.items() if SECRET_VARIABLE.search(name))
-    for value in sorted((value for value in values if len(value) >= MIN_SECRET_LENGTH), key=len, reverse=True):
-        text = text.replace(value, "***")
-    return PASSWORD.sub("://***@", without_signatures(text))
+    return without_signatures(mask_secrets(text, environment))
 
 
 def without_keys(url: str) -> str:
