@@ -92,6 +92,7 @@ MODULES = {
     "gblend.runs.refit": "gblend.training.loop",
     "gblend.scoring.records": "gblend.schemas.run",
     "gblend.storage.machine_limits": "gblend.process.machine_limits",
+    "gblend.storage.signed_ranges": "gblend.storage.s3_ranges",
     "gblend.storage.system": "gblend.process.system",
     "gblend.tensor_encoder": "gblend.networks.tensor_encoders",
     "gblend.termination": "gblend.process.termination",

@@ -20,8 +20,8 @@ from gblend.schemas.indexes import BLOCK_BYTES, range_index_file
 from gblend.storage.files import REQUESTS_IN_FLIGHT, Store
 from gblend.storage.open_file import open_file
 from gblend.storage.range_index import block_checksums, is_index_of, make_range_index, parse_range_index
+from gblend.storage.s3_ranges import read_range
 from gblend.storage.shard_cache import CHUNK_BYTES, DOWNLOAD_ATTEMPTS, ShardCache, StoredFile
-from gblend.storage.signed_ranges import read_range
 from gblend.storage.store_errors import http_status, no_ranges_error
 
 logger = logging.getLogger(__name__)
