@@ -1,196 +1,245 @@
-"""Checksums of custom code, which show whether it has changed since a dataset or a run was made with it."""
+"""The checksum of custom code, which shows whether it has changed since a dataset or a run was made with it.
+
+It covers the top-level statements that define or change what a callable uses (`gblend.config.code_statements`), in its
+own module and in those that it imports from its package or from files that are not installed. docs/extending.md lists
+what it misses.
+"""
 
 import ast
-import copy
 import importlib.util
 import inspect
 import sys
-from collections.abc import Iterator
+from collections import defaultdict
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from functools import cache
 from hashlib import sha256
+from importlib.machinery import ModuleSpec
 from pathlib import Path
-from types import CodeType
 
+from gblend.config.code_statements import ALL_NAMES, DottedName, Reference, Statement, statements_of
 from gblend.config.custom_code import is_user_file
+from gblend.config.notebook_code import NotebookCode
+from gblend.errors import InputError
+
+LIBRARIES = ("gblend", "timm", "torch", "torchaudio", "torchvision", "transformers")
+"""Packages whose code has no checksum, because stored work outlives their upgrades."""
+
+_first_seen: dict[str, tuple[object, str]] = {}
+"""By the name of an imported module: what identifies this import of it, and its source when it was first read."""
 
 
-def checksum_of_code(path: str) -> str:
-    """Return the SHA-256 of your own code that a setting names as ``module:callable``; empty if it has no source.
-
-    It covers what the callable uses of its own module, without comments. Other changes of the module do not count.
-    """
-    module_name, name = _definition(path)
-    source = _source_of(module_name)
-    return _checksum([_as_text(statement, source) for statement in _used_statements(source, {name})])
+def is_custom_code(name: str) -> bool:
+    """Whether a ``module:name`` has a checksum, unlike a name in one of the `LIBRARIES`."""
+    return ":" in name and name.partition(":")[0].partition(".")[0] not in LIBRARIES
 
 
-def checksum_of_imports(path: str) -> str:
-    """Return the SHA-256 of the rest of your own code that a callable uses; empty if there is none.
-
-    That is what it imports, also indirectly, from its own package and from modules that are not installed. For a
-    callable in a notebook, which has no source file, it is the bytecode of all that it uses there.
-    """
-    first, name = _definition(path)
-    if not _source_of(first):
-        return _checksum(list(_bytecode(getattr(sys.modules[first], name), first, set())))
-    return _checksum(_texts_of(_reached_from(first, name) - {(first, name)}))
+def checksum_of_code(name: str) -> str:
+    """Return the SHA-256 of the code that an imported ``module:name`` uses, as a new process would import it."""
+    return _checksum_of_imported(name, source_of)
 
 
-CodePart = tuple[str, str | None]
-"""A module and a name in it. None stands for the whole module."""
+def require_reloaded(name: str) -> None:
+    """Raise `InputError` if this process would run other code than the files have, and store it with their checksum."""
+    if _checksum_of_imported(name, _source_at_import) != checksum_of_code(name):
+        raise InputError(
+            f"{name.partition('(')[0]} was edited after this process imported it; reload the edited modules with "
+            "importlib.reload, or restart Python"
+        )
 
 
-def parts_of(path: str) -> set[CodePart]:
-    """Return all of your own code that a callable uses, without running its module."""
-    module_name, _, name = path.partition("(")[0].partition(":")
-    return _reached_from(module_name, name)
+@dataclass(frozen=True, kw_only=True, slots=True)
+class CodeFiles:
+    """Some custom code, and the modules that count as a part of it, wherever another machine has installed them."""
+
+    start: Reference
+    modules: frozenset[str]
+
+    @classmethod
+    def of(cls, name: str) -> "CodeFiles":
+        """Find the modules of ``module:name``, without running it."""
+        start = _reference(name)
+        used = _UsedCode([start], is_own=_own_modules(start.module), read=source_of)
+        return cls(start=start, modules=frozenset(used.modules))
+
+    def checksum(self) -> str:
+        """Return the SHA-256 of the code on this machine; empty if it is missing."""
+        texts = _UsedCode([self.start], is_own=self.modules.__contains__, read=source_of).texts()
+        return _digest(texts) if source_of(self.start.module) else ""
 
 
-def checksum_on_disk(parts: set[CodePart]) -> str:
-    """Return the SHA-256 of some code, whether it is installed here or not; empty if there is none."""
-    return _checksum(_texts_of(parts))
+def _checksum_of_imported(name: str, read: Callable[[str], str]) -> str:
+    named = _reference(name)
+    module, is_own = sys.modules[named.module], _own_modules(named.module)
+    value = getattr(module, named.name[0])
+    if not read(named.module):
+        code = NotebookCode(value, module)
+        return _digest([*code.texts, *_UsedCode(code.references, is_own=is_own, read=read).texts()])
+    # Code keeps its checksum if it moves to another module, from which the named one imports it.
+    defined = _definition(value)
+    start = defined if defined is not None and is_own(defined.module) and read(defined.module) else named
+    used = _UsedCode([start], is_own=is_own, read=read, imported=[named.module])
+    return _digest([start.name[0], *used.texts(unnamed=start.module)])
 
 
-def _reached_from(first: str, name: str) -> set[CodePart]:
-    waiting: list[CodePart] = [(first, name)]
-    seen = set(waiting)
-    while waiting:
-        module_name, wanted = waiting.pop()
-        for statement in _used_statements(_source_of(module_name), None if wanted is None else {wanted}):
-            new = {each for each in _imports(statement, module_name) if _is_own(each[0], first)} - seen
-            seen |= new
-            waiting += new
-    return seen
+def _definition(value: object) -> Reference | None:
+    """Return where a function or a class is defined, if that is at the top level of a module."""
+    if not (inspect.isfunction(value) or inspect.isclass(value)):
+        return None
+    is_there = getattr(sys.modules.get(value.__module__), value.__name__, None) is value
+    return Reference(value.__module__, (value.__name__,)) if is_there else None
 
 
-def _texts_of(parts: set[CodePart]) -> list[str]:
-    texts = set[str]()
-    for module_name, wanted in parts:
-        source = _source_of(module_name)
-        statements = _used_statements(source, None if wanted is None else {wanted})
-        texts |= {f"{module_name}: {_as_text(statement, source)}" for statement in statements}
-    return sorted(texts)
+class _UsedCode:
+    """The statements that some names depend on, in all modules of the user."""
+
+    def __init__(
+        self,
+        references: Iterable[Reference],
+        *,
+        is_own: Callable[[str], bool],
+        read: Callable[[str], str],
+        imported: Iterable[str] = (),
+    ) -> None:
+        self.modules: dict[str, tuple[Statement, ...]] = {}
+        """The user's modules that are imported on the way, with all their statements."""
+        self._is_own, self._read = is_own, read
+        self._used = defaultdict[str, set[int]](set)
+        self._followed, self._waiting = set[Reference](), list(references)
+        for module in filter(is_own, imported):
+            self._statements(module)
+        while self._waiting:
+            self._follow(self._waiting.pop())
+            if not self._waiting:
+                self._use_changes_of_other_modules()
+
+    def texts(self, *, unnamed: str = "") -> list[str]:
+        """Return the text of what is used of each module. It begins with the module's name, except for one."""
+        texts = []
+        for module, positions in self._used.items():
+            used = [self.modules[module][at] for at in sorted(positions)]
+            movable = sorted(each.text for each in used if each.is_movable)
+            in_order = [each.text for each in used if not each.is_movable]
+            texts.append("\n".join(["" if module == unnamed else module, *movable, *in_order]))
+        return sorted(texts)
+
+    def _statements(self, module: str) -> tuple[Statement, ...]:
+        if module not in self.modules:
+            package = module if _is_package(module) else module.rpartition(".")[0]
+            self.modules[module] = statements_of(self._read(module), package=package, is_script=module == "__main__")
+            # An import can register something without being used. Reading all of an installed package takes too long.
+            if is_user_file(_file_of(module)):
+                for reference in (each for one in self.modules[module] if one.target for each in one.imports):
+                    for imported in filter(self._is_own, (reference.module, *self._submodule(reference))):
+                        self._statements(imported)
+        return self.modules[module]
+
+    def _submodule(self, reference: Reference) -> list[str]:
+        """Return the module that a name in a package of the user stands for, if there is one."""
+        if not (reference.name and self._is_own(reference.module) and _is_package(reference.module)):
+            return []
+        return list(filter(self._is_own, [f"{reference.module}.{reference.name[0]}"]))
+
+    def _follow(self, reference: Reference) -> None:
+        module, name = reference.module, reference.name
+        if reference in self._followed or not self._is_own(module):
+            return
+        self._followed.add(reference)
+        self._waiting += [Reference(submodule, name[1:]) for submodule in self._submodule(reference)]
+        for at, statement in enumerate(self._statements(module)):
+            if not name or name[0] in statement.binds | statement.changes or ALL_NAMES in statement.binds:
+                self._use(module, at, name)
+
+    def _use(self, module: str, at: int, name: DottedName = ()) -> None:
+        """Count a statement. Of an import, only the ``name`` that is read is followed, with its attributes."""
+        statement = self.modules[module][at]
+        self._used[module].add(at)
+        references = [Reference(module, read) for read in statement.reads]
+        if statement.target is not None and ALL_NAMES in statement.binds:
+            references.append(Reference(statement.target.module, name))
+        elif statement.target is not None and name[1:]:
+            references.append(Reference(statement.target.module, (*statement.target.name, *name[1:])))
+        else:
+            references += statement.imports
+        self._waiting += references
+
+    def _use_changes_of_other_modules(self) -> None:
+        """Count the statements that change or call an object which they have imported from a used module."""
+        for module, statements in list(self.modules.items()):
+            shared = {
+                name
+                for statement in statements
+                if statement.target and any(f"{used}.".startswith(f"{statement.target.module}.") for used in self._used)
+                for name in statement.binds
+            }
+            for at, statement in enumerate(statements):
+                if shared & (statement.changes | statement.decorators) and at not in self._used.get(module, ()):
+                    self._use(module, at)
 
 
-def _checksum(texts: list[str]) -> str:
-    return sha256("\n".join(texts).encode()).hexdigest() if texts else ""
+def _reference(name: str) -> Reference:
+    module, _, attribute = name.partition("(")[0].partition(":")
+    return Reference(module, (attribute,))
 
 
-def _definition(path: str) -> tuple[str, str]:
-    """Return the module that defines an imported callable, and its name there."""
-    module_name, _, name = path.partition(":")
-    name = name.partition("(")[0]
-    function = getattr(sys.modules[module_name], name)
-    if (inspect.isfunction(function) or inspect.isclass(function)) and function.__qualname__.isidentifier():
-        return function.__module__, function.__name__
-    return module_name, name
+def _digest(texts: Iterable[str]) -> str:
+    return sha256("\0".join(texts).encode(errors="backslashreplace")).hexdigest()
 
 
-def _source_of(module_name: str) -> str:
-    """Return a module's source as it is on disk now, which is what a new worker imports; empty if it has none."""
+def _own_modules(first: str) -> Callable[[str], bool]:
+    """Return a test of whether a module belongs to the custom code that begins in the module ``first``."""
+
+    @cache
+    def is_own(module: str) -> bool:
+        package = module.rpartition(".")[0]
+        if module == first:
+            return True
+        if package:  # It comes first, because finding a module in it imports it.
+            return is_own(package) and _spec_of(module) is not None
+        if module == first.partition(".")[0]:
+            return True
+        spec = None if module in ("__main__", "gblend") else _spec_of(module)
+        paths = [] if spec is None else [spec.origin] if spec.has_location else spec.submodule_search_locations
+        return any(is_user_file(str(path)) for path in paths or ())
+
+    return is_own
+
+
+def _spec_of(module: str) -> ModuleSpec | None:
     try:
-        module = sys.modules.get(module_name)
-        source = Path(_file_of(module_name)).read_text("utf-8") if module is None else inspect.getsource(module)
+        return importlib.util.find_spec(module)
+    except (ImportError, ValueError):
+        return None
+
+
+def _is_package(module: str) -> bool:
+    return (spec := _spec_of(module)) is not None and spec.submodule_search_locations is not None
+
+
+def _file_of(module: str) -> str:
+    """Return the file of a module, or its name if it has none."""
+    return getattr(sys.modules.get(module), "__file__", None) or getattr(_spec_of(module), "origin", None) or module
+
+
+def source_of(module_name: str) -> str:
+    """Return a module's source as it is on disk now, which is what a new worker imports; empty if it has none."""
+    module, file = sys.modules.get(module_name), _file_of(module_name)
+    try:
+        if module is not None:
+            source = inspect.getsource(module)
+        else:
+            source = importlib.util.decode_source(Path(file).read_bytes()) if file.endswith(".py") else ""
         ast.parse(source)
     except (OSError, TypeError, SyntaxError, UnicodeDecodeError):
-        return ""
+        source = ""
+    if module is not None:
+        this_import = getattr(module, "__spec__", None) or module  # A reload gives the module another spec.
+        if module_name not in _first_seen or _first_seen[module_name][0] is not this_import:
+            _first_seen[module_name] = this_import, source
     return source
 
 
-def _file_of(module_name: str) -> str:
-    """Return the source file of a module; empty if there is no such module."""
-    try:
-        spec = importlib.util.find_spec(module_name)
-    except (ImportError, ValueError):
-        return ""
-    return spec.origin if spec is not None and spec.origin and spec.origin.endswith(".py") else ""
-
-
-def _is_own(module_name: str, first: str) -> bool:
-    # The package comes first, because finding a module in it would import it.
-    package = module_name.partition(".")[0]
-    if package != first.partition(".")[0] and (file := _file_of(package)) and not is_user_file(file):
-        return False
-    return bool(_file_of(module_name))
-
-
-def _imports(statement: ast.stmt, module_name: str) -> Iterator[tuple[str, str | None]]:
-    """Yield the modules and names that a statement may import. None stands for a whole module."""
-    package = module_name if _file_of(module_name).endswith("__init__.py") else module_name.rpartition(".")[0]
-    for node in ast.walk(statement):
-        if isinstance(node, ast.Import):
-            yield from ((alias.name, None) for alias in node.names)
-        elif isinstance(node, ast.ImportFrom) and (package or not node.level):
-            source = importlib.util.resolve_name("." * node.level + (node.module or ""), package)
-            for alias in node.names:
-                yield source, None if alias.name == "*" else alias.name
-                yield f"{source}.{alias.name}", None
-
-
-def _used_statements(source: str, names: set[str] | None) -> list[ast.stmt]:
-    """Return the statements of a module that define some names, and all that they use. None stands for all names."""
-    statements = ast.parse(source).body
-    if names is None:
-        return statements
-    defined = [_defined_names(statement) for statement in statements]
-    used, found = set[int](), names
-    while found:
-        new = {at for at, of_statement in enumerate(defined) if of_statement & found} - used
-        used |= new
-        found = {node.id for at in new for node in ast.walk(statements[at]) if isinstance(node, ast.Name)}
-    return [statements[at] for at in sorted(used)]
-
-
-def _bytecode(value: object, module_name: str, seen: set[int]) -> Iterator[str]:
-    """Yield texts that identify a constant, or a class or function of a module with the globals that it uses."""
-    if isinstance(value, str | int | float | None):
-        yield repr(value)
-    elif isinstance(value, frozenset | set):
-        yield from sorted(text for item in value for text in _bytecode(item, module_name, seen))
-    elif isinstance(value, tuple):
-        yield from (text for item in value for text in _bytecode(item, module_name, seen))
-    elif isinstance(value, list | dict):
-        if id(value) not in seen:
-            seen.add(id(value))
-            yield from _bytecode(tuple(value.items() if isinstance(value, dict) else value), module_name, seen)
-    elif isinstance(value, CodeType):
-        yield f"{value.co_code.hex()} {value.co_names}"
-        used = tuple(vars(sys.modules[module_name]).get(name) for name in value.co_names)
-        yield from _bytecode((value.co_consts, used), module_name, seen)
-    elif isinstance(value, staticmethod | classmethod | property):
-        yield from _bytecode(value.fget if isinstance(value, property) else value.__func__, module_name, seen)
-    elif getattr(value, "__module__", None) == module_name and id(value) not in seen:
-        seen.add(id(value))
-        if inspect.isfunction(value):
-            yield from _bytecode((value.__code__, value.__defaults__, value.__kwdefaults__), module_name, seen)
-        elif inspect.isclass(value):
-            members = tuple(each for name, each in vars(value).items() if not name.startswith("__") or callable(each))
-            yield from _bytecode((value.__bases__, members), module_name, seen)
-
-
-def _as_text(statement: ast.stmt, source: str) -> str:
-    return ast.unparse(_TextOfFormats(source).visit(copy.deepcopy(statement)))
-
-
-class _TextOfFormats(ast.NodeTransformer):
-    """Replaces formatted strings by their source text, because Python 3.12 writes them in another way than 3.11."""
-
-    def __init__(self, source: str) -> None:
-        self.source = source
-
-    def visit_JoinedStr(self, node: ast.JoinedStr) -> ast.Constant:
-        return ast.Constant(ast.get_source_segment(self.source, node))
-
-
-def _defined_names(statement: ast.stmt) -> set[str]:
-    """Return the names that a statement of a module defines."""
-    if isinstance(statement, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
-        return {statement.name}
-    names = set[str]()
-    for node in ast.walk(statement):
-        if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store):
-            names.add(node.id)
-        elif isinstance(node, ast.FunctionDef | ast.ClassDef):
-            names.add(node.name)
-        elif isinstance(node, ast.alias):
-            names.add((node.asname or node.name).partition(".")[0])
-    return names
+def _source_at_import(module_name: str) -> str:
+    """Return the source that a module had when it was first read after its import."""
+    source = source_of(module_name)
+    return _first_seen[module_name][1] if module_name in sys.modules else source

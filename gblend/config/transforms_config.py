@@ -67,6 +67,8 @@ class _Variable(str):
     """
 
     held: object
+    module_spec: object
+    """The ``__spec__`` of its module then. A reload makes another one, and new objects for all variables."""
 
     def __reduce__(self) -> tuple[type, tuple[str]]:
         return str, (str(self),)
@@ -79,7 +81,7 @@ def import_transform(setting: str, name: str) -> Callable[..., Any]:
     """Import a transform. A class is instantiated."""
     path, parenthesis, arguments = name.partition("(")
     transform = import_callable(setting, path, purpose="a tensor")
-    if isinstance(name, _Variable) and transform is not name.held:
+    if isinstance(name, _Variable) and transform is not name.held and _module_spec(name) is name.module_spec:
         raise InputError(
             f"{setting}: {name} no longer holds the {type(name.held).__name__} that the configuration got; give each "
             "transform a variable of its own, or train before you assign the next one"
@@ -90,6 +92,10 @@ def import_transform(setting: str, name: str) -> Callable[..., Any]:
         return _instance(transform, arguments or ")")
     except (SyntaxError, TypeError, ValueError) as error:
         raise InputError(f"{setting}: cannot create {name}: {error}; the form is module:Class(field=0.5)") from error
+
+
+def _module_spec(name: str) -> object:
+    return getattr(sys.modules[name.partition(":")[0]], "__spec__", None)
 
 
 @cache
@@ -108,7 +114,7 @@ def name_transforms(value: Any, setting: str) -> Any:
     if name := _constructor_call(value, setting):
         return name
     if variable := _Variable(_variable_of(value)):
-        variable.held = value
+        variable.held, variable.module_spec = value, _module_spec(variable)
         return variable
     kind = type(value)
     raise InputError(

@@ -26,6 +26,8 @@ class SpeechSource:
     """Checksum of its weights, or of the code of a function. Earlier versions left that of a function empty."""
     recogniser_former_sha256: tuple[str, ...] = ()
     """Checksums of the same weights in earlier releases (`gblend.networks.backbones.identity`)."""
+    recogniser_code_sha256: str = ""
+    """Checksum of its custom code, with what that imports. Releases up to 0.7.0 left it empty."""
     recogniser_revision: str = ""
     """Commit of its repository on the Hugging Face hub, if it is known."""
     language: str = ""
@@ -53,6 +55,8 @@ class SpeechSource:
 
     def hears_same(self, other: "SpeechSource") -> bool:
         """Whether both write the same text. Weights may lie in another folder."""
+        if _differ(self.recogniser_code_sha256, other.recogniser_code_sha256):
+            return False
         return self.language == other.language and is_same_model(
             (self.recogniser, *self.recogniser_checksums), (other.recogniser, *other.recogniser_checksums)
         )
@@ -68,6 +72,8 @@ class EmbeddingSource(SpeechSource):
     """Checksum of its weights, or of the code of a function. Earlier versions left that of a function empty."""
     former_sha256: tuple[str, ...] = ()
     """Checksums of the same weights in earlier releases (`gblend.networks.backbones.identity`)."""
+    code_sha256: str = ""
+    """Checksum of its custom code, with what that imports. Releases up to 0.7.0 left it empty."""
     revision: str = ""
     """Commit of its repository on the Hugging Face hub, if it is known."""
     fps: float
@@ -144,6 +150,8 @@ class EmbeddingSource(SpeechSource):
         >>> source.is_same(replace(source, encoder="timm:/b")), source.is_same(replace(source, fps=1.0))
         (True, False)
         """
+        if _differ(self.code_sha256, other.code_sha256):
+            return False
         return (self.fps, self.options) == (other.fps, other.options) and is_same_model(
             (self.encoder, *self.checksums), (other.encoder, *other.checksums)
         )
@@ -153,6 +161,11 @@ class EmbeddingSource(SpeechSource):
         values = {**asdict(self), "options": self.options.to_json()}
         kept = {name: value for name, value in values.items() if value or name in ("weights_sha256", "fps")}
         return {name: list(value) if isinstance(value, tuple) else value for name, value in kept.items()}
+
+
+def _differ(code_sha256: str, other: str) -> bool:
+    """Whether two checksums of custom code show an edit, which takes both of them."""
+    return bool(code_sha256 and other) and code_sha256 != other
 
 
 def modality_read_by(encoder: str) -> StoredModality:

@@ -19,7 +19,7 @@ from gblend.data.embedding_source import modality_read_by
 from gblend.data.image_reader import ImageReader
 from gblend.data.stored_clip import StoredClip
 from gblend.embedding.audio_encoder import AudioEncoder, load_audio_encoder
-from gblend.embedding.extractor import checksum_of_extractor, extract, import_extractor, is_extractor, run_of
+from gblend.embedding.extractor import extract, identify_extractor, import_extractor, is_extractor, run_of
 from gblend.embedding.image_encoder import ImageEncoder, load_encoder
 from gblend.embedding.text_encoder import load_text_encoder
 from gblend.embedding.video_models import video_frames
@@ -178,7 +178,7 @@ def _load_extractor(name: str, features: FeatureSpec, device: str) -> ClipEncode
         reads=extractor.reads,
         encode=lambda clips: (encode(clip) for clip in clips),
         channels=None,
-        identity=Identity(sha256=checksum_of_extractor(name)),
+        identity=identify_extractor(name),
         extract=of_clip,
     )
 

@@ -19,7 +19,7 @@ from gblend.data.stored_clip import StoredClip
 from gblend.embedding.clip_encoder import load_clip_encoder, load_clip_text_encoder
 from gblend.embedding.dense_frames import DenseShards, lacks_frames, videos_of_auto
 from gblend.embedding.finished_dataset import EmbedShards, FinishedDataset, ShardColumn, embed_here
-from gblend.embedding.upgrades import is_verifiable
+from gblend.embedding.upgrades import may_hide_an_edit
 from gblend.errors import InputError
 from gblend.pipelines.shards.tensors import TensorStatistics, join_tensor_specs, tensor_table
 from gblend.pipelines.tensor_files import TensorColumn
@@ -33,6 +33,7 @@ from gblend.schemas.tensor import TensorForm, require_custom_name, tensor_schema
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.shard_files import ShardFiles
 from gblend.storage.urls import check_url
+from gblend.storage.wrong_colors import OF_WRONG_COLORS_KEY
 
 logger = logging.getLogger(__name__)
 
@@ -112,6 +113,8 @@ class ShardEmbedder:
             return EmbeddingSource(
                 encoder=config.encoder,
                 weights_sha256=identity.sha256,
+                former_sha256=identity.former(),
+                code_sha256=identity.code_sha256,
                 fps=0.0,
                 extracts_from=self._encoder.reads,
                 timed_by=self.timed_by,
@@ -124,6 +127,7 @@ class ShardEmbedder:
             encoder=config.encoder,
             weights_sha256=identity.sha256,
             former_sha256=identity.former(),
+            code_sha256=identity.code_sha256,
             revision=identity.revision,
             fps=fps,
             column=config.text,
@@ -139,7 +143,10 @@ class ShardEmbedder:
         source = _source(done, name)
         if source is None or not (_is_same(source, self.source) and source.hears_same(self.source)):
             return False
-        if self.config.on_change == "redo" and not is_verifiable(source.weights_sha256):
+        checksums = source.weights_sha256, source.code_sha256
+        if self.config.on_change == "redo" and may_hide_an_edit(*checksums, now=self._encoder.identity):
+            return False
+        if self.reads == "rgb" and OF_WRONG_COLORS_KEY in done.specs[name]:
             return False
         return self._texts is None or done.specs[name][TEXTS_KEY] == fingerprint_of(self._texts.of(shard))
 
@@ -289,7 +296,9 @@ def _remove_other(
         return
     if config.on_change == "refuse" and (others or not sources):
         made = f"by {others[0].text}" if others else "with `gblend column`"
-        if others and source.column and replace(others[0], weights_sha256=source.weights_sha256).text == source.text:
+        if others and others[0].code_sha256 not in ("", source.code_sha256) and others[0].encoder == source.encoder:
+            made += ", before its code was edited"
+        elif others and source.column and replace(others[0], weights_sha256=source.weights_sha256).text == source.text:
             made += ", with other weights or code, or by an earlier version of gblend that computed other vectors"
         raise InputError(
             f"{config.data} has a modality {config.name!r} that was made {made}; choose another --name, or replace it "

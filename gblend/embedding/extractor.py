@@ -1,16 +1,17 @@
 """`Extractor`: custom code that computes a modality from the stored clips."""
 
 from abc import ABC, abstractmethod
+from dataclasses import replace
 from hashlib import sha256
 from typing import Any, ClassVar
 
 import numpy as np
 import torch
 
-from gblend.config.code_checksum import checksum_of_code
 from gblend.config.custom_code import import_instance, import_object, parse_keywords, require_importable
 from gblend.data.decoded_clip import Clip
 from gblend.errors import InputError
+from gblend.networks.backbones.identity import Identity, identify_code
 from gblend.schemas.checks import require_one_of
 from gblend.schemas.features import STORED_MODALITIES, StoredModality
 
@@ -64,14 +65,19 @@ def import_extractor(name: str) -> Extractor:
     return extractor
 
 
-def checksum_of_extractor(name: str) -> str:
-    """Return the SHA-256 of the code of an imported extractor, and of its arguments.
+def identify_extractor(name: str) -> Identity:
+    """Return the identity of an imported extractor: its code and its arguments.
 
     The built-in one is known by its name, so that stored models outlive changes to gblend's source.
     """
     if name == MOTION:
-        return sha256(name.encode()).hexdigest()
-    return sha256(f"{checksum_of_code(name)}{name.partition(':')[2]}".encode()).hexdigest()
+        return Identity(sha256=sha256(name.encode()).hexdigest())
+
+    def with_arguments(checksum: str) -> str:
+        return sha256(f"{checksum}{name.partition(':')[2]}".encode()).hexdigest()
+
+    code = identify_code(name)
+    return replace(code, sha256=with_arguments(code.sha256), former=lambda: tuple(map(with_arguments, code.former())))
 
 
 def extract(extractor: Extractor, clip: Clip, *, name: str) -> np.ndarray | None:

@@ -33,11 +33,12 @@ def load_stored_encoder(source: EmbeddingSource, features: FeatureSpec, *, modal
         )
 
     encoder, is_same = _load_revision(load, source.encoder, source.revision, source.checksums)
+    remedy = f"or replace {modality!r} with `gblend embed --on-change redo` and train again"
+    if not encoder.identity.has_code(source.code_sha256):
+        raise InputError(f"{source.encoder} was edited since it made {modality!r}; undo the edit, {remedy}")
     if not is_same:
-        raise InputError(
-            f"{_difference(source.encoder, encoder.identity, source.checksums, f'made {modality!r}')}, or replace "
-            f"{modality!r} with `gblend embed --on-change redo` and train again"
-        )
+        difference = _difference(source.encoder, encoder.identity, source.checksums, f"made {modality!r}")
+        raise InputError(f"{difference}, {remedy}")
     if not source.recogniser:
         return encoder
     recogniser = _load_recogniser(source, features, device)
@@ -56,14 +57,15 @@ def _load_recogniser(source: EmbeddingSource, features: FeatureSpec, device: str
         source.recogniser_revision,
         source.recogniser_checksums,
     )
+    did = f"wrote {source.column!r}"
+    remedy = "or run `gblend transcribe` and `gblend embed` with --on-change redo and train again"
+    if not recogniser.identity.has_code(source.recogniser_code_sha256):
+        raise InputError(f"{source.recogniser} was edited since it {did}; undo the edit, {remedy}")
     if is_same:
         return recogniser
     if not (writer := known_defect(recogniser, source)):
-        did = f"wrote {source.column!r}"
-        raise InputError(
-            f"{_difference(source.recogniser, recogniser.identity, source.recogniser_checksums, did)}, or run "
-            "`gblend transcribe` and `gblend embed` with --on-change redo and train again"
-        )
+        difference = _difference(source.recogniser, recogniser.identity, source.recogniser_checksums, did)
+        raise InputError(f"{difference}, {remedy}")
     logger.warning(
         f"the run was trained on transcripts ({source.column!r}) of {writer}, and now gets corrected ones, so "
         "predictions may differ; to train on those, run `gblend transcribe` and `gblend embed` with --on-change redo"

@@ -16,7 +16,7 @@ from gblend.data.embedding_source import SpeechSource
 from gblend.data.stored_clip import StoredClip
 from gblend.embedding.finished_dataset import EmbedShards, FinishedDataset, ShardColumn, embed_here
 from gblend.embedding.speech import load_recogniser
-from gblend.embedding.upgrades import is_verifiable, known_defect
+from gblend.embedding.upgrades import known_defect, may_hide_an_edit
 from gblend.errors import InputError
 from gblend.process.durations import Step
 from gblend.schemas.checks import require
@@ -76,6 +76,7 @@ class ShardTranscriber:
             recogniser=self.config.model,
             recogniser_sha256=identity.sha256,
             recogniser_former_sha256=identity.former(),
+            recogniser_code_sha256=identity.code_sha256,
             recogniser_revision=identity.revision,
             language=self.config.language,
         )
@@ -83,7 +84,10 @@ class ShardTranscriber:
     def is_done(self, shard: str, done: ShardDone) -> bool:
         """Whether a shard has this text."""
         stored = speech_sources(done).get(self.config.name)
-        if stored is None or (self.config.on_change == "redo" and not is_verifiable(stored.recogniser_sha256)):
+        if stored is None:
+            return False
+        checksums = stored.recogniser_sha256, stored.recogniser_code_sha256
+        if self.config.on_change == "redo" and may_hide_an_edit(*checksums, now=self.recogniser.identity):
             return False
         return stored.hears_same(self.source)
 

@@ -5,12 +5,18 @@ from importlib.metadata import version
 
 from gblend.data.embedding_source import SpeechSource
 from gblend.embedding.speech import SpeechRecogniser
+from gblend.networks.backbones.identity import Identity
 from gblend.schemas.upgrades import UNKNOWN
 
 
 def is_verifiable(checksum: str) -> bool:
     """Whether a stored checksum shows that the code is still the same."""
     return checksum not in UNKNOWN
+
+
+def may_hide_an_edit(checksum: str, code_sha256: str, *, now: Identity) -> bool:
+    """Whether the stored checksums of a model miss some of its custom code, as those up to 0.7.0 do."""
+    return not is_verifiable(checksum) or bool(now.code_sha256 and not code_sha256)
 
 
 def known_defect(recogniser: SpeechRecogniser, source: SpeechSource) -> str:

@@ -4,14 +4,15 @@ from collections.abc import Mapping
 from typing import Any
 
 from gblend.config import TrainConfig
-from gblend.config.code_checksum import checksum_of_code, checksum_of_imports
+from gblend.config.code_checksum import checksum_of_code, is_custom_code, require_reloaded
 from gblend.config.custom_code import import_object
 from gblend.config.settings import Settings, flatten_settings, setting_differences, with_defaults
-from gblend.config.transforms_config import LIBRARIES
+from gblend.config.upgrades import former_checksum_in_runs
 from gblend.config.versions import BASE_RECIPE, HOLDOUT_LIMIT, VERSION_KEY, unchosen_settings
 from gblend.methods import find_method, is_custom
 from gblend.runs.starting_weights import WEIGHT_CHECKSUMS, compare_weights
 from gblend.runs.upgrades import FORMER_CODE, former_code_checksums
+from gblend.schemas.features import fingerprint_of
 
 CODE = "code"
 """Key in ``config.json``: the items of `code_checksums`. It is missing without custom code."""
@@ -25,19 +26,34 @@ OF_DATA = ("data", "data_fingerprint", "annotations_file", HOLDOUT_LIMIT)
 def code_checksums(config: TrainConfig, method: str) -> dict[str, str]:
     """Return a checksum of the custom method and of each custom encoder, fusion, loss and transform, by its name.
 
-    Code of PyTorch or gblend has none, because stored work outlives their upgrades.
+    Each is written as ``FORMER:PRESENT``, so that it can also be compared with one of a release up to 0.7.0.
     """
-    names = {setting: name for setting, name in config.custom_code().items() if _is_users(name)}
+    names = _import_custom_code(config, method)
+    if is_custom(method):  # It may name further code in the settings of its runs.
+        names += _import_custom_code(find_method(method).configure(config), method)
+    return {name: f"{former_checksum_in_runs(name)}:{checksum_of_code(name)[:16]}" for name in dict.fromkeys(names)}
+
+
+def checksum_of_all_code(config: TrainConfig, method: str) -> str:
+    """Return one checksum of a method's code and of the code that its configuration names; empty if there is none."""
+    names = _import_custom_code(config, method)
+    return fingerprint_of([*map(checksum_of_code, names)]) if names else ""
+
+
+def require_current_code(config: TrainConfig, method: str) -> None:
+    """Raise `InputError` if this process, which is about to train, has imported some of that code before an edit."""
+    for name in _import_custom_code(config, method):
+        require_reloaded(name)
+
+
+def _import_custom_code(config: TrainConfig, method: str) -> list[str]:
+    names = {setting: name for setting, name in config.custom_code().items() if is_custom_code(name)}
     for setting, name in names.items():
         import_object(setting, name)
-    if is_custom(method) and _is_users(method):
+    if is_custom(method) and is_custom_code(method):
         find_method(method)  # Imports it.
         names["method"] = method.partition("(")[0]
-    return {name: checksum_of_code(name)[:12] + checksum_of_imports(name)[:12] for name in names.values()}
-
-
-def _is_users(name: str) -> bool:
-    return not name.replace(":", ".").startswith((*LIBRARIES, "gblend."))
+    return [*names.values()]
 
 
 def stored_code(settings: Settings) -> dict[str, str]:
@@ -48,13 +64,18 @@ def stored_code(settings: Settings) -> dict[str, str]:
 def code_changes(stored: Mapping[str, str], now: Mapping[str, str]) -> list[str]:
     """Describe the edits of the custom code that has both a stored and a current checksum.
 
-    Up to 0.2.0, a checksum lacked its second half, that of the imports.
-
-    >>> code_changes({"lab:loss": "0a1b", "lab:Mine": "2c"}, {"lab:loss": "0a9f", "lab:Mine": "2c3d", "lab:Net": "4e"})
+    >>> code_changes({"lab:loss": "0a:1b", "lab:Mine": "2c"}, {"lab:loss": "0a:9f", "lab:Mine": "2c3d:4e"})
     ['lab:loss was edited']
     """
-    both = {name: sorted((stored[name], now[name]), key=len) for name in stored if name in now}
-    return [f"{name} was edited" for name, (short, long) in both.items() if not long.startswith(short)]
+    return [f"{name} was edited" for name in stored if name in now and not _is_same_code(stored[name], now[name])]
+
+
+def _is_same_code(one: str, other: str) -> bool:
+    (former, _, present), (other_former, _, other_present) = one.partition(":"), other.partition(":")
+    if present and other_present:
+        return present == other_present
+    # Up to 0.2.0, a checksum lacked its second half, that of the imports.
+    return former.startswith(other_former) or other_former.startswith(former)
 
 
 def work_changes(stored: Settings, now: Settings, *, weights_may_move: bool = True) -> tuple[list[str], list[str]]:

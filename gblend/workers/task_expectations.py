@@ -10,7 +10,7 @@ from functools import partial
 from importlib import import_module
 
 from gblend.config import TrainConfig
-from gblend.config.code_checksum import CodePart, checksum_on_disk, parts_of
+from gblend.config.code_checksum import CodeFiles
 from gblend.embedding.extractor import LIBRARIES, run_of
 from gblend.errors import InputError
 from gblend.methods import is_custom
@@ -98,12 +98,12 @@ def expect_models(names: Iterable[str]) -> list[Expectation]:
             expectations += expect_packages([module.partition(".")[0]])
         elif model and module.partition(".")[0] not in ("__main__", "gblend"):
             remedy = "install the same code on all nodes, or upload it with `ray job submit --working-dir .`"
-            expectations += expect(f"the code of {name}", partial(_describe_code, parts_of(name)), remedy=remedy)
+            expectations += expect(f"the code of {name}", partial(_describe_code, CodeFiles.of(name)), remedy=remedy)
     return expectations
 
 
-def _describe_code(parts: set[CodePart]) -> str | None:
-    return f"checksum {checksum[:12]}" if (checksum := checksum_on_disk(parts)) else None
+def _describe_code(code: CodeFiles) -> str | None:
+    return f"checksum {checksum[:12]}" if (checksum := code.checksum()) else None
 
 
 def expect_dataset(

@@ -14,7 +14,8 @@ from pathlib import Path
 import torch
 from torch import Tensor, nn
 
-from gblend.config.code_checksum import checksum_of_code
+from gblend.config.code_checksum import checksum_of_code, is_custom_code, require_reloaded
+from gblend.config.upgrades import former_checksum_in_datasets
 from gblend.networks.backbones.hub import WEIGHTS, cached_revision, local_folder
 from gblend.networks.backbones.upgrades import former_checksums
 
@@ -25,6 +26,8 @@ class Identity:
 
     sha256: str
     """Checksum of its weights, or of the code of a function without weights."""
+    code_sha256: str = ""
+    """Checksum of its custom code; empty if it has none."""
     revision: str = ""
     """Commit of its repository on the Hugging Face hub; empty if it came from elsewhere."""
     former: Callable[[], tuple[str, ...]] = tuple
@@ -33,6 +36,10 @@ class Identity:
     def is_among(self, checksums: Collection[str]) -> bool:
         """Whether one of some stored checksums is of this model."""
         return self.sha256 in checksums or not {*self.former()}.isdisjoint(checksums)
+
+    def has_code(self, stored_sha256: str) -> bool:
+        """Whether a stored checksum of custom code is of this model. Releases up to 0.7.0 stored none."""
+        return stored_sha256 in ("", self.code_sha256)
 
     def followed_by(self, steps: str) -> "Identity":
         """Return the identity of the model together with steps that change its result, given their description."""
@@ -46,7 +53,7 @@ class Identity:
 def identify(network: object, name: str) -> Identity:
     """Return the identity of a model or function with a name such as ``library:MODEL`` or ``module:callable``."""
     if not isinstance(network, nn.Module) or not network.state_dict():
-        return Identity(sha256=checksum_of_code(name))
+        return identify_code(name)
     library, _, model = name.partition(":")
     folder = local_folder(model, WEIGHTS) if library == "transformers" else None
     if folder is None:
@@ -55,9 +62,23 @@ def identify(network: object, name: str) -> Identity:
         checksum = _checksum(_stored_tensors(folder))
     return Identity(
         sha256=checksum,
+        code_sha256=_checksum_of_loaded_code(name),
         revision=cached_revision(name),
         former=lambda: former_checksums(network, checksum, _checksum),
     )
+
+
+def identify_code(name: str) -> Identity:
+    """Return the identity of an imported ``module:callable`` without weights."""
+    code, former = _checksum_of_loaded_code(name), former_checksum_in_datasets(name)
+    return Identity(sha256=code, code_sha256=code, former=lambda: (former,)) if code else Identity(sha256=former)
+
+
+def _checksum_of_loaded_code(name: str) -> str:
+    if not is_custom_code(name):
+        return ""
+    require_reloaded(name)
+    return checksum_of_code(name)
 
 
 def checksum_of(network: nn.Module) -> str:

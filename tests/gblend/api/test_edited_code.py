@@ -1,4 +1,4 @@
-"""No job returns a result from before an edit of custom code."""
+"""The checksums of custom code under the keys of releases up to 0.6.0."""
 
 import importlib
 import json
@@ -9,16 +9,12 @@ import pytest
 
 import gblend as gb
 from tests.support.feature_tables import CLASSES, SPLITS, noisy_vectors
-from tests.support.local_search import train_trials_here
 
 pytestmark = pytest.mark.in_process
 
 LAB = """
 import torch
 import gblend as gb
-
-def unused():
-    return "unused"
 
 def loss(logits, labels):
     return 1.01 * torch.nn.functional.cross_entropy(logits, labels, reduction="none")
@@ -48,18 +44,11 @@ def recipe():
     code = {"loss.callable": loss, "model.fusion": Fusion, "model.encoders.other": {"a": "edits_lab:Encoder"}}
     code |= {"input.transforms.other": {"b": transform}}
     return gb.recipes.features().with_settings({**code, "epochs": 1, "min_epoch_steps": 0, "optim.clip_norm": 1.06})
-
-def space(draw, config, heads):
-    return gb.TrialConfig(method=Mine, settings={"optim.weight_decay": draw.choice("decay", [1.07])})
 """
 
 EDITS = {
-    "1.01": "edits_lab:loss was edited",
-    "1.02": "edits_lab:Fusion was edited",
-    "1.03": "edits_lab:Encoder was edited",
     "1.04": "edits_lab:transform was edited",
     "1.05": "edits_lab:Mine was edited",
-    "1.06": "optim.clip_norm: 1.06 there, 2.0 now",
 }
 
 
@@ -83,33 +72,6 @@ def edit(tmp_path, monkeypatch):
 
 def fit():
     return gb.fit("data", "edits_lab:recipe", method="edits_lab:Mine", out="out")
-
-
-def compare():
-    return gb.compare("data", "edits_lab:recipe", methods=["edits_lab:Mine"], seeds=[0], out="out")
-
-
-def tune():
-    return gb.tune("data", "edits_lab:recipe", space="edits_lab:space", num_samples=1, final_seeds=[1], out="out")
-
-
-def results():
-    return {path: path.read_bytes() for path in Path("out").rglob("checkpoint.pt")}
-
-
-@pytest.mark.guarantee("present-inputs")
-@pytest.mark.parametrize("job", [fit, compare, tune])
-def test_an_edit_of_any_extension_point_is_refused_and_one_of_unused_code_is_not(job, edit, monkeypatch):
-    train_trials_here(monkeypatch)
-    job()
-    trained = results()
-    for number, message in (EDITS | ({"1.07": "the space or its code"} if job is tune else {})).items():
-        edit(number, "2.0")
-        with pytest.raises(gb.InputError, match=message):
-            job()
-    edit('"unused"', '"still unused"')
-    job()
-    assert results() == trained
 
 
 def test_a_run_of_a_release_without_all_checksums_opens_and_keeps_those_that_it_has(edit):

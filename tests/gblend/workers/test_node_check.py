@@ -102,7 +102,7 @@ def test_a_helper_package_may_be_a_checkout_for_the_driver_and_installed_on_the_
     (tmp_path / "node_helper.py").write_text("WIDTH = 1\n")
     monkeypatch.syspath_prepend(tmp_path)
     expectations = expect_models(["uses_helper:make"])
-    del sys.modules["node_helper"]  # As in a new worker.
+    assert "node_helper" not in sys.modules  # As in a new worker.
     (installed := tmp_path / "site-packages/node_helper.py").parent.mkdir()
     installed.write_text("WIDTH = 2\n")
     monkeypatch.syspath_prepend(installed.parent)
