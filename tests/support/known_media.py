@@ -7,6 +7,7 @@ import av
 import numpy as np
 from av.video.reformatter import ColorRange
 from hypothesis import strategies as st
+from PIL import ExifTags, Image
 
 MILLISECOND = Fraction(1, 1000)
 
@@ -112,7 +113,7 @@ def sources(draw, *, min_side_px=24, intervals_s=None):
 def chirp(channel, times_s):
     """Return a channel: a rising tone of its own, whose loudness changes within each hop of a log-mel."""
     envelope = 0.3 * (1.2 + np.sin(2 * np.pi * 11 * times_s + channel))
-    return envelope * np.sin(2 * np.pi * ((300 + 170 * channel) * times_s + 150 * times_s**2))
+    return envelope * np.sin(2 * np.pi * ((300 + 170 * channel) * times_s + 80 * times_s**2))
 
 
 def waves(number, time_s, y, x):
@@ -149,7 +150,7 @@ def write_source(path, source, content=waves):
         codec.sample_aspect_ratio, codec.thread_count = source.pixel_aspect, 1
         codec.color_range = ColorRange.JPEG if source.full_range else ColorRange.MPEG
         if source.is_tagged:
-            codec.colorspace = MATRICES[source.matrix][0]
+            codec.colorspace = codec.color_primaries = codec.color_trc = MATRICES[source.matrix][0]
         video.set_display_rotation(source.rotation_deg, hflip=source.mirrored)
         audio = file.add_stream(source.audio_codec, rate=source.sample_rate_hz, layout=source.layout)
         audio.bit_rate = min(192_000, 4 * source.sample_rate_hz * len(MONO_MIX[source.layout]))
@@ -165,6 +166,19 @@ def write_source(path, source, content=waves):
         file.mux(audio.encode(_samples(source)))
         file.mux(audio.encode(None))
     return path
+
+
+def write_frame_folder(folder, source, content=waves, *, extension):
+    """Write the frames as numbered images, and the audio beside their folder. EXIF turns the images upright."""
+    folder.mkdir()
+    exif, turns = Image.Exif(), source.rotation_deg // 90
+    exif[ExifTags.Base.Orientation] = (1, 8, 3, 6)[turns]
+    for number, time_s in enumerate(source.pts_s):
+        shown = content(number, time_s, *pixel_centers(*map(int, source.shown_size))).round().astype(np.uint8)
+        Image.fromarray(np.rot90(shown, -turns)).save(folder / f"{number + 1}.{extension}", exif=exif, quality=98)
+    with av.open(f"{folder}.wav", "w") as file:
+        audio = file.add_stream("pcm_s16le", rate=source.sample_rate_hz, layout=source.layout)
+        file.mux([*audio.encode(_samples(source)), *audio.encode(None)])
 
 
 def _mux_video(file, packets, source, ends_s):

@@ -1,10 +1,8 @@
-"""Compare every recipe with an independent reference: NumPy, librosa's filters or torchaudio's port of Kaldi."""
+"""Details of the log-mel. `tests/properties` compares every recipe with an independent reference."""
 
 import librosa
 import numpy as np
 import pytest
-import torch
-import torchaudio
 
 import gblend.pipelines.features.logmel
 from gblend.pipelines.features.logmel import logmel
@@ -18,76 +16,6 @@ RECIPES = ("gblend-40", "vggish-64", "ast-128")
 def tone_in_noise(seconds: float) -> np.ndarray:
     noise = np.random.default_rng(0).normal(0, 0.01, round(seconds * 16_000))
     return (tone(440, seconds=seconds) + noise).astype(np.float32)
-
-
-def gblend_reference(samples: np.ndarray, frames: int) -> np.ndarray:
-    """Compute the recipe frame by frame with NumPy and librosa."""
-    n = np.arange(256)
-    window = 0.5 - 0.5 * np.cos(2 * np.pi * n / 256)
-    filters = librosa.filters.mel(sr=16_000, n_fft=256, n_mels=40, fmin=0.0, fmax=8000.0, htk=True, norm=None)
-    filters = filters / filters.sum(axis=1, keepdims=True)
-    padded = np.concatenate([np.zeros(128), samples.astype(np.float64), np.zeros(512)])
-    rows = []
-    for i in range(frames):
-        power = np.abs(np.fft.rfft(padded[i * 160 : i * 160 + 256] * window)) ** 2
-        x = filters @ power * 1.0807e9
-        rows.append(np.where(x > np.e, np.log(np.maximum(x, np.e)), x / np.e))
-    return np.array(rows)
-
-
-def vggish_reference(samples: np.ndarray) -> np.ndarray:
-    """Compute the frames that lie in the clip band by band and bin by bin, in float64."""
-    mel = [1127.0 * np.log(1.0 + hz / 700.0) for hz in (125.0, 7500.0)]
-    edges = [mel[0] + (mel[1] - mel[0]) * i / 65 for i in range(66)]
-    weights = np.zeros((257, 64))
-    for k in range(1, 257):
-        at = 1127.0 * np.log(1.0 + k * 31.25 / 700.0)
-        for band in range(64):
-            left, centre, right = edges[band : band + 3]
-            weights[k, band] = max(0.0, min((at - left) / (centre - left), (right - at) / (right - centre)))
-    window = 0.5 - 0.5 * np.cos(2 * np.pi * np.arange(400) / 400)
-    rows = []
-    for start in range(0, len(samples) - 399, 160):
-        magnitude = np.abs(np.fft.rfft(samples[start : start + 400].astype(np.float64) * window, 512))
-        rows.append(np.log(magnitude @ weights + 0.01))
-    return np.array(rows)
-
-
-@pytest.mark.slow
-def test_gblend_equals_the_reference():
-    samples = tone_in_noise(1.0)
-    ours = logmel(samples, duration_s=1.0, spec=SPEC)
-    assert ours.dtype == np.float16
-    # float16 holds values below 32 to 1/128; the rest is float32 against float64.
-    np.testing.assert_allclose(ours.astype(np.float64), gblend_reference(samples, 100), atol=0.02)
-
-
-def test_vggish_equals_the_reference():
-    samples = tone_in_noise(1.0)
-    ours = logmel(samples, duration_s=1.0, spec=LogmelSpec(recipe="vggish-64"))
-    expected = vggish_reference(samples)
-    assert (ours.shape, expected.shape) == ((100, 64), (98, 64))
-    # float16 holds values below 8 to 1/256.
-    np.testing.assert_allclose(ours[:98].astype(np.float64), expected, atol=0.005)
-
-
-@pytest.mark.parametrize("offset", [0.0, 0.1])
-def test_ast_equals_torchaudios_kaldi(offset):
-    samples = tone_in_noise(1.0) + np.float32(offset)
-    expected = torchaudio.compliance.kaldi.fbank(
-        torch.from_numpy(samples - samples.mean())[None],
-        htk_compat=True,
-        sample_frequency=16_000,
-        use_energy=False,
-        window_type="hanning",
-        num_mel_bins=128,
-        dither=0.0,
-        frame_shift=10,
-    ).numpy()
-    ours = logmel(samples, duration_s=1.0, spec=LogmelSpec(recipe="ast-128"))
-    assert (ours.shape, expected.shape) == ((100, 128), (98, 128))
-    # float16 holds values below 16 to 1/128.
-    np.testing.assert_allclose(ours[:98].astype(np.float64), expected, atol=0.01)
 
 
 @pytest.mark.parametrize("recipe", ["vggish-64", "ast-128"])

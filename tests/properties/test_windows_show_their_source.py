@@ -1,0 +1,385 @@
+"""A window has the frames, the motion and the audio of its source at that time, up to compression.
+
+The sources are formulas (`tests.support.known_media`). So the expected values are computed at the places and times that
+the manual names, without decoding or resizing anything.
+"""
+
+import math
+import tempfile
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import get_args, get_type_hints
+
+import numpy as np
+import pytest
+from hypothesis import example, given, strategies as st
+
+import gblend as gb
+from gblend.pipelines.features.logmel import logmel
+from gblend.schemas.features import FeatureSpec, FlowSpec, LogmelSpec, RgbSpec, WaveformSpec
+from gblend.schemas.logmel import RECIPES
+from tests.support.cases import examples
+from tests.support.known_media import (
+    Source,
+    moving_texture,
+    pixel_centers,
+    sources,
+    waves,
+    write_frame_folder,
+    write_source,
+)
+from tests.support.logmel_references import REFERENCES
+from tests.support.window_readers import READERS
+
+pytestmark = pytest.mark.slow
+
+HOP_S = 0.01
+
+SEEDS = st.integers(0, 2**16)
+SPANS = st.lists(
+    st.sampled_from([(None, None), (0.0, 0.5), (0.3, 1.1), (0.4137, 0.9), (0.75, 1.0)]),
+    min_size=1,
+    max_size=2,
+    unique=True,
+)
+"""Start and end of the clips of a source, in seconds."""
+
+SPEEDS = st.tuples(st.sampled_from([0.12, -0.16]), st.sampled_from([-0.2, 0.08]))
+"""Motion down and to the right, in fractions of the frame per second."""
+
+
+def choices(settings, field):
+    return get_args(get_type_hints(settings)[field])
+
+
+@st.composite
+def rgb_specs(draw, codec, *, sides_px=st.integers(20, 47), rates=(15.0, 8.0, 12.5, 30.0)):  # noqa: B008
+    fixed_size_px = draw(st.sampled_from([False, False, True])) and (draw(sides_px), draw(sides_px))
+    size = {"fixed_size_px": fixed_size_px} if fixed_size_px else {"short_side_px": draw(sides_px)}
+    quality = {"h264": {"h264_crf": 12}, "jpeg": {"jpeg_quality": 95}, "raw": {}}[codec]
+    return RgbSpec(fps=draw(st.sampled_from(rates)), codec=codec, **size, **quality)
+
+
+@st.composite
+def input_configs(draw, *, crop_px=st.integers(12, 20), crops=("square", "resized")):  # noqa: B008
+    crop_px, crop = draw(crop_px), draw(st.sampled_from(crops))
+    by_segments = draw(st.sampled_from([False, False, False, True]))
+    return gb.InputConfig(
+        frames=draw(st.integers(2, 6)),
+        frame_step=1 if by_segments else draw(st.integers(1, 3)),
+        frame_sampling="segments" if by_segments else "consecutive",
+        crop_px=crop_px,
+        crop=crop,
+        scale_px=draw(st.sampled_from([None, crop_px, max(crop_px, 20)])),
+        jitter_px=() if crop == "resized" else draw(st.sampled_from([(), (crop_px + 3, 2 * crop_px)])),
+        flip=draw(st.sampled_from(choices(gb.InputConfig, "flip"))),
+        mel_frames=draw(st.sampled_from([40, 9, 100])),
+        mel_alignment="clip" if by_segments else draw(st.sampled_from(choices(gb.InputConfig, "mel_alignment"))),
+    )
+
+
+@dataclass(frozen=True, kw_only=True)
+class Clip:
+    """A stored clip, and what its windows must show."""
+
+    source: Source
+    features: FeatureSpec
+    start_s: float
+    end_s: float
+    frames: int
+
+    @property
+    def size(self):
+        """The short side is as requested. The other keeps the aspect ratio, rounded to an even length."""
+        rgb, shown = self.features.rgb, self.source.shown_size
+        long_px = 2 * round(rgb.short_side_px * max(shown) / min(shown) / 2)
+        return rgb.fixed_size_px or (rgb.short_side_px, long_px)[:: 1 if shown[0] <= shown[1] else -1]
+
+    def frame_numbers(self, window, config, *, stored):
+        if config.frame_sampling == "segments":
+            return [int((segment + offset) * stored / config.frames) for segment, offset in enumerate(window.offsets)]
+        return [window.start_frame + config.frame_step * at for at in range(config.frames)]
+
+    def crops(self, window, config):
+        """Return top, left, height and width of each crop as fractions of its frame, and whether it is flipped."""
+        height, width = self.size
+        if window.boxes:
+            boxes = [(box.rows.start, box.columns.start, box.rows.stop, box.columns.stop) for box in window.boxes]
+            return [
+                (top / height, left / width, (bottom - top) / height, (right - left) / width, box.mirrored)
+                for (top, left, bottom, right), box in zip(boxes, window.boxes, strict=True)
+            ]
+        if window.short_side_px:  # With scale jitter, the crop is whole pixels of the stored frame.
+            side = round(config.crop_px * min(self.size) / window.short_side_px)
+        else:
+            side, scale = config.crop_px, (config.scale_px or min(self.size)) / min(self.size)
+            height, width = round(height * scale), round(width * scale)
+        top, left = round(window.top * (height - side)), round(window.left * (width - side))
+        return [(top / height, left / width, side / height, side / width, window.mirrored)] * config.frames
+
+    def rgb(self, window, config, *, shift_px=(0.0, 0.0)):
+        """Stored frame i is the source frame on screen at i / fps. After the end, the last frame is repeated."""
+        y, x = pixel_centers(config.crop_px, config.crop_px)
+        shift_y, shift_x = np.divide(shift_px, self.size)
+        frames, numbers = [], self.frame_numbers(window, config, stored=self.frames)
+        for at, (top, left, height, width, mirrored) in zip(numbers, self.crops(window, config), strict=True):
+            number = self.source.frame_on_screen(self.start_s + min(at, self.frames - 1) / self.features.rgb.fps)
+            columns = left + width * (1 - x if mirrored else x)
+            frames.append(waves(number, None, top + height * y + shift_y, columns + shift_x))
+        return np.moveaxis(frames, -1, 1)
+
+    def samples(self, count, rate_hz, *, delay_s=0.0):
+        """Return the downmix from the start of the clip on, with silence after its end."""
+        times_s = np.arange(count) / rate_hz
+        return self.source.mono(self.start_s + times_s + delay_s) * (times_s < self.end_s - self.start_s)
+
+    def audio_span_s(self, window, config):
+        """Return the start and the length of a window's audio."""
+        start_s = 0.0 if config.mel_alignment == "clip" else window.start_frame / self.features.rgb.fps
+        video_s = config.frames * config.frame_step / self.features.rgb.fps
+        return start_s, video_s if config.mel_alignment == "stretch" else config.mel_frames * HOP_S
+
+
+@contextmanager
+def preprocessed(source, spans, content=waves, **features):
+    """Yield a dataset of clips of the source, and its `Clip` objects by id."""
+    with tempfile.TemporaryDirectory() as folder:
+        if source.container in ("png", "jpg"):
+            write_frame_folder(Path(folder, "a"), source, content, extension=source.container)
+            files, options = {"path": "a", "audio": "a.wav"}, {"frame_rate": 1 / source.intervals_s[0]}
+        else:
+            files, options = {"path": write_source(Path(folder, f"a.{source.container}"), source, content).name}, {}
+        rows = [{**files, "start": start, "end": end, "label": "a", "split": "train"} for start, end in spans]
+        manifest = gb.Manifest.from_table(rows, videos=folder, **options)
+        stored = gb.ClipDataset(gb.preprocess(manifest, out=f"{folder}/data", max_cpus=1, **features).path)
+        clips = {}
+        for row in manifest.table.to_pylist():
+            frames = stored[stored.clip_ids.index(row["clip_id"])]["inputs"]["rgb"]
+            start_s, end_s = row["start_s"] or 0.0, row["end_s"] or source.duration_s
+            clip = Clip(source=source, features=stored.features, start_s=start_s, end_s=end_s, frames=len(frames))
+            expected = math.ceil((end_s - start_s - 0.001) * stored.features.rgb.fps)
+            # The encoders of audio pad a whole file by up to 1,152 samples, and containers count a last frame roughly.
+            slack = 0 if row["end_s"] else math.ceil(0.15 * stored.features.rgb.fps)
+            assert abs(len(frames) - expected) <= slack or stored.features.is_sparse
+            assert frames.shape[2:] == clip.size
+            clips[row["clip_id"]] = clip
+        yield f"{folder}/data", clips
+
+
+def windows_of(data, clips, config, seed):
+    for read in READERS:
+        for clip_id, window, inputs in read(data, config, seed):
+            yield clips[clip_id], window, inputs
+
+
+def assert_same_frames(frames, clip, window, config):
+    expected = clip.rgb(window, config)
+    error = frames - expected
+    # Rounding to YUV and back, twice, moves a flat color by up to 5 levels; the wrong matrix moves a tint by 9.
+    assert np.abs(error.mean(axis=(2, 3))).max() < 6.5
+    # Chroma has half the resolution, and the frames are resized twice. Another frame differs by 30 levels or more.
+    assert np.abs(error).mean(axis=(1, 2, 3)).max() < 6
+    # The error is fitted by a shift, and by the loss of contrast in resizing. The shift is below half a stored pixel.
+    slopes = [(clip.rgb(window, config, shift_px=0.1 * axis) - expected) / 0.1 for axis in np.eye(2)]
+    causes, effect = np.array([centered_gray(each) for each in (*slopes, expected)]), centered_gray(error)
+    ridge = len(effect) * np.eye(3)  # Slopes of less than a level for each pixel, as in a small crop, tell no shift.
+    assert np.abs(np.linalg.solve(causes @ causes.T + ridge, causes @ effect)[:2]).max() < 0.5
+
+
+def centered_gray(frames):
+    gray = frames.mean(axis=1)
+    return (gray - gray.mean(axis=(1, 2), keepdims=True)).ravel()
+
+
+def assert_same_waveform(waveform, clip, window, config, delay_s):
+    rate_hz, (start_s, length_s) = clip.features.waveform.sample_rate_hz, clip.audio_span_s(window, config)
+    first, count = round(start_s * rate_hz), round(length_s * rate_hz)
+    expected = clip.samples(first + count, rate_hz, delay_s=delay_s)[first:]
+    if config.mel_alignment == "clip":
+        expected = np.resize(expected[: round((clip.end_s - clip.start_s) * rate_hz)], count)
+    assert waveform.shape == expected.shape
+    # The signal has an amplitude of 0.3. The quantile ignores the ringing where the audio begins and ends.
+    assert np.quantile(np.abs(waveform - expected), 0.9) < (0.05 if clip.source.has_lossy_audio else 0.01)
+
+
+def assert_same_logmel(values, clip, window, config):
+    start_s, length_s = clip.audio_span_s(window, config)
+    whole = REFERENCES[clip.features.logmel.recipe](clip.samples(round((start_s + length_s + 0.1) * 16_000), 16_000))
+    hops = length_s / HOP_S / config.mel_frames
+    positions = start_s / HOP_S + hops * np.arange(config.mel_frames)
+    if config.mel_alignment == "exact":
+        positions = round(start_s / HOP_S) + np.arange(config.mel_frames)
+    elif config.mel_alignment == "clip":
+        positions %= math.ceil((clip.end_s - clip.start_s - 0.001) / HOP_S)
+    parts = math.ceil(hops - 1e-9) if hops >= 2 - 1e-9 else 1  # A frame that spans several hops is their mean.
+    positions = positions[:, None] + hops * np.arange(parts) / parts
+    expected = np.array([np.interp(positions, np.arange(len(whole)), band).mean(axis=1) for band in whole.T]).T
+    assert values.shape == expected.shape
+    # Compression decides the quiet bands, and the frames at the ends of the audio.
+    times_s = clip.start_s + positions * HOP_S
+    is_inside = ((times_s > clip.source.audio_start_s + 0.02) & (times_s < clip.end_s - 0.03)).all(axis=1)
+    is_loud = (np.maximum(values, expected) > whole.max() - 3) & is_inside[:, None]
+    assert not is_loud.any() or np.abs(values - expected)[is_loud].mean() < 0.15
+    if config.mel_alignment != "clip":
+        assert np.all(values[times_s[:, 0] > clip.end_s + 0.16] <= whole[-1].max() + 0.01)
+
+
+def audio_delay_s(data, clip_id, clip):
+    """Return by how much the stored audio is late, which must be less than the rounding of Matroska's time stamps."""
+    stored = gb.ClipDataset(data, modalities=["waveform"])
+    waveform, rate_hz = (
+        stored[stored.clip_ids.index(clip_id)]["inputs"]["waveform"],
+        clip.features.waveform.sample_rate_hz,
+    )
+    times_s = clip.start_s + np.arange(len(waveform))[::23] / rate_hz
+    limit_s = 0.001 if clip.source.container == "mkv" else 0.5 / rate_hz + 0.5 / clip.source.sample_rate_hz
+    delays_s = np.linspace(-limit_s, limit_s, 801)
+    return delays_s[np.abs(clip.source.mono(times_s + delays_s[:, None]) - waveform.numpy()[::23]).sum(axis=1).argmin()]
+
+
+def assert_same_windows(source, spans, config, seed, **features):
+    with preprocessed(source, spans, modalities=("rgb", "logmel", "waveform"), **features) as (dataset, clips):
+        delays_s = {clip: audio_delay_s(dataset, clip_id, clip) for clip_id, clip in clips.items()}
+        for clip, window, inputs in windows_of(dataset, clips, config, seed):
+            assert_same_frames(inputs["rgb"], clip, window, config)
+            assert_same_waveform(inputs["waveform"], clip, window, config, delays_s[clip])
+            assert_same_logmel(inputs["logmel"], clip, window, config)
+
+
+@pytest.mark.parametrize("codec", choices(RgbSpec, "codec"))
+@examples(10)
+@given(data=st.data(), source=sources(), spans=SPANS, config=input_configs(), seed=SEEDS)
+def test_a_window_has_the_frames_and_the_audio_of_its_source(codec, data, source, spans, config, seed):
+    features = {
+        "rgb": data.draw(rgb_specs(codec)),
+        "logmel": LogmelSpec(recipe=data.draw(st.sampled_from(list(RECIPES)))),
+        "waveform": WaveformSpec(sample_rate_hz=data.draw(st.sampled_from([16_000, 8000, 32_000, 44_100]))),
+    }
+    assert_same_windows(source, spans, config, seed, **features)
+
+
+@examples(4)
+@given(source=sources(intervals_s=st.just((0.1,))), config=input_configs(), seed=SEEDS)
+def test_so_have_clips_that_the_decoder_reaches_by_seeking(source, config, seed):
+    spans, rgb = [(4.0137, 4.5), (8.25, 8.9)], RgbSpec(short_side_px=24, codec="raw")
+    assert_same_windows(replace(source, duration_s=9.0), spans, config, seed, rgb=rgb)
+
+
+@pytest.mark.parametrize("extension", ["png", "jpg"])
+@examples(3)
+@given(
+    source=sources(intervals_s=st.sampled_from([(0.04,), (0.1,)])),
+    rgb=rgb_specs("raw"),
+    spans=SPANS,
+    config=input_configs(),
+)
+def test_so_has_a_folder_of_frames_with_an_audio_file(extension, source, rgb, spans, config):
+    plain = {"pixel_aspect": 1, "audio_codec": "pcm_s16le", "audio_start_s": 0.0}
+    assert_same_windows(replace(source, container=extension, **plain), spans, config, 0, rgb=rgb)
+
+
+@examples(6)
+@given(
+    source=sources(min_side_px=64, intervals_s=st.sampled_from([(1 / 25,), (1 / 10,)])),
+    speed=SPEEDS,
+    span=st.sampled_from([(0.0, 3.0), (0.5, 2.5)]),
+)
+def test_the_few_frames_flow_fields_and_seconds_of_audio_of_auto_are_spread_over_the_clip(source, speed, span):
+    source, content, length_s = replace(source, duration_s=3.2), moving_texture(*speed), span[1] - span[0]
+    features = {
+        "modalities": ("rgb", "flow", "waveform"),
+        "rgb": RgbSpec(fps=2.0, short_side_px=64, max_frames=4, codec="raw"),
+        "flow": FlowSpec(pairs=6),
+        "waveform": WaveformSpec(max_duration_s=1),
+    }
+    with preprocessed(source, [span], content, **features) as (dataset, clips):
+        (clip,), inputs = clips.values(), gb.ClipDataset(dataset)[0]["inputs"]
+    assert len(inputs["rgb"]) == 4
+    for quarter, frame in enumerate(inputs["rgb"].permute(0, 2, 3, 1).numpy()):
+        times_s = source.pts_s[np.abs(source.pts_s - span[0] - (quarter + 0.5) * length_s / 4) < length_s / 8 + 0.1]
+        assert min(np.abs(frame - content(0, time_s, *pixel_centers(*clip.size))).mean() for time_s in times_s) < 4
+    expected_px = (0.1 * np.multiply(speed, clip.size))[::-1]
+    for field in inputs["flow"].numpy():
+        assert np.median(field, axis=(1, 2)) == pytest.approx(expected_px, abs=0.16 + 0.2 * np.abs(expected_px).max())
+    times_s = span[0] + (length_s - 1) / 2 + np.arange(0, 16_000, 23) / 16_000
+    errors = np.abs(source.mono(times_s + np.linspace(-0.001, 0.001, 801)[:, None]) - inputs["waveform"][::23].numpy())
+    assert np.quantile(errors, 0.9, axis=1).min() < 0.05
+
+
+@pytest.mark.parametrize("codec", choices(RgbSpec, "codec"))
+@pytest.mark.parametrize(
+    ("source", "size"),
+    [
+        *((Source(duration_s=0.2), {"fixed_size_px": (24 + extra, 27 - extra)}) for extra in range(4)),
+        (Source(duration_s=0.2, height=480, width=640, rotation_deg=90), {"short_side_px": 256}),
+        (Source(duration_s=0.2, height=32, width=1280, matrix="bt709", is_tagged=False), {"fixed_size_px": (32, 64)}),
+        (Source(duration_s=0.2, is_tagged=False), {"short_side_px": 32}),
+    ],
+)
+def test_every_remainder_of_a_size_and_the_videos_of_phones_keep_their_colors(source, size, codec):
+    """Video without a color tag has the matrix of HD if it is that large."""
+    rgb = RgbSpec(codec=codec, **size, **({"h264_crf": 12} if codec == "h264" else {}))
+    config = gb.InputConfig(frames=3, crop_px=min(size.get("fixed_size_px") or [size["short_side_px"]]))
+    with preprocessed(source, [(0.0, 0.2)], modalities=("rgb",), rgb=rgb) as (dataset, clips):
+        for clip_id, window, inputs in READERS[-1](dataset, config, 0):
+            assert_same_frames(inputs["rgb"], clips[clip_id], window, config)
+
+
+@examples(10)
+@given(
+    source=sources(min_side_px=64, intervals_s=st.sampled_from([(1 / 25,), (1 / 30,), (1 / 10,), (0.03, 0.05)])),
+    rgb=rgb_specs("jpeg", sides_px=st.integers(48, 71), rates=(15.0, 10.0)),
+    flow=st.builds(
+        FlowSpec,
+        stride=st.sampled_from([1, 2]),
+        bound_px=st.sampled_from([20.0, 10.0]),
+        downscale=st.sampled_from([1, 2]),
+        codec=st.sampled_from(choices(FlowSpec, "codec")),
+        algorithm=st.sampled_from(["dis", "farneback"]),
+    ),
+    speed=SPEEDS,
+    config=input_configs(crop_px=st.integers(28, 40), crops=("square",)),
+    seed=SEEDS,
+)
+def test_a_window_has_the_motion_of_its_source(source, rgb, flow, speed, config, seed):
+    """Flow is the displacement in ``stride / fps`` seconds, in pixels of the window: first to the right, then down."""
+    content = moving_texture(*speed)
+    with preprocessed(source, [(0.3, 1.1)], content, modalities=("rgb", "flow"), rgb=rgb, flow=flow) as (
+        dataset,
+        clips,
+    ):
+        for clip, window, inputs in windows_of(dataset, clips, config, seed):
+            _, _, height, width, mirrored = clip.crops(window, config)[0]
+            moved = np.multiply(speed, flow.stride / rgb.fps) * config.crop_px / (height, width)
+            expected_px = [-moved[1] if mirrored else moved[1], moved[0]]
+            level_px = 2 * flow.bound_px / 255 * config.crop_px / (height * clip.size[0])
+            fields = clip.frames - flow.stride
+            for at, field in zip(clip.frame_numbers(window, config, stored=fields), inputs["flow"], strict=True):
+                median_px = np.median(field, axis=(1, 2))
+                if at < fields - 1:  # The last field may compare a source frame with itself.
+                    assert median_px == pytest.approx(expected_px, abs=level_px + 0.15 * np.abs(expected_px).max())
+                elif at >= clip.frames - 1:  # The frames of the window stand still.
+                    assert median_px == pytest.approx([0, 0], abs=level_px)
+
+
+@pytest.mark.parametrize("rate_hz", [16_000, 32_000])
+def test_a_resampled_waveform_has_no_seam(rate_hz):
+    source, waveform = Source(container="mov", audio_codec="pcm_s16le"), WaveformSpec(sample_rate_hz=rate_hz)
+    with preprocessed(source, [(0.0, 1.0)], modalities=("rgb", "waveform"), waveform=waveform) as (dataset, _):
+        samples = gb.ClipDataset(dataset)[0]["inputs"]["waveform"].numpy()
+    inner = slice(100, -100)  # The filter of the resampler reaches beyond both ends.
+    assert np.abs(samples - source.mono(np.arange(rate_hz) / rate_hz))[inner].max() < 0.002
+
+
+@pytest.mark.parametrize("recipe", RECIPES)
+@examples(10)
+@given(samples=st.integers(800, 9000), level=st.floats(0.001, 0.3), offset=st.sampled_from([0.0, 0.1]), seed=SEEDS)
+@example(samples=170_000, level=0.1, offset=0.0, seed=0)
+def test_the_log_mel_is_that_of_its_recipe(recipe, samples, level, offset, seed):
+    noise = np.random.default_rng(seed).normal(offset * level, level, samples).astype(np.float32)
+    values = logmel(noise, duration_s=samples / 16_000, spec=LogmelSpec(recipe=recipe))
+    expected = REFERENCES[recipe](noise.astype(np.float64))
+    assert len(values) == math.ceil((samples - 16) / 160)
+    # float16 holds values below 32 to 1/128. A band of one bin may nearly cancel, and show the rounding of float32.
+    assert np.quantile(np.abs(values[: len(expected)] - expected), 0.999) < 0.02
