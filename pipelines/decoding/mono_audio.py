@@ -135,7 +135,7 @@ class AudioJoiner:
             return
         format = (frame.format.name, frame.layout.name, frame.sample_rate)
         if self._resampler is None or format != self._format or abs(time_s - self._next_s) > MAX_JITTER_S:
-            self.flush()
+            self._end_segment()
             self._format = format
             # Without the option FFmpeg mixes loud stereo to 1.4 of full scale, and clipping would distort it.
             self._resampler = AudioResampler(
@@ -153,12 +153,7 @@ class AudioJoiner:
         """Add the audio that the resampler still holds."""
         if self.other is not None:
             self.other.flush()
-        if self._resampler is not None:
-            rest = self._queue.read()
-            if rest is not None:
-                self._resample(rest)
-            self._resample(None)
-            self._resampler, self._queue = None, AudioFifo()
+        self._end_segment()
 
     def join(self, duration_s: float) -> DecodedAudio | None:
         """Return the excerpts of [0, duration_s), one after the other, or None if they have no sample."""
@@ -181,6 +176,14 @@ class AudioJoiner:
         np.nan_to_num(samples, copy=False, nan=0.0, posinf=0.0, neginf=0.0)
         np.clip(samples, -1.0, 1.0, out=samples)
         return DecodedAudio(samples=samples, start_s=first / self._rate_hz, end_s=last / self._rate_hz)
+
+    def _end_segment(self) -> None:
+        if self._resampler is not None:
+            rest = self._queue.read()
+            if rest is not None:
+                self._resample(rest)
+            self._resample(None)
+            self._resampler, self._queue = None, AudioFifo()
 
     def _resample(self, frame: Any) -> None:
         assert self._resampler is not None
