@@ -4,6 +4,7 @@ VENV := .venv
 STAMP := $(VENV)/.installed
 USER_STAMP := $(VENV)/.installed-user
 BOUNDS_VENV = .venv-$@
+DURATIONS := test-results
 USER_EXTRAS := azure,backbones,demo,gcs,huggingface,lance,lightning,mlflow,onnx,s3,tensorboard,tune,wandb,webdataset
 
 .PHONY: install venv demo demo-ray test test-quick test-slow test-deep compat previous-tests lower-bounds upper-bounds lint types docs clean
@@ -44,12 +45,12 @@ demo-ray: install
 test: venv
 	$(MAKE) --jobs=2 --no-print-directory types lint docs test-quick
 
-# Every test is in exactly one of these two. TESTS selects a part of the slow ones.
+# Every test is in exactly one of these two. TESTS selects a part of the slow ones. Both record each test's duration.
 test-quick: venv
-	$(VENV)/bin/python -m pytest -n 2 -m 'guarantee or not slow'
+	$(VENV)/bin/python -m pytest -n 2 -m 'guarantee or not slow' --junitxml $(DURATIONS)/quick.xml
 
 test-slow: venv
-	GBLEND_TYPE_CHECKS=0 $(VENV)/bin/python -m pytest -n 2 -m 'slow and not guarantee' $(TESTS)
+	GBLEND_TYPE_CHECKS=0 $(VENV)/bin/python -m pytest -n 2 -m 'slow and not guarantee' --junitxml $(DURATIONS)/slow.xml $(TESTS)
 
 # The properties with many more cases. `make test-deep SEED=N` repeats a run, and TESTS selects some of them.
 test-deep: venv
@@ -107,4 +108,4 @@ docs: venv
 	NO_MKDOCS_2_WARNING=1 $(VENV)/bin/mkdocs build --strict
 
 clean:
-	rm -rf $(VENV) .venv-*-bounds demo-out site .hypothesis .pytest_cache .ruff_cache .import_linter_cache
+	rm -rf $(VENV) .venv-*-bounds demo-out site $(DURATIONS) .hypothesis .pytest_cache .ruff_cache .import_linter_cache

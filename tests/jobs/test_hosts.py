@@ -12,6 +12,7 @@ import pytest
 import gblend as gb
 from benchmarks.shared.hosts import find_obstacle, private_network
 from benchmarks.shared.media import write_two_classes
+from gblend.jobs.cli import main
 from gblend.runs.finished_runs import read_run
 from gblend.schemas import RgbSpec
 from gblend.search.trial_files import load_trials
@@ -56,7 +57,8 @@ def test_submitted_jobs_lead_from_videos_to_right_predictions(network):
 
     for host in network.hosts:
         assert not subprocess.check_output(host.command("ip", "route", "show", "default"))
-    submit(f"preprocess --manifest {shared}/clips.parquet --videos {shared}/videos --out {shared}/data {FEATURES}")
+    preprocess = f"preprocess --manifest {shared}/clips.parquet --videos {shared}/videos --out {shared}/data {FEATURES}"
+    assert main(preprocess.split()) == 0  # `predict` shows that Ray Data works between the hosts.
     search = "--space schedules --num-samples 2 --epochs 2 --final-seeds 1"
     submit(f"tune {MODEL} --data {shared}/data --out {shared}/search {search}")
     assert [trial.state in ("finished", "stopped") for trial in load_trials(f"{shared}/search")] == [True, True]

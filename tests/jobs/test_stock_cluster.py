@@ -26,20 +26,18 @@ from packaging.requirements import Requirement
 
 import gblend as gb
 from gblend.config.settings import to_flags
+from gblend.schemas import RgbSpec
 from gblend.supported import RAY, version_error
 from tests.support.job_server import stock_cluster
 from tests.support.paths import ROOT
 from tests.support.tone_videos import SETTINGS, write_videos
+from tests.test_guides import with_flags
 
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 SETUP = ROOT / "jobs/cluster/environment/setup.py"
 
-SMALL = {
-    "preprocess": ["--modalities", "rgb", "logmel", "--rgb.short-side-px", "16"],
-    "tune": [*to_flags(SETTINGS), "--num-samples", "1", "--final-seeds", "1", "--parallel-runs", "1"],
-    "train": ["--epochs", "6"],
-    "predict": ["--clips", "1"],
-}
+SUBMITTED = {"train": f"{shlex.join(to_flags(SETTINGS))} --epochs 6 --schedule ''", "predict": "--clips 1"}
+"""Their drivers, and the workers of Ray Train and Ray Data, must find gblend. test_demo_ray.py submits all jobs."""
 
 
 @pytest.fixture
@@ -120,16 +118,18 @@ def stock_python(folder: Path) -> tuple[Path, dict[str, str]]:
 def test_the_commands_of_the_manual_lead_from_videos_to_right_predictions(tmp_path):
     python, variables = stock_python(tmp_path / "environment")
     assert subprocess.run([python, "-I", "-c", "import gblend"], capture_output=True, check=False).returncode == 1
-    gb.Manifest.from_folder(write_videos(tmp_path / "videos")).save(tmp_path / "clips.parquet")
+    clips = gb.Manifest.from_folder(write_videos(tmp_path / "videos"))
+    gb.preprocess(clips, out=tmp_path / "data", modalities=["rgb", "logmel"], rgb=RgbSpec(short_side_px=16))
     section = (ROOT / "docs/clusters.md").read_text().split("## A cluster that has only Ray")[1].split("\n## ")[0]
     lines = re.findall(r"^ray job submit (.*)", section.replace("\\\n", " "), flags=re.MULTILINE)
     commands = [shlex.split(line.replace("/shared", str(tmp_path))) for line in lines]
-    jobs = [words[words.index("gblend") + 1] for words in commands]
-    assert jobs == [*SMALL]
+    by_job = {words[words.index("gblend") + 1]: words for words in commands}
+    assert [*by_job] == ["preprocess", "tune", "train", "predict"]
+    assert len({tuple(words[: words.index("gblend")]) for words in commands}) == 1
     with stock_cluster(python, variables) as cluster:
-        for job, words in zip(jobs, commands, strict=True):
+        for job, flags in SUBMITTED.items():
             started_s = time.monotonic()
-            ended = cluster.as_typed(*words, *SMALL[job])
+            ended = cluster.as_typed(*with_flags(by_job[job], flags))
             print(f"{job} has taken {time.monotonic() - started_s:.0f} s:\n{ended.stdout}")
             assert ended.returncode == 0, ended.stderr
     assert json.loads((tmp_path / "run/result.json").read_text())["workers"] == 2

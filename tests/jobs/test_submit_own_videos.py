@@ -28,10 +28,10 @@ def test_the_guide_leads_from_a_folder_to_predictions_of_both_models(job_server,
     commands = guide_commands("own-videos", tmp_path)
     assert " ".join(each[0] for each in commands) == "manifest preprocess train predict auto predict"
     for command in (with_flags(each, flags.get(each[0], "")) for each in commands):
-        if command[0] == "manifest" or command[2].endswith("auto/model"):  # One submitted prediction is enough.
-            assert main(command) == 0
-        else:
+        if command[0] in ("train", "auto"):  # Other tests submit `preprocess` and `predict`.
             job_server.done(f"gblend {' '.join(command)}")
+        else:
+            assert main(command) == 0
 
     for name in ("predictions", "auto-predictions"):
         rows = pq.read_table(tmp_path / f"{name}.parquet").to_pylist()

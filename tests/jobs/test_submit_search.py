@@ -101,7 +101,7 @@ def test_the_kinetics_guide_leads_from_the_download_to_predictions_of_a_searched
     assert " ".join(each[0] for each in commands) == "manifest preprocess inspect compare evaluate tune train predict"
     for command in (with_flags(each, FLAGS.get(each[0], "")) for each in commands):
         # The guide does not submit the first two, and test_demo_ray.py submits the others.
-        if command[0] in ("manifest", "inspect", "train", "predict"):
+        if command[0] in ("manifest", "inspect", "preprocess", "train", "predict"):
             assert main(command) == 0
             continue
         if command[0] == "tune":
