@@ -3,6 +3,7 @@
 import math
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from functools import partial
 
 from matplotlib.ticker import MaxNLocator
 
@@ -83,7 +84,7 @@ def _curves(run: FinishedRun) -> Section:
         scores = [score for head, score in run.history[-1].train.items() if task_key_of(head) == task]
         metrics.append(metric := metric_text(scores[0].metric))
         title = metric if metric != metric.lower() else capitalize(metric)  # mAP stays.
-        panels.append(_score_panel(run, task, f"metric{number}", title, metric, lambda score: score.value))
+        panels.append(_score_panel(run, task, f"metric{number}", title, metric, partial(_value_by, scores[0].metric)))
         if losses.panels:
             panels.append(losses.panels[number])
         else:
@@ -95,6 +96,11 @@ def _curves(run: FinishedRun) -> Section:
     figure = replace(losses, panels=tuple(panels), caption=caption)
     title = "Accuracy and loss by epoch" if {*metrics} == {"accuracy"} else "Scores and loss by epoch"
     return figure_section(title, figure, legend=heads, layout="panels wide")
+
+
+def _value_by(metric: str, score: HeadScore) -> float:
+    """Return NaN for an epoch that a former release has measured without this metric."""
+    return score.metrics.get(metric, math.nan)
 
 
 def _score_panel(

@@ -8,11 +8,10 @@ from gblend.data.run_data import RunData
 from gblend.methods import Method
 from gblend.networks.model import BlendModel
 from gblend.runs.learning_check import LearningCheck
-from gblend.runs.run_scores import score_heldout, score_split
+from gblend.runs.run_scores import score_split
 from gblend.schemas.heads import FUSED, branch_of, task_key_of
 from gblend.schemas.run import EpochRecord, HeadScore, main_predictor
 from gblend.scoring.compared_by import chosen_metric, measured_by
-from gblend.scoring.head_metrics import ACCURACY
 from gblend.training.snapshots import LossSnapshot, snapshots_from_state, snapshots_to_state, take_snapshot
 from gblend.training.train_state import State
 
@@ -32,20 +31,12 @@ class RunHistory:
         self, epoch: int, weights: dict[str, float], learning_rate: float, values: dict[str, float]
     ) -> EpochRecord:
         """Measure the model after an epoch with these loss weights, and return the new record."""
-        snapshot = take_snapshot(self._model, self._data, self._config.loss)
+        snapshot = take_snapshot(self._model, self._data, self._config.loss, metric=self._metric)
         self._add_snapshot(snapshot)
-        heldout = {head: losses.score() for head, losses in snapshot.heldout.items()}
-        if self._method.keeps_best_epoch and self._metric != ACCURACY:
-            # Another pass over V, which only the runs pay for whose best epoch depends on it.
-            by_head = score_heldout(self._model, self._data)
-            heldout = {
-                head: measured_by(replace(score, metrics={**by_head[head].metrics, **score.metrics}), self._metric)
-                for head, score in heldout.items()
-            }
         record = EpochRecord(
             epoch=epoch,
             train={head: losses.score() for head, losses in snapshot.train.items()},
-            heldout=heldout,
+            heldout={head: losses.score() for head, losses in snapshot.heldout.items()},
             weights=weights,
             learning_rate=learning_rate,
             values=values,

@@ -122,12 +122,6 @@ def score_split(
     return scores_of_first_worker(lambda: fitted().scores[split], model)[predictor]
 
 
-def score_heldout(model: BlendModel, data: RunData) -> dict[str, HeadScore]:
-    """Score every head on V by all metrics. Between epochs, `gblend.training.measure.measure` has only some of them."""
-    outputs = _measure(model, data, {HELDOUT: data.heldout})
-    return scores_of_first_worker(lambda: score_heads(outputs[HELDOUT]), model)
-
-
 def scores_of_first_worker(score: Callable[[], Mapping[str, HeadScore]], model: BlendModel) -> dict[str, HeadScore]:
     """Compute scores on worker 0, which alone has the outputs of the model, and return them on every worker."""
     values = {name: asdict(each) for name, each in score().items()} if distributed.rank() == 0 else {}

@@ -48,8 +48,12 @@ def has_no_epochs(state: State, method: Method) -> bool:
 
 
 def with_one_metric(records: Sequence[EpochRecord]) -> Sequence[EpochRecord]:
-    """Measure all epochs by accuracy if a former release has measured some epochs by accuracy alone."""
-    if len({score.metric for record in records for score in record.heldout.values()}) <= 1:
+    """Measure all epochs by accuracy if a former release has measured some epochs by accuracy alone.
+
+    Only the scores that choose the best epoch count: the one on val, or else those on V.
+    """
+    choosing = [score for each in records for score in ([each.val] if each.val else each.heldout.values())]
+    if len({score.metric for score in choosing}) <= 1:
         return records
     heldout = [{head: measured_by(score, ACCURACY) for head, score in each.heldout.items()} for each in records]
     pairs = zip(records, heldout, strict=True)

@@ -31,7 +31,7 @@ from gblend.schemas import FeatureSpec, Task
 from gblend.schemas.heads import heads_by_task, task_key_of
 from gblend.schemas.run import HeadScore
 from gblend.scoring.combine_heads import head_mask, log_probs_of
-from gblend.scoring.head_metrics import ACCURACY, CLASSES_FOR_TOP5, TOP5, multi_label_metrics
+from gblend.scoring.head_metrics import ACCURACY, CLASSES_FOR_TOP5, TOP5, metrics_of, multi_label_metrics
 from gblend.scoring.head_outputs import HeadOutputs, concatenate_outputs
 from gblend.scoring.metrics import ClassRanking, label_ranking, rank_clips, summarise
 from gblend.training.loss import clip_losses, labelled
@@ -103,17 +103,20 @@ def measure(
     *,
     spec: FeatureSpec,
     custom_loss: str | None = None,
+    metric: str = ACCURACY,
 ) -> dict[str, HeadLosses]:
     """Measure the loss of every clip for every head. The model, gradients and random state stay the same.
 
-    ``positions`` select the clips to measure, in the order of the result; None means all clips.
+    ``positions`` select the clips to measure, in the order of the result; None means all clips. ``metric`` comes first
+    among the metrics of single-label tasks. Any other than accuracy needs the outputs for all clips.
     """
     chosen = list(range(len(data))) if positions is None else list(positions)
     heads, multilabel = model.head_names, {key: task for key, task in data.tasks.items() if task.kind == "multi"}
     device = next(model.parameters()).device
     # For each head and clip: loss, correct, counted, correct among five. Adding zeros is exact in double precision.
     filled = torch.zeros(len(heads), 4, len(chosen), dtype=torch.float64, device=device)
-    outputs = _GatheredOutputs.empty(model, multilabel, len(chosen))
+    gathered_tasks = multilabel if metric == ACCURACY else data.tasks
+    outputs = _GatheredOutputs.empty(model, gathered_tasks, len(chosen))
     for batch in _forward_clips(model, data, chosen, spec):
         outputs.add(batch)
         for index, head in enumerate(heads):
@@ -126,7 +129,7 @@ def measure(
                 filled[index, 1, batch.indices] = ((log_probs.argmax(dim=1) == label) & valid).double()
                 filled[index, 3, batch.indices] = (_in_top(log_probs, label, 5) & valid).double()
     values = distributed.all_reduce_sum(filled).cpu().numpy()
-    labels = {key: outputs.labels(key) for key in multilabel}
+    labels = {key: outputs.labels(key) for key in gathered_tasks}
     losses = {}
     for index, head in enumerate(heads):
         loss, correct, counted, top5 = values[index, 0], values[index, 1] > 0, values[index, 2] > 0, values[index, 3]
@@ -141,6 +144,9 @@ def measure(
             if model.classes[task_key_of(head)] < CLASSES_FOR_TOP5:
                 del shares[TOP5]
             metrics = {name: float(hits[counted].mean()) if counted.any() else np.nan for name, hits in shares.items()}
+            if metric != ACCURACY:
+                of_outputs = metrics_of(outputs.log_probs(head)[counted], labels[task_key_of(head)][counted])
+                metrics = {metric: of_outputs[metric]} | of_outputs | metrics
         losses[head] = HeadLosses(loss_nats=loss, correct=correct, counted=counted, metrics=metrics)
     return losses
 

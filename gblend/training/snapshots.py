@@ -19,6 +19,7 @@ import torch
 from gblend.config import LossConfig
 from gblend.data.run_data import RunData
 from gblend.networks.model import BlendModel
+from gblend.scoring.head_metrics import ACCURACY
 from gblend.storage.documents import reading
 from gblend.storage.files import read_bytes, write_bytes
 from gblend.training.measure import HeadLosses, measure
@@ -36,11 +37,11 @@ class LossSnapshot:
     heldout: dict[str, HeadLosses]
 
 
-def take_snapshot(model: BlendModel, data: RunData, loss: LossConfig) -> LossSnapshot:
-    """Measure every head of a model on T' and on V, with cross-entropy or the custom loss."""
+def take_snapshot(model: BlendModel, data: RunData, loss: LossConfig, *, metric: str = ACCURACY) -> LossSnapshot:
+    """Measure every head of a model on T' and on V, with cross-entropy or the custom loss, and with this metric."""
     return LossSnapshot(
-        train=measure(model, data.train, data.train_slice, spec=data.spec, custom_loss=loss.callable),
-        heldout=measure(model, data.heldout, spec=data.spec, custom_loss=loss.callable),
+        train=measure(model, data.train, data.train_slice, spec=data.spec, custom_loss=loss.callable, metric=metric),
+        heldout=measure(model, data.heldout, spec=data.spec, custom_loss=loss.callable, metric=metric),
     )
 
 

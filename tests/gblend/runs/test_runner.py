@@ -201,6 +201,15 @@ def test_early_stop_has_the_same_history_as_naive(tmp_path):
     assert history_of(tmp_path / "naive") == history_of(tmp_path / "stopped")
 
 
+def test_val_keeps_its_metric_if_a_former_release_has_measured_v_by_accuracy_alone():
+    def record(epoch, on_v, **on_val):
+        heldout, val = (HeadScore(loss_nats=1.0, metrics=metrics, count=9) for metrics in (on_v, on_val))
+        return EpochRecord(epoch=epoch, train={}, heldout={"fused": heldout}, val=val, weights={}, learning_rate=0.1)
+
+    former = record(1, {"accuracy": 0.5}, f1=0.6, accuracy=0.7)
+    assert best_epoch([former, record(2, {"f1": 0.5, "accuracy": 0.5}, f1=0.5, accuracy=0.8)]) == 1
+
+
 def test_best_epoch_has_the_highest_accuracy_then_the_lowest_loss_then_comes_first():
     def record(epoch, accuracy, loss_nats):
         score = HeadScore(loss_nats=loss_nats, metrics={"accuracy": accuracy}, count=9)
