@@ -168,7 +168,7 @@ def evaluate(
         comparison.save(comparison.path)
         echo(f"\n{comparison.to_text(columns=terminal_columns())}")
         return Result(path=f"{comparison.path}/report.html", data=comparison.to_json())
-    evaluation = gblend.load_run(run, unfinished=True).evaluate(
+    evaluation = gblend.load_run(run, unfinished=True, data=data).evaluate(
         data,
         split=split,
         views=clips,

@@ -65,7 +65,7 @@ def predict(
             features.
         run: Run directory, written by `gblend train`, or the directory of a search. Default: the first of FILES.
         videos: Root directory of the paths in a table. Default: the folder of the table.
-        data: Dataset of the run. Only runs whose `inputs.json` is missing, or names no encoder, need it.
+        data: Dataset of the run. Only old runs need it, and unfinished ones whose dataset has moved.
         top: Number of classes to print.
         clips: Windows per file, spread evenly in time. With 1, the central window is used, as in training. A run on
             embeddings takes up to this many, and only of files that are longer than its training clips.
@@ -118,14 +118,14 @@ def predict(
         options["frame_rate"] = frame_rate
         if _is_parquet(out):
             refuse_unused(predict, "for Parquet, which has all classes", top=top, format=format)
-            with gblend.load_run(run, unfinished=True) as model:
+            with gblend.load_run(run, unfinished=True, data=data) as model:
                 written = model.write_predictions(given, out=out, max_error_rate=max_error_rate, **options)
             return Result(
                 path=written.path, data={"predicted": written.predicted, "failed": sum(written.failed.values())}
             )
         if out:
             require_writable_file(absolute(out))
-        with gblend.load_run(run, unfinished=True) as model:
+        with gblend.load_run(run, unfinished=True, data=data) as model:
             predictions = model.iter_predictions(given, **options)
             if is_on_cluster():  # Elsewhere there is no other engine, and programs read both outputs of this job.
                 log_engine("predict", "this process; Ray Data needs an --out that ends with .parquet")
@@ -144,7 +144,7 @@ def predict(
     if format == "auto":
         events_as = "" if page else "table" if sys.stdout.isatty() else events_as
     with print_log(to_stderr=True):
-        detections = gblend.load_run(run, unfinished=True).iter_detections(
+        detections = gblend.load_run(run, unfinished=True, data=data).iter_detections(
             sources, stride_s=every, threshold=threshold, smooth=smooth, min_duration_s=shortest, page=page, **options
         )
         paths = {"out": out and absolute(out), "page": page and absolute(page)}

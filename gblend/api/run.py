@@ -87,7 +87,7 @@ class Run:
     @property
     def history(self) -> pa.Table:
         """A row for every epoch and head: its loss weight, and its losses on training and holdout clips."""
-        has_holdout = self._finished.result.heldout_clips > 0
+        has_holdout, records = self._finished.result.heldout_clips > 0, self._finished.history
         return pa.Table.from_pylist(
             [
                 {
@@ -96,9 +96,9 @@ class Run:
                     "weight": record.weights.get(head),
                     "train_loss_nats": record.train[head].loss_nats,
                     "holdout_loss_nats": score.loss_nats if has_holdout else None,
-                    "holdout_score": score.value if has_holdout else None,
+                    "holdout_score": score.metrics.get(records[-1].heldout[head].metric) if has_holdout else None,
                 }
-                for record in self._finished.history
+                for record in records
                 for head, score in record.heldout.items()
             ]
         )
@@ -463,11 +463,12 @@ class Run:
         return f"Run({self.path!r}, {result_text(self._finished.result)})"
 
 
-def load_run(path: PathLike, *, unfinished: bool = False) -> Run:
+def load_run(path: PathLike, *, unfinished: bool = False, data: PathLike | None = None) -> Run:
     """Open a finished run, or the winner in the directory of a search.
 
     With ``unfinished``, a stopped or running run gives the model of its last checkpoint. That needs the dataset of the
-    run, and is stored as a run of its own in ``epochs/``, without scores.
+    run, and is stored as a run of its own in ``epochs/``, without scores. If that dataset has moved, ``data`` is
+    where to look for it.
 
     Using a run imports the custom code that it names, such as a method, a fusion or an extractor. So use only runs that
     you trust.
@@ -480,7 +481,7 @@ def load_run(path: PathLike, *, unfinished: bool = False) -> Run:
     elif unfinished and not exists(f"{path}/{RESULT_FILE}"):
         from gblend.runs.last_checkpoint import is_unfinished, last_checkpoint
 
-        path = last_checkpoint(path) if is_unfinished(path) else path
+        path = last_checkpoint(path, data=absolute(data) if data else "") if is_unfinished(path) else path
     return Run(read_run(path))
 
 

@@ -41,7 +41,7 @@ def with_source_run(
     """Fill in the architecture and inputs of the source run and, on the same dataset, its holdout settings."""
     path = absolute(traced.config.init)
     try:
-        run = read_run(_source_directory(path, begun))
+        run = read_run(_source_directory(path, begun, data))
     except (InputError, OSError):
         if not f"{begun.get('init')}/".startswith(f"{path}/"):
             raise
@@ -83,7 +83,7 @@ def with_source_run(
     return traced.set({Origin.SOURCE: {STANDARDIZED: [name for name in kept if name in modalities]}})
 
 
-def _source_directory(path: str, begun: dict[str, Any]) -> str:
+def _source_directory(path: str, begun: dict[str, Any], data: str) -> str:
     """Return the run directory that ``init`` names.
 
     If the source is unfinished, resumed work keeps the checkpoint that it started from.
@@ -92,7 +92,9 @@ def _source_directory(path: str, begun: dict[str, Any]) -> str:
         return winner_directory(path)
     if not is_unfinished(path):
         return path
-    return begun["init"] if begun.get("init", "").startswith(f"{path}/") else last_checkpoint(path, lasting=True)
+    if begun.get("init", "").startswith(f"{path}/"):
+        return begun["init"]
+    return last_checkpoint(path, data=data, lasting=True)
 
 
 def _scaled_augmentation(traced: TracedConfig, source: InputConfig) -> dict[str, Any]:

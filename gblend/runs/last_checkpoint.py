@@ -4,6 +4,9 @@ The model is written to ``RUN/epochs/EPOCH``, and nothing else in ``RUN`` change
 start from it name that directory, so they are never mistaken for those of the finished run. The model is not evaluated
 on any clip, which would take hours on a CPU. So its best head follows from the last measurement of the run, and its
 stack has equal weights.
+
+These models outlast the run: another job may be reading one, and its checkpoint is gone, so it cannot be made again.
+Only those that have diverged are deleted when the run is tried again (`gblend.runs.divergence`).
 """
 
 import atexit
@@ -22,7 +25,7 @@ from gblend.errors import InputError, StoreError
 from gblend.methods import RunSpec, find_method, needed_runs
 from gblend.networks.checkpoint import save_checkpoint
 from gblend.runs.checkpoints import CheckpointManager, saved_position
-from gblend.runs.dataset_location import DatasetLocation, find_dataset, write_location
+from gblend.runs.dataset_location import DatasetLocation, find_dataset, is_dataset_of, write_location
 from gblend.runs.leaks import seen_by
 from gblend.runs.make_trainer import prepare_trainer
 from gblend.runs.run_files import identifying_settings
@@ -57,9 +60,10 @@ def is_unfinished(directory: str) -> bool:
     return exists(f"{directory}/{CONFIG_FILE}") and not exists(f"{directory}/{RESULT_FILE}")
 
 
-def last_checkpoint(directory: str, *, lasting: bool = False) -> str:
+def last_checkpoint(directory: str, *, data: str = "", lasting: bool = False) -> str:
     """Return a run directory with the model of an unfinished run; ``directory`` if the run has finished meanwhile.
 
+    ``data`` is where to look for the dataset of the run if it has moved.
     For a read-only run, the result is a temporary directory of this process; with ``lasting``, `InputError` is raised.
     """
     settings = read_object(f"{directory}/{CONFIG_FILE}")
@@ -79,7 +83,8 @@ def last_checkpoint(directory: str, *, lasting: bool = False) -> str:
     out = f"{directory}/{EPOCHS_DIRECTORY}/{epoch}{f'+{step}' * bool(step)}"
     if exists(f"{out}/{RESULT_FILE}") and read_object(f"{out}/{CONFIG_FILE}") == settings:
         return out
-    path, trainer = _restore(directory, settings, spec, state)
+    path = _dataset_of(directory, settings, data)
+    trainer = _restore(directory, settings, spec, state, path=path)
     try:
         require_writable_file(f"{out}/{RESULT_FILE}")
     except (InputError, StoreError) as error:
@@ -89,27 +94,33 @@ def last_checkpoint(directory: str, *, lasting: bool = False) -> str:
             ) from None
         out = tempfile.mkdtemp(prefix="gblend-epoch-")
         atexit.register(shutil.rmtree, out, ignore_errors=True)
-    data, source = trainer.data, trainer.config.init
-    assert data.inputs is not None, "the clips come from a dataset directory"
+    clips, source = trainer.data, trainer.config.init
+    assert clips.inputs is not None, "the clips come from a dataset directory"
     write_json(f"{out}/{CONFIG_FILE}", settings)
-    write_location(out, DatasetLocation(path=path, checksums=data.checksums))
-    write_json(f"{out}/{HOLDOUT_FILE}", [] if data.trains_on_heldout else list(data.heldout_ids))
-    write_json(f"{out}/{INPUTS_FILE}", data.inputs.to_json())
-    write_seen(f"{out}/{SEEN_FILE}", [seen_in_training(data, ()), *(seen_by(source, data=path) if source else ())])
+    write_location(out, DatasetLocation(path=path, checksums=clips.checksums))
+    write_json(f"{out}/{HOLDOUT_FILE}", [] if clips.trains_on_heldout else list(clips.heldout_ids))
+    write_json(f"{out}/{INPUTS_FILE}", clips.inputs.to_json())
+    write_seen(f"{out}/{SEEN_FILE}", [seen_in_training(clips, ()), *(seen_by(source, data=path) if source else ())])
     save_checkpoint(trainer.final_model, f"{out}/{CHECKPOINT_FILE}")
     write_json(f"{out}/{RESULT_FILE}", to_json(_result(directory, trainer)))
     return out
 
 
-def _restore(directory: str, settings: Settings, spec: RunSpec, state: State) -> tuple[str, Trainer]:
-    """Return the path of the dataset, and a trainer restored from a checkpoint."""
+def _dataset_of(directory: str, settings: Settings, data: str) -> str:
     try:
-        path = find_dataset(directory, settings)
+        return find_dataset(directory, settings)
     except InputError:
+        if data and is_dataset_of(directory, settings, data):
+            return data
+        remedy = "name its new place with --data, or continue the run there"
         raise InputError(
-            f"{directory} has not finished, so it needs its dataset, which has moved or was deleted; continue the run "
-            "with the new --data"
+            f"{directory} has not finished, so it needs its dataset, which has moved or was deleted"
+            f"{f', and is not {data}' if data else ''}; {remedy}"
         ) from None
+
+
+def _restore(directory: str, settings: Settings, spec: RunSpec, state: State, *, path: str) -> Trainer:
+    """Return a trainer restored from a checkpoint, with the clips of the dataset at ``path``."""
     has_multi_label = any(task.kind == "multi" for task in read_dataset_info(path).tasks)
     stored, known = upgrade_settings(settings, has_multi_label=has_multi_label), {f.name for f in fields(TrainConfig)}
     stored["input"].pop("transforms", None)  # Using a model must not need their code.
@@ -132,7 +143,7 @@ def _restore(directory: str, settings: Settings, spec: RunSpec, state: State) ->
     trainer.load_state_dict(kept | with_prefix("weights", trainer.estimator.state_dict()))  # No probe is resumed.
     trainer.has_kept_parameters = bool(trainer.kept_parameters and without_prefix(state, "refit"))
     trainer.close()
-    return path, trainer
+    return trainer
 
 
 def _result(directory: str, trainer: Trainer) -> RunResult:
