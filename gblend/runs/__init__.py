@@ -10,8 +10,9 @@ The path of a clip to a step:
             data/stored_clip_dataset.py    reads a clip, chooses a window, and makes the input of the model
           training/step.py             forward pass, loss and update
 
-Meanwhile, ``saver.py`` writes ``run_state.py`` to ``checkpoints.py``, and ``recorder.py`` hands the curves to
+Meanwhile, ``saver.py`` writes ``run_state.py`` to ``checkpoints.py``, and ``recorder.py`` hands the records to
 ``loggers.py``, every few steps of ``step_monitor.py`` to ``step_log.py``, and the time left to ``progress.py``.
+``loggers.py`` sends ``curves.py`` to each ``log_service.py``: ``event_files.py``, ``mlflow_log.py``, ``wandb_log.py``.
 ``history.py`` measures every epoch, and ``run_scores.py`` the result. ``run_files.py``, ``same_work.py``
 and ``dataset_location.py`` recognize a run and its dataset.
 

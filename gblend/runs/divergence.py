@@ -8,6 +8,7 @@ the run goes on saving, which deletes older checkpoints.
 """
 
 import logging
+import re
 from collections.abc import Callable
 from dataclasses import dataclass
 
@@ -15,10 +16,19 @@ from torch import nn
 
 from gblend.config.settings import Settings
 from gblend.networks import distributed
+from gblend.networks.checkpoint import read_checkpoint
 from gblend.runs.checkpoints import CheckpointManager, copy_checkpoint, save_state, saved_position
 from gblend.runs.evaluation_files import delete_evaluations
-from gblend.schemas.run import LAST_FINITE_FILE, RESULT_FILE, STATE_DIRECTORY
-from gblend.storage.files import delete
+from gblend.schemas.run import (
+    CHECKPOINT_FILE,
+    EPOCHS_DIRECTORY,
+    LAST_FINITE_FILE,
+    RESULT_FILE,
+    RUN_FILES,
+    STATE_DIRECTORY,
+)
+from gblend.storage.files import delete, exists, list_directory
+from gblend.storage.own_files import delete_own
 from gblend.training.train_state import TrainState, are_finite, without_prefix
 
 logger = logging.getLogger(__name__)
@@ -83,8 +93,24 @@ def return_to_last_finite(directory: str, settings: Settings) -> None:
         f"{directory}/{STATE_DIRECTORY}", settings, of=f"{directory}/{FINITE_DIRECTORY}", their_settings=settings
     )
     delete_evaluations(directory)
+    _delete_diverged_epochs(directory)
     delete(f"{directory}/{LAST_FINITE_FILE}")
     delete(f"{directory}/{RESULT_FILE}")
+
+
+def _delete_diverged_epochs(directory: str) -> None:
+    """Delete the models in ``epochs/`` that are not finite. They would be taken for those of the next attempt."""
+    for name in list_directory(f"{directory}/{EPOCHS_DIRECTORY}"):
+        epoch = f"{directory}/{EPOCHS_DIRECTORY}/{name}"
+        if exists(f"{epoch}/{RESULT_FILE}") and not _has_finite_model(epoch):
+            delete_evaluations(epoch)
+            delete(f"{epoch}/{RESULT_FILE}")  # First, so that no kill leaves a part of a model that counts as whole.
+            delete_own(epoch, "|".join(map(re.escape, RUN_FILES)))
+
+
+def _has_finite_model(run: str) -> bool:
+    path = f"{run}/{CHECKPOINT_FILE}"
+    return exists(path) and are_finite(read_checkpoint(path).values())
 
 
 def divergence_note(name: str, *, epoch: int, kept_epoch: int | None) -> str:

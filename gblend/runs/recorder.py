@@ -6,7 +6,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
-from gblend.runs.loggers import Record, RunLog
+from gblend.runs.curves import Record
+from gblend.runs.loggers import RunLog
 from gblend.runs.progress import ProgressReporter
 from gblend.runs.run_state import RunState
 from gblend.runs.step_log import StepLog

@@ -57,6 +57,7 @@ from gblend.schemas.heads import FUSED, head_names
 from gblend.schemas.run import (
     CHECKPOINT_FILE,
     CONFIG_FILE,
+    EPOCHS_DIRECTORY,
     HOLDOUT_FILE,
     INPUTS_FILE,
     LOSSES_FILE,
@@ -72,7 +73,7 @@ from gblend.schemas.run import (
 from gblend.scoring.compared_by import as_compared, chosen_metric
 from gblend.scoring.head_outputs import save_outputs
 from gblend.storage.documents import to_json, write_json
-from gblend.storage.files import Store
+from gblend.storage.files import Store, list_directory
 from gblend.training.mixed_precision import slow_bf16_warning
 from gblend.training.snapshots import save_snapshots
 
@@ -213,8 +214,11 @@ class Runner:
                 delete_checkpoints(f"{directory}/{FINITE_DIRECTORY}")
             if trainer is not None:
                 write_seen(f"{directory}/{SEEN_FILE}", [seen_in_training(self.data, self._refitted(spec)), *sources])
+            log.replace_later()  # The services may have the result of an attempt that diverged, or was built on one.
             log.write(result)  # Before the run counts as finished, because nothing opens its log after that.
             _write_run(directory, self.data, scores, trainer, result)
+            if used := list_directory(epochs := f"{directory}/{EPOCHS_DIRECTORY}"):
+                logger.info(f"{epochs} keeps the models of {len(used)} checkpoints; delete those that you do not need")
         return result
 
     def _refitted(self, spec: RunSpec) -> list[str]:
@@ -262,6 +266,8 @@ class Runner:
                 if recorder is not None:
                     logger.info(f"{title} was stopped and goes on: {trainer.status}")
             with recorder.recording(trainer) if recorder else nullcontext():
+                if recorder is not None and can_try_again(directory):
+                    log.replace_later(step=trainer.monitor.steps)
                 trainer.train()
         return trainer
 

@@ -3,6 +3,7 @@
 import json
 from pathlib import Path
 
+import numpy as np
 import pytest
 import torch
 
@@ -85,6 +86,34 @@ def test_a_fine_tuning_keeps_its_epoch_and_is_not_taken_for_one_of_the_finished_
     gb.fit("data", CONFIG, out="run")
     with pytest.raises(gb.InputError, match="run/epochs/1 there"):
         gb.fit("data", CONFIG, init="run", out="tuned")
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "evaluate --run run",
+        "predict --run run clip.npz",
+        "train features --init run --out tuned --epochs 1 --min-epoch-steps 0",
+    ],
+)
+def test_data_names_the_dataset_after_a_move(command, capsys):
+    train_until(1)
+    np.savez("clip.npz", **{name: values[0] for name, values in VECTORS.items()})
+    Path("data").rename("moved")
+    gb.Dataset.from_arrays({name: -values for name, values in VECTORS.items()}, CLASSES, splits=SPLITS, out="other")
+    assert main([*command.split(), "--data", "other"]) == 1
+    assert f"has moved or was deleted, and is not {Path('other').absolute()}; " in capsys.readouterr().err
+    assert main([*command.split(), "--data", "moved"]) == 0
+    assert json.loads(Path("run/epochs/1/data.json").read_text())["path"] == str(Path("moved").absolute())
+
+
+def test_the_end_of_a_run_names_the_models_that_were_used_before_it(lines):
+    for epoch in (1, 2):
+        train_until(epoch)
+        early = gb.load_run("run", unfinished=True)
+    gb.fit("data", CONFIG, out="run")
+    assert any("run/epochs keeps the models of 2 checkpoints" in line for line in lines)
+    assert len(early.predict({name: values[:3] for name, values in VECTORS.items()})) == 3
 
 
 def test_a_run_without_a_trained_model_is_refused():

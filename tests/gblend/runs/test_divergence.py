@@ -5,15 +5,18 @@ import os
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
+from pathlib import Path
 
 import pytest
 import torch
 from torch.optim.optimizer import register_optimizer_step_post_hook
 
 import gblend as gb
+from gblend.runs.saver import RunSaver
 from gblend.runs.step_log import read_steps
 from tests.support.feature_tables import noisy_vectors, write_features
 from tests.support.tiny import tiny_config
+from tests.support.trackers import curves_at, use_trackers
 from tests.support.trained_runs import history_of, parameters, train_run
 
 CONFIG = gb.recipes.features().with_settings(
@@ -101,6 +104,50 @@ def test_after_a_passing_fault_the_same_call_gives_the_undisturbed_run(settings,
     torch.testing.assert_close(parameters(tmp_path / "run"), parameters(tmp_path / "whole"), rtol=0, atol=0)
     assert history_of(tmp_path / "run") == history_of(tmp_path / "whole")
     assert {*os.listdir(tmp_path / "run")} == {*os.listdir(tmp_path / "whole")}
+
+
+def last_points(tracker, run):
+    """Return the last value that a tracker got at every position of a curve, and the last final scores."""
+    curves = curves_at(tracker, run)
+    return {
+        name: dict(points[-1:] if name.startswith("final/") else points)
+        for name, points in curves.items()
+        if not name.endswith(("_per_s", "_fraction"))
+    }
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("method", "step"), [("equal", 30), ("equal", 55), ("ensemble", 30)])
+def test_after_a_passing_fault_the_trackers_get_the_undisturbed_curves(method, step, data, tmp_path, monkeypatch):
+    use_trackers(monkeypatch, tmp_path)
+    compute = replace(HERE, log=("tensorboard", "mlflow", "wandb"), log_every=6)
+    fit = partial(gb.fit, data, CONFIG.with_settings({"epochs": 3}), method=method, compute=compute)
+    with spoiled_step(step), suppress(gb.InputError):
+        fit(out=tmp_path / "run")
+    again, whole = fit(out=tmp_path / "run"), fit(out=tmp_path / "whole")
+    for tracker in compute.log:
+        assert last_points(tracker, again.path) == last_points(tracker, whole.path), tracker
+
+
+def test_a_diverged_model_that_was_used_early_is_not_taken_for_that_of_the_next_attempt(data, tmp_path):
+    """After one spoiled tensor, the run saves once more, at the end of the second epoch."""
+    fit = partial(gb.fit, data, CONFIG.with_settings({"epochs": 3}), out=tmp_path, compute=HERE)
+    used, save = [], RunSaver.save
+
+    def save_and_use(saver, run):
+        save(saver, run)
+        if run.train_state.epoch in (1, 2):
+            model = parameters(Path(gb.load_run(tmp_path, unfinished=True).path))
+            used.append(all(values.isfinite().all() for values in model.values()))
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(RunSaver, "save", save_and_use)
+        with spoiled_step(48, tensors=1), pytest.raises(gb.InputError, match="the same command continues"):
+            fit()
+        first = (tmp_path / "epochs/1/result.json").stat().st_mtime_ns
+        fit()
+    assert used == [True, False, True]
+    assert (tmp_path / "epochs/1/result.json").stat().st_mtime_ns == first
 
 
 @pytest.mark.slow

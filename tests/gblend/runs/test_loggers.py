@@ -1,10 +1,10 @@
 """Every point of a run is logged once, also if the run is stopped and resumed or a service fails."""
 
 import inspect
-import sys
+import os
+import threading
+from contextlib import closing, nullcontext
 from pathlib import Path
-from types import SimpleNamespace
-from typing import Any
 
 import pytest
 from tensorboard.backend.event_processing.event_accumulator import EventAccumulator
@@ -13,19 +13,20 @@ import gblend as gb
 from gblend.config import ComputeConfig
 from gblend.methods import RunSpec
 from gblend.runs import loggers
+from gblend.runs.curves import curve_points
 from gblend.runs.finished_runs import read_run
-from gblend.runs.loggers import RECORD_CURVE, STEP_CURVE, RunLog, curve_points, open_group, open_log, require_packages
+from gblend.runs.loggers import RunLog, open_group, open_log, require_packages
 from gblend.runs.runner import Runner
 from gblend.runs.step_log import read_steps
 from tests.support.interrupted_runs import stop_before
 from tests.support.synthetic import estimate, history, step_line
 from tests.support.tiny import tiny_config, tiny_data
 from tests.support.tiny_search import CONFIG, write_data
+from tests.support.trackers import Curves, FakeWandb, FakeWandbRun, curves_at, use_trackers
 from tests.support.trained_runs import estimates_of, history_of
 
 HEADS = ("rgb", "logmel", "fused")
 EQUAL = dict.fromkeys(HEADS, 1 / 3)
-COUNTERS = (RECORD_CURVE, STEP_CURVE, "epoch")
 SETTINGS = {"epochs": 2, "optim": {"name": "adamw"}}
 
 
@@ -87,189 +88,119 @@ def test_tensorboard_has_every_point_of_a_resumed_run_once(tmp_path):
         assert {event.step: event.value for event in scalars} == values
 
 
-class FakeMLflow:
-    """The functions of mlflow-skinny 3.17 that gblend uses, with their signatures."""
-
-    def __init__(self) -> None:
-        self.runs: dict[str, SimpleNamespace] = {}
-        self.active: str | None = None
-        self.down = False
-
-    def start_run(
-        self,
-        run_id: str | None = None,
-        experiment_id: str | None = None,
-        run_name: str | None = None,
-        nested: bool = False,
-        parent_run_id: str | None = None,
-        tags: dict[str, Any] | None = None,
-        description: str | None = None,
-        log_system_metrics: bool | None = None,
-    ) -> SimpleNamespace:
-        assert self.active is None, "Run with UUID ... is already active"
-        self.active = run_id or f"id{len(self.runs)}"
-        self.runs.setdefault(self.active, SimpleNamespace(name=run_name, params={}, metrics=[], status="RUNNING"))
-        return SimpleNamespace(info=SimpleNamespace(run_id=self.active))
-
-    def end_run(self, status: str = "FINISHED") -> None:
-        if self.active is not None:
-            self.runs[self.active].status = status
-            self.active = None
-
-    def log_params(self, params, synchronous: bool | None = None, run_id: str | None = None) -> None:
-        assert self.active is not None
-        self.runs[self.active].params |= params
-
-    def log_metrics(
-        self,
-        metrics: dict[str, float],
-        step: int | None = None,
-        synchronous: bool | None = None,
-        run_id: str | None = None,
-        timestamp: int | None = None,
-        model_id: str | None = None,
-        dataset: Any = None,
-    ) -> None:
-        if self.down:
-            raise ConnectionError("no response\nfrom the server")
-        assert self.active is not None
-        self.runs[self.active].metrics += [(name, step, value) for name, value in metrics.items()]
-
-    def MlflowClient(self) -> "FakeMLflow":  # noqa: N802
-        return self
-
-    def get_metric_history(self, run_id: str, key: str) -> list[SimpleNamespace]:
-        return [SimpleNamespace(step=s, value=v) for name, s, v in self.runs[run_id].metrics if name == key]
-
-    def points(self) -> list[tuple[str, int, float]]:
-        (run,) = self.runs.values()
-        return [point for point in run.metrics if point[0] not in COUNTERS]
+SERVICES = pytest.mark.parametrize("name", [pytest.param("mlflow", marks=pytest.mark.slow), "wandb"])
 
 
-class FakeWandb:
-    """The functions of wandb 0.31 that gblend uses, with their signatures."""
-
-    def __init__(self) -> None:
-        self.rows: dict[str, list[dict]] = {}
-        self.axes: dict[str, str] = {}
-        self.configs: dict[str, Any] = {}
-        self.groups: list[str | None] = []
-
-    def init(self, *, id=None, name=None, config=None, group=None, resume=None, reinit=None) -> "FakeWandbRun":
-        self.groups.append(group)
-        self.configs[id] = config
-        return FakeWandbRun(self.rows.setdefault(id, []), self.axes)
-
-    def points(self) -> list[tuple[str, int, float]]:
-        (rows,) = self.rows.values()
-        return [
-            (name, row[self.axes[name]], value) for row in rows for name, value in row.items() if name not in COUNTERS
-        ]
+@pytest.fixture
+def wandb(monkeypatch, tmp_path) -> FakeWandb:
+    return use_trackers(monkeypatch, tmp_path)
 
 
-class FakeWandbRun:
-    """A run at the service: one row per step. Steps can only increase."""
-
-    def __init__(self, rows: list[dict], axes: dict[str, str]) -> None:
-        self.rows, self.axes = rows, axes
-        self.summary = {name: value for row in rows for name, value in row.items()}
-
-    @property
-    def step(self) -> int:
-        return len(self.rows)
-
-    def define_metric(self, name, step_metric=None, step_sync=None, hidden=None, summary=None, overwrite=None) -> None:
-        self.axes[name] = step_metric
-
-    def log(self, data: dict[str, Any], step: int | None = None, commit: bool | None = None) -> None:
-        assert (step, commit) == (None, True)
-        self.rows.append(data)
-
-    def finish(self, exit_code: int | None = None) -> None:
-        self.rows = []
-
-
-@pytest.fixture(params=["mlflow", "wandb"])
-def service(request, monkeypatch):
-    fake = {"mlflow": FakeMLflow, "wandb": FakeWandb}[request.param]()
-    monkeypatch.setitem(sys.modules, request.param, fake)
-    return request.param, fake
+@pytest.fixture
+def mlflow(wandb):
+    return pytest.importorskip("mlflow")
 
 
 def make_log(directory: Path, name: str) -> RunLog:
     return open_log((name,), str(directory), run="online-s0", settings=SETTINGS)
 
 
-def expected_points() -> list[tuple[str, int, float]]:
-    return [(name, record.epoch, value) for record in records() for name, value in curve_points(record).items()]
+def expected_curves() -> Curves:
+    curves: Curves = {}
+    for record in records():
+        for name, value in curve_points(record).items():
+            curves.setdefault(name, []).append((record.epoch, value))
+    return curves
 
 
-def test_service_gets_every_record_once_although_a_resumed_run_logs_all_again(service, tmp_path):
-    name, fake = service
-    first = make_log(tmp_path, name)
-    for record in records()[:3]:
-        first.write(record)
-    second = make_log(tmp_path, name)
-    second.write(*records())
-    second.close()
-    assert fake.points() == expected_points()
-
-
-def test_service_gets_every_step_once_among_the_records_of_a_resumed_run(service, tmp_path):
-    name, fake = service
+@SERVICES
+def test_service_gets_every_record_and_step_once_although_a_resumed_run_logs_all_again(name, wandb, tmp_path):
     for count in (2, 5):
         log = make_log(tmp_path, name)
         log.steps = [step_line(step=50 * number) for number in range(1, count)]
         log.write(*records()[:count])
-    assert [step for curve, step, _ in fake.points() if curve == "steps/loss/fused"] == [50, 100, 150, 200]
-    assert [point for point in fake.points() if not point[0].startswith("steps/")] == expected_points()
+    curves = curves_at(name, tmp_path)
+    assert [step for step, _ in curves["steps/loss/fused"]] == [50, 100, 150, 200]
+    assert {name: points for name, points in curves.items() if not name.startswith("steps/")} == expected_curves()
 
 
-def test_service_gets_the_settings_of_the_run(service, tmp_path):
-    name, fake = service
-    make_log(tmp_path, name).write(records()[0])
-    if name == "mlflow":
-        assert fake.runs["id0"].params == {"epochs": 2, "optim.name": "adamw"}
-    else:
-        assert list(fake.configs.values()) == [SETTINGS]
+def test_wandb_gets_the_settings_of_the_run(wandb, tmp_path):
+    make_log(tmp_path, "wandb").write(records()[0])
+    assert list(wandb.configs.values()) == [SETTINGS]
 
 
-def test_record_that_a_service_refuses_is_reported_and_sent_later(monkeypatch, tmp_path, lines):
-    fake = FakeMLflow()
-    monkeypatch.setitem(sys.modules, "mlflow", fake)
-    log = make_log(tmp_path, "mlflow")
+def test_record_that_a_service_refuses_is_reported_and_sent_later(wandb, tmp_path, lines):
+    log = make_log(tmp_path, "wandb")
     for at, record in enumerate(records()):
-        fake.down = at in (1, 2)
+        wandb.is_down = at in (1, 2)
         log.write(record)
     log.close()
-    assert fake.points() == expected_points()
+    assert curves_at("wandb", tmp_path) == expected_curves()
     assert lines == [
-        f"log mlflow lacks {count} records, which are kept for later: no response from the server" for count in (1, 2)
+        f"log wandb lacks {count} records, which are kept for later: no response from the server" for count in (1, 2)
     ]
-    assert fake.runs["id0"].status == "FINISHED"
+    assert wandb.active == []
 
 
-def test_service_that_cannot_be_opened_is_reported_and_gets_all_records_later(service, tmp_path, monkeypatch, lines):
-    name, fake = service
-    opens = "start_run" if name == "mlflow" else "init"
-    with monkeypatch.context() as down:
-        down.setattr(fake, opens, raise_no_response)
-        log = make_log(tmp_path, name)
-        log.write(records()[0])
-    assert lines == [f"log {name} cannot be opened, which is tried again later: no response"]
-    log.write(*records()[1:])
+def test_service_that_cannot_be_opened_is_reported_and_gets_all_records_later(wandb, tmp_path, lines):
+    log = make_log(tmp_path, "wandb")
+    for at, record in enumerate(records()):
+        wandb.is_down = at == 0
+        log.write(record)
     log.close()
-    assert fake.points() == expected_points()
-    assert len(lines) == 1
+    assert curves_at("wandb", tmp_path) == expected_curves()
+    assert lines == ["log wandb cannot be opened, which is tried again later: no response from the server"]
 
 
-def test_service_that_never_responses_raises_no_error(service, tmp_path, monkeypatch, lines):
-    name, fake = service
-    monkeypatch.setattr(fake, "start_run" if name == "mlflow" else "init", raise_no_response)
-    log = make_log(tmp_path, name)
+def test_service_that_never_responds_raises_no_error(wandb, tmp_path, lines):
+    wandb.is_down = True
+    log = make_log(tmp_path, "wandb")
     log.write(records()[0])
     log.close()
-    assert lines == [f"log {name} cannot be opened, which is tried again later: no response"] * 2
+    assert lines == ["log wandb cannot be opened, which is tried again later: no response from the server"] * 2
+
+
+def test_the_callers_run_at_wandb_stays_active_and_gets_no_record(wandb, tmp_path):
+    callers = wandb.init(id="mine")
+    with closing(make_log(tmp_path, "wandb")) as log:
+        log.write(*records())
+    assert (wandb.active, callers.rows) == ([callers], [])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_active", [True, False], ids=["active", "MLFLOW_RUN_ID"])
+def test_the_callers_run_at_mlflow_stays_as_it_is_and_is_the_parent_of_a_group(
+    is_active, mlflow, tmp_path, monkeypatch
+):
+    client = mlflow.MlflowClient()
+    callers = client.create_run("0", run_name="mine").info.run_id
+    monkeypatch.setenv("MLFLOW_RUN_ID", callers)
+    with mlflow.start_run() if is_active else nullcontext():
+        before = client.get_run(callers).to_dictionary()
+        open_group(["mlflow"], f"{tmp_path}/group")
+        log = open_log(["mlflow"], str(tmp_path), run="child", settings=SETTINGS, group=f"{tmp_path}/group")
+        log.write(*records())
+        log.close()
+        assert client.get_run(callers).to_dictionary() == before
+        assert (mlflow.active_run().info.run_id if is_active else os.environ["MLFLOW_RUN_ID"]) == callers
+    runs = {run.info.run_name: run for run in client.search_runs(["0"])}
+    parents = [runs[name].data.tags["mlflow.parentRunId"] for name in ("group", "child")]
+    assert parents == [callers, runs["group"].info.run_id]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("way", ["MLFLOW_EXPERIMENT_NAME", "MLFLOW_EXPERIMENT_ID"])
+def test_mlflow_takes_its_usual_variables(way, mlflow, tmp_path, monkeypatch):
+    client = mlflow.MlflowClient()
+    monkeypatch.setenv(way, "lab" if way.endswith("NAME") else client.create_experiment("lab"))
+    monkeypatch.setenv("MLFLOW_ENABLE_SYSTEM_METRICS_LOGGING", "true")
+    monkeypatch.setenv("MLFLOW_SYSTEM_METRICS_SAMPLING_INTERVAL", "0.01")
+    for name in ("first", "second"):
+        with closing(make_log(tmp_path / name, "mlflow")) as log:
+            log.write(records()[0])
+            assert "SystemMetricsMonitor" in [thread.name for thread in threading.enumerate()]
+    assert "SystemMetricsMonitor" not in [thread.name for thread in threading.enumerate()]
+    assert len(client.search_runs([client.get_experiment_by_name("lab").experiment_id])) == 2
 
 
 @pytest.mark.slow
@@ -285,19 +216,11 @@ def test_mlflow_itself_keeps_every_point_once_in_its_default_store(tmp_path, mon
     client = mlflow.MlflowClient()
     (run,) = client.search_runs(["0"])
     assert (run.info.status, run.data.params) == ("FINISHED", {"epochs": "2", "optim.name": "adamw"})
-    points = [
-        (name, metric.step, metric.value)
-        for name in run.data.metrics
-        if name != RECORD_CURVE
-        for metric in client.get_metric_history(run.info.run_id, name)
-    ]
-    assert sorted(points) == sorted(expected_points())
+    assert curves_at("mlflow", tmp_path) == expected_curves()
 
 
 @pytest.mark.slow
-def test_the_runs_of_a_comparison_have_one_parent_in_mlflow_and_can_be_sorted_by_their_scores(tmp_path, monkeypatch):
-    mlflow = pytest.importorskip("mlflow")
-    monkeypatch.setenv("MLFLOW_TRACKING_URI", f"sqlite:///{tmp_path}/mlflow.db")
+def test_the_runs_of_a_comparison_have_one_parent_in_mlflow_and_can_be_sorted_by_their_scores(mlflow, tmp_path):
     data, compute = write_data(tmp_path / "data"), ComputeConfig(log=("mlflow",), in_process=True)
     for method in ("equal", "ensemble"):
         done = gb.compare(data, CONFIG, out=tmp_path / "mine", methods=["equal", method], seeds=[0], compute=compute)
@@ -309,13 +232,12 @@ def test_the_runs_of_a_comparison_have_one_parent_in_mlflow_and_can_be_sorted_by
     }
 
 
-def test_each_directory_is_one_group_at_wandb_also_after_a_restart(tmp_path, monkeypatch):
-    monkeypatch.setitem(sys.modules, "wandb", fake := FakeWandb())
+def test_each_directory_is_one_group_at_wandb_also_after_a_restart(wandb, tmp_path):
     for number, group in enumerate([f"{tmp_path}/a/search", f"{tmp_path}/a/search", f"{tmp_path}/b/search"]):
         open_group(["wandb"], group)
         open_log(["wandb"], f"{group}/{number}", run="trial", settings=SETTINGS, group=group).write(records()[0])
-    assert fake.groups[0] == fake.groups[1] != fake.groups[2]
-    assert fake.groups[0].startswith("search-")
+    assert wandb.groups[0] == wandb.groups[1] != wandb.groups[2]
+    assert wandb.groups[0].startswith("search-")
 
 
 def test_slow_failures_pause_a_service(tmp_path, monkeypatch):
@@ -335,33 +257,17 @@ def test_slow_failures_pause_a_service(tmp_path, monkeypatch):
     assert asked == [0.0, 660.0, 1120.0]
 
 
-def raise_no_response(*_, **__):
-    raise ConnectionError("no response")
-
-
 def arguments_of(function) -> set[str]:
     return set(inspect.signature(function).parameters) - {"self"}
 
 
-@pytest.mark.parametrize("name", ["mlflow", "wandb"])
-def test_fakes_have_the_signatures_of_the_real_packages(name):
-    real = pytest.importorskip(name)
-    if name == "mlflow":
-        pairs = [
-            (getattr(real, function), getattr(FakeMLflow, function))
-            for function in ("start_run", "end_run", "log_params")
-        ]
-        pairs += [(real.log_metrics, FakeMLflow.log_metrics)]
-        pairs += [(real.MlflowClient.get_metric_history, FakeMLflow.get_metric_history)]
-    else:
-        pairs = [
-            (getattr(real.Run, function), getattr(FakeWandbRun, function))
-            for function in ("log", "define_metric", "finish")
-        ]
-        assert arguments_of(FakeWandb.init) < arguments_of(real.init)
-        assert isinstance(real.Run.step, property)
-    for real_function, fake_function in pairs:
-        assert arguments_of(real_function) == arguments_of(fake_function)
+def test_the_stand_in_has_the_signatures_of_wandb():
+    real = pytest.importorskip("wandb")
+    for function in ("log", "define_metric", "finish"):
+        assert arguments_of(getattr(real.Run, function)) == arguments_of(getattr(FakeWandbRun, function))
+    assert arguments_of(FakeWandb.init) < arguments_of(real.init)
+    assert isinstance(real.Run.step, property)
+    assert real.Settings(reinit="create_new").reinit == "create_new"
 
 
 def test_missing_package_is_named_with_the_command_that_installs_it(monkeypatch):
