@@ -55,21 +55,6 @@ def test_pooling_in_onnx_gives_the_means_of_pytorch(cells):
     torch.testing.assert_close(average_pool(x, cells), F.adaptive_avg_pool3d(x, cells))
 
 
-def test_onnx_runtime_gives_the_probabilities_of_the_module(data, tmp_path, capsys):
-    run = train_on(data, tmp_path / "run", "equal")
-    session = export_network(run, tmp_path / "network.onnx")
-    assert capsys.readouterr().out.splitlines()[-1] == str(tmp_path / "network.onnx")
-    assert_predictions_of_the_module(session, run, data)
-    described = {key: json.loads(text) for key, text in session.get_modelmeta().custom_metadata_map.items()}
-    assert described["classes"] == ["a", "b", "c"]
-    assert described["predict_by"] == "probabilities/stack"
-    assert set(described["inputs"]) == {each.name for each in session.get_inputs()}
-    assert described["features"]["rgb"]["rgb"]["fps"] == 10.0
-    assert described["window"]["crop_px"] == 8
-    stored = (tmp_path / "network.onnx").read_bytes()
-    assert not any(str(folder).encode() in stored for folder in (ROOT, tmp_path, Path(torch.__file__).parent))
-
-
 @pytest.mark.parametrize(
     "changes",
     [
@@ -100,7 +85,15 @@ def test_a_network_of_tokens_with_several_tasks_and_an_own_modality_can_be_expor
     main_outputs = json.loads(session.get_modelmeta().custom_metadata_map["predict_by"])
     assert main_outputs == {"action": "probabilities/action/stack", "event": "probabilities/event/stack"}
     assert set(main_outputs.values()) <= {output.name for output in session.get_outputs()}
-    assert "main output of event: probabilities/event/stack\n" in capsys.readouterr().out
+    printed = capsys.readouterr().out
+    assert "main output of event: probabilities/event/stack\n" in printed
+    assert printed.splitlines()[-1] == str(tmp_path / "network.onnx")
+    described = {key: json.loads(text) for key, text in session.get_modelmeta().custom_metadata_map.items()}
+    assert set(described["inputs"]) == {each.name for each in session.get_inputs()}
+    assert described["features"]["rgb"]["rgb"]["fps"] == 10.0
+    assert described["window"]["crop_px"] == 8
+    stored = (tmp_path / "network.onnx").read_bytes()
+    assert not any(str(folder).encode() in stored for folder in (ROOT, tmp_path, Path(torch.__file__).parent))
 
 
 def test_a_missing_package_is_one_line(data, tmp_path, capsys, monkeypatch):

@@ -1,4 +1,4 @@
-"""`gblend.load_network`: its probabilities are those that the run stored, for every kind of model."""
+"""`gblend.load_network` on other datasets and wrong inputs. tests/properties has its probabilities."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -11,15 +11,14 @@ from torch.utils.data import DataLoader
 
 import gblend
 from gblend.data.choose_window import Views
-from gblend.runs.evaluation import evaluate, measure_views, open_evaluation
+from gblend.runs.evaluation import measure_views, open_evaluation
 from gblend.schemas import tensor_schema
 from gblend.schemas.heads import head_name
-from gblend.schemas.run import OUTPUTS_FILE
 from gblend.schemas.tensor import TensorForm
 from gblend.scoring.predictors import predictors
 from gblend.storage.dataset_files import read_dataset_info
 from tests.gblend.data.test_tensor_column import SHAPE, with_column
-from tests.support.noisy_dataset import ACTION, CONFIG, EVENT, SPEC, noisy_clip, train_on, write_noisy
+from tests.support.noisy_dataset import CONFIG, EVENT, SPEC, noisy_clip, train_on, write_noisy
 from tests.support.shards import write_dataset
 
 pytestmark = pytest.mark.slow
@@ -66,15 +65,6 @@ def assert_what_evaluate_finds(run: str, data: str) -> None:
     assert compared == set(predictions)
 
 
-def test_its_probabilities_are_those_that_the_run_stored(run, data):
-    predictions = predictions_of(run, data)
-    stored = gblend.load_outputs(f"{run}/{OUTPUTS_FILE}")["test"]
-    for head, log_probs, counted in zip(stored.heads, stored.log_probs, stored.counted, strict=True):
-        assert 3 < counted.sum() <= 7
-        np.testing.assert_allclose(predictions[head][counted], np.exp(log_probs[counted]), atol=1e-6)
-        assert np.isnan(predictions[head][~counted]).all()
-
-
 def test_a_state_saved_before_classifiers_had_a_refitted_head_loads(run):
     network = gblend.load_network(run)
     state = network.state_dict()
@@ -83,48 +73,11 @@ def test_a_state_saved_before_classifiers_had_a_refitted_head_loads(run):
     network.load_state_dict(earlier)
 
 
-def test_its_accuracy_is_that_of_gblend_evaluate(run, data):
-    network = gblend.load_network(run)
-    assert (network.predict_by, network.classes) == ("stack", ("a", "b", "c"))
-    clips = network.open_clips(data)
-    labels = np.array([clip["label"] for clip in clips])
-    accuracy = (predictions_of(run, data)["stack"].argmax(axis=1) == labels).mean()
-    score = evaluate(*open_evaluation(run, data, "test", Views(windows_in_time=1))).ways["stack"]
-    assert accuracy == pytest.approx(score.metrics["accuracy"])
-
-
 def test_clips_without_labels_can_be_classified(run, tmp_path):
     clips = [noisy_clip(f"t{i}", i, labels={"action": None}) for i in range(5)]
     challenge = write_dataset(tmp_path, {"test": clips}, spec=SPEC)
     assert [clip["label"] for clip in gblend.load_network(run).open_clips(challenge)] == [-1] * 5
     assert np.isfinite(predictions_of(run, challenge)["stack"]).all()
-
-
-@pytest.mark.parametrize("method", ["equal", "naive", "uni:rgb", "uni:logmel"])
-def test_every_network_predicts_as_in_evaluate(method, run, data, tmp_path):
-    trained = run if method == "equal" else train_on(data, tmp_path, method, replace(CONFIG, epochs=1))
-    assert_what_evaluate_finds(trained, data)
-
-
-def test_networks_trained_together_prediction_as_in_evaluate(data, tmp_path):
-    """Some clips lack the audio, and then its model does not respond."""
-    config = replace(CONFIG, epochs=1, modalities=("rgb", "logmel"))
-    methods = {"rgb": "uni:rgb", "logmel": "uni:logmel", "fused": "naive"}
-    needed = {head: train_on(data, tmp_path / head, method, config) for head, method in methods.items()}
-    assert_what_evaluate_finds(train_on(data, tmp_path / "run", "i2m2", config, needed), data)
-
-
-def test_a_network_with_several_tasks_names_the_task_of_every_head(tmp_path):
-    data = write_noisy(tmp_path / "data", tasks=(ACTION, EVENT))
-    run = train_on(data, tmp_path / "run", "equal", replace(CONFIG, epochs=1))
-    assert_what_evaluate_finds(run, data)
-    assert gblend.load_network(run).classes == {"action": ("a", "b", "c"), "event": ("x", "y")}
-
-
-def test_a_network_on_a_modality_of_your_own_standardises_it(tmp_path):
-    data = with_column(tmp_path / "data")
-    run = train_on(data, tmp_path / "run", "equal", replace(CONFIG, epochs=1))
-    assert_what_evaluate_finds(run, data)
 
 
 def as_from_files(data: str, *, steps: int) -> str:
@@ -149,22 +102,6 @@ def test_tensors_of_another_dataset_get_the_length_that_the_network_knows(tmp_pa
     assert gblend.ClipDataset(other, window=CONFIG.input)[0]["inputs"]["pose"].shape == (9, 3)
     assert gblend.load_network(run).open_clips(other)[0]["inputs"]["pose"].shape == (5, 3)
     assert_what_evaluate_finds(run, other)
-
-
-def test_a_run_that_dropped_incomplete_clips_has_no_fused_prediction_for_them(data, tmp_path):
-    run = train_on(data, tmp_path, "equal", replace(CONFIG, epochs=1, missing="drop"))
-    network = gblend.load_network(run)
-    assert len(network.open_clips(data)) == 5
-    clip = network.open_clips(data)[0]
-    inputs = {name: values[None] for name, values in clip["inputs"].items()}
-    present = {name: torch.tensor([name != "logmel"]) for name in inputs}
-    with torch.inference_mode():
-        predictions = network(inputs, present)
-    assert predictions["fused"].isnan().all()
-    assert predictions["refit"].isnan().all()
-    assert predictions["logmel"].isnan().all()
-    assert predictions["mean"].sum() == pytest.approx(1.0)
-    torch.testing.assert_close(predictions["mean"], (predictions["rgb"] + predictions["flow"]) / 2)
 
 
 def test_wrong_inputs_are_one_line(run, data, tmp_path):

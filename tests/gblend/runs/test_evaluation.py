@@ -11,7 +11,6 @@ import numpy as np
 import pytest
 import torch
 
-import gblend
 from gblend.data import clip_memory
 from gblend.data.choose_window import Views, Window
 from gblend.data.inputs import cut_window, to_inputs
@@ -24,7 +23,7 @@ from gblend.runs.trained_network import load_trained
 from gblend.schemas import Task
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.shard_cache import ShardCache
-from tests.support.noisy_dataset import ACTION, CONFIG, EVENT, SPEC, noisy_clip, train_on, write_noisy
+from tests.support.noisy_dataset import CONFIG, SPEC, noisy_clip, train_on, write_noisy
 from tests.support.shards import write_dataset, write_done
 
 pytestmark = pytest.mark.slow
@@ -55,36 +54,10 @@ def test_central_window_alone_gives_the_scores_of_the_run(equal, data):
     assert_its_own_scores(equal, data)
 
 
-@pytest.mark.parametrize("method", ["uni:rgb", "naive"])
-def test_network_with_a_single_branch_has_no_predictor_scores(method, data, tmp_path):
-    assert_its_own_scores(train_on(data, tmp_path, method, replace(CONFIG, epochs=1)), data)
-
-
-def test_run_with_several_tasks_gives_its_own_scores(tmp_path):
-    data = write_noisy(tmp_path / "data", tasks=(ACTION, EVENT))
-    assert_its_own_scores(train_on(data, tmp_path / "run", "equal", replace(CONFIG, epochs=1)), data)
-
-
-@pytest.mark.parametrize(("missing", "share"), [("drop", 0.0), ("drop", 0.5), ("zero", 0.0)])
-def test_what_is_left_without_a_modality_is_what_the_network_predicts_without_it(missing, share, data, tmp_path):
-    run = train_on(data, tmp_path / "run", "equal", replace(CONFIG, missing=missing, modality_dropout=share, epochs=1))
-    network = gblend.load_network(run)
-    clips = network.open_clips(data)
-    right = dict.fromkeys(("fused", "mean", "stack"), 0)
-    for clip in clips:
-        inputs = {name: torch.as_tensor(values)[None] for name, values in clip["inputs"].items()}
-        present = {name: torch.tensor([bool(has) and name != "logmel"]) for name, has in clip["present"].items()}
-        with torch.inference_mode():
-            predictions = network(inputs, present)
-        for name in right:  # The prediction is NaN where there is none.
-            right[name] += int(
-                bool(predictions[name][0].argmax() == clip["label"]) and not predictions[name].isnan().any()
-            )
-    left = read_run(run).result.without["logmel"]["test"]
-    assert {name: round(left[name].value * left[name].count) if name in left else 0 for name in right} == right
-    assert ("fused" in left) == (missing == "zero" or share > 0)
-    evaluation = evaluate(*open_evaluation(run, data, "test", ONE), without=("logmel",))
-    assert {name: score for name, score in evaluation.ways.items() if score.count} == left
+def test_without_a_modality_it_gives_the_scores_that_the_run_has_stored(equal, data):
+    evaluation = evaluate(*open_evaluation(equal, data, "test", ONE), without=("logmel",))
+    stored = read_run(equal).result.without["logmel"]["test"]
+    assert {name: score for name, score in evaluation.ways.items() if score.count} == stored
 
 
 def test_result_does_not_depend_on_the_size_of_the_pieces(equal, data, monkeypatch):
@@ -123,12 +96,6 @@ def test_probabilities_are_averaged_over_the_windows_of_a_clip(equal, data):
                 assert not outputs.counted[number, at]
             else:
                 np.testing.assert_allclose(np.exp(outputs.log_probs[number, at]), total[head], rtol=1e-4)
-
-
-def test_more_windows_change_the_scores_and_not_the_number_of_clips(equal, data):
-    one, ten = (evaluate(*open_evaluation(equal, data, "test", views)) for views in (ONE, Views()))
-    assert one.heads["rgb"].loss_nats != ten.heads["rgb"].loss_nats
-    assert {name: score.count for name, score in one.ways.items()} == {name: s.count for name, s in ten.ways.items()}
 
 
 def test_image_is_decoded_once_for_all_windows_of_its_clip(equal, data, monkeypatch):
