@@ -8,7 +8,7 @@ A setting has the value of the last of these origins that gives it one:
     3  the hardware             precision, micro-batches and BatchNorm, with ``gpus``
     4  work that has begun      what 1 to 3 gave when it began
     5  the source run           architecture and windows, with ``init``; the pooling, with ``model.visual_weights``
-    6  a custom recipe
+    6  a custom recipe          if it is a run, without what 3 chooses
     7  the schedule
     8  the user                 flags, or changes of a configuration in Python
 
@@ -31,7 +31,8 @@ from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.compute_config import GPU_SETTINGS
 from gblend.config.model_config import AFTER_REGRESSION
 from gblend.config.origins import Origin, TracedConfig
-from gblend.config.settings import setting_of, settings_to_repeat
+from gblend.config.settings import Settings, setting_of, settings_to_repeat, to_flags
+from gblend.config.stored_recipe import StoredRecipe
 from gblend.config.train_config import Auto
 from gblend.config.versions import BASE_RECIPE, changed_defaults
 from gblend.data.annotations import read_folds, with_annotations
@@ -46,7 +47,6 @@ from gblend.recipes import (
     for_dataset,
     load_recipe,
     pretrained,
-    recipe_of,
     recipe_to_tune,
     stored_recipe,
 )
@@ -103,7 +103,10 @@ def resolve_settings(
     has_multi_label = any(task.kind == "multi" for task in info.tasks)
     begun = started_settings(out, has_multi_label=has_multi_label)
     traced = traced.set({Origin.USER: {"init": path_text(init)}}) if init else traced
-    if stored_recipe(recipe) and traced.origin("init") is not Origin.USER:
+    stored = stored_recipe(recipe)
+    of_run = hardware_of_run(stored, compute)
+    traced = traced.reopen(name for name in of_run if traced.origin(name) is Origin.RECIPE)
+    if stored and traced.origin("init") is not Origin.USER:
         traced = with_stored_network(traced)
     traced = with_pooling_of_weights(traced, begun)
     if traced.config.init:
@@ -128,8 +131,7 @@ def resolve_settings(
             first = replace(traced.config, fold=folds[0]) if folds else traced.config
             chosen = gpu_settings([*filter(traced.is_open, GPU_SETTINGS)], first, compute, methods, data=data)
             traced = traced.fill(chosen, Origin.HARDWARE)
-    if traced.origin("model.fused_hidden") is not Origin.SOURCE:
-        _warn_of_unused_width(traced.config)
+            _warn_of_other_choices(chosen, of_run)
     return Resolved(
         config=traced.config, origins=traced.origins, preset=preset, schedule=schedule, methods=methods, folds=folds
     )
@@ -210,10 +212,22 @@ def _folds(data: str, info: DatasetInfo, config: TrainConfig, column: str) -> tu
     return tuple(f"{column}={name}" for name in folds.clips)
 
 
-def _warn_of_unused_width(config: TrainConfig) -> None:
-    is_linear = config.model.fusion == "concat" and not config.model.fused_layers
-    if is_linear and config.model.fused_hidden != recipe_of(config).model.fused_hidden:
-        logger.warning("note: --model.fused-hidden changes nothing in a linear head; add --model.fused-layers 2")
+def hardware_of_run(stored: StoredRecipe | None, compute: ComputeConfig) -> dict[str, Any]:
+    """Return the values that ``gpus`` chooses again if the recipe is a run, which may have had other GPUs.
+
+    Its ``config.json`` does not tell whether the user chose them.
+    """
+    if not (stored and stored.is_of_run and compute.gpus and compute.gpus_per_worker):
+        return {}
+    return {name: setting_of(stored.config, name) for name in GPU_SETTINGS if name not in compute.keep}
+
+
+def _warn_of_other_choices(chosen: Settings, of_run: Settings) -> None:
+    if former := {name: value for name, value in of_run.items() if chosen.get(name, value) != value}:
+        logger.warning(
+            f"note: the run that is the recipe had {' '.join(to_flags(former))}, and --gpus has chosen again for "
+            "these GPUs; add the flags to keep the run's values"
+        )
 
 
 def resolve_compute(compute: ComputeConfig | None, data: str) -> ComputeConfig:

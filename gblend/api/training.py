@@ -13,8 +13,8 @@ from gblend.api.gpus import with_gpu_resources
 from gblend.api.run import Run
 from gblend.api.settings import Schedule, resolve_compute, resolve_settings, warn_of_late_changes
 from gblend.api.training_clips import group_by_training_clips
+from gblend.api.unused_warnings import warn_of_unused_settings
 from gblend.config import ComputeConfig, TrainConfig
-from gblend.config.origins import Origin
 from gblend.data.clip_index import resolve_modalities
 from gblend.errors import InputError, JobError
 from gblend.methods import Method, MethodLike, Online, method_name
@@ -23,7 +23,6 @@ from gblend.methods.planning import (
     asks_for_online,
     default_method,
     default_methods,
-    ignored_by_solver,
     repeated_methods,
     with_controls,
 )
@@ -108,8 +107,7 @@ def fit(
                 recipe=resolved.preset,
                 directory_of=lambda run: out if run.method == name else f"{out}/probes/{run.name}",
             )
-        if ignored := ignored_by_solver(name, resolved.names_from(Origin.RECIPE, Origin.SCHEDULE, Origin.USER)):
-            logger.warning(f"note: {name} makes no gradient steps, so it does not use {join_words(ignored)}")
+        warn_of_unused_settings(resolved, [plan])
         if not exists(f"{out}/{CONFIG_FILE}"):
             warn_of_late_changes(config, resolved.schedule)
         _train([plan], compute, out)
@@ -237,6 +235,7 @@ def train_comparison(
             )
         if not all(plan.splits for plan in plans):
             raise InputError(f"no clip of val or test in {data} has a label to compare by; `gblend train` needs none")
+        warn_of_unused_settings(resolved, plans)
         if not run_names(out):
             warn_of_late_changes(config, resolved.schedule)
         logger.info(f"comparing {_planned(plans, names, seeds=seeds, folds=folds)}")

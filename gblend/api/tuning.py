@@ -10,7 +10,8 @@ from typing import Any, Literal, get_args, overload
 from gblend.api.gpus import with_gpu_resources
 from gblend.api.search_conclusion import Conclusion
 from gblend.api.search_result import SearchResult
-from gblend.api.settings import resolve_compute, resolve_config, resolve_settings
+from gblend.api.settings import hardware_of_run, resolve_compute, resolve_config, resolve_settings
+from gblend.api.unused_warnings import warn_of_unused_in_search
 from gblend.config import BlendConfig, ComputeConfig, TrainConfig
 from gblend.config.custom_code import name_of, require_importable
 from gblend.config.settings import flatten_settings
@@ -19,7 +20,7 @@ from gblend.errors import InputError, JobError
 from gblend.methods import Equal, Online
 from gblend.process.logs import log_engine
 from gblend.process.progress import progress
-from gblend.recipes import ChangedRecipe, Recipe, load_recipe, recipe_to_tune
+from gblend.recipes import ChangedRecipe, Recipe, load_recipe, recipe_to_tune, stored_recipe
 from gblend.runs.loggers import open_group
 from gblend.runs.plan import Plan, make_plan
 from gblend.runs.starting_weights import describe_weights
@@ -119,8 +120,11 @@ def tune(  # pyright: ignore[reportInconsistentOverload]
     data, out, final_seeds = absolute(data), absolute(out), tuple(final_seeds)
     compute = resolve_compute(compute, data)
     if not isinstance(config, ChangedRecipe):
-        given = load_recipe(config)
+        given, stored = load_recipe(config), stored_recipe(config)
         config = ChangedRecipe.between(recipe_to_tune(given) if recipe is None else load_recipe(recipe), given)
+        if of_run := hardware_of_run(stored, compute):
+            changes = {name: value for name, value in config.changes.items() if name not in of_run}
+            config = replace(config, changes=changes, stored=stored)
     plain = resolve_config(replace(config.recipe, init=""), data=data, out=out)
     if compute.in_process:
         raise InputError("in_process: the trials of a search need Ray's workers; debug with `fit` or `compare`")
@@ -153,6 +157,8 @@ def tune(  # pyright: ignore[reportInconsistentOverload]
         outdated = require_same_trials(searched, options, points, begun)
         kept = {trial.number for trial in begun if trial not in outdated}
         require_usable_points(searched, options, [each for at, each in enumerate(points) if at not in kept], tasks)
+        drawn = [(each.output.method, each.output.config(searched.recipe)) for each in points]
+        warn_of_unused_in_search(resolved, drawn, plan)
         if len(points) < options.samples:
             logger.info(f"this space has only {len(points)} different points for {options.samples} trials")
         options = replace(options, samples=count_trials(options, points, begun))

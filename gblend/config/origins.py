@@ -1,6 +1,6 @@
 """Settings together with where each value comes from (`gblend.api.settings.resolve_settings`)."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from enum import Enum
@@ -60,6 +60,12 @@ class TracedConfig:
     def fill(self, settings: Settings, origin: Origin) -> "TracedConfig":
         """Replace the values that nothing has set yet."""
         return self.set({origin: {name: value for name, value in settings.items() if self.is_open(name)}})
+
+    def reopen(self, names: Iterable[str]) -> "TracedConfig":
+        """Forget the origin of some values, so that `fill` replaces them."""
+        opened = set(names)
+        origins = {name: origin for name, origin in self.origins.items() if name not in opened}
+        return TracedConfig(config=self.config, origins=origins)
 
     @contextmanager
     def explain_errors(self) -> Iterator[None]:

@@ -28,6 +28,8 @@ class StoredRecipe:
     config: TrainConfig
     method: str | None
     seed: int | None
+    is_of_run: bool = False
+    """Whether a run has written the file, or its original."""
 
     def __call__(self) -> TrainConfig:
         """Return the configuration."""
@@ -51,7 +53,8 @@ def read_recipe(path: str, recipes: Mapping[str, Callable[[], TrainConfig]]) -> 
     try:
         require(isinstance(stored.get("blend", {}), dict), "blend", "a section of settings", repr(stored.get("blend")))
         # Only files of earlier releases lack a version and have a fingerprint.
-        versioned = stored if "data_fingerprint" in stored else {VERSION_KEY: VERSION, **stored}
+        is_of_run = "data_fingerprint" in stored
+        versioned = stored if is_of_run else {VERSION_KEY: VERSION, **stored}
         settings = upgrade_settings(versioned, has_multi_label=True)
         method, seed, base = settings.pop("method", None), settings.pop("seed", None), str(settings[BASE_RECIPE])
         require(isinstance(method, str | None), "method", "the name of a method", repr(method))
@@ -59,6 +62,6 @@ def read_recipe(path: str, recipes: Mapping[str, Callable[[], TrainConfig]]) -> 
         # What an earlier release lacked had the default of its field, whatever the recipe has now.
         start = recipes[base]() if base in recipes and settings[VERSION_KEY] == VERSION else TrainConfig(name="")
         changes = flatten_settings({name: value for name, value in settings.items() if name not in OF_ONE_RUN})
-        return StoredRecipe(config=start.with_settings(changes), method=method, seed=seed)
+        return StoredRecipe(config=start.with_settings(changes), method=method, seed=seed, is_of_run=is_of_run)
     except InputError as error:
         raise InputError(f"{file}: {error}") from None

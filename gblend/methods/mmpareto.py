@@ -64,6 +64,8 @@ class MMPareto(StepHook):
         fused_losses = [loss for head, loss in forward.losses.items() if branch_of(head) == FUSED]
         fused_loss = torch.stack(fused_losses).sum() * forward.scale
         parameters = [parameter for group in self._parameters.values() for parameter in group]
+        if not parameters:  # All encoders are frozen, of which the plan has warned.
+            return 0.0
         gradients = iter(torch.autograd.grad(fused_loss, parameters, retain_graph=True, allow_unused=True))
         for group in self._fused.values():
             for total in group:

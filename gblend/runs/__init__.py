@@ -20,5 +20,6 @@ and ``dataset_location.py`` recognize a run and its dataset.
 that model with several views, for ``evaluation_files.py``. ``learning_check.py`` warns of a run that does not learn.
 ``seen_clips.py`` records a run's training clips, and ``leaks.py`` writes the notes on leaked clips.
 ``last_checkpoint.py`` makes an unfinished run usable. ``average_trainer.py`` trains ``linear+equal``.
+``unused_settings.py`` finds the settings that no run of a job uses.
 `gblend.estimation` describes how a loss weight is estimated.
 """

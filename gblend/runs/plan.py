@@ -22,6 +22,7 @@ from gblend.errors import InputError
 from gblend.methods import RunSpec, check_methods, find_method, needed_runs, with_needed_runs
 from gblend.methods.own_settings import with_own_settings
 from gblend.methods.planning import needing_holdout
+from gblend.networks.backbones.audio_from_transformers import AudioFeatures
 from gblend.networks.prepare import prepare_for_training, require_audio_rate
 from gblend.runs.checkpoints import delete_checkpoints, require_workers, saved_by
 from gblend.runs.dataset_location import DatasetLocation, read_location, write_location
@@ -32,6 +33,7 @@ from gblend.runs.memory_count import MEASURED_CLIPS, empty_inputs
 from gblend.runs.progress import branch_epochs, network_epochs
 from gblend.runs.run_files import finished_run, identifying_settings, join_refusals, run_settings, settings_to_keep
 from gblend.runs.source_run import describe_start, start_model
+from gblend.runs.unused_settings import RunFacts
 from gblend.schemas.run import CONFIG_FILE, RESULT_FILE, STATE_DIRECTORY
 from gblend.storage.documents import read_object
 from gblend.storage.files import delete
@@ -90,6 +92,8 @@ class Plan:
     """Tells the plan's runs from runs of other plans with the same methods and seeds, in messages and log services."""
     group: str = ""
     """Directory of the comparison or the search that its runs belong to, if any."""
+    facts: RunFacts | None = None
+    """For the warnings about unused settings. None if all runs have finished, because no model is made then."""
 
     @property
     def unfinished(self) -> list[PlannedRun]:
@@ -175,19 +179,21 @@ def make_plan(
         logger.warning("note: ogm-ge and mmpareto continue as 0.3.0 had them; the published ones need another --out")
     variants = {repr(own): own for own in (with_own_settings(name, config) for name in unfinished)}
     start, leaks = _describe_source(loaded, config, data) if config.init and unfinished else ("", [])
+    networks = [_check_network(loaded, own, compute, unfinished) for own in variants.values()]
     return Plan(
         data=data,
         # Labels may be corrected while the runs are trained, and all of them need the same ones.
         config=replace(config, annotations_file=loaded.annotations_file),
         runs=tuple(runs),
         workers=compute.world_size,
-        memory_bytes=max((_check_network(loaded, own, compute, unfinished) for own in variants.values()), default=0),
+        memory_bytes=max((network.memory_bytes for network in networks), default=0),
         clips_bytes=loaded.train.memory_bytes() if isinstance(loaded.train, StoredClipDataset) else 0,
         test=test,
         splits=tuple(loaded.splits),
         notes=(*loaded.notes, *leaks),
         leaks=tuple(leaks),
         start=start,
+        facts=_run_facts(loaded, networks) if networks else None,
     )
 
 
@@ -281,14 +287,38 @@ def _check_transforms(loaded: RunData, config: TrainConfig) -> None:
             clips.samples([(int(clips.index.present[modality].argmax()), (0,))])
 
 
-def _check_network(loaded: RunData, config: TrainConfig, compute: ComputeConfig, methods: Sequence[str]) -> int:
-    """Make the model once, so that an invalid one fails before a worker starts. Return `Plan.memory_bytes`."""
+@dataclass(frozen=True, kw_only=True, slots=True)
+class _CheckedNetwork:
+    """The properties of a model that a plan keeps (`Plan.memory_bytes`, `RunFacts`)."""
+
+    memory_bytes: int
+    has_whisper: bool
+    trains_encoders: bool
+
+
+def _run_facts(loaded: RunData, networks: Sequence[_CheckedNetwork]) -> RunFacts:
+    return RunFacts(
+        modalities=loaded.modalities,
+        has_multi_label=any(task.kind == "multi" for task in loaded.tasks.values()),
+        has_val="val" in loaded.splits,
+        has_whisper=any(network.has_whisper for network in networks),
+        trains_encoders=any(network.trains_encoders for network in networks),
+    )
+
+
+def _check_network(
+    loaded: RunData, config: TrainConfig, compute: ComputeConfig, methods: Sequence[str]
+) -> _CheckedNetwork:
+    """Make the model once, so that an invalid one fails before a worker starts."""
     network = start_model(loaded, config, seed=0).model
     require_audio_rate(network, loaded.spec)
-    is_frozen = config.model.fine_tunes_loaded and not any(each.requires_grad for each in network.encoders.parameters())
-    for name in methods if is_frozen else ():
+    trains_encoders = any(each.requires_grad for each in network.encoders.parameters())
+    for name in () if trains_encoders else dict.fromkeys(methods):
         if find_method(name).changes_only_encoders and with_own_settings(name, config) == config:
-            raise InputError(f"method {name} acts on the encoders, which are frozen; use --model.encoders.trained all")
+            problem = f"method {name} acts on the encoders, which are frozen; use --model.encoders.trained all"
+            if config.model.fine_tunes_loaded:
+                raise InputError(problem)
+            logger.warning(f"warning: {problem}")  # Releases have accepted it with models that are frozen by name.
     memory_bytes = 0
     if compute.gpus_per_worker == 0.0:
         memory_bytes = estimate_memory_bytes(network, loaded, config, workers=compute.world_size)
@@ -296,7 +326,8 @@ def _check_network(loaded: RunData, config: TrainConfig, compute: ComputeConfig,
         memory_bytes += (copies - 1) * int(memory_bytes - PROCESS_BYTES)
         memory_bytes += max(find_method(name).memory_bytes(loaded) for name in methods)
     prepare_for_training(network, config, compute)
-    return memory_bytes
+    has_whisper = any(isinstance(part, AudioFeatures) and part.is_whisper for part in network.modules())
+    return _CheckedNetwork(memory_bytes=memory_bytes, has_whisper=has_whisper, trains_encoders=trains_encoders)
 
 
 PROCESS_BYTES = 500e6

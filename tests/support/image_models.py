@@ -94,6 +94,15 @@ def write_dinov2(folder: Path) -> Path:
     return folder
 
 
+def write_videomae(folder: Path) -> Path:
+    """Write a VideoMAE of two layers, which reads four frames."""
+    torch.manual_seed(0)
+    config = transformers.VideoMAEConfig(**SMALL, num_frames=4, use_mean_pooling=True)
+    transformers.VideoMAEForVideoClassification(config).save_pretrained(folder)
+    transformers.VideoMAEImageProcessor(**CROP).save_pretrained(folder)
+    return folder
+
+
 def encoder_of(path: str, modality: str = "rgb", **settings) -> PretrainedEncoder:
     config = EncodersConfig(**{modality: path}, **settings)
     return make_pretrained_encoder(modality, config, in_channels=3 if modality == "rgb" else 2)

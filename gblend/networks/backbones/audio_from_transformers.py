@@ -41,7 +41,8 @@ class AudioFeatures(nn.Module):
         self.model = model
         self._extractor = extractor
         self._prepare = PREPARATIONS[type(extractor).__name__]
-        self._is_unpadded = self._prepare is whisper_log_mel and not pads_whisper
+        self.is_whisper = self._prepare is whisper_log_mel
+        self._is_unpadded = self.is_whisper and not pads_whisper
 
     def forward(self, x: Tensor) -> Tensor:
         """Map samples (n, 1, samples) to (n, channels)."""

@@ -2,6 +2,7 @@
 
 import http.server
 import json
+import re
 import shutil
 import threading
 from functools import partial
@@ -96,11 +97,11 @@ def plan(data, web, gpus, monkeypatch):
                 write_json(f"{run.directory}/config.json", settings)
         raise KeyboardInterrupt
 
-    def compare(flags):
+    def compare(flags, recipe="demo"):
         configs.clear()
         defaults = {"--methods": "equal", "--out": "out", "--data": data, "--input.frames": "2", "--batch-size": "8"}
         words = [word for pair in defaults.items() if pair[0] not in flags for word in pair]
-        assert main(["compare", "demo", *words, *flags.split()]) == (130 if configs else 1)
+        assert main(["compare", recipe, *words, *flags.split()]) == (130 if configs else 1)
         return [*configs]
 
     monkeypatch.setattr("gblend.api.training.train_plans", begin)
@@ -168,6 +169,34 @@ def test_gpus_choose_for_the_batch_of_one_method(plan):
 def test_gpus_choose_again_unless_a_schedule_tells_the_users_choices_apart(about, flags, expected, plan):
     schedule({"batch_norm": "sync"}, version=4, trial=0, **about)
     assert plan(f"--schedule best.json {flags}")[0].batch_norm == expected
+
+
+def test_gpus_choose_again_for_a_run_that_is_the_recipe(plan, gpus, capsys):
+    def choices(flags, recipe="out/runs/equal-s0"):
+        config = plan(f"--seeds 0 {flags}", recipe)[0]
+        return config.precision, config.batch_norm
+
+    assert choices("--gpus 2", "demo") == ("bf16", "sync")
+    gpus[:] = [T4]
+    assert choices("--gpus 1 --out other") == ("fp32", "local")
+    assert re.search("recipe had --precision bf16 .*--batch-norm sync", "".join(capsys.readouterr()))
+    assert choices("--gpus 1 --out flag --batch-norm sync") == ("fp32", "sync")
+    assert choices("--out repeated") == ("bf16", "sync")
+    assert choices("--gpus 1 --out repeated") == ("bf16", "sync")  # Work that has begun keeps its values.
+    write_json("own.json", {"base_recipe": "demo", "batch_norm": "sync"})
+    assert choices("--gpus 1 --out own", "own.json") == ("fp32", "sync")
+
+
+def test_gpus_choose_again_for_a_search_from_a_run(data, plan, gpus, monkeypatch):
+    def stop(_data, _out, config, *_, **__):
+        raise KeyboardInterrupt(config.precision, config.batch_norm)
+
+    plan("--seeds 0 --gpus 2")
+    monkeypatch.setattr("gblend.api.gpus.find_gpus", lambda _: [T4])
+    monkeypatch.setattr("gblend.api.tuning.open_search", stop)
+    with pytest.raises(KeyboardInterrupt) as stopped:
+        gb.tune(data, "out/runs/equal-s0", out="search", compute=gb.ComputeConfig(gpus=1))
+    assert stopped.value.args == ("fp32", "local")
 
 
 def test_a_schedule_has_the_users_choices_and_not_those_of_the_gpus(data, gpus, tmp_path, ray_session, monkeypatch):
