@@ -6,6 +6,7 @@ the process that makes it.
 
 import zlib
 from contextlib import nullcontext
+from functools import cache
 from importlib import import_module
 
 import numpy as np
@@ -29,6 +30,8 @@ def transform_window(values: np.ndarray, modality: str, name: str, *, seed: int)
             result = transform(_as_video(window, transform) if modality == "rgb" else window)
         except Exception as error:
             raise InputError(f"{setting}: {name} failed on {_describe(window)}: {error!r}") from error
+    if modality == "rgb" and _describe(result) == _describe(window[:, :1]):  # Such as that of ``v2.Grayscale()``.
+        result = result.repeat(1, 3, 1, 1)
     if _describe(result) != _describe(window):
         raise InputError(
             f"{setting}: {name} must return {_describe(window)}, as it got, and returned {_describe(result)}; gblend "
@@ -41,7 +44,18 @@ def _as_video(window: torch.Tensor, transform: object) -> torch.Tensor:
     """Mark frames for ``torchvision.transforms.v2``, whose AugMix would take them for a batch of unrelated images."""
     if not any(kind.__module__.startswith("torchvision.transforms.v2") for kind in type(transform).__mro__):
         return window
-    return import_module("torchvision.tv_tensors").Video(window)
+    return window.as_subclass(_frames_type())
+
+
+@cache
+def _frames_type() -> type[torch.Tensor]:
+    """Return a type of video that is also an image.
+
+    torchvision lacks some kernels for videos, such as that of grayscale, and its transforms then return their input.
+    With this type they take the kernel for images, which treats all leading axes alike.
+    """
+    tv_tensors = import_module("torchvision.tv_tensors")
+    return type("Frames", (tv_tensors.Video, tv_tensors.Image), {})
 
 
 def _describe(values: object) -> str:
