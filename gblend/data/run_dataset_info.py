@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
-from gblend.config.settings import setting_differences
+from gblend.config.settings import changed_settings, flatten_settings, setting_differences, to_flags
 from gblend.data.clip_index import resolve_modalities
 from gblend.data.embedding_source import EmbeddingSource, read_embedding_sources
 from gblend.errors import InputError
@@ -185,10 +185,23 @@ def require_compatible(info: DatasetInfo, run: RunDatasetInfo, *, data: str) -> 
         stored, expected = (features.describe(name) for features in (info.features, run_features))  # pyright: ignore[reportArgumentType]
         differences = setting_differences(stored, expected, places=("there", "in the run"))
         if differences:
+            flags = " ".join(_flags_to_match(info.features, run_features, name))
             raise InputError(
                 f"{data} holds other {name} than the run was trained on ({'; '.join(differences)}); preprocess it with "
-                "the run's settings, which are in its inputs.json"
+                f"the run's settings, which are in its inputs.json{f': {flags}' if flags else ''}"
             )
+
+
+def _flags_to_match(stored: FeatureSpec, wanted: FeatureSpec, modality: Any) -> list[str]:
+    """Return the flags of `gblend preprocess` that a dataset lacks for a modality.
+
+    >>> from gblend.schemas import FlowSpec
+    >>> _flags_to_match(FeatureSpec(), FeatureSpec(flow=FlowSpec(preset="fast")), "flow")
+    ['--flow.preset', 'fast']
+    """
+    described = flatten_settings(stored.describe(modality)) | flatten_settings(wanted.describe(modality))
+    changed = changed_settings(asdict(stored), asdict(wanted))
+    return to_flags({name: v for name, v in changed.items() if name in described or name.startswith(f"{modality}.")})
 
 
 def _require_encoders(info: DatasetInfo, run: RunDatasetInfo, data: str) -> None:

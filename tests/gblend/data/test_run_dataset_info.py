@@ -49,6 +49,14 @@ def test_vectors_must_have_as_many_numbers_but_series_from_files_may_have_other_
         require_compatible(with_shape(6), vector, data="DATA")
 
 
+def test_a_run_with_the_flow_of_an_earlier_release_names_the_flag_for_a_new_dataset():
+    earlier = FeatureSpec(flow=FlowSpec(preset="fast"), format_version=9)
+    run = RunDatasetInfo.of(replace(INFO, features=earlier), ("rgb", "flow"))
+    with pytest.raises(ValueError, match=r"holds other flow .*: --flow\.preset fast$"):
+        require_compatible(INFO, run, data="DATA")
+    require_compatible(replace(INFO, features=FeatureSpec(flow=FlowSpec(preset="fast"))), run, data="DATA")
+
+
 def test_a_modality_that_the_run_does_not_read_may_differ():
     require_compatible(replace(INFO, features=FeatureSpec(flow=FlowSpec(bound_px=7.0))), RUN, data="DATA")
 
