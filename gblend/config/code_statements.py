@@ -76,7 +76,7 @@ def statements_of(source: str, *, package: str, is_script: bool) -> tuple[Statem
         is_import = isinstance(node, ast.Import | ast.ImportFrom)
         target = next(iter(imports), None) if is_import else None
         if isinstance(node, ast.Import) and node.names[0].asname is None:
-            target = Reference(*binds)  # `import a.b` binds a.
+            target = Reference(next(iter(binds)))  # `import a.b` binds a.
         is_only_binding = ALL_NAMES not in binds and all(bound.count(name) == 1 for name in binds)
         statements.append(
             Statement(

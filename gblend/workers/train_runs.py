@@ -28,6 +28,7 @@ from gblend.runs.loggers import open_group
 from gblend.runs.plan import Plan
 from gblend.runs.progress import BRANCH_EPOCH, with_label
 from gblend.runs.run_files import delete_ray_directories
+from gblend.runs.same_work import require_current_code
 from gblend.schemas.heads import heads_by_task
 from gblend.schemas.run import RunResult
 from gblend.scoring.head_metrics import metric_text
@@ -78,6 +79,9 @@ def train_plans(
     limit = "up to " if any(plan.config.patience for plan in plans) else ""
     logger.info(f"to train: {runs}, {limit}{cost:.4g} branch epochs ({BRANCH_EPOCH})")
     if compute.in_process:
+        for plan in plans:
+            for run in plan.unfinished:
+                require_current_code(plan.config, run.spec.method)
         train_in_process(plans, compute)
         return
     with progress("train", "branch epochs", total=cost) as bar:
