@@ -27,13 +27,16 @@ from gblend.data.split import label_values
 from gblend.data.stored_clip import StoredClip, decode_clip_rows
 from gblend.data.text_column import TextColumn
 from gblend.errors import InputError, JobError, shorten
+from gblend.inference.feature_prediction import clips_of_table
 from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.prediction import Prediction
 from gblend.inference.sources import Source
 from gblend.pipelines.annotations.notes import LeftOutNote
 from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest, DecodeJob, SourceRequest
+from gblend.pipelines.feature_table import FeatureTable
 from gblend.pipelines.manifest import DrawnSplits
-from gblend.pipelines.shards.media_digests import digest_media, list_remote_media
+from gblend.pipelines.settings import is_table
+from gblend.pipelines.shards.media_digests import digest_files
 from gblend.pipelines.sources.user_sources import DRAWN_SPLIT
 from gblend.process.logs import RESULT
 from gblend.report.model_report import ModelReport, task_details
@@ -41,7 +44,8 @@ from gblend.report.previews import FRAME_PX, FRAMES, Previews
 from gblend.results.model_score import ModelScore, ScoreWarning
 from gblend.results.text_format import capitalize, decimal
 from gblend.runs.evaluation_files import evaluation_path
-from gblend.runs.leaks import seen_by
+from gblend.runs.leaks import FileLeaks, file_leaks
+from gblend.runs.seen_clips import ScoredClips, tensor_keys
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas import SPLITS, Task
 from gblend.schemas.features import FeatureSpec, RgbSpec, WaveformSpec, fingerprint_of
@@ -142,8 +146,9 @@ def evaluate_files(
     predictions = [*predict_inputs(inputs, model, job, views)]
     unseen = _unseen_clips(table, given, predictions, trained)
     errors = [_why_not_predicted(each) for each in predictions]
-    is_known, by_sources, notes = _known_files(manifest, trained.directory, follow_links=job.follow_links)
-    notes += filter(None, [trained.result.unfinished])
+    leaks = file_leaks(trained.directory, _identify_clips(manifest, job))
+    is_known = leaks.is_seen
+    notes = [trained.result.unfinished] if trained.result.unfinished else []
 
     score = partial(model_scores, config=config, tasks=tasks)
     only_new = {key: replace(each, counted=each.counted & ~is_known) for key, each in unseen.outputs.items()}
@@ -151,7 +156,7 @@ def evaluate_files(
     expected = []
     for each in score(unseen):
         warnings = (
-            *_trained_on_warnings(table, is_known, by_sources, of_new.get(each.task)),
+            *_trained_on_warnings(leaks, of_new.get(each.task)),
             *_class_warnings(table, given[each.task], tasks[each.task]),
             *_failure_warnings(manifest, errors),
         )
@@ -225,36 +230,25 @@ def _why_not_predicted(prediction: Prediction) -> str:
     return prediction.error or next(reasons, "")
 
 
-def _known_files(manifest: Manifest, run: str, *, follow_links: bool) -> tuple[np.ndarray, list[str], list[str]]:
-    """Return a mask of the clips that match a training file, the source runs with a match, and notes."""
-    uris, runs = manifest.table["uri"].to_pylist(), seen_by(run)
-    digests = digest_media(manifest.videos, uris, follow_links=follow_links)
-    digests |= {uri: file.digest for uri, file in list_remote_media(manifest.videos, uris).items()}
-    matches = [seen.match_files({uri: digests.get(uri, "") for uri in uris}) for seen in runs]
-    same = {uri for files, _ in matches for uri in files}
-    notes = [
-        f"Whether {'the model' if seen is runs[0] else f'the source run {seen.run}'} was trained on some of these "
-        "files is unknown: its dataset is gone."
-        for seen in runs
-        if not seen.is_known
-    ]
-    if unsure := {uri for _, files in matches for uri in files} - same:
-        notes.append(
-            f"{len(unsure)} of these files may be training files, but their contents cannot be compared in full: "
-            f"{shorten(sorted(unsure))}. If they are the same, the score is too high."
-        )
-    sources = [seen.run for seen, (files, _) in zip(runs[1:], matches[1:], strict=True) if files]
-    return np.array([uri in same for uri in uris]), sources, notes
+def _identify_clips(manifest: Manifest, job: DecodeJob) -> ScoredClips:
+    uris = manifest.table["uri"].to_pylist()
+    features = ()
+    if is_table(manifest.videos):  # It is read a second time, because it may be larger than the memory.
+        features = clips_of_table(FeatureTable(manifest.videos, job.limits), uris)
+    return ScoredClips(
+        clip_ids=manifest.table["clip_id"].to_pylist(),
+        uris=uris,
+        digests=digest_files(manifest.videos, uris, follow_links=job.follow_links),
+        tensors=tensor_keys(clip.tensors for clip in features),
+    )
 
 
-def _trained_on_warnings(
-    table: pa.Table, is_known: np.ndarray, sources: Sequence[str], of_new: ModelScore | None
-) -> Iterator[ScoreWarning]:
-    if files := table["uri"].filter(pa.array(is_known)).unique().to_pylist():
+def _trained_on_warnings(leaks: FileLeaks, of_new: ModelScore | None) -> Iterator[ScoreWarning]:
+    if leaks.note:
         rest = "" if of_new is None else f" On the other {of_new.clips} clips, it is {decimal(of_new.value)}."
-        text = f"The model was trained on {len(files)} of these files, which may raise the score: {shorten(files)}."
-        text += "".join(f" That includes the training of its source run {source}." for source in sources)
-        yield ScoreWarning(kind="trained-on", text=text + rest)
+        yield ScoreWarning(kind="trained-on", text=leaks.note + rest)
+    for doubt in leaks.doubts:
+        yield ScoreWarning(kind="perhaps-trained-on", text=doubt)
 
 
 def _class_warnings(table: pa.Table, given: Task, task: Task) -> Iterator[ScoreWarning]:

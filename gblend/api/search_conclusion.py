@@ -15,6 +15,7 @@ from gblend.errors import JobError
 from gblend.report.search_page import race_table, trial_row, write_search_report
 from gblend.report.trial_figures import importance, why_no_importance
 from gblend.results.text_format import aligned
+from gblend.runs.leaks import search_leaks
 from gblend.runs.plan import Plan
 from gblend.schemas.run import REPORT_FILE
 from gblend.scoring.head_metrics import metric_text
@@ -64,6 +65,7 @@ class Conclusion:
             raise JobError(f"{unfinished} of {options.samples} trials have not ended; the same command continues them")
         selection, notes = _required(read_selection(out, trials), trials), search_notes(trials, options.samples)
         notes += read_optional(f"{out}/{SEARCH_FILE}").get(LEAKS, ())
+        notes += [note for note in search_leaks(search.data, search.recipe) if note not in notes]
         details: dict[str, Any] = {}
         if not why_no_importance(trials, options.search):
             domains = {trial.number: search.at(trial.point).domains for trial in trials}

@@ -19,6 +19,7 @@ from gblend.inspection.file_properties import are_portrait, file_properties, len
 from gblend.inspection.near_duplicates import find_near_duplicates
 from gblend.results.model_score import ScoreWarning
 from gblend.results.score_warnings import FileProperty, class_masks, shortcut_warnings
+from gblend.runs.seen_clips import copies_of_tensors
 from gblend.schemas import Task
 from gblend.schemas.bursts import FRAME_INTERVAL_S
 from gblend.schemas.heads import tasks_by_key
@@ -60,7 +61,7 @@ def check_clips(run_data: RunData, *, data: str, videos: str, follow_links: bool
     """Check the clips of a dataset of media files. ``videos`` is their root; empty if it is unknown."""
     clips, info = all_clips(run_data), read_dataset_info(data)
     if not info.features.modalities:  # Features have no files, and no known scale on which two are nearly the same.
-        return ClipChecks(index=clips.index, duplicates=np.arange(len(clips)))
+        return ClipChecks(index=clips.index, duplicates=copies_of_tensors(clips))
     contents, sources = read_contents(data, clips.index), read_embedding_sources(data, info)
 
     def measure(rows: pa.Table, index: ClipIndex) -> list[FileProperty]:

@@ -21,12 +21,16 @@ from gblend.pipelines.annotations import BadRows, events_by_video, read_events
 from gblend.pipelines.annotations.frame_folders import FrameFolders, require_frame_rate
 from gblend.pipelines.annotations.text_files import counted
 from gblend.pipelines.decoding.clip_types import ClipFailure
+from gblend.pipelines.shards.media_digests import digest_files
 from gblend.pipelines.sources.build import measured_videos
 from gblend.pipelines.sources.listing import list_videos
 from gblend.process.durations import duration_text
+from gblend.process.logs import RESULT
 from gblend.process.machine_limits import is_on_cluster
 from gblend.process.progress import progress
 from gblend.results.text_format import aligned, decimal
+from gblend.runs.leaks import file_leaks
+from gblend.runs.seen_clips import ScoredClips
 from gblend.runs.trained_network import load_trained
 from gblend.schemas.checks import require
 from gblend.schemas.heads import head_name
@@ -46,12 +50,14 @@ class EventEvaluation:
     path: str
     """The JSON file with the scores; empty if the run directory is read-only and no other file was named."""
     scores: dict[str, Any]
-    """The JSON contents: ``average_precision`` by class and overlap, ``right_seconds``, and the detected ``events``."""
+    """The JSON contents: ``average_precision`` by class and overlap, ``right_seconds``, the detected ``events``,
+    and ``notes`` on videos that the model has trained on."""
     summary: str
     """Which videos were scored, and the fraction of their seconds that is right."""
 
     def __repr__(self) -> str:
-        return f"{self.summary}\n\n{precision_table(self.scores['average_precision'])}"
+        warnings = "".join(f"\nWarning: {note}" for note in self.scores["notes"])
+        return f"{self.summary}{warnings}\n\n{precision_table(self.scores['average_precision'])}"
 
 
 def evaluate_events(
@@ -94,7 +100,7 @@ def evaluate_events(
             f"{annotations} names no video of {split} below {videos}" + (f"; it has {known}" if known else "")
         )
     if not has_splits:
-        logger.warning(f"{annotations} has no splits, so all videos are scored, also those that the run was trained on")
+        logger.warning(f"{annotations} has no splits, so all videos are scored")
     rules, rules_text = rules_for(run, every_s=stride_s, **flags)  # Now, because flags may be wrong.
     chooses = threshold is smooth is min_duration_s is None
     on_val = {path for path, of_video in splits.items() if chooses and of_video == "val"}
@@ -175,7 +181,10 @@ def evaluate_events(
         "split": split if has_splits else None,
         "every_s": stride_s,
         "rules": asdict(rules),
+        "notes": _leak_notes(run, videos, list(lengths_s), follow_links=follow_links),
     }
+    for note in scores["notes"]:
+        logging.getLogger(RESULT).warning(note)
     if out:
         write_json(out, scores)
     videos_text = f"{len(lengths_s)} video{'s' if len(lengths_s) > 1 else ''}{f' of {split}' if has_splits else ''}"
@@ -185,6 +194,13 @@ def evaluate_events(
     right = scores["right_seconds"]
     right_text = "no second can be scored" if right is None else f"{right:.1%} of the seconds are right"
     return EventEvaluation(path=out, scores=scores, summary=f"{videos_text}: {right_text}")
+
+
+def _leak_notes(run: str, videos: str, uris: Sequence[str], *, follow_links: bool) -> list[str]:
+    """Return notes on the scored videos that the run or its sources have trained on."""
+    digests = digest_files(absolute(videos), uris, follow_links=follow_links)
+    leaks = file_leaks(run, ScoredClips(clip_ids=uris, uris=uris, digests=digests))
+    return [leaks.note, *leaks.doubts] if leaks.note else list(leaks.doubts)
 
 
 def find_classes(labels: Sequence[str], tasks: Mapping[str, Task]) -> dict[str, tuple[str, str]]:

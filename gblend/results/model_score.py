@@ -67,6 +67,7 @@ class ScoreWarning:
         "similar",
         "one-group",
         "trained-on",
+        "perhaps-trained-on",
         "unknown-classes",
         "not-predicted",
     ]

@@ -27,13 +27,14 @@ from gblend.data.split import (
 from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.data.wrong_color_notes import wrong_color_notes
 from gblend.errors import InputError
+from gblend.methods import find_method
 from gblend.networks import distributed
 from gblend.networks.model import BlendModel
 from gblend.process.durations import PROGRESS_INTERVAL_S, Report, Timer
 from gblend.runs.dataset_location import is_dataset_of
 from gblend.runs.evaluation_files import SplitScores, clip_scores_path, read_evaluation
 from gblend.runs.finished_runs import FinishedRun, main_prediction, read_run
-from gblend.runs.leaks import own_leaks, seen_by, source_leaks
+from gblend.runs.leaks import evaluation_leaks
 from gblend.runs.run_scores import scores_of_first_worker
 from gblend.runs.trained_network import TrainedNetwork, load_trained
 from gblend.schemas import DatasetInfo, FeatureSpec
@@ -131,8 +132,7 @@ def open_evaluation(
         memory=ClipMemory(files, info, None if loader is None else loader.memory_bytes),
         views=views,
     ).with_windows_of(inputs.features)
-    if split != "train":
-        notes += _leak_notes(trained, clips, info, data=data, split=split)
+    notes += _leak_notes(trained, clips, info, data=data, split=split)
     if loader is not None:
         feed_from_loader({split: clips}, loader)
     return trained, SplitData(
@@ -152,18 +152,16 @@ def _leak_notes(
 ) -> tuple[str, ...]:
     """Return notes that count the clips that the run or its sources have trained on."""
     settings = read_run(trained.directory).config
-    refitted_on = split if split in trained.config.blend.refit_splits else ""
-    has_same_splits = trained.annotations_file in ("", info.annotations) and is_dataset_of(
-        trained.directory, settings, data
+    has_same_annotations = trained.annotations_file in ("", info.annotations)
+    notes = evaluation_leaks(
+        trained.directory,
+        clips,
+        data=data,
+        split=split,
+        has_same_splits=has_same_annotations and is_dataset_of(trained.directory, settings, data),
+        is_refitted=split in trained.config.blend.refit_splits and find_method(trained.result.method).reads("refit_on"),
     )
-    may_know = bool(refitted_on) or not has_same_splits
-    if not (may_know or settings.get("init")):
-        return ()
-    own, *sources = seen_by(trained.directory, data=data)
-    return (
-        *(own_leaks(own, clips, refitted_on=refitted_on) if may_know else ()),
-        *source_leaks(sources, {split: clips}),
-    )
+    return tuple(notes)
 
 
 def _embedding_notes(trained: TrainedNetwork, info: DatasetInfo, views: Views) -> tuple[str, ...]:

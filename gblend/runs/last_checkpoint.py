@@ -26,7 +26,7 @@ from gblend.methods import RunSpec, find_method, needed_runs
 from gblend.networks.checkpoint import save_checkpoint
 from gblend.runs.checkpoints import CheckpointManager, saved_position
 from gblend.runs.dataset_location import DatasetLocation, find_dataset, is_dataset_of, write_location
-from gblend.runs.leaks import seen_by
+from gblend.runs.leaks import seen_by_sources
 from gblend.runs.make_trainer import prepare_trainer
 from gblend.runs.run_files import identifying_settings
 from gblend.runs.seen_clips import seen_in_training, write_seen
@@ -100,7 +100,7 @@ def last_checkpoint(directory: str, *, data: str = "", lasting: bool = False) ->
     write_location(out, DatasetLocation(path=path, checksums=clips.checksums))
     write_json(f"{out}/{HOLDOUT_FILE}", [] if clips.trains_on_heldout else list(clips.heldout_ids))
     write_json(f"{out}/{INPUTS_FILE}", clips.inputs.to_json())
-    write_seen(f"{out}/{SEEN_FILE}", [seen_in_training(clips, ()), *(seen_by(source, data=path) if source else ())])
+    write_seen(f"{out}/{SEEN_FILE}", [seen_in_training(clips, ()), *seen_by_sources(clips, init=source, data=path)])
     save_checkpoint(trainer.final_model, f"{out}/{CHECKPOINT_FILE}")
     write_json(f"{out}/{RESULT_FILE}", to_json(_result(directory, trainer)))
     return out

@@ -1,19 +1,33 @@
-"""Notes on clips that a run or one of its sources (``init``) has trained on. Losses and scores on them are too good."""
+"""Notes on scored clips that a run or one of its sources has trained on. Losses and scores on them are too good.
+
+A source is the run of ``init``, or a run whose encoder has made embeddings. There is a function for each way to score:
+`training_leaks` for the splits of a run, `evaluation_leaks` for a split of any dataset, and `file_leaks` for files.
+"""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 import numpy as np
 
 from gblend.config import TrainConfig
 from gblend.config.roles import Role, names_with
 from gblend.config.settings import flatten_settings, with_defaults
-from gblend.data.run_data import RunData, load_run_data
+from gblend.data.run_data import HOLDOUT_SPLIT, RunData, load_run_data
 from gblend.data.stored_clip_dataset import StoredClipDataset
-from gblend.errors import InputError
+from gblend.embedding.extractor import run_of
+from gblend.errors import InputError, shorten
 from gblend.runs.dataset_location import find_dataset, is_copy_of_dataset
 from gblend.runs.finished_runs import read_run
-from gblend.runs.seen_clips import SeenClips, read_seen, seen_files, seen_in_training
+from gblend.runs.seen_clips import (
+    Mask,
+    Matches,
+    ScoredClips,
+    SeenClips,
+    identify_stored_clips,
+    read_seen,
+    seen_files,
+    seen_in_training,
+)
 from gblend.schemas.run import SEEN_FILE
 from gblend.storage.documents import read_object
 from gblend.storage.files import exists
@@ -24,67 +38,191 @@ FORMER_FILE = "training_files.json"
 CLIP_SETTINGS = (*names_with(TrainConfig, Role.HOLDOUT | Role.CHOICE_OF_CLIPS), "blend.train_on", "blend.refit_on")
 
 
+@dataclass(frozen=True, kw_only=True, slots=True, eq=False)
+class FileLeaks:
+    """Which of the clips of some labelled files a run or its sources have trained on."""
+
+    is_seen: Mask
+    note: str
+    """Names the files of these clips; empty if there are none."""
+    doubts: tuple[str, ...]
+    """Notes on the files for which that cannot be decided."""
+
+
 def seen_by(run: str, *, data: str = "") -> list[SeenClips]:
-    """Return the seen clips of a finished run, followed by those of its source runs, the nearest first.
+    """Return the seen clips of a finished run, followed by those of its sources, the nearest first.
 
     A run of an earlier release needs its dataset for that. The dataset may have moved to ``data``.
     """
     if exists(path := f"{run}/{SEEN_FILE}"):
-        return [replace(each, run=each.run or run) for each in read_seen(path)]
+        return [replace(seen, run=seen.run or run) for seen in read_seen(path)]
     if exists(path := f"{run}/{FORMER_FILE}"):
         return [seen_files(read_object(path), run=run)]
-    own, source = SeenClips(is_known=False), ""
+    source = ""
     try:
         stored = read_run(run).config
-        settings, source = flatten_settings(with_defaults(stored)), stored.get("init", "")
+        source = stored.get("init", "")
+        settings = flatten_settings(with_defaults(stored))
         # No window is read, and the smallest one fits the frames of any dataset.
         chosen = {"input.crop_px": 1, **{name: settings[name] for name in CLIP_SETTINGS}}
         config = TrainConfig(name="").with_settings(chosen)
         dataset = data if data and is_copy_of_dataset(run, stored, data) else find_dataset(run, stored)
         own = seen_in_training(load_run_data(dataset, config), config.blend.refit_splits)
     except (InputError, OSError):  # The notes say that its clips are unknown.
-        pass
-    return [replace(own, run=run), *(seen_by(source, data=data) if source and source != run else ())]
+        own = SeenClips(is_known=False)
+    runs = [replace(own, run=run)]
+    if source and source != run:
+        runs += seen_by(source, data=data)
+    return runs
 
 
-def training_leaks(sources: Sequence[SeenClips], loaded: RunData) -> list[str]:
-    """Return a sentence for each source that has trained on clips that now measure O and G or a score."""
-    sets = {**({} if loaded.trains_on_heldout else {"holdout": loaded.heldout}), **loaded.splits}
-    return source_leaks(sources, {name: each for name, each in sets.items() if isinstance(each, StoredClipDataset)})
+def seen_by_sources(loaded: RunData, *, init: str, data: str) -> list[SeenClips]:
+    """Return the seen clips of the sources of a new run. ``loaded.inputs`` must have its encoders."""
+    runs = [init]
+    if loaded.inputs is not None:
+        runs += [run_of(source.encoder).get("run", "") for source in loaded.inputs.encoders.values()]
+    by_run = {seen.run: seen for run in runs if run for seen in seen_by(run, data=data)}
+    return list(by_run.values())
 
 
-def source_leaks(sources: Sequence[SeenClips], sets: Mapping[str, StoredClipDataset]) -> list[str]:
-    """Return a sentence for each source that has trained on clips of these sets, given by their names."""
+def training_leaks(sources: Sequence[SeenClips], loaded: RunData, *, own: SeenClips | None = None) -> list[str]:
+    """Return notes on the seen clips among those that measure O and G or a score of a run.
+
+    Without ``own``, copies of the run's own training clips are not looked for.
+    """
+    sets = dict(loaded.splits)
+    if not loaded.trains_on_heldout:
+        sets = {HOLDOUT_SPLIT: loaded.heldout, **sets}
+    scored = {}
+    for name, clips in sets.items():
+        checks_own = own is not None and name != HOLDOUT_SPLIT
+        if isinstance(clips, StoredClipDataset) and (sources or checks_own):
+            scored[name] = identify_stored_clips(clips, [*sources, own or SeenClips()])
     notes = []
-    for seen in sources:
-        run = f"The source run {seen.run}"
-        if not seen.is_known:
-            notes.append(f"{run} may have trained on holdout, val or test clips; checking that needs its dataset.")
-        leaks = {
-            name: f"{known} of the {len(clips.index)} {name} clips"
-            for name, clips in sets.items()
-            if (known := np.sum(seen.match_clips(clips) & ~seen.was_held_out(clips)))
-        }
-        effects = ["O and G are wrong"] * ("holdout" in leaks) + ["scores are too high"] * bool({*leaks} - {"holdout"})
-        notes += [f"{run} has trained on {', '.join(leaks.values())}, so {' and '.join(effects)}."] * bool(leaks)
+    for name, clips in scored.items():
+        if own is not None and name != HOLDOUT_SPLIT:
+            notes += _copy_notes(own.match(clips), clips, split=name)
+    for source in sources:
+        notes += _source_notes(source, scored)
     return notes
 
 
-def own_leaks(seen: SeenClips, clips: StoredClipDataset, *, refitted_on: str = "") -> list[str]:
-    """Return a note if a run itself has seen any of ``clips``.
+def search_leaks(data: str, config: TrainConfig) -> list[str]:
+    """Return the notes of a search that its plan lacks, which checks only ``init``. Its trials do not get test."""
+    loaded = load_run_data(data, config)
+    assert loaded.inputs is not None, "the clips come from a dataset directory"
+    loaded = replace(loaded, inputs=loaded.inputs.with_encoders(data))
+    return training_leaks(seen_by_sources(loaded, init="", data=data), loaded, own=seen_in_training(loaded, ()))
 
-    ``refitted_on`` names their split if a refit used it.
+
+def evaluation_leaks(
+    run: str, clips: StoredClipDataset, *, data: str, split: str, has_same_splits: bool, is_refitted: bool
+) -> list[str]:
+    """Return notes on the seen clips of a split of the dataset ``data``.
+
+    ``has_same_splits``: that is the dataset of the run, with the splits of its training. ``is_refitted``: the run was
+    also trained on its own split of this name.
     """
-    if not seen.is_known:
-        return [
+    own, *sources = seen_by(run, data=data)
+    scored = identify_stored_clips(clips, [own, *sources])
+    matches = own.match(scored)
+    notes = []
+    if has_same_splits and split == "train":
+        notes.append("The run was trained on these clips, so its scores are too high.")
+    elif is_refitted and (has_same_splits or matches.same.any()):
+        notes.append(f"The run was also trained on {split} (--blend.refit-on), so these scores are too high.")
+    elif has_same_splits:
+        notes += _copy_notes(matches, scored, split=split)
+    elif not own.is_known:
+        notes.append(
             "The dataset or the annotations that the run was trained on are gone, so some of these clips may have been "
             "in train then; train again, with another --out, to be sure."
-        ]
-    if not (known := seen.match_clips(clips).sum()):
-        return []
-    if refitted_on:
-        return [f"The run was also trained on {refitted_on} (--blend.refit-on), so these scores are too high."]
-    return [
-        f"{known} of these {len(clips.index)} clips were in train when the run was trained, so its scores are too "
-        "high; train again, with another --out."
-    ]
+        )
+    else:
+        if matches.same.any():
+            notes.append(
+                f"{matches.same.sum()} of these {len(scored.uris)} clips were in train when the run was trained, so "
+                "its scores are too high; train again, with another --out."
+            )
+        notes += _doubts("the run", matches, scored, kind=f"{split} clips")
+    for source in sources:
+        notes += _source_notes(source, {split: scored})
+    return notes
+
+
+def file_leaks(run: str, clips: ScoredClips) -> FileLeaks:
+    """Compare labelled files, or the rows of a table of features, with the seen clips of a run and its sources."""
+    runs = seen_by(run)
+    matches = [seen.match(clips) for seen in runs]
+    is_seen = np.any([of_run.same for of_run in matches], axis=0)
+    note, doubts = "", []
+    if is_seen.any():
+        files = _files(clips, is_seen)
+        note = f"The model was trained on {len(files)} of these files, which may raise the score: {shorten(files)}."
+    for seen, of_run in zip(runs, matches, strict=True):
+        is_source = seen is not runs[0]
+        name = f"the source run {seen.run}" if is_source else "the model"
+        if is_source and of_run.same.any():
+            note += f" That includes the training of its source run {seen.run}."
+        if not seen.is_known:
+            doubts.append(f"Whether {name} was trained on some of these files is unknown: its dataset is gone.")
+        doubts += _doubts(name, of_run, clips, kind="clips", without=is_seen)
+    return FileLeaks(is_seen=is_seen, note=note, doubts=tuple(doubts))
+
+
+def _copy_notes(matches: Matches, clips: ScoredClips, *, split: str) -> list[str]:
+    """Return notes on copies of training clips in another split of the same dataset, where names prove nothing."""
+    notes = []
+    for verb, mask in (("are", matches.same), ("may be", matches.same_samples)):
+        if mask.any():
+            notes.append(
+                f"{mask.sum()} of the {len(mask)} {split} clips {verb} copies of training clips, which may raise the "
+                f"score: {shorten(_files(clips, mask))}. Move the copies into one split."
+            )
+    return notes
+
+
+def _source_notes(source: SeenClips, sets: Mapping[str, ScoredClips]) -> list[str]:
+    """Return notes on the clips of these sets, given by their names, that a source has trained on."""
+    run = f"source run {source.run}"
+    if not source.is_known:
+        return [f"The {run} may have trained on holdout, val or test clips; checking that needs its dataset."]
+    leaks, doubts = {}, []
+    for name, clips in sets.items():
+        matches, was_held_out = source.match(clips), source.was_held_out(clips)
+        if count := np.sum(matches.same & ~was_held_out):
+            leaks[name] = f"{count} of the {len(clips.uris)} {name} clips"
+        doubts += _doubts(f"the {run}", matches, clips, kind=f"{name} clips", without=was_held_out)
+    if not leaks:
+        return doubts
+    effects = []
+    if HOLDOUT_SPLIT in leaks:
+        effects.append("O and G are wrong")
+    if leaks.keys() - {HOLDOUT_SPLIT}:
+        effects.append("scores are too high")
+    return [f"The {run} has trained on {', '.join(leaks.values())}, so {' and '.join(effects)}.", *doubts]
+
+
+def _doubts(run: str, matches: Matches, clips: ScoredClips, *, kind: str, without: Mask | None = None) -> list[str]:
+    """Return notes on the clips that a run may have trained on, except for those in ``without``."""
+    suspected, incomparable = matches.same_samples | matches.same_name, matches.incomparable
+    if without is not None:
+        suspected, incomparable = suspected & ~without, incomparable & ~without
+    notes = []
+    if suspected.any():
+        notes.append(
+            f"{suspected.sum()} of the {len(suspected)} {kind} may come from training files of {run}. They have the "
+            "name or samples of one, but their contents cannot be compared in full: "
+            f"{shorten(_files(clips, suspected))}. If they are the same, the score is too high."
+        )
+    if incomparable.any():
+        notes.append(
+            f"{incomparable.sum()} of the {len(incomparable)} {kind} cannot be compared with the training clips of "
+            f"{run}, which came from another kind of store. If they are copies, the score is too high."
+        )
+    return notes
+
+
+def _files(clips: ScoredClips, mask: Mask) -> list[str]:
+    """Return the files of some clips, each once."""
+    return list(dict.fromkeys(clips.uris[row] for row in np.flatnonzero(mask).tolist()))

@@ -40,7 +40,7 @@ from gblend.runs.divergence import (
 )
 from gblend.runs.environment import describe_environments
 from gblend.runs.gpu_memory import using_gpu_memory
-from gblend.runs.leaks import seen_by
+from gblend.runs.leaks import seen_by_sources, training_leaks
 from gblend.runs.loggers import RunLog, open_log
 from gblend.runs.make_trainer import prepare_trainer
 from gblend.runs.progress import GROUP_SCORES_EVERY_S, ProgressReporter, with_label
@@ -188,7 +188,11 @@ class Runner:
     ) -> RunResult | None:
         """Train and score a run. Worker 0 writes it, and returns its result."""
         # The source may be gone when the training ends.
-        sources = seen_by(self.config.init, data=self.data_path) if self.config.init and distributed.rank() == 0 else []
+        sources = []
+        if distributed.rank() == 0:
+            sources = seen_by_sources(self.data, init=self.config.init, data=self.data_path)
+        refitted = self._refitted(spec)
+        scored = replace(self.data, splits={k: v for k, v in self.data.splits.items() if k not in refitted})
         trainer, metric = None, chosen_metric(settings)
         method = find_method(spec.method)
         if method.is_ensemble:
@@ -197,7 +201,7 @@ class Runner:
             trainer = self._train(spec, directory, settings, needed, checkpoints, log)
             scores = score_run(
                 trainer.final_model,
-                replace(self.data, splits={k: v for k, v in self.data.splits.items() if k not in self._refitted(spec)}),
+                scored,
                 refitted=trainer.refitted,
                 untrained=trainer.untrained_heads,
                 missing=self.config.missing_in_training,
@@ -207,13 +211,15 @@ class Runner:
         result = None
         if scores is not None:
             result = as_compared(self._result(spec, scores, trainer, needed, started_s), settings)
+            seen = seen_in_training(self.data, refitted)
+            result = replace(result, notes=(*result.notes, *training_leaks(sources, scored, own=seen)))
             if trainer is not None and self.config.micro_batches > (first := settings.get("micro_batches", 1)):
                 note = f"{spec.name} began with micro_batches {first}, and continued with {self.config.micro_batches}."
                 result = replace(result, notes=(*result.notes, note))
             if trainer is not None and not trainer.has_failed:
                 delete_checkpoints(f"{directory}/{FINITE_DIRECTORY}")
             if trainer is not None:
-                write_seen(f"{directory}/{SEEN_FILE}", [seen_in_training(self.data, self._refitted(spec)), *sources])
+                write_seen(f"{directory}/{SEEN_FILE}", [seen, *sources])
             log.replace_later()  # The services may have the result of an attempt that diverged, or was built on one.
             log.write(result)  # Before the run counts as finished, because nothing opens its log after that.
             _write_run(directory, self.data, scores, trainer, result)

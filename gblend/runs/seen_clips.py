@@ -1,13 +1,14 @@
-"""Which clips a model has seen: ``seen_clips.parquet`` has digests of the training clips of a run and its sources.
+"""Which clips a model has seen: ``seen_clips.parquet`` has keys of the training clips of a run and its sources.
 
-Media files are known by their contents, and by their paths where contents cannot be compared. Tensors of the user are
+Media files are known by their contents, and by their names where contents cannot be compared. Tensors of the user are
 known by their values, because their ids may be row numbers.
 
-All digests of a run are one sorted column of 56-bit numbers, of which Parquet stores the differences. That takes about
-5 bytes per digest, and a clip has two or three digests. Among two million clips on both sides, none matches by chance.
+A key is a hash of 56 bits. All keys of a run are one sorted column, of which Parquet stores the differences. That takes
+about 5 bytes per key, and a clip has two or three keys. Among two million clips on both sides, none matches by chance.
 """
 
 import json
+import posixpath
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from hashlib import sha256
@@ -20,17 +21,48 @@ from jaxtyping import Bool, Int64
 from gblend.data.run_data import RunData, join_clips
 from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.errors import InputError
-from gblend.pipelines.shards.media_digests import of_samples, read_digests
+from gblend.pipelines.shards.media_digests import VARIABLE_RATE, Digest, of_samples, read_digests
 from gblend.schemas.layout import feature_file
 from gblend.storage.documents import DAMAGED
 from gblend.storage.files import Store, read_bytes, write_bytes
 
-DIGEST_BYTES = 7
+KEY_BYTES = 7
 
 ABSENT = -1
-"""Stands for the digest of a tensor that a clip lacks."""
+"""Stands for the key of a tensor that a clip lacks."""
 
-Mask = Bool[np.ndarray, " clips"]
+MAX_COPIES = 4
+"""If more clips have the same tensors, these describe a category, and the clips are no copies of each other."""
+
+Mask = Bool[np.ndarray, " _clips"]
+Keys = Int64[np.ndarray, " _clips"]
+
+
+@dataclass(frozen=True, kw_only=True, slots=True, eq=False)
+class ScoredClips:
+    """What identifies some clips that are about to be scored."""
+
+    clip_ids: Sequence[str]
+    uris: Sequence[str]
+    """The file of each clip."""
+    digests: Mapping[str, str]
+    """By file (`gblend.pipelines.shards.media_digests`). Files on web servers and rows of tables have none."""
+    tensors: Mapping[str, Keys] = field(default_factory=dict)
+    """By modality, the key of each clip's values."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True, eq=False)
+class Matches:
+    """How scored clips compare with the training clips of a run. A clip is in one of the masks at most."""
+
+    same: Mask
+    """The clip has the contents of a training clip."""
+    same_samples: Mask
+    """Only samples of its bytes can be compared, and several training files have them, such as silent WAV files."""
+    same_name: Mask
+    """Its contents cannot be compared, and a training file has its name."""
+    incomparable: Mask
+    """Neither its contents can be compared, nor does its name tell anything."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True, eq=False)
@@ -38,144 +70,208 @@ class SeenClips:
     """The clips of the training split of one run, and of the splits that it was refitted on."""
 
     run: str = ""
-    """The run directory.
-    The file omits the directory of its own run, which may move."""
+    """The run directory. The file omits the directory of its own run, which may move."""
     is_known: bool = True
     """False for a run of an earlier release whose dataset is gone."""
     stores: Sequence[str] = ()
-    """The kinds of digests that the training files had (`_store_of`)."""
+    """The `Digest.store` values of the training files."""
     tensors: Sequence[str] = ()
     """Modalities that are known by their values."""
-    digests: Int64[np.ndarray, " digests"] = field(default_factory=lambda: np.empty(0, np.int64))
-    """Sorted.
-    A digest that several clips or files share is repeated."""
+    keys: Int64[np.ndarray, " keys"] = field(default_factory=lambda: np.empty(0, np.int64))
+    """Sorted. A key that several clips or files share is repeated."""
 
-    def match_files(self, files: Mapping[str, str]) -> tuple[set[str], set[str]]:
-        """Return the files with the contents of a training file, and the files for which a match cannot be decided.
+    def match(self, clips: ScoredClips) -> Matches:
+        """Compare clips with the training clips.
 
-        Undecided files have the path of a training file that cannot be compared with them, or a digest that several
-        training files share. A digest may cover only samples of a file, which are all equal in WAV files that are
-        padded with silence.
-
-        >>> seen_files({"a": "1", "other": "4", "old": ""}).match_files({"copy": "1", "other": "2", "old": "3"})
-        ({'copy'}, {'old'})
-        >>> seen_files({"a.wav": "1", "b.wav": "1"}).match_files({"new.wav": "1"})
-        (set(), {'new.wav'})
-        >>> seen_files({"a.wav": "0" * 16 + "+1f"}).match_files({"of an older dataset": "0" * 16})
-        ({'of an older dataset'}, set())
+        >>> seen = seen_files({"cat/a.jpg": "1f", "cat/b.jpg": "2f"})
+        >>> digests = {"copy.jpg": "1f", "a.jpg": "3f", "b.jpg": "9 ETag 4f", "c.jpg": "9 ETag 5f"}
+        >>> matches = seen.match(ScoredClips(clip_ids="wxyz", uris=[*digests], digests=digests))
+        >>> [mask.nonzero()[0].tolist() for mask in (matches.same, matches.same_name, matches.incomparable)]
+        [[0], [2], [3]]
         """
-        uris, now = np.array([*files], dtype=object), [*files.values()]
-        samples = [*map(of_samples, now)]
-        has_whole = np.array([one != other for one, other in zip(now, samples, strict=True)], bool)
-        matches = self._count("file", samples) + self._count("samples", now)
-        same = (matches == 1) | (has_whole & (self._count("file", now) > 0))
-        unsure = matches > 1
+        nothing = np.zeros(len(clips.uris), bool)
+        digests = [clips.digests.get(uri, "") for uri in clips.uris]
+        same, same_samples = self._match_digests(clips.uris, digests)
+        if modalities := self._shared_tensors(clips):
+            same |= self._match_values(clips, modalities)
+            return Matches(same=same, same_samples=nothing, same_name=nothing, incomparable=nothing)
+
+        same_name = nothing.copy()
+        # A run that knows only tensors cannot recognize clips without them.
+        incomparable = np.full(len(clips.uris), bool(self.tensors) and not self.stores)
+        parsed = [Digest.parse(digest) for digest in digests]
         for store in self.stores:
-            is_comparable = np.array([bool(store) and _store_of(digest) == store for digest in now], bool)
-            unsure |= ~is_comparable & (self._count(f"path {store}", files) > 0)
-        return {*uris[same]}, {*uris[unsure & ~same]}
+            is_same_store = np.array([digest.store == store for digest in parsed], bool)
+            is_comparable = is_same_store & np.array([digest.is_of_contents for digest in parsed], bool)
+            if not is_comparable.all():
+                same_name |= ~is_comparable & self._has_name(clips.uris, store)
+            incomparable |= ~is_same_store
+        same_name &= ~(same | same_samples)
+        incomparable &= ~(same | same_samples | same_name)
+        return Matches(same=same, same_samples=same_samples, same_name=same_name, incomparable=incomparable)
 
-    def match_clips(self, clips: StoredClipDataset) -> Mask:
-        """Return a mask of the clips of a dataset that the run has seen."""
-        known = np.zeros(len(clips.index), bool)
-        if self.stores:
-            digests = read_digests(Store(clips.reader.files.data))
-            same, unsure = self.match_files({uri: digests.get(uri, "") for uri in clips.index.uris})
-            uris = np.array([*unsure], dtype=object)
-            named = [uri for store in self.stores for uri in uris[self._count(f"path {store}", uris) > 0]]
-            known |= clips.index.uris.is_in([*same, *named])
-        if shared := [name for name in self.tensors if name in clips.columns]:
-            values = _tensor_digests(clips, shared)
-            counts = self._occurrences(values)
-            # A value that different training clips share, such as that of a category, identifies none of them.
-            known |= ((counts > 0) | (values == ABSENT)).all(axis=1) & (counts == 1).any(axis=1)
-        return known
-
-    def was_held_out(self, clips: StoredClipDataset) -> Mask:
+    def was_held_out(self, clips: ScoredClips) -> Mask:
         """Return a mask of the seen clips that were held out: they measured losses, and trained no parameter."""
         if not self.tensors:
-            return self._count("held out", clips.index.clip_ids) > 0
-        values = _tensor_digests(clips, [name for name in self.tensors if name in clips.columns])
-        return self._count("held out", map(str, values.flat)).reshape(values.shape).sum(axis=1) > 0
+            return self._count("held out", clips.clip_ids) > 0
+        was_held_out = np.zeros(len(clips.uris), bool)
+        for name in self._shared_tensors(clips):
+            was_held_out |= self._count("held out", map(str, clips.tensors[name])) > 0
+        return was_held_out
+
+    def _match_digests(self, uris: Sequence[str], digests: Sequence[str]) -> tuple[Mask, Mask]:
+        """Return `Matches.same` and `Matches.same_samples`."""
+        same, same_samples = np.zeros(len(uris), bool), np.zeros(len(uris), bool)
+        equal_counts = self._count("file", digests)
+        # Digests of earlier releases lack the part that covers the whole file, on either side.
+        sample_counts = self._count("file", map(of_samples, digests)) + self._count("samples", digests)
+        for row in np.flatnonzero(equal_counts + sample_counts).tolist():
+            uri, digest = uris[row], Digest.parse(digests[row])
+            if not digest.is_of_contents:  # Other files may have the same size and time.
+                same[row] = bool(digest.store) and self._has_name([uri], digest.store)[0]
+            elif equal_counts[row] and (digest.is_of_whole_file or uri.lower().endswith((*VARIABLE_RATE, "/"))):
+                same[row] = True
+            else:
+                same[row] = sample_counts[row] == 1
+                same_samples[row] = sample_counts[row] > 1
+        return same, same_samples
+
+    def _match_values(self, clips: ScoredClips, modalities: Sequence[str]) -> Mask:
+        keys = np.stack([clips.tensors[name] for name in modalities], axis=1)
+        counts = self._occurrences(keys)
+        are_all_known = ((counts > 0) | (keys == ABSENT)).all(axis=1)
+        # A value that different training clips share, such as that of a category, identifies none of them.
+        return are_all_known & (counts == 1).any(axis=1)
+
+    def _has_name(self, uris: Sequence[str], store: str) -> Mask:
+        # Runs up to 0.7.0 have the paths below the root instead of the names.
+        return (self._count(f"name {store}", map(_file_name, uris)) > 0) | (self._count(f"path {store}", uris) > 0)
+
+    def _shared_tensors(self, clips: ScoredClips) -> list[str]:
+        return [name for name in self.tensors if name in clips.tensors]
 
     def _count(self, kind: str, texts: Iterable[str]) -> np.ndarray:
-        return self._occurrences(_digests(kind, texts))
+        return self._occurrences(_keys(kind, texts))
 
-    def _occurrences(self, digests: np.ndarray) -> np.ndarray:
-        return np.searchsorted(self.digests, digests, "right") - np.searchsorted(self.digests, digests, "left")
+    def _occurrences(self, keys: np.ndarray) -> np.ndarray:
+        return np.searchsorted(self.keys, keys, "right") - np.searchsorted(self.keys, keys, "left")
+
+
+def identify_stored_clips(clips: StoredClipDataset, runs: Sequence[SeenClips]) -> ScoredClips:
+    """Return what these runs need to recognize the clips of a dataset."""
+    has_files = any(run.stores for run in runs)
+    modalities = [name for name in clips.columns if any(name in run.tensors for run in runs)]
+    return ScoredClips(
+        clip_ids=list(clips.index.clip_ids),
+        uris=list(clips.index.uris),
+        digests=read_digests(Store(clips.reader.files.data)) if has_files else {},
+        tensors=dict(zip(modalities, _stored_tensor_keys(clips, modalities).T, strict=True)),
+    )
+
+
+def tensor_keys(clips: Iterable[Mapping[str, np.ndarray]]) -> dict[str, Keys]:
+    """Return `ScoredClips.tensors`, given the tensors of each clip by modality."""
+    rows = []
+    for tensors in clips:
+        rows.append({name: _keys(f"tensor {name}", [values.tobytes()])[0] for name, values in tensors.items()})
+    modalities = {name for row in rows for name in row}
+    return {name: np.array([row.get(name, ABSENT) for row in rows], np.int64) for name in modalities}
+
+
+def copies_of_tensors(clips: StoredClipDataset) -> Int64[np.ndarray, " clips"]:
+    """Return a number for each clip, which clips share whose tensors are copies of each other."""
+    keys = _stored_tensor_keys(clips, list(clips.columns))
+    _, firsts, sets, sizes = np.unique(keys, axis=0, return_index=True, return_inverse=True, return_counts=True)
+    sets = sets.reshape(-1)
+    return np.where(sizes[sets] <= MAX_COPIES, firsts[sets], np.arange(len(keys)))
 
 
 def seen_files(files: Mapping[str, str], *, run: str = "") -> SeenClips:
     """Describe training files, given each path's digest (`gblend.pipelines.shards.media_digests`) or empty string."""
-    stores = sorted({*map(_store_of, files.values())})
-    parts = [
-        _digests("file", filter(None, files.values())),
-        _digests("samples", (part for digest in files.values() if (part := of_samples(digest)) != digest)),
-        *(_digests(f"path {store}", (uri for uri in files if _store_of(files[uri]) == store)) for store in stores),
-    ]
-    return SeenClips(run=run, stores=stores, digests=np.sort(np.concatenate(parts)))
+    names_by_store: dict[str, list[str]] = {}
+    for uri, digest in files.items():
+        names_by_store.setdefault(Digest.parse(digest).store, []).append(_file_name(uri))
+    digests = [digest for digest in files.values() if digest]
+    samples = [of_samples(digest) for digest in digests if of_samples(digest) != digest]
+    parts = [_keys("file", digests), _keys("samples", samples)]
+    parts += [_keys(f"name {store}", set(names)) for store, names in names_by_store.items()]
+    return SeenClips(run=run, stores=sorted(names_by_store), keys=np.sort(np.concatenate(parts)))
 
 
 def seen_in_training(data: RunData, refit_splits: Sequence[str]) -> SeenClips:
     """Describe the clips that a run on these data sees."""
-    heldout, val = data.heldout, data.splits.get("val")
-    parts = [data.train, *(data.splits[name] for name in refit_splits if name in data.splits)]
-    stored = [each for each in parts if isinstance(each, StoredClipDataset)]
-    if data.inputs is None or not isinstance(heldout, StoredClipDataset) or len(stored) < len(parts):
+    train, heldout, val = data.train, data.heldout, data.splits.get("val")
+    refitted = [data.splits[name] for name in refit_splits if name in data.splits]
+    if data.inputs is None or not isinstance(train, StoredClipDataset) or not isinstance(heldout, StoredClipDataset):
         return SeenClips(is_known=False)
     if isinstance(val, StoredClipDataset):  # V may be a part of it.
         heldout = heldout.with_index(heldout.index.take(~heldout.index.clip_ids.is_in(val.index.clip_ids)))
-    clips = join_clips([stored[0], heldout, *stored[1:]])
-    digests, has_media = read_digests(Store(clips.reader.files.data)), bool(data.inputs.features.modalities)
+    clips = join_clips([train, heldout, *refitted])
+
+    has_media = bool(data.inputs.features.modalities)
+    digests = read_digests(Store(clips.reader.files.data))
     files = seen_files({uri: digests.get(uri, "") for uri in clips.index.uris if has_media or uri in digests})
-    by_values = not has_media or data.inputs.not_in_videos == data.inputs.modalities
-    tensors = [*data.inputs.columns] if by_values else []
-    values = np.unique(_tensor_digests(clips, tensors), axis=0) if tensors else np.empty(0, np.int64)
-    held_out: Iterable[str] = ()
-    if not (refit_splits or data.trains_on_heldout):
-        held_out = heldout.index.clip_ids
+    parts = [files.keys]
+
+    reads_media = has_media and data.inputs.not_in_videos != data.inputs.modalities
+    tensors = [] if reads_media else list(data.inputs.columns)
+    if tensors:
+        rows, copies = np.unique(_stored_tensor_keys(clips, tensors), axis=0, return_counts=True)
+        keys = np.concatenate([rows, rows[copies > MAX_COPIES]])  # A repeated key identifies no clip.
+        parts.append(keys[keys != ABSENT])
+
+    if not refit_splits and not data.trains_on_heldout:
         if tensors:
-            held_out = map(str, np.setdiff1d(_tensor_digests(heldout, tensors), _tensor_digests(stored[0], tensors)))
-    joined = np.concatenate([files.digests, values[values != ABSENT], _digests("held out", held_out)])
-    return SeenClips(stores=files.stores, tensors=tensors, digests=np.sort(joined))
+            held_out = np.setdiff1d(_stored_tensor_keys(heldout, tensors), _stored_tensor_keys(train, tensors))
+            parts.append(_keys("held out", map(str, held_out[held_out != ABSENT])))
+        else:
+            parts.append(_keys("held out", heldout.index.clip_ids))
+    return SeenClips(stores=files.stores, tensors=tensors, keys=np.sort(np.concatenate(parts)))
 
 
-def _store_of(digest: str) -> str:
-    """Return the kind of a digest: ``local``, the name of a store's stamp, or empty.
-
-    Only equal kinds are compared.
-    """
-    return digest and [*digest.split(" "), "local"][1]
+def _file_name(uri: str) -> str:
+    """Return the last part of a path, which is the same below any root."""
+    return posixpath.basename(uri.rstrip("/"))
 
 
-def _digests(kind: str, values: Iterable[str] | Iterable[bytes]) -> Int64[np.ndarray, " values"]:
+def _keys(kind: str, values: Iterable[str] | Iterable[bytes]) -> Int64[np.ndarray, " values"]:
     start = f"{kind}\0".encode()
     hashes = (sha256(start + (each.encode() if isinstance(each, str) else each)).digest() for each in values)
-    return np.fromiter((int.from_bytes(each[:DIGEST_BYTES]) for each in hashes), np.int64)
+    return np.fromiter((int.from_bytes(each[:KEY_BYTES]) for each in hashes), np.int64)
 
 
-def _tensor_digests(clips: StoredClipDataset, modalities: Sequence[str]) -> Int64[np.ndarray, "clips modalities"]:
+def _stored_tensor_keys(clips: StoredClipDataset, modalities: Sequence[str]) -> Int64[np.ndarray, "clips modalities"]:
     """Hash the stored values shard by shard, which is much faster than reading each clip."""
-    index, shards = clips.index, clips.index.shards.codes()
-    digests, order = np.full((len(index), len(modalities)), ABSENT), np.argsort(shards, kind="stable")
+    index = clips.index
+    keys = np.full((len(index), len(modalities)), ABSENT)
+    shards = index.shards.codes()
+    order = np.argsort(shards, kind="stable")
     for of_shard in np.split(order, np.flatnonzero(np.diff(shards[order])) + 1):
-        for at, name in enumerate(modalities):
-            if len(present := of_shard[index.present[name][of_shard]]):
-                table = clips.reader.files.read_table(index.shards[int(present[0])], feature_file(name))
-                column = table["values"].combine_chunks()
-                values, starts = column.values.to_numpy(), column.offsets.to_numpy()
-                rows = (values[starts[row] : starts[row + 1]].tobytes() for row in index.rows[present].tolist())
-                digests[present, at] = _digests(f"tensor {name}", rows)
-    return digests
+        for position, name in enumerate(modalities):
+            present = of_shard[index.present[name][of_shard]]
+            if not len(present):
+                continue
+            table = clips.reader.files.read_table(index.shards[int(present[0])], feature_file(name))
+            column = table["values"].combine_chunks()
+            values, starts = column.values.to_numpy(), column.offsets.to_numpy()
+            rows = (values[starts[row] : starts[row + 1]].tobytes() for row in index.rows[present].tolist())
+            keys[present, position] = _keys(f"tensor {name}", rows)
+    return keys
 
 
 def write_seen(path: str, runs: Sequence[SeenClips]) -> None:
     """Write the seen clips of a run, followed by the seen clips of its source runs."""
     about = [
-        {name: getattr(each, name) for name in ("run", "is_known", "stores", "tensors")} | {"rows": len(each.digests)}
-        for each in runs
+        {
+            "run": seen.run,
+            "is_known": seen.is_known,
+            "stores": seen.stores,
+            "tensors": seen.tensors,
+            "rows": len(seen.keys),
+        }
+        for seen in runs
     ]
-    table = pa.table({"digest": np.concatenate([each.digests for each in runs])}, metadata={"runs": json.dumps(about)})
+    table = pa.table({"digest": np.concatenate([seen.keys for seen in runs])}, metadata={"runs": json.dumps(about)})
     file = pa.BufferOutputStream()
     pq.write_table(table, file, use_dictionary=False, column_encoding="DELTA_BINARY_PACKED", compression="none")
     write_bytes(path, file.getvalue().to_pybytes())
@@ -186,8 +282,11 @@ def read_seen(path: str) -> list[SeenClips]:
     stored = read_bytes(path)
     try:
         table = pq.ParquetFile(pa.BufferReader(stored)).read(use_threads=False)
-        about = json.loads(table.schema.metadata[b"runs"])
-        parts = np.split(table["digest"].to_numpy(), np.cumsum([each.pop("rows") for each in about])[:-1])
-        return [SeenClips(**each, digests=digests) for each, digests in zip(about, parts, strict=True)]
+        keys, start, runs = table["digest"].to_numpy(), 0, []
+        for about in json.loads(table.schema.metadata[b"runs"]):
+            end = start + about.pop("rows")
+            runs.append(SeenClips(**about, keys=keys[start:end]))
+            start = end
+        return runs
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise InputError(f"{path} is damaged ({error}); {DAMAGED}") from None

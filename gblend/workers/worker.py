@@ -21,7 +21,7 @@ until the process ends, so the worker would take one task after another from the
 import ctypes
 import logging
 import traceback
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import Any, Protocol, runtime_checkable
 
 import cv2
@@ -94,7 +94,6 @@ class WorkerProcess:
         data = load_run_data(plan.data, plan.config, self.loader_settings)
         if distributed.rank() == 0 and (line := describe_reading(data.train)) is not None:
             logger.info(line)
-        data = replace(data, notes=plan.notes or data.notes)
         data = data if plan.test == "scored" else without_test(data, plan.data)
         if self.compute.ingest == "ray":
             from gblend.workers.placement import readers_each

@@ -35,7 +35,9 @@ logger = logging.getLogger(__name__)
 
 MEDIA_FILE = "media.parquet"
 
-STAMPS = ("ETag", "crc32c", "etag", "CRC", "mtime", "created")
+TIME_STAMPS = ("mtime", "created")
+
+STAMPS = ("ETag", "crc32c", "etag", "CRC", *TIME_STAMPS)
 """Keys of an fsspec listing that tell the versions of a file apart, the best first.
 The ETag of Google Cloud also changes with the metadata."""
 
@@ -97,6 +99,39 @@ class ListedFile:
         return f"{self.size} {self.stamp_name} {self.stamp}"
 
 
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Digest:
+    """The parts of a digest in ``media.parquet``. Only digests of the same ``store`` can be compared."""
+
+    store: str
+    """``local``, or the name of a remote store's stamp (`STAMPS`). Empty for a file without a digest or a stamp."""
+    size: int | None
+    """The bytes of a remote file."""
+    value: str
+
+    @classmethod
+    def parse(cls, text: str) -> "Digest":
+        """Read a stored digest.
+
+        >>> Digest.parse("5 ETag a"), Digest.parse("0f3a").store, Digest.parse("").store
+        (Digest(store='ETag', size=5, value='a'), 'local', '')
+        """
+        if " " not in text:
+            return cls(store="local" if text else "", size=None, value=text)
+        size, store, value = text.split(" ", 2)
+        return cls(store=store, size=int(size), value=value)
+
+    @property
+    def is_of_contents(self) -> bool:
+        """Whether a copy of the file has the same digest. Some stores list only a time."""
+        return self.store not in ("", *TIME_STAMPS)
+
+    @property
+    def is_of_whole_file(self) -> bool:
+        """Whether it is known to cover more than samples of the bytes."""
+        return self.store != "local" or of_samples(self.value) != self.value
+
+
 def of_samples(digest: str) -> str:
     """Return a digest, or a result of `media_versions`, without the part that covers the whole file."""
     return WHOLE_PART.sub("", digest)
@@ -108,10 +143,18 @@ def is_replaced(before: str, now: str) -> bool | None:
     >>> [is_replaced("5 ETag a", now) for now in ("5 ETag a", "5 ETag b", "6 crc32c b", "5 crc32c b", "0f3a")]
     [False, True, True, None, None]
     """
-    old, new = before.split(" "), now.split(" ")
-    if old[1:2] == new[1:2]:
+    old, new = Digest.parse(before), Digest.parse(now)
+    if old.store == new.store:
         return before != now and before != of_samples(now) and of_samples(before) != now
-    return True if len(old) > 1 and len(new) > 1 and old[0] != new[0] else None
+    if old.size is not None and new.size is not None and old.size != new.size:
+        return True
+    return None
+
+
+def digest_files(videos: str, uris: Sequence[str], *, follow_links: bool) -> dict[str, str]:
+    """Return the digests of the existing files among ``uris``, on a disk or in a store."""
+    digests = digest_media(videos, uris, follow_links=follow_links)
+    return digests | {uri: file.digest for uri, file in list_remote_media(videos, uris).items()}
 
 
 def digest_media(videos: str, uris: Iterable[str], *, follow_links: bool, only_samples: bool = False) -> dict[str, str]:

@@ -8,9 +8,7 @@ import numpy as np
 import pytest
 
 import gblend as gb
-from benchmarks.shared.media import write_two_classes
-from gblend.runs.seen_clips import read_seen, seen_files, write_seen
-from gblend.schemas import RgbSpec
+from gblend.runs.seen_clips import ScoredClips, read_seen, seen_files, write_seen
 from tests.support.feature_tables import CLASSES, SPLITS, noisy_vectors
 from tests.support.local_search import train_trials_here
 
@@ -71,6 +69,7 @@ def test_arrays_are_known_by_their_values_and_not_by_row_numbers_or_categories()
     categories = gb.Dataset.from_arrays({"c": category}, CLASSES, splits=SPLITS[::-1], out="categories")
     gb.fit(categories, SHORT, init=run, out="tuned")
     assert "trained on" not in words("tuned/result.json")
+    assert "copies" not in words("tuned/result.json")
 
 
 def test_a_source_of_an_earlier_release_is_checked_by_its_dataset_or_called_unknown():
@@ -81,22 +80,6 @@ def test_a_source_of_an_earlier_release_is_checked_by_its_dataset_or_called_unkn
     shutil.rmtree("old")
     run = gb.fit(table("other", seed=10), SHORT, init="source", out="unchecked")
     assert "source may have trained on" in words(run.evaluate(split="test").path)
-
-
-@pytest.mark.slow
-def test_files_that_only_the_source_has_trained_on_are_marked():
-    write_two_classes(Path("videos"))
-    stored = {"modalities": ["rgb"], "rgb": RgbSpec(fps=8, short_side_px=32)}
-    config = gb.recipes.demo().with_settings({"epochs": 1, "input.frames": 2})
-    gb.fit(gb.preprocess(gb.Manifest.from_folder("videos"), out="old", **stored), config, out="source")
-    shutil.copytree("videos/test", "others")
-    run = gb.fit(
-        gb.preprocess(gb.Manifest.from_folder("others"), out="new", **stored), config, init="source", out="run"
-    )
-    shutil.rmtree("old")
-    evaluation = run.evaluate("videos/train", views=1)
-    assert all(evaluation.clips["trained_on"].to_pylist())
-    assert "the training of its source run" in " ".join(str(evaluation).split())
 
 
 def test_the_holdout_set_of_arrays_is_known_by_its_values():
@@ -117,4 +100,32 @@ def test_a_file_takes_about_ten_bytes():
     write_seen("seen.parquet", [seen_files(files)])
     assert Path("seen.parquet").stat().st_size < 12 * len(files)
     (seen,) = read_seen("seen.parquet")
-    assert seen.match_files({"copy": f"{7:016x}", "class/7.mp4": "f" * 16}) == ({"copy"}, set())
+    assert verdicts(seen, {"copy": f"{7:016x}", "class/7.mp4": "f" * 16}) == ["same", "new"]
+
+
+def verdicts(seen, digests):
+    matches = seen.match(ScoredClips(clip_ids=[*digests], uris=[*digests], digests=digests))
+    names = ("same", "same_samples", "same_name", "incomparable")
+    return [next((name for name in names if getattr(matches, name)[row]), "new") for row in range(len(digests))]
+
+
+SAMPLES = "0" * 16
+
+
+@pytest.mark.parametrize(
+    ("training_files", "files", "expected"),
+    [
+        # Datasets of earlier releases have digests of samples only, which are equal in silent WAV files.
+        ({"a.wav": f"{SAMPLES}+1f"}, {"old.wav": SAMPLES, "b.wav": f"{SAMPLES}+2f"}, ["same", "new"]),
+        ({"a.wav": SAMPLES}, {"b.wav": f"{SAMPLES}+2f"}, ["same"]),
+        ({"a.wav": SAMPLES, "b.wav": SAMPLES}, {"c.wav": SAMPLES}, ["same_samples"]),
+        ({"a.mp4": SAMPLES, "b.mp4": SAMPLES}, {"c.mp4": SAMPLES}, ["same"]),
+        # Stores that list only sizes and times, and web servers.
+        ({"a.wav": "5 mtime 7"}, {"x/a.wav": "5 mtime 7", "b.wav": "5 mtime 7"}, ["same", "new"]),
+        ({"a.wav": "5 mtime 7"}, {"x/a.wav": "5 mtime 8"}, ["same_name"]),
+        ({"a.wav": "5  "}, {"x/a.wav": "5  ", "b.wav": "5  "}, ["same_name", "new"]),
+        ({"a.wav": ""}, {"x/a.wav": "", "b.wav": "", "c.wav": SAMPLES}, ["same_name", "new", "incomparable"]),
+    ],
+)
+def test_a_digest_that_does_not_cover_the_contents_proves_no_more_than_it_can(training_files, files, expected):
+    assert verdicts(seen_files(training_files), files) == expected
