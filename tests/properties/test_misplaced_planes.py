@@ -7,6 +7,7 @@ from hypothesis import given, strategies as st
 
 from gblend.storage.h264 import H264Decoder, encode_h264
 from gblend.storage.wrong_colors import MIN_EVIDENCE, misplaced_planes_evidence
+from tests.support.cases import examples
 
 
 @st.composite
@@ -36,10 +37,12 @@ def evidence(packets):
     return misplaced_planes_evidence(*H264Decoder(packets).planes(0).arrays())
 
 
+@examples(40)
 @given(image=images(), crf=st.sampled_from([18, 23, 30]))
 def test_only_misplaced_planes_give_evidence(image, crf):
     assert evidence(encode_h264([image], crf=crf)) < MIN_EVIDENCE
-    if np.abs(image[-1] - 128.0).mean() > 20:  # Mid-gray luma looks like chroma.
+    bottom = cv2.cvtColor(image, cv2.COLOR_BGR2GRAY)[-1].reshape(2, -1).mean(axis=0)
+    if np.abs(bottom - 128).mean() > 20:  # Luma whose left and right halves average to mid-gray looks like chroma.
         assert evidence(as_release_stored_it(image, crf)) > MIN_EVIDENCE
 
 

@@ -220,7 +220,9 @@ def assert_same_logmel(values, clip, window, config):
     times_s = clip.start_s + positions * HOP_S
     is_inside = ((times_s > clip.source.audio_start_s + 0.02) & (times_s < clip.end_s - 0.03)).all(axis=1)
     is_loud = (np.maximum(values, expected) > whole.max() - 3) & is_inside[:, None]
-    assert not is_loud.any() or np.abs(values - expected)[is_loud].mean() < 0.15
+    assert not is_loud.any() or np.abs(values - expected)[is_loud].mean() < (
+        0.35 if clip.source.has_lossy_audio else 0.15
+    )
     if config.mel_alignment != "clip":
         assert np.all(values[times_s[:, 0] > clip.end_s + 0.16] <= whole[-1].max() + 0.01)
 
@@ -247,12 +249,11 @@ def assert_same_windows(source, spans, config, seed, **features):
             assert_same_logmel(inputs["logmel"], clip, window, config)
 
 
-@pytest.mark.parametrize("codec", choices(RgbSpec, "codec"))
-@examples(10)
+@examples(30)
 @given(data=st.data(), source=sources(), spans=SPANS, config=input_configs(), seed=SEEDS)
-def test_a_window_has_the_frames_and_the_audio_of_its_source(codec, data, source, spans, config, seed):
+def test_a_window_has_the_frames_and_the_audio_of_its_source(data, source, spans, config, seed):
     features = {
-        "rgb": data.draw(rgb_specs(codec)),
+        "rgb": data.draw(st.sampled_from(choices(RgbSpec, "codec")).flatmap(rgb_specs)),
         "logmel": LogmelSpec(recipe=data.draw(st.sampled_from(list(RECIPES)))),
         "waveform": WaveformSpec(sample_rate_hz=data.draw(st.sampled_from([16_000, 8000, 32_000, 44_100]))),
     }

@@ -30,6 +30,9 @@ CONTAINERS = {
 MATRICES = {"bt601": (6, 0.299, 0.114), "bt709": (1, 0.2126, 0.0722)}
 """FFmpeg's tag of each color matrix, and the shares of red and blue in its luma."""
 
+SAMPLE_RATES_HZ = {"libopus": [48_000], "libmp3lame": [44_100, 22_050]}
+"""Rates for the codecs that do not take every rate."""
+
 MONO_MIX = {"mono": (1.0,), "stereo": (1.0, 1.0), "5.1": (0.5**0.5, 0.5**0.5, 1.0, 0.0, 0.5, 0.5)}
 """The relative weight of each channel of a layout in FFmpeg's downmix."""
 
@@ -104,7 +107,7 @@ def sources(draw, *, min_side_px=24, intervals_s=None):
         full_range=video_codec == "mjpeg" or (video_codec != "mpeg4" and draw(st.booleans())),
         intervals_s=draw(constant | variable if intervals_s is None else intervals_s),
         audio_codec=audio_codec,
-        sample_rate_hz=48_000 if audio_codec == "libopus" else draw(st.sampled_from([44_100, 48_000, 16_000, 8000])),
+        sample_rate_hz=draw(st.sampled_from(SAMPLE_RATES_HZ.get(audio_codec, [44_100, 48_000, 16_000, 8000]))),
         layout=draw(st.sampled_from(list(MONO_MIX)[: 3 if is_lossless else 2])),
         audio_start_s=draw(st.sampled_from([0.0, 0.25])) if is_lossless else 0.0,
     )
@@ -163,8 +166,7 @@ def write_source(path, source, content=waves):
             frame.color_range, frame.colorspace = codec.color_range, codec.colorspace
             _mux_video(file, video.encode(frame), source, ends_s)
         _mux_video(file, video.encode(None), source, ends_s)
-        file.mux(audio.encode(_samples(source)))
-        file.mux(audio.encode(None))
+        _mux_audio(file, audio, source)
     return path
 
 
@@ -178,7 +180,7 @@ def write_frame_folder(folder, source, content=waves, *, extension):
         Image.fromarray(np.rot90(shown, -turns)).save(folder / f"{number + 1}.{extension}", exif=exif, quality=98)
     with av.open(f"{folder}.wav", "w") as file:
         audio = file.add_stream("pcm_s16le", rate=source.sample_rate_hz, layout=source.layout)
-        file.mux([*audio.encode(_samples(source)), *audio.encode(None)])
+        _mux_audio(file, audio, source)
 
 
 def _mux_video(file, packets, source, ends_s):
@@ -201,10 +203,13 @@ def _coded_frame(source, content, number, time_s):
     return av.VideoFrame.from_ndarray(np.rint([luma, *(128 + chroma)]).astype(np.uint8), format="yuv444p")
 
 
-def _samples(source):
-    first, end = (round(time_s * source.sample_rate_hz) for time_s in (source.audio_start_s, source.duration_s))
-    times_s = np.arange(first, end) / source.sample_rate_hz
+def _mux_audio(file, stream, source):
+    rate_hz, time_base = source.sample_rate_hz, Fraction(1, source.sample_rate_hz)
+    first, end = round(source.audio_start_s * rate_hz), round(source.duration_s * rate_hz)
+    times_s = np.arange(first, end) / rate_hz
     channels = np.array([chirp(channel, times_s) for channel in range(len(MONO_MIX[source.layout]))], np.float32)
-    frame = av.AudioFrame.from_ndarray(channels, format="fltp", layout=source.layout)
-    frame.sample_rate, frame.time_base, frame.pts = source.sample_rate_hz, Fraction(1, source.sample_rate_hz), first
-    return frame
+    for at in range(0, end - first, 2048):
+        frame = av.AudioFrame.from_ndarray(channels[:, at : at + 2048].copy(), format="fltp", layout=source.layout)
+        frame.sample_rate, frame.time_base, frame.pts = rate_hz, time_base, first + at
+        file.mux(stream.encode(frame))
+    file.mux(stream.encode(None))
