@@ -428,7 +428,7 @@ def test_the_former_checksums_are_those_of_the_release(project, form):
     assert computed == json.loads(FORMER.read_text())["forms"][form]
 
 
-@pytest.mark.parametrize("point", share([*json.loads(FORMER.read_text())["points"]], 4))
+@pytest.mark.parametrize("point", sorted({"extractor", *share([*json.loads(FORMER.read_text())["points"]], 3)}))
 def test_work_with_former_checksums_is_kept_until_its_code_is_edited(project, with_data, point):
     code, job = POINTS[point].code, POINTS[point].job
     edit(project, "imported item", code, 2)
