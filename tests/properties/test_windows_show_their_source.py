@@ -118,13 +118,14 @@ class Clip:
         top, left = round(window.top * (height - side)), round(window.left * (width - side))
         return [(top / height, left / width, side / height, side / width, window.mirrored)] * config.frames
 
-    def rgb(self, window, config, *, shift_px=(0.0, 0.0)):
+    def rgb(self, window, config, *, late_s, shift_px=(0.0, 0.0)):
         """Stored frame i is the source frame on screen at i / fps. After the end, the last frame is repeated."""
         y, x = pixel_centers(config.crop_px, config.crop_px)
         shift_y, shift_x = np.divide(shift_px, self.size)
         frames, numbers = [], self.frame_numbers(window, config, stored=self.frames)
-        for at, (top, left, height, width, mirrored) in zip(numbers, self.crops(window, config), strict=True):
-            number = self.source.frame_on_screen(self.start_s + min(at, self.frames - 1) / self.features.rgb.fps)
+        for at, late, crop in zip(numbers, late_s, self.crops(window, config), strict=True):
+            top, left, height, width, mirrored = crop
+            number = self.source.frame_on_screen(self.start_s + min(at, self.frames - 1) / self.features.rgb.fps + late)
             columns = left + width * (1 - x if mirrored else x)
             frames.append(waves(number, None, top + height * y + shift_y, columns + shift_x))
         return np.moveaxis(frames, -1, 1)
@@ -174,14 +175,18 @@ def windows_of(data, clips, config, seed):
 
 
 def assert_same_frames(frames, clip, window, config):
-    expected = clip.rgb(window, config)
+    # A frame that is less than a millisecond late counts as on time. At exactly one, rounding decides.
+    limits_s = np.array([0.00099, 0.00101])
+    errors = [np.abs(frames - clip.rgb(window, config, late_s=[limit_s] * len(frames))) for limit_s in limits_s]
+    late_s = limits_s[np.sum(errors, axis=(2, 3, 4)).argmin(axis=0)]
+    expected = clip.rgb(window, config, late_s=late_s)
     error = frames - expected
     # Rounding to YUV and back, twice, moves a flat color by up to 5 levels; the wrong matrix moves a tint by 9.
     assert np.abs(error.mean(axis=(2, 3))).max() < 6.5
     # Chroma has half the resolution, and the frames are resized twice. Another frame differs by 30 levels or more.
     assert np.abs(error).mean(axis=(1, 2, 3)).max() < 6
     # The error is fitted by a shift, and by the loss of contrast in resizing. The shift is below half a stored pixel.
-    slopes = [(clip.rgb(window, config, shift_px=0.1 * axis) - expected) / 0.1 for axis in np.eye(2)]
+    slopes = [(clip.rgb(window, config, late_s=late_s, shift_px=0.1 * axis) - expected) / 0.1 for axis in np.eye(2)]
     causes, effect = np.array([centered_gray(each) for each in (*slopes, expected)]), centered_gray(error)
     ridge = len(effect) * np.eye(3)  # Slopes of less than a level for each pixel, as in a small crop, tell no shift.
     assert np.abs(np.linalg.solve(causes @ causes.T + ridge, causes @ effect)[:2]).max() < 0.5

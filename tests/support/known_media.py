@@ -75,8 +75,7 @@ class Source:
         return self.audio_codec not in ("pcm_s16le", "flac")
 
     def frame_on_screen(self, time_s):
-        """Return the number of a frame. One that is a millisecond late counts as on time."""
-        return int(np.searchsorted(self.pts_s, time_s + 0.001 + 1e-9)) - 1
+        return int(np.searchsorted(self.pts_s, time_s + 1e-9)) - 1
 
     def mono(self, times_s):
         """Return the downmix at some times."""
