@@ -6,7 +6,7 @@
     log_probs.<head>  the same for every head
 
 With several tasks, all names but ``clip_id`` begin with ``<task>/``. The schema metadata has the names of the classes,
-as in a manifest. Values are as in `gblend.scoring.head_outputs`.
+as in a manifest. Values are as in `gblend.scoring.head_outputs`. A clip that was left out has only its id.
 """
 
 from collections.abc import Mapping, Sequence

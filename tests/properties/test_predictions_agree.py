@@ -161,8 +161,10 @@ def test_evaluate_averages_the_windows_of_every_clip(run):
     else:
         run.run.evaluate(**views, missing="zero", compute=HERE)
     table = pq.read_table(f"{run.run.path}/{path}.clips.parquet")
+    assert sorted(table["clip_id"].to_pylist()) == sorted(TEST_CLIPS)
+    if run.method.is_ensemble and run.case["missing"] != "zero":  # The row of a dropped clip has only its id.
+        table = table.filter([all(map(VIDEOS[each].has, run.modalities)) for each in table["clip_id"].to_pylist()])
     ids = table["clip_id"].to_pylist()
-    assert sorted(ids) == sorted(TEST_CLIPS) or run.method.is_ensemble
     assert {task.name: [*task.classes] for task in decode_tasks(table.schema.metadata, what="")} == run.classes
     expected = run.expected(ids, **views)
     for task, classes in run.classes.items():
