@@ -1,6 +1,7 @@
 """A model has the layers that its settings name, and a pre-trained encoder computes what it does in its library."""
 
 import re
+from dataclasses import replace
 
 import numpy as np
 import pytest
@@ -9,6 +10,7 @@ import torchvision
 import transformers
 from torch import nn
 
+import gblend as gb
 from gblend.data.inputs import to_inputs
 from gblend.networks.model import make_model
 from gblend.schemas import FeatureSpec
@@ -158,3 +160,19 @@ def test_fine_tuning_trains_the_named_layers_at_their_own_rate(trials):
         }
         expected = {name: factors[name] * step for name, step in whole.items()}
         torch.testing.assert_close(first_step(trials, **settings), expected, atol=1e-6, rtol=1e-4)
+
+
+def test_rates_by_loss_weight_multiply_the_rate_of_fine_tuning(trials):
+    def step(rates: str) -> dict[str, torch.Tensor]:
+        settings = {
+            "modalities": ("rgb", "logmel"),
+            "blend": {"fixed_weights": (0.2, 0.8, 0.5), "encoder_rates": rates},
+        }
+        setup = replace(pretrained("rgb", "dinov2", **settings, **{"optim.weight_decay": 1.0}), method="fixed")
+        after = torch.load(f"{trials.fit(setup, {}).path}/checkpoint.pt")
+        before = make_model(("rgb", "logmel"), 3, trials.config(setup, {}).model, seed=0).named_parameters()
+        return {name: after[name] - values.detach() for name, values in before}
+
+    plain = step(gb.BlendConfig().encoder_rates)
+    expected = {name: each * (0.2 / 0.8 if name.startswith("encoders.rgb.") else 1.0) for name, each in plain.items()}
+    torch.testing.assert_close(step("weighted"), expected, atol=1e-6, rtol=1e-4)
