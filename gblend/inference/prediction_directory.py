@@ -16,7 +16,7 @@ from gblend.data.choose_window import Views
 from gblend.errors import InputError, JobError
 from gblend.inference.upgrades import upgrade_directory, with_current_labels
 from gblend.networks.backbones.identity import checksum_of
-from gblend.runs.same_work import checksum_of_all_code
+from gblend.runs.same_work import checksum_of_model_code
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.storage.documents import read_object, reading, write_json
 from gblend.storage.files import Store
@@ -53,7 +53,7 @@ class PredictionDirectory:
         """Names of the parts from before this job."""
         if names and SETTINGS_FILE not in names:
             raise InputError(f"{path} exists, and `gblend predict` did not make it; choose a new directory for --out")
-        code = checksum_of_all_code(trained.config, trained.result.method)
+        code = checksum_of_model_code(trained.config, trained.result.method)
         new = {**settings, "format": FORMAT, **({"code_sha256": code} if code else {})}
         stored = read_object(f"{path}/{SETTINGS_FILE}") if self.parts else new
         if not settings.items() <= stored.items():

@@ -19,7 +19,7 @@ from gblend.embedding.clip_encoder import ClipEncoder, WindowExtractor, embed_cl
 from gblend.errors import InputError
 from gblend.networks.backbones.identity import Identity
 from gblend.networks.prepare import require_working_cudnn
-from gblend.runs.same_work import checksum_of_all_code
+from gblend.runs.same_work import checksum_of_model_code
 from gblend.runs.source_run import feature_differences
 from gblend.runs.starting_weights import checksum_of_weights
 from gblend.runs.trained_network import load_source
@@ -73,7 +73,7 @@ class RunEncoder(WindowExtractor):
             window = prepare(_as_stored(clip, features), features.as_raw())
             return None if window is None else embed(window)[0].numpy()
 
-        code = checksum_of_all_code(trained.config, trained.result.method)
+        code = checksum_of_model_code(trained.config, trained.result.method)
         return ClipEncoder(
             reads=name,
             encode=encode,

@@ -31,12 +31,17 @@ def code_checksums(config: TrainConfig, method: str) -> dict[str, str]:
     names = _import_custom_code(config, method)
     if is_custom(method):  # It may name further code in the settings of its runs.
         names += _import_custom_code(find_method(method).configure(config), method)
-    return {name: f"{former_checksum_in_runs(name)}:{checksum_of_code(name)[:16]}" for name in dict.fromkeys(names)}
+    return _checksums(names)
 
 
-def checksum_of_all_code(config: TrainConfig, method: str) -> str:
-    """Return one checksum of a method's code and of the code that its configuration names; empty if there is none."""
-    names = _import_custom_code(config, method)
+def model_code_checksums(config: TrainConfig, method: str) -> dict[str, str]:
+    """Return those `code_checksums` that predictions depend on. The loss and the transforms need not be installed."""
+    return _checksums(_import_custom_code(config, method, section="model."))
+
+
+def checksum_of_model_code(config: TrainConfig, method: str) -> str:
+    """Return one checksum of the code that predictions depend on; empty if there is none."""
+    names = _import_custom_code(config, method, section="model.")
     return fingerprint_of([*map(checksum_of_code, names)]) if names else ""
 
 
@@ -46,8 +51,14 @@ def require_current_code(config: TrainConfig, method: str) -> None:
         require_reloaded(name)
 
 
-def _import_custom_code(config: TrainConfig, method: str) -> list[str]:
-    names = {setting: name for setting, name in config.custom_code().items() if is_custom_code(name)}
+def _checksums(names: list[str]) -> dict[str, str]:
+    return {name: f"{former_checksum_in_runs(name)}:{checksum_of_code(name)[:16]}" for name in dict.fromkeys(names)}
+
+
+def _import_custom_code(config: TrainConfig, method: str, *, section: str = "") -> list[str]:
+    """Import a custom method and the custom code in a section of the settings, and return their names."""
+    named = config.custom_code().items()
+    names = {setting: name for setting, name in named if setting.startswith(section) and is_custom_code(name)}
     for setting, name in names.items():
         import_object(setting, name)
     if is_custom(method) and is_custom_code(method):

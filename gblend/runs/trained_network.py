@@ -25,7 +25,7 @@ from gblend.networks.model import BlendModel, make_model
 from gblend.runs.dataset_location import find_dataset, read_location
 from gblend.runs.finished_runs import FinishedRun, read_run
 from gblend.runs.run_files import ANNOTATIONS_FILE
-from gblend.runs.same_work import code_changes, code_checksums, stored_code
+from gblend.runs.same_work import code_changes, model_code_checksums, stored_code
 from gblend.schemas import DatasetInfo, FeatureSpec
 from gblend.schemas.heads import FUSED
 from gblend.schemas.run import CHECKPOINT_FILE, CONFIG_FILE, HOLDOUT_FILE, INPUTS_FILE, REFIT_FILE, RunResult
@@ -101,7 +101,7 @@ def load_trained(directory: str, *, info: DatasetInfo | None = None) -> TrainedN
         config = method.configure(network_config(settings))
     except (KeyError, TypeError, ValueError) as error:
         raise InputError(f"{directory}/{CONFIG_FILE} was written by another version of gblend ({error})") from error
-    if edits := code_changes(stored_code(settings), code_checksums(network_config(settings), result.method)):
+    if edits := code_changes(stored_code(settings), model_code_checksums(config, result.method)):
         logger.warning(f"warning: {'; '.join(edits)} since {directory} was trained, so its predictions may differ")
     inputs = stored_inputs(directory)
     if inputs is None and info is not None:

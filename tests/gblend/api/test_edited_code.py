@@ -1,4 +1,4 @@
-"""The checksums of custom code under the keys of releases up to 0.6.0."""
+"""Runs with the checksums of releases up to 0.6.0, and models without their training code."""
 
 import importlib
 import json
@@ -87,3 +87,13 @@ def test_a_run_of_a_release_without_all_checksums_opens_and_keeps_those_that_it_
         edit(number, "2.0")
         with pytest.raises(gb.InputError, match=EDITS[number]):
             fit()
+
+
+def test_a_model_loads_without_the_loss_that_its_method_names(edit):
+    Path("edits_losses.py").write_text(LAB)
+    configure = "def configure(self, config): return config.with_settings({'loss.callable': 'edits_losses:loss'})"
+    edit("class Mine(gb.Method):", f"class Mine(gb.Method):\n    {configure}")
+    run = fit()
+    Path("edits_losses.py").unlink()
+    del sys.modules["edits_losses"]
+    assert gb.load_network(run.path).modalities == ("a", "b")
