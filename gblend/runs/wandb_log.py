@@ -16,10 +16,10 @@ class WeightsAndBiases:
         wandb: Any = importlib.import_module("wandb")
         run_id = ids.get("wandb") or secrets.token_hex(8)
         ids.set("wandb", run_id)
-        # With any other ``reinit``, an active run of the caller would be finished or taken over.
-        self._run = wandb.init(
-            id=run_id, name=run, config=dict(settings), group=group, resume="allow", reinit="create_new"
-        )
+        # Only ``create_new`` leaves an active run of the caller alone. Without one, this run becomes the active one,
+        # to which a custom hook can send values with `wandb.log`.
+        reinit = "default" if wandb.run is None else "create_new"
+        self._run = wandb.init(id=run_id, name=run, config=dict(settings), group=group, resume="allow", reinit=reinit)
         self._defined: set[str] = set()
         self.records = count_wandb_records(self._run, RECORD_CURVE)
         self.step = self._run.summary.get(STEP_CURVE, 0)

@@ -31,6 +31,10 @@ class FakeWandb:
         self.active: list[FakeWandbRun] = []
         self.is_down = False
 
+    @property
+    def run(self) -> "FakeWandbRun | None":
+        return self.active[0] if self.active else None
+
     def init(self, *, id=None, name=None, config=None, group=None, resume=None, reinit=None) -> "FakeWandbRun":
         self.require_connection()
         if reinit == "finish_previous":
