@@ -176,8 +176,8 @@ def _copy_notes(matches: Matches, clips: ScoredClips, *, split: str) -> list[str
     for verb, mask in (("are", matches.same), ("may be", matches.same_samples)):
         if mask.any():
             notes.append(
-                f"{mask.sum()} of the {len(mask)} {split} clips {verb} copies of training clips, which may raise the "
-                f"score: {shorten(_files(clips, mask))}. Move the copies into one split."
+                f"{mask.sum()} of the {len(mask)} {split} clips {verb} copies of training clips or parts of their "
+                f"files, which may raise the score: {shorten(_files(clips, mask))}. Keep them in one split."
             )
     return notes
 
