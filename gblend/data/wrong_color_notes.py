@@ -5,10 +5,12 @@ from functools import partial
 
 from gblend.data.annotations import current_ledger
 from gblend.data.embedding_source import EmbeddingSource, read_embedding_sources
+from gblend.errors import InputError
 from gblend.schemas import DatasetInfo
 from gblend.storage.dataset_files import read_done
 from gblend.storage.files import Store
 from gblend.storage.shard_files import ShardFiles
+from gblend.storage.store_errors import NoRangesError
 from gblend.storage.wrong_colors import OF_WRONG_COLORS_KEY, find_wrong_rows, has_h264, needs_examination
 
 
@@ -21,7 +23,12 @@ def wrong_color_notes(data: str, info: DatasetInfo, modalities: Collection[str])
     if "rgb" not in modalities and not embedded:
         return []
     notes = []
-    if clips := count_wrong_colors(data, info):
+    try:
+        clips = count_wrong_colors(data, info)
+    except (InputError, NoRangesError) as error:  # The job may need no frames, or read them from its cache.
+        clips = 0
+        notes.append(f"The frames could not be checked for the wrong colors that gblend 0.7.0 stored: {error}.")
+    if clips:
         subject = "1 clip has" if clips == 1 else f"{clips} clips have"
         remedy = "Repeat the `gblend preprocess` command that made the dataset, which rewrites only their shards."
         if info.wrong_color_clips:

@@ -2,6 +2,7 @@
 
 Only these clips are decoded again, and only ``rgb.arrow`` changes. A clip whose source is gone keeps its frames, and
 stays on the list in ``done.json``. The shard counts as finished at every moment, so a killed job loses nothing.
+Readers of a remote store need the checksum of ``rgb.arrow``, so they refuse a shard while that file is being replaced.
 """
 
 from collections.abc import Sequence

@@ -3,8 +3,8 @@
 A finished shard stays if it was made with the same settings. It may hold clips that the manifest no longer has, and
 other annotations than the manifest: the dataset has its annotations beside the shards. While ``dataset.json`` exists, a
 job only adds modalities to the shards that it names. New clips, and failed clips that may succeed now, go to additional
-shards. So the dataset stays readable until ``dataset.json`` is replaced. That also holds while wrong colors are
-repaired (`gblend.pipelines.shards.color_repair`).
+shards. So the dataset stays readable until ``dataset.json`` is replaced. The only file that is replaced before
+that is ``rgb.arrow`` of a shard with wrong colors (`gblend.pipelines.shards.color_repair`).
 
 The driver looks at all shards before a job begins, and the task that writes a shard looks at it again, because a task
 of a stopped job may have finished it in the meantime.
@@ -50,7 +50,7 @@ from gblend.schemas.task import Task, class_names
 from gblend.storage.dataset_files import find_dataset_info, find_done
 from gblend.storage.files import Store
 from gblend.storage.upgrades import stored_annotations
-from gblend.storage.wrong_colors import find_wrong_rows, has_h264, listed_rows, needs_examination
+from gblend.storage.wrong_colors import find_wrong_rows, has_h264, listed_rows
 
 logger = logging.getLogger(__name__)
 
@@ -165,11 +165,15 @@ def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig) -> Dataset
         else:
             shards.append(plan)
     if has_h264(features):
-        examined = set[str]() if info is None or needs_examination(info) else named
+        examined = set[str]() if info is None or info.wrong_color_clips is None else named
         with ThreadPoolExecutor(THREADS) as pool:
             shards = list(pool.map(lambda plan: _with_repair(store, plan, is_examined=plan.name in examined), shards))
     if media.cold:
-        todo = (manifest.table["uri"].take(p.positions[p.positions >= 0]) for p in shards if p.work != "keep")
+        todo = (
+            manifest.table["uri"].take(p.positions[p.positions >= 0])
+            for p in shards
+            if p.work not in ("keep", "repair")
+        )
         uris, allowed = [uri for each in todo for uri in each.to_pylist()], config.max_error_rate * len(manifest.table)
         require_restored(config.videos, uris, cold=media.cold, allowed=allowed)
     planned = {plan.name for plan in shards}

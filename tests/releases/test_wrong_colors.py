@@ -140,6 +140,24 @@ def test_features_of_the_wrong_frames_are_named_and_extracted_again(capsys):
     assert "wrong colors" not in logged(capsys)
 
 
+def test_features_train_without_the_frames_that_cannot_be_checked(lines):
+    gb.Dataset("new").extract(TopColor, name="color")
+    info = json.loads(Path("new/dataset.json").read_text())
+    assert "wrong_color_clips" not in info
+    for path in Path("new").glob("train/*/rgb.arrow"):
+        path.unlink()
+    gb.fit("new", TINY.with_settings({"modalities": ("color",)}), method="uni:color", out="run")
+    assert any("could not be checked for the wrong colors" in line for line in lines)
+
+
+def test_frames_that_a_killed_job_was_adding_are_repaired():
+    info = json.loads(Path("new/dataset.json").read_text())
+    info["features"]["modalities"] = ["logmel"]
+    Path("new/dataset.json").write_text(json.dumps(info))
+    assert preprocess("new") == 0
+    assert wrong_videos("new") == ""
+
+
 def repair_until_killed(folder, renames):
     """Run the job in this process, and kill it just after so many of the dataset's files have been replaced."""
     os.chdir(folder)
