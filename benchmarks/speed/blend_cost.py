@@ -129,10 +129,10 @@ def train(method: str, data: RunData, config: TrainConfig) -> Cost:
     run = Trainer(data=counting_data, config=config, spec=RunSpec(method=method, seed=0), train_state=state, needed={})
     measuring_s = 0.0
 
-    def timed(*arguments: Any) -> LossSnapshot:
+    def timed(*arguments: Any, **options: Any) -> LossSnapshot:
         nonlocal measuring_s
         started_s = time.process_time()
-        snapshot = take_snapshot(*arguments)
+        snapshot = take_snapshot(*arguments, **options)
         measuring_s += time.process_time() - started_s
         return snapshot
 
