@@ -1,10 +1,19 @@
 """The prediction for a clip or a long file is the mean probability of those of its windows that a head can predict."""
 
+import tempfile
+from pathlib import Path
+
 import numpy as np
+import pytest
 from hypothesis import given, strategies as st
 from scipy.special import log_expit, log_softmax
 
+import gblend as gb
+from gblend.schemas import RgbSpec
 from gblend.scoring.head_outputs import HeadOutputs, average_groups, average_views
+from tests.support.cases import examples
+from tests.support.labelled_videos import Colors
+from tests.support.media import steady, write_media
 
 HEADS, CLASSES = ("rgb", "logmel", "fused"), 4
 
@@ -46,3 +55,37 @@ def test_workers_may_return_the_views_of_clips_in_any_order(clips, views, is_mul
     counted = (rng.random((len(HEADS), clips)) < 0.6)[:, positions // views]
     windows = outputs_of(counted, rng, is_multi_label=is_multi_label, positions=positions)
     assert_means(average_views(windows, views), windows, positions // views)
+
+
+def write_scenes(path, colors):
+    """Write a video that shows each color for a second."""
+    return write_media(path, pts_s=steady(len(colors), 5), image=lambda at: np.full((16, 16, 3), colors[at // 5], "u1"))
+
+
+@pytest.fixture(scope="module")
+def model_of_colors(tmp_path_factory):
+    root, colors = tmp_path_factory.mktemp("colors"), np.random.default_rng(0).integers(0, 256, (24, 3))
+    for number, color in enumerate(colors):
+        write_scenes(root / f"videos/train/{color.argmax()}/{number}.mkv", [color])
+    clips = gb.Manifest.from_folder(root / "videos", groups="files")
+    data = gb.preprocess(clips, out=root / "data", modalities=["rgb"], rgb=RgbSpec(fps=5.0, short_side_px=16))
+    config = gb.recipes.features().with_settings({"modalities": ("colors",), "epochs": 1})
+    here = gb.ComputeConfig(in_process=True)
+    with gb.fit(
+        data.extract(Colors, name="colors"), config, method="uni:colors", out=root / "run", compute=here
+    ) as run:
+        yield run
+
+
+@pytest.mark.slow
+@examples(6)
+@given(views=st.integers(2, 4), part_s=st.sampled_from([3, 1, 5]), seed=st.integers(0, 99))
+def test_a_long_file_gets_the_mean_of_windows_in_the_middles_of_equal_parts(model_of_colors, views, part_s, seed):
+    colors = np.random.default_rng(seed).integers(0, 256, (views * part_s, 3))
+    with tempfile.TemporaryDirectory() as folder:
+        files = [write_scenes(Path(folder, "long.mkv"), colors)]
+        files += [
+            write_scenes(Path(folder, f"{at}.mkv"), [colors[at]]) for at in range(part_s // 2, len(colors), part_s)
+        ]
+        of_file, *of_windows = (each.outputs["colors"] for each in model_of_colors.predict(files, views=views))
+    np.testing.assert_allclose(of_file, np.mean(of_windows, axis=0), atol=1e-5)

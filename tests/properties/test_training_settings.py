@@ -10,9 +10,11 @@ import numpy as np
 import pytest
 import torch
 import torch.nn.functional as F
+from hypothesis import given, strategies as st
 
 import gblend as gb
 from gblend.networks.model import make_model
+from gblend.schedule import encoder_rate_factors
 from tests.support.cases import case_seed
 from tests.support.setting_setups import TINY, Setup, Trials, classes_of, features_of, write_features
 from tests.support.trained_runs import estimates_of, history_of
@@ -261,3 +263,14 @@ def test_an_epoch_has_the_batches_and_classes_of_its_settings(settings, sizes, c
     labels = torch.cat([label for batch in batches for label in batch.labels.values()])
     assert [len(batch.position) for batch in batches] == sizes
     assert labels.bincount().tolist() == pytest.approx(classes, abs=1)
+
+
+@given(
+    tasks=st.sampled_from([("",), ("verb/", "noun/")]),
+    weights=st.lists(st.floats(0.1, 0.5), min_size=6, max_size=6),
+)
+def test_the_rate_of_an_encoder_follows_its_loss_weights_in_all_tasks(tasks, weights):
+    by_task = np.reshape(weights, (2, 3))[: len(tasks)]
+    named = {task + head: by_task[row, at] for row, task in enumerate(tasks) for at, head in enumerate(HEADS)}
+    sums = by_task.sum(axis=0)[:2]
+    assert encoder_rate_factors(named, ("a", "b")) == pytest.approx(dict(zip("ab", sums / sums.max(), strict=True)))
