@@ -28,6 +28,7 @@ from typing import Any
 
 from gblend.pipelines.decoding.clip_types import AudioFile, ClipRequest, SourceRequest
 from gblend.pipelines.decoding.errors import DecoderStartError
+from gblend.process.fork_server import current_environment
 from gblend.process.import_path import import_path
 from gblend.process.system import grow_pipe, require_unix
 
@@ -124,7 +125,7 @@ class ChildProcess:
                 [sys.executable, "-P", "-m", "gblend.pipelines.decoding.subprocess_main"],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
-                env={**os.environ, **SETTINGS, **gpus, "PYTHONPATH": import_path()},
+                env={**current_environment(), **SETTINGS, **gpus, "PYTHONPATH": import_path()},
                 bufsize=0,
                 process_group=0,  # Ctrl-C reaches the whole group of a terminal, and the child would print a traceback.
             )
