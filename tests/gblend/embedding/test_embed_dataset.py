@@ -214,7 +214,7 @@ def test_an_edited_function_is_another_encoder(data, tmp_path, monkeypatch):
         embed_with(3)
     assert embed_with(3, "redo") == (0, pytest.approx(3 * value))
     for done in data.rglob("done.json"):  # as earlier versions wrote it
-        done.write_text(re.sub(r'("weights_sha256": ?)"\w+"', r'\1""', done.read_text()))
+        done.write_text(re.sub(r'("(?:weights|code)_sha256": ?)"\w+"', r'\1""', done.read_text()))
     assert embed_with(5) == (shards, pytest.approx(3 * value))
     assert embed_with(5, "redo") == (0, pytest.approx(5 * value))
     assert embed_with(5, "redo")[0] == shards
