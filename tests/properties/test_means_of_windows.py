@@ -59,7 +59,8 @@ def test_workers_may_return_the_views_of_clips_in_any_order(clips, views, is_mul
 
 def write_scenes(path, colors):
     """Write a video that shows each color for a second."""
-    return write_media(path, pts_s=steady(len(colors), 25), image=lambda at: np.full((16, 16, 3), colors[at // 25], "u1"))
+    images = np.broadcast_to(np.uint8(colors)[:, None, None], (len(colors), 16, 16, 3))
+    return write_media(path, pts_s=steady(len(colors), 25), image=lambda at: images[at // 25].copy())
 
 
 @pytest.fixture(scope="module")
