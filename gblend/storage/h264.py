@@ -57,14 +57,15 @@ def encode_h264(
         "preset": settings["preset"],
         "x264-params": ":".join(f"{name}={value}" for name, value in parameters.items()),
     }
-    planes = np.empty((encoder.height * 3 // 2, encoder.width), np.uint8)
+    # x264 copies each frame, so one serves for all. It is not made by `from_numpy_buffer`, which in PyAV 18 misplaces
+    # the chroma planes unless the height is a multiple of 4.
+    frame = av.VideoFrame(encoder.width, encoder.height, settings["pixel_format"])
+    planes = Planes(frame)
     packets = []
     for number, image in enumerate(frames):
         if height % 2 or width % 2:
             image = cv2.copyMakeBorder(image, 0, height % 2, 0, width % 2, cv2.BORDER_REPLICATE)
-        cv2.cvtColor(image, cv2.COLOR_BGR2YUV_I420, planes)
-        # Not `from_numpy_buffer`, which in PyAV 18 misplaces the chroma planes unless the height is a multiple of 4.
-        frame = av.VideoFrame.from_ndarray(planes, format=settings["pixel_format"])
+        planes.fill_from_bgr(image)
         frame.pts = number
         packets += encoder.encode(frame)
     packets += encoder.encode(None)

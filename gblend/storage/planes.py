@@ -1,4 +1,4 @@
-"""A decoded H.264 frame as its planes of luma and chroma, of which a window converts only its crop."""
+"""An H.264 frame as its planes of luma and chroma, of which a window converts only its crop."""
 
 from typing import Any
 
@@ -11,7 +11,7 @@ VECTOR_PX = 64
 
 
 class Planes:
-    """A frame of PyAV in I420, in the memory of the decoder."""
+    """A frame of PyAV in I420, in the memory of FFmpeg."""
 
     def __init__(self, frame: Any) -> None:
         self._frame = frame
@@ -21,6 +21,14 @@ class Planes:
         return [
             np.frombuffer(plane, np.uint8).reshape(plane.height, -1)[:, : plane.width] for plane in self._frame.planes
         ]
+
+    def fill_from_bgr(self, image: UInt8[np.ndarray, "height width 3"]) -> None:
+        """Overwrite the frame with an image of its size, whose channels are blue, green, red."""
+        height, width = image.shape[:2]
+        converted = cv2.cvtColor(image, cv2.COLOR_BGR2YUV_I420)
+        sources = converted[:height], *converted[height:].reshape(2, height // 2, width // 2)
+        for target, source in zip(self.arrays(), sources, strict=True):
+            target[:] = source
 
     def to_rgb(self, rows: range, columns: range) -> UInt8[np.ndarray, "rows columns 3"]:
         """Convert a crop of the frame.
