@@ -70,6 +70,7 @@ def test_balanced_sampling_finds_the_rare_class_and_leaves_measurements_unweight
     assert scores["balanced"].metric == "balanced_accuracy"
     assert scores["balanced"].value > scores["uniform"].metrics["balanced_accuracy"] + 0.08
     uniform, balanced = (gb.load_run(tmp_path / name).history.to_pylist()[0] for name in scores)
+    assert uniform.pop("holdout_score") > 0.8 > 0.6 > balanced.pop("holdout_score")  # Each has the metric of its run.
     assert uniform == balanced
 
 
