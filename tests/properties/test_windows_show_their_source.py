@@ -266,6 +266,22 @@ def test_a_window_has_the_frames_and_the_audio_of_its_source(data, source, spans
     assert_same_windows(source, spans, config, seed, **features)
 
 
+@pytest.fixture(scope="module", params=[0, 90], ids=["wide", "upright"])
+def stored_video(request):
+    source, rgb = Source(rotation_deg=request.param), RgbSpec(short_side_px=30, codec="raw")
+    with preprocessed(source, [(0.0, 0.5), (0.3, 1.1)], modalities=("rgb",), rgb=rgb) as stored:
+        yield stored
+
+
+@pytest.mark.parametrize(("crop", "jitter_px"), [("square", ()), ("square", (21, 45)), ("resized", ())], ids=str)
+@examples(6)
+@given(config=input_configs(), seed=SEEDS)
+def test_so_has_every_kind_of_crop_of_a_wide_and_an_upright_video(stored_video, crop, jitter_px, config, seed):
+    config = replace(config, crop=crop, jitter_px=jitter_px)
+    for clip, window, inputs in windows_of(*stored_video, config, seed):
+        assert_same_frames(inputs["rgb"], clip, window, config)
+
+
 @examples(4)
 @given(source=sources(intervals_s=st.just((0.1,))), config=input_configs(), seed=SEEDS)
 def test_so_have_clips_that_the_decoder_reaches_by_seeking(source, config, seed):
