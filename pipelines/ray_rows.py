@@ -39,6 +39,7 @@ from gblend.process.logs import PROGRESS
 from gblend.process.machine_limits import GPU_LABEL, can_add_nodes, read_node_limits, within_cpu_limit
 from gblend.process.node_check import MISMATCH, mismatch_text, node_name
 from gblend.process.reservation import own_reservation
+from gblend.ray_internals.data import request_cpu_nodes, reserve_nothing
 from gblend.storage.files import writing_as
 from gblend.storage.outputs import new_owner, revoke
 
@@ -192,7 +193,7 @@ def _skip_restart_warning() -> None:
 def make_rows(rows: Iterable[dict[str, Any]], *, label_selector: dict[str, str] | None = None) -> ray.data.Dataset:
     """Return a Ray dataset with a block for each row, so that each row becomes a task.
 
-    Tasks start in this order.
+    Tasks start in this order. ``label_selector`` is for a dataset without steps on GPUs; give it to each step, too.
     """
     items = list(rows)
     dataset = ray.data.from_items(items, override_num_blocks=max(1, len(items)))
@@ -201,8 +202,9 @@ def make_rows(rows: Iterable[dict[str, Any]], *, label_selector: dict[str, str] 
     context.execution_no_progress_timeout_s = -1  # A row may take an hour. What hangs is ended clip by clip.
     context.memory_usage_poll_interval_s = None
     # It would limit the tasks to the CPUs that are there, or to a share of them if another job uses Ray Data.
-    context.op_resource_reservation_enabled = False
-    context.execution_options.label_selector = label_selector or None
+    reserve_nothing(context)
+    if label_selector:
+        request_cpu_nodes(context, label_selector)
     return dataset
 
 

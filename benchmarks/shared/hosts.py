@@ -20,7 +20,7 @@ from pathlib import Path
 import psutil
 
 from benchmarks.shared.job import ROOT
-from gblend.workers.ray_internals.access import new_token_environment
+from gblend.ray_internals.access import new_token_environment
 from gblend.workers.session import offline_head_environment
 
 NAMESPACES = ("--net", "--uts", "--ipc", "--mount", "--pid")

@@ -8,8 +8,8 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from gblend.ray_internals.access import new_token_environment
 from gblend.storage.job_log import LOG_FILE
-from gblend.workers.ray_internals.access import new_token_environment
 from gblend.workers.session import NO_USAGE_STATS
 
 ROOT = str(Path(__file__).resolve().parents[2])

@@ -13,10 +13,13 @@ import subprocess
 import sys
 import sysconfig
 import time
+import urllib.error
 import urllib.request
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
+from http import HTTPStatus
+from importlib import metadata
 from pathlib import Path
 from typing import Any
 
@@ -24,9 +27,15 @@ from gblend.demo import supervisor
 from gblend.errors import ClusterError, InputError, JobError
 from gblend.process.logs import RELAYED
 from gblend.process.termination import GRACE_S, Terminated
+from gblend.ray_internals.access import new_token_environment
 from gblend.storage.shared_memory import remove_unused_memory
-from gblend.workers.ray_internals.access import new_token_environment
-from gblend.workers.session import make_head_directory, memory_of_allocation, private_head_environment
+from gblend.supported import RAY_REMEDY
+from gblend.workers.session import (
+    make_head_directory,
+    memory_of_allocation,
+    private_head_environment,
+    warn_of_untested_ray,
+)
 
 logger = logging.getLogger(__name__)
 
@@ -116,7 +125,7 @@ class RayHead:
         headers = {"Authorization": f"Bearer {self.environment['RAY_AUTH_TOKEN']}"}
         request = urllib.request.Request(f"{self.address}/api/jobs/{path}", headers=headers, method=method)
         try:
-            with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=60) as response:
+            with _open_directly(request) as response:
                 return json.load(response)
         except OSError as error:
             raise ClusterError(
@@ -127,6 +136,7 @@ class RayHead:
 @contextmanager
 def start_head(*, num_cpus: int) -> Iterator[RayHead]:
     """Run a head during a ``with`` block. Afterwards, none of its processes and files is left."""
+    warn_of_untested_ray(metadata.version("ray"))
     with ExitStack() as stack:
         scratch, directory = make_head_directory()
         stack.callback(scratch.remove)
@@ -168,7 +178,23 @@ def start_head(*, num_cpus: int) -> Iterator[RayHead]:
         assert process.stdout is not None
         if process.stdout.readline().strip() != b"0":
             raise ClusterError(f"cannot start a Ray head: {_last_line(log.read_text(errors='replace'))}")
+        require_token_check(address)
         yield RayHead(address=address, token_file=token_file, environment=environment)
+
+
+def require_token_check(address: str) -> None:
+    """Raise `ClusterError` unless the job server at this URL refuses a request without a token."""
+    try:
+        _open_directly(urllib.request.Request(f"{address}/api/jobs/")).close()
+    except OSError as error:
+        if isinstance(error, urllib.error.HTTPError) and error.code in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
+            return
+        raise ClusterError(f"cannot start a Ray head: its job server does not respond ({error})") from error
+    raise ClusterError(f"the job server of Ray {metadata.version('ray')} does not ask for its token; {RAY_REMEDY}")
+
+
+def _open_directly(request: urllib.request.Request) -> Any:
+    return urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=60)
 
 
 def free_port() -> int:

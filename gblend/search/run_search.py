@@ -17,13 +17,13 @@ from typing import Any
 
 import ray
 from ray import tune
-from ray.tune.progress_reporter import TrialProgressCallback
 from ray.tune.search import Searcher
 
 from gblend.config import ComputeConfig
 from gblend.errors import InputError
 from gblend.process.durations import Step
 from gblend.process.global_state import environment_variables, log_levels
+from gblend.ray_internals.tune import silent_progress
 from gblend.runs.plan import Plan
 from gblend.runs.run_files import RAY_PREFIX
 from gblend.search.budget import Budget
@@ -197,18 +197,11 @@ def _run_tuner(
             storage_path=root,
             storage_filesystem=filesystem,
             failure_config=tune.FailureConfig(max_failures=search.compute.restarts),
-            callbacks=[callback, _SilentProgress()],
+            callbacks=[callback, *silent_progress()],
             verbose=0,
         ),
     )
     tuner.fit()
-
-
-class _SilentProgress(TrialProgressCallback):
-    """Replaces Tune's own, which calls a trial without a result "completed", even with ``verbose=0``."""
-
-    def on_trial_complete(self, *_: Any, **__: Any) -> None:
-        pass
 
 
 def make_trainable(relay: Any) -> Any:

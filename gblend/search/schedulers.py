@@ -11,9 +11,9 @@ from typing import Any
 import numpy as np
 from ray.tune.schedulers import ASHAScheduler, FIFOScheduler, MedianStoppingRule, TrialScheduler
 
+from gblend.ray_internals.tune import stopped_trials
 from gblend.search.search_config import SchedulerName
 from gblend.search.trial_relay import DECIDED, MAY_STOP, OBJECTIVE, STAGE
-from gblend.workers.ray_internals import forget_stop
 
 REDUCTION_FACTOR = 3
 """At every rung, ASHA (asynchronous successive halving) continues the best third of the trials."""
@@ -67,10 +67,14 @@ class _Asha(_Cuts, ASHAScheduler):
 
 
 class _Median(_Cuts, MedianStoppingRule):
+    def __init__(self, **options: Any) -> None:
+        super().__init__(**options)
+        self._ignored = stopped_trials(self)
+
     def _is_behind(self, tune_controller: Any, trial: Any, results: list[dict[str, Any]]) -> bool:
         decision = self.CONTINUE
         for each in results:
-            forget_stop(self, trial)
+            self._ignored.discard(trial)  # It may have gone on, although the rule wanted to stop it.
             decision = MedianStoppingRule.on_trial_result(self, tune_controller, trial, each)
         return decision == self.STOP
 

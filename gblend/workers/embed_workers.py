@@ -67,10 +67,12 @@ def spread_rows(
         most = unknown if limits is None else limits.cpus
     attempts = count_attempts()
     arguments = make_arguments("cuda" if on_gpus else "cpu", attempts)
-    results = make_rows(rows, label_selector=None if on_gpus else cpu_nodes_only()).flat_map(
+    selector = None if on_gpus else cpu_nodes_only()
+    results = make_rows(rows, label_selector=selector).flat_map(
         checked_actor(worker, *arguments, expectations=[*expect_job(), *expectations]),
         compute=actor_pool(places, most=min(max(places, most), len(rows))),
         num_gpus=1 if on_gpus else None,  # Ray Data adds a CPU.
+        label_selector=selector,
     )
     yield from take_results(results, steps=[("GPU" if on_gpus else "CPU", attempts)])
 

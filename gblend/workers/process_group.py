@@ -4,8 +4,8 @@ Gloo listens on the address of the host name, which Debian and Ubuntu resolve to
 interface that has its Ray address. Runs on GPUs use NCCL alone, for which Ray Train sets no interface either. NCCL
 keeps its own choice, which ignores host names, prefers InfiniBand, and may come from ``nccl.conf``.
 
-Ray Train 2.60 and 2.61 always let workers meet at a ``TCPStore``, which listens on all interfaces and asks for no
-token. On a cluster that listens on loopback alone, such as the private one, they meet at a file instead.
+Ray Train always lets workers meet at a ``TCPStore``, which listens on all interfaces and asks for no token. On a
+cluster that listens on loopback alone, such as the private one, they meet at a file instead.
 """
 
 import os

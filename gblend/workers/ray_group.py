@@ -28,13 +28,13 @@ from gblend.networks import distributed
 from gblend.process.durations import Report
 from gblend.process.node_check import Expectation, call_checked, find_mismatch, send_later
 from gblend.process.termination import RunStoppedError
+from gblend.ray_internals import train as internals
 from gblend.runs.run_files import RAY_PREFIX
 from gblend.storage.files import delete
 from gblend.workers.attempt import Attempt, expect_worker, new_attempt
 from gblend.workers.group_relay import GroupRelay
 from gblend.workers.placement import resources_of
 from gblend.workers.process_group import torch_config
-from gblend.workers.ray_internals import train as internals
 from gblend.workers.ray_storage import ray_storage
 from gblend.workers.ray_worker import RayWorker, count_sharers
 from gblend.workers.restarts import FailureKind, TaskError, with_restarts
@@ -62,6 +62,7 @@ class RayGroup:
         ``name``, for messages, is unique among the groups of the job, or empty if there is only one. Ray Train keeps
         its own state below ``storage``, a directory shared by the nodes, until the end.
         """
+        internals.require_groups()
         self._name, self._compute, self._listener, self._storage = name, compute, listener, storage
         self._relay: Any = None
         self._fitting: threading.Thread | None = None

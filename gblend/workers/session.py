@@ -11,6 +11,7 @@ import os
 import site
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
+from functools import cache
 from importlib import import_module
 from pathlib import Path
 from typing import Any
@@ -20,14 +21,18 @@ from gblend.process.collector import THRESHOLDS
 from gblend.process.global_state import environment_variables, log_levels
 from gblend.process.import_path import PACKAGE, has_other_gblend, import_path
 from gblend.process.invocation import current_invocation
-from gblend.process.machine_limits import CLUSTER_CONFIG_FILE, count_cores, free_memory_bytes
+from gblend.process.logs import PROGRESS
+from gblend.process.machine_limits import CLUSTER_CONFIG_FILE, count_cores, free_memory_bytes, is_on_cluster
 from gblend.process.reservation import set_reservation
 from gblend.process.system import machine_free_bytes, require_unix, short_temporary_directory
 from gblend.process.termination import keep_sigterm_handler
+from gblend.ray_internals.access import LOOPBACK_ENVIRONMENT, WITHOUT_UV_HOOK, private_access
+from gblend.ray_internals.data import NOISY_LOGGERS
+from gblend.ray_internals.submission import is_ray_client, read_reservation
 from gblend.storage.scratch import Scratch, make_scratch
-from gblend.workers.ray_internals import DATA_PROGRESS_LOGGER
-from gblend.workers.ray_internals.access import LOOPBACK_ENVIRONMENT, WITHOUT_UV_HOOK, private_access
-from gblend.workers.ray_internals.submission import read_reservation
+from gblend.supported import RAY_REMEDY, is_untested
+
+logger = logging.getLogger(PROGRESS)
 
 JOB_CONFIG = "RAY_JOB_CONFIG_JSON_ENV_VAR"
 """Environment variable with the settings of a submitted job, as JSON."""
@@ -49,6 +54,10 @@ ONE_MACHINE_SETTINGS = {
 
 NO_USAGE_STATS = {"RAY_USAGE_STATS_ENABLED": "0"}
 """A driver needs this as well as the head: for these statistics, Ray Data polls a Prometheus server on port 9090."""
+
+NO_METRICS = {"RAY_enable_metrics_collection": "0"}
+"""Without a dashboard nobody reads metrics, and their thread has crashed a driver of Ray 2.60. As a variable, the
+setting is ignored by a Ray that does not know it; in ``_system_config``, it would abort the process."""
 
 KEEPALIVE = {"RAY_grpc_client_keepalive_time_ms": "60000", "RAY_grpc_client_keepalive_timeout_ms": "60000"}
 """Environment variables of a driver of Ray Data, unless the user has set them. Ray 2.60 gives up a silent node after a
@@ -81,20 +90,20 @@ def connect(*, num_cpus: int | None = None, uses_ray_data: bool = False) -> Iter
     require_unix("a job on Ray")
     if uses_ray_data:
         refuse_ray_client("Ray Data")
+    warn_of_untested_ray(ray.__version__)
     if ray.is_initialized():
         _count_reservation()
         yield
         return
     if uses_ray_data:
         import_module("ray.data")  # A later import would reset the levels of its loggers.
-    # Ray Data would warn that its progress bars are off.
     levels: dict[str, int] = dict.fromkeys(("ray.data", "ray.train", "ray.tune"), logging.WARNING)
     variables = {ACCELERATOR_OVERRIDE: os.environ.get(ACCELERATOR_OVERRIDE, "0")}
-    levels[DATA_PROGRESS_LOGGER] = logging.ERROR
+    levels |= dict.fromkeys(NOISY_LOGGERS, logging.ERROR)
     access = nullcontext()
     if not os.environ.get("RAY_ADDRESS"):
         access = private_access()
-        variables |= NO_USAGE_STATS
+        variables |= NO_USAGE_STATS | NO_METRICS
     elif uses_ray_data:
         variables |= {name: os.environ.get(name, value) for name, value in KEEPALIVE.items()}
     with environment_variables(variables), log_levels(levels), access:
@@ -108,6 +117,14 @@ def connect(*, num_cpus: int | None = None, uses_ray_data: bool = False) -> Iter
                 ray.shutdown()
             if scratch is not None:
                 scratch.remove()
+
+
+@cache
+def warn_of_untested_ray(version: str) -> None:
+    """Log once if Ray is newer than the tested versions, in whose source `offline_head_environment` was checked."""
+    if is_untested(version):
+        requests = "" if is_on_cluster() else ", and its head may send requests to cloud metadata addresses"
+        logger.warning(f"note: gblend was not tested with Ray {version}{requests}; if the job fails, {RAY_REMEDY}")
 
 
 def _count_reservation() -> None:
@@ -126,9 +143,8 @@ def _submitted_job() -> dict[str, Any]:
 def refuse_ray_client(library: str) -> None:
     """Raise `ClusterError` if this process uses a ``ray://`` address, through which this library does not work."""
     import ray
-    from ray.util.client import ray as client
 
-    if client.is_connected() if ray.is_initialized() else os.environ.get("RAY_ADDRESS", "").startswith("ray://"):
+    if is_ray_client() if ray.is_initialized() else os.environ.get("RAY_ADDRESS", "").startswith("ray://"):
         raise ClusterError(
             f"this job needs {library}, which does not work through Ray Client (ray://); unset RAY_ADDRESS, and submit "
             f"it: ray job submit --address http://HEAD:8265 -- {current_invocation().command or 'python SCRIPT'}"
@@ -157,8 +173,6 @@ def _start(num_cpus: int | None) -> Scratch | None:
                 num_cpus=count_cores() if num_cpus is None else num_cpus,
                 runtime_env={"env_vars": of_workers, **WORKER_SETUP},
                 _temp_dir=directory,
-                # Without a dashboard nobody reads metrics, and their thread has crashed a driver of Ray 2.60.
-                _system_config={"enable_metrics_collection": False},
                 **memory_of_allocation(),
                 **quiet,
             )
@@ -202,9 +216,9 @@ def memory_of_allocation() -> dict[str, Any]:
 def offline_head_environment(directory: str | os.PathLike[str]) -> dict[str, str]:
     """Return environment variables with which a Ray head sends nothing to other hosts. Its home is in ``directory``.
 
-    Even with usage statistics off, the head of Ray 2.60 asks the metadata addresses of three clouds where it runs,
-    unless its home directory has the configuration file of a cluster. An empty one is enough. A head of ``ray start``
-    also tells Ray's server that the statistics are off, unless the URL of that server is empty.
+    Even with usage statistics off, a head of Ray 2.55 to 2.61 asks the metadata addresses of three clouds where it
+    runs, unless its home directory has the configuration file of a cluster. An empty one is enough. A head of ``ray
+    start`` also tells Ray's server that the statistics are off, unless the URL of that server is empty.
     """
     home = Path(directory, "home")
     home.mkdir()

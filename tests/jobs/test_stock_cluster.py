@@ -75,8 +75,11 @@ def test_ray_builds_a_new_environment_when_the_pins_or_the_dependencies_change(r
         ((3, 14), "2.60.0", True, ""),
         ((3, 14), "2.60.0", False, "the cluster has Python 3.14, and gblend needs 3.11 to 3.13"),
         ((3, 10), "2.60.0", True, "the cluster has Python 3.10, and gblend needs 3.11 to 3.13"),
-        ((3, 12), "2.9.3", True, "the cluster has Ray 2.9.3, and gblend needs 2.60 to 2.61"),
-        ((3, 12), "3.0.0.dev0", True, "the cluster has Ray 3.0.0.dev0, and gblend needs 2.60 to 2.61"),
+        ((3, 12), "2.9.3", True, "the cluster has Ray 2.9.3, and gblend needs 2.55 or newer"),
+        ((3, 12), "2.54.1", True, "the cluster has Ray 2.54.1, and gblend needs 2.55 or newer"),
+        ((3, 12), "2.55.0", False, ""),
+        ((3, 12), "2.100.0", False, ""),
+        ((3, 12), "3.0.0.dev0", False, ""),
     ],
 )
 def test_versions_are_judged(python, ray, has_packages, error):
@@ -86,7 +89,8 @@ def test_versions_are_judged(python, ray, has_packages, error):
 def test_the_supported_rays_are_those_that_pip_accepts():
     (wanted,) = (each for each in map(Requirement, PROJECT["dependencies"]) if each.name == "ray")
     accepted = [minor for minor in range(200) if f"2.{minor}.0" in wanted.specifier]
-    assert ((2, accepted[0]), (2, accepted[-1])) == RAY
+    assert accepted == list(range(RAY[0][1], 200))
+    assert "3.0.0" in wanted.specifier
 
 
 def test_a_cluster_with_another_ray_installs_nothing_and_its_job_ends_with_one_line(

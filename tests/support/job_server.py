@@ -17,7 +17,7 @@ from pathlib import Path
 
 from benchmarks.shared.processes import descendants
 from gblend.demo.ray_head import free_port
-from gblend.workers.ray_internals.access import LOOPBACK_ENVIRONMENT, new_token_environment
+from gblend.ray_internals.access import LOOPBACK_ENVIRONMENT, new_token_environment
 from gblend.workers.session import ONE_MACHINE_SETTINGS, offline_head_environment
 from tests.support import ray_worker
 from tests.support.paths import ROOT

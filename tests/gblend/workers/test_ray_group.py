@@ -15,10 +15,10 @@ from ray.train.torch import TorchTrainer
 
 from gblend.config import ComputeConfig
 from gblend.networks import distributed
+from gblend.ray_internals.train import GroupTrainer
 from gblend.runs.run_files import delete_ray_directories
 from gblend.workers.local_worker import LocalWorker
 from gblend.workers.ray_group import RayGroup
-from gblend.workers.ray_internals.train import GroupTrainer
 from gblend.workers.ray_worker import RayWorker
 from gblend.workers.worker import Worker, WorkerProcess
 from gblend.workers.worker_log import listen_to_workers

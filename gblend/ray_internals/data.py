@@ -1,0 +1,41 @@
+"""Settings of Ray Data that Ray 2.55 lacks, or with which it fails."""
+
+from typing import Any
+
+from gblend.supported import minor_version
+
+NOISY_LOGGERS = ("ray.data._internal.progress", "ray.data._internal.execution.resource_manager")
+"""They warn that progress bars are off, and in Ray 2.55 that the object store has its default size."""
+
+
+def reserve_nothing(context: Any) -> None:
+    """Keep the steps of a dataset with this ``DataContext`` from reserving shares of the cluster."""
+    context.op_resource_reservation_enabled = False
+    if _is_ray_2_55():
+        # Its policy for these shares raises an AttributeError if there are none. The others limit the number of tasks.
+        from ray.data._internal.execution import backpressure_policy as policies
+
+        kept = [
+            policy
+            for policy in policies.ENABLED_BACKPRESSURE_POLICIES
+            if policy is not policies.ResourceBudgetBackpressurePolicy
+        ]
+        context.set_config(policies.ENABLED_BACKPRESSURE_POLICIES_CONFIG_KEY, kept)
+
+
+def request_cpu_nodes(context: Any, label_selector: dict[str, str]) -> None:
+    """Let Ray Data ask the autoscaler only for nodes with these labels, for a dataset whose steps need no GPU.
+
+    Each step needs the selector too, because Ray 2.55 has none for a whole dataset.
+    """
+    options = context.execution_options
+    if _is_ray_2_55():
+        options.resource_limits = options.resource_limits.copy(gpu=0)
+    else:
+        options.label_selector = label_selector
+
+
+def _is_ray_2_55() -> bool:
+    import ray
+
+    return minor_version(ray.__version__) == (2, 55)
