@@ -1,4 +1,4 @@
-"""Install this checkout, in the versions of constraints.txt, into the environment that runs this script.
+"""Install this checkout, in the versions of constraints*.txt, into the environment that runs this script.
 
     .venv/bin/python scripts/install.py [EXTRA ...]    # besides backbones and demo
 
@@ -20,7 +20,7 @@ from functools import partial
 
 PIP = (sys.executable, "-m", "pip")
 UV_INSTALL = (sys.executable, "-m", "uv", "pip", "install", "--python", sys.executable)
-PINS = ("--constraint", "constraints.txt")
+PINS = ("--constraint", "constraints.txt", "--constraint", "constraints-ray.txt")
 BUILD_TOOLS = ("pip", "setuptools", "wheel")
 
 EXTRAS = ("backbones", "demo")

@@ -3,6 +3,7 @@
 #   docker build -f jobs/cluster/Dockerfile -t REGISTRY/gblend:cpu .
 #   docker build -f jobs/cluster/Dockerfile -t REGISTRY/gblend:gpu --build-arg BASE=rayproject/ray:2.60.0-py311-gpu .
 #
+# The image keeps the Ray of its base, which may be 2.55 or newer. Give the RayJobs the same rayVersion.
 # All nodes of a cluster must have the same Python and Ray, so both bases differ in their platform alone. PyTorch's
 # packages bring CUDA's libraries with them; the GPU base adds the settings by which NVIDIA's container runtime lets it
 # see the driver (580 or newer, for CUDA 13).

@@ -3,9 +3,9 @@
 #   kubectl apply -f jobs/cluster/rayjob-train.yaml
 #   kubectl logs -f job/gblend-train
 #
-# Yours to fill in: image (jobs/cluster/Dockerfile), sizes, paths, and a claim `gblend` of storage that many nodes can
-# write (ReadWriteMany); or s3:// in place of the paths, no volumes, and in every pod the service account that may use
-# the bucket (the lines with serviceAccountName).
+# Yours to fill in: image (jobs/cluster/Dockerfile), GPU_TYPE, sizes, paths, and a claim `gblend` of storage that many
+# nodes can write (ReadWriteMany); or s3:// in place of the paths, no volumes, and in every pod the service account that
+# may use the bucket (the lines with serviceAccountName).
 #
 # GPUs of 24 GB or more, such as A10G or L4, four to a node of 48 CPUs, with NVIDIA's driver 580 or newer. docs/gpus.md has
 # the settings that --gpus chooses for them; BatchNorm needs no synchronization between the nodes.
@@ -24,6 +24,7 @@ spec:
     rayVersion: "2.60.0"
     authOptions:
       mode: token
+    enableInTreeAutoscaling: true
     headGroupSpec:
       # The job starts here, and nothing else does: no worker takes the head node down with it.
       rayStartParams:
@@ -45,8 +46,10 @@ spec:
     workerGroupSpecs:
       - groupName: gpu
         labels: {gblend-gpu: "yes"}  # keeps work for CPUs away
+        # Ray's name of the GPUs, such as A10G. Without it, the autoscaler adds no pod for --accelerator-type.
+        resources: {"accelerator_type:GPU_TYPE": "1"}
         replicas: 2
-        minReplicas: 2
+        minReplicas: 0
         maxReplicas: 2
         rayStartParams: {}
         template:

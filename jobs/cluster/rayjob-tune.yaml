@@ -6,9 +6,9 @@
 # It is the search of docs/guides/kinetics.md, which has its cost. A dataset in a bucket is copied to each node if it
 # fits --cache-gib (100); then add its size to ephemeral-storage.
 #
-# Yours to fill in: image (jobs/cluster/Dockerfile), sizes, paths, and a claim `gblend` of storage that many nodes can
-# write (ReadWriteMany); or s3:// in place of the paths, no volumes, and in every pod the service account that may use
-# the bucket (the lines with serviceAccountName).
+# Yours to fill in: image (jobs/cluster/Dockerfile), GPU_TYPE, sizes, paths, and a claim `gblend` of storage that many
+# nodes can write (ReadWriteMany); or s3:// in place of the paths, no volumes, and in every pod the service account that
+# may use the bucket (the lines with serviceAccountName).
 #
 # GPUs of 24 GB or more, such as A10G or L4, four to a node of 48 CPUs, with NVIDIA's driver 580 or newer. docs/gpus.md has
 # the settings that --gpus chooses for them; BatchNorm needs no synchronization between the nodes.
@@ -19,6 +19,7 @@ metadata:
 spec:
   entrypoint: >-
     gblend tune paper-r3d50 --data /shared/data --out /shared/search --space schedules --num-samples 8 --final-seeds 1 --gpus 8
+    --max-concurrent 2
   shutdownAfterJobFinishes: true
   # Two trials of eight GPUs train side by side; a search that is submitted again keeps those that ended.
   # The job replaces lost workers itself (--restarts). This retry is for the loss of the head node: the job continues on
@@ -28,6 +29,7 @@ spec:
     rayVersion: "2.60.0"
     authOptions:
       mode: token
+    enableInTreeAutoscaling: true
     headGroupSpec:
       # The job starts here, and nothing else does: no worker takes the head node down with it.
       rayStartParams:
@@ -49,8 +51,10 @@ spec:
     workerGroupSpecs:
       - groupName: gpu
         labels: {gblend-gpu: "yes"}  # keeps work for CPUs away
+        # Ray's name of the GPUs, such as A10G. Without it, the autoscaler adds no pod for --accelerator-type.
+        resources: {"accelerator_type:GPU_TYPE": "1"}
         replicas: 4
-        minReplicas: 4
+        minReplicas: 0
         maxReplicas: 4
         rayStartParams: {}
         template:

@@ -12,8 +12,15 @@ import jsonschema
 import pytest
 import yaml
 from ray._private.runtime_env.packaging import create_package
+from ray.autoscaler._private.kuberay.autoscaling_config import _node_type_from_group_spec
 from ray.autoscaler._private.util import prepare_config, validate_config
+from ray.autoscaler.v2.instance_manager.config import NodeTypeConfig
+from ray.autoscaler.v2.scheduler import ResourceDemandScheduler, SchedulingRequest
+from ray.autoscaler.v2.utils import ResourceRequestUtil
+from ray.core.generated.autoscaler_pb2 import ResourceRequestByCount
 
+from gblend.config import ComputeConfig
+from gblend.workers.placement import resources_of
 from tests.support.commands import assert_taken, commands_in, require_fitting_data
 from tests.support.paths import ROOT
 
@@ -27,7 +34,8 @@ UPLOAD_LIMIT_BYTES = 10 * 2**20
 
 
 def pinned(package: str) -> str:
-    (version,) = re.findall(rf"^{package}==(.*)$", (ROOT / "constraints.txt").read_text(), flags=re.MULTILINE)
+    pins = "".join(file.read_text() for file in ROOT.glob("constraints*.txt"))
+    (version,) = re.findall(rf"^{package}==(.*)$", pins, flags=re.MULTILINE)
     return version
 
 
@@ -93,6 +101,27 @@ def test_all_machines_with_gpus_have_the_label_that_keeps_work_for_cpus_away():
     assert {name: node.get("labels") for name, node in types.items()} == {"head": None, **labelled}
 
 
+@pytest.mark.parametrize("name", ["train", "tune"])
+def test_the_autoscaler_of_a_rayjob_adds_the_first_pod_for_a_type_of_gpu(name):
+    text = (CLUSTER / f"rayjob-{name}.yaml").read_text().replace("GPU_TYPE", "A10G")
+    cluster = yaml.safe_load(text)["spec"]["rayClusterSpec"]
+    assert cluster["enableInTreeAutoscaling"]
+    (group,) = cluster["workerGroupSpecs"]
+    known = _node_type_from_group_spec(group, is_head=False)
+    limits = {"min_worker_nodes": known["min_workers"], "max_worker_nodes": known["max_workers"]}
+    types = {"gpu": NodeTypeConfig(name="gpu", resources=known["resources"], **limits)}
+
+    def added(gpu_type: str) -> list[int]:
+        worker = resources_of(ComputeConfig(gpus_per_worker=1.0, accelerator_type=gpu_type))
+        demand = ResourceRequestByCount(request=ResourceRequestUtil.make(worker), count=1)
+        request = SchedulingRequest(
+            disable_launch_config_check=True, node_type_configs=types, resource_requests=[demand]
+        )
+        return [launch.count for launch in ResourceDemandScheduler().schedule(request).to_launch]
+
+    assert (added("A10G"), added("H100")) == ([1], [])
+
+
 def test_the_aws_cluster_runs_nothing_of_rays_example_settings():
     filled = prepare_config(copy.deepcopy(aws()))
     commands = [filled[f"{part}setup_commands"] for part in ("", "head_", "worker_")]
@@ -154,7 +183,8 @@ def test_the_nodes_of_a_training_rayjob_hold_its_workers_and_those_of_a_search_t
     flag = {name: float(value) for name, value in re.findall(r"--([a-z-]+) (\d+)", spec["entrypoint"])}
     (group,) = spec["rayClusterSpec"]["workerGroupSpecs"]
     node = group["template"]["spec"]["containers"][0]["resources"]["limits"]
-    assert flag["gpus"] * groups == node["nvidia.com/gpu"] * group["replicas"]
+    assert flag["gpus"] * groups == node["nvidia.com/gpu"] * group["maxReplicas"]
+    assert flag.get("max-concurrent", 1) == groups
 
 
 def test_both_bases_of_the_image_have_the_pinned_ray_and_a_python_it_is_pinned_for():

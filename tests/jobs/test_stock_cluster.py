@@ -61,6 +61,14 @@ def test_the_environment_has_what_gblend_and_rays_libraries_need_but_no_ray(requ
     assert not names(requirements()) & {"ray", "gblend"}
 
 
+def test_no_pin_replaces_the_ray_of_a_cluster_if_a_package_of_the_user_needs_ray():
+    listed = yaml.safe_load((ROOT / "jobs/cluster/runtime-env.yaml").read_text())["pip"]
+    (file,) = re.findall(r"--constraint \S+/(\S+)", " ".join(listed))
+    pins = {Requirement(line).name for line in re.findall(r"^\w[^#\n]*", (ROOT / file).read_text(), flags=re.MULTILINE)}
+    assert "torch" in pins
+    assert "ray" not in pins
+
+
 def test_ray_builds_a_new_environment_when_the_pins_or_the_dependencies_change(requirements):
     checksum = hashlib.sha256(repr(((ROOT / "constraints.txt").read_text(), requirements())).encode()).hexdigest()[:8]
     listed = yaml.safe_load((ROOT / "jobs/cluster/runtime-env.yaml").read_text())["pip"]
