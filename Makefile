@@ -1,4 +1,4 @@
-# Everything runs from .venv, made here from the pinned versions in constraints.txt.
+# Everything runs from .venv, made here from the pinned versions in constraints.txt and constraints-ray.txt.
 PYTHON ?= python3
 VENV := .venv
 STAMP := $(VENV)/.installed
@@ -23,14 +23,14 @@ test -x $(VENV)/bin/python -a -x $(VENV)/bin/pip || $(PYTHON) -m venv $(VENV)
 $(VENV)/bin/python scripts/install.py $(1)
 endef
 
-$(USER_STAMP): pyproject.toml constraints.txt
+$(USER_STAMP): pyproject.toml constraints.txt constraints-ray.txt
 	$(call install_extras)
 	touch $@
 
 # The tests import far more than the jobs do, in hundreds of processes. This skips files for other Python versions.
 COMPILE := import compileall, re; compileall.compile_dir("$(VENV)/lib", rx=re.compile("/tests/"), quiet=2, workers=0)
 
-$(STAMP): pyproject.toml constraints.txt
+$(STAMP): pyproject.toml constraints.txt constraints-ray.txt
 	$(call install_extras,dev)
 	$(VENV)/bin/python -W ignore -c '$(COMPILE)'
 	touch $@ $(USER_STAMP)
@@ -66,7 +66,8 @@ compat: venv
 previous-tests: venv
 	$(VENV)/bin/python -m tests.releases.previous_tests $(RELEASE)
 
-# The README's commands with other versions than the pinned ones, each in a new environment of up to 9 GB.
+# The README's commands, and four jobs on a Ray cluster, with other versions than the pinned ones. Each target makes a new
+# environment of up to 9 GB.
 INSTALL = $(BOUNDS_VENV)/bin/uv pip install --quiet --python $(BOUNDS_VENV)/bin/python
 
 define new_environment
@@ -77,6 +78,7 @@ endef
 
 define run_commands
 $(BOUNDS_VENV)/bin/python -m tests.support.installed_chain $(BOUNDS_VENV)/moto
+$(BOUNDS_VENV)/bin/python -m tests.support.submitted_chain
 rm -rf $(BOUNDS_VENV)
 endef
 

@@ -82,6 +82,11 @@ def cluster_of_two() -> AbstractContextManager[JobServer]:
     return _cluster(lambda folder: [sys.executable, "-P", ray_worker.__file__, "start", folder, "--num-cpus=1"])
 
 
+def plain_cluster_of_two() -> AbstractContextManager[JobServer]:
+    """The same without forked workers, which need pytest and private names of the pinned Ray."""
+    return _cluster(lambda _: [RAY, "start", "--num-cpus=1"])
+
+
 def stock_cluster(python: Path, variables: Mapping[str, str]) -> AbstractContextManager[JobServer]:
     """One node of two cores, from an environment without gblend."""
     paths = [folder for folder in os.environ["PATH"].split(os.pathsep) if not Path(folder, "gblend").is_file()]
