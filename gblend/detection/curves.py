@@ -90,7 +90,6 @@ def predict_curves(
     video, with a frame for every second.
     """
     require(every_s > 0, "stride_s", "positive", every_s)
-    trained = replace(trained, refitted=None)  # The main predictor never asks it, and it costs as much as the model.
     length_s, window = 0.0, SlidingWindow(every_s=every_s, length_s=window_s(trained))
     job = replace(job, features=with_window_rate(job.features, trained))
     features = with_window_rate(trained.inputs.features, trained)

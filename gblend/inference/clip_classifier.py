@@ -16,10 +16,11 @@ from gblend.data.torch_dataset import ClipDataset, for_network, single_or_dict
 from gblend.errors import InputError
 from gblend.runs.trained_network import TrainedNetwork, load_trained
 from gblend.schemas import FeatureSpec
-from gblend.schemas.heads import FUSED, head_name, task_key_of
+from gblend.schemas.heads import head_name, task_key_of
 from gblend.schemas.run import BEST_HEAD, MEAN, REFIT, STACK
 from gblend.scoring.combine_heads import combine_heads, head_mask, log_probs_of
 from gblend.storage.dataset_files import read_dataset_info
+from gblend.training.measure import logits_with_refit
 
 
 class ClipClassifier(nn.Module):
@@ -33,7 +34,7 @@ class ClipClassifier(nn.Module):
     def __init__(self, trained: TrainedNetwork) -> None:
         super().__init__()
         self.network = trained.model
-        self.refitted_head = None if trained.refitted is None else trained.refitted.heads[FUSED]
+        self.refitted_head = trained.refitted_head
         self.trained = trained
         self.register_load_state_dict_pre_hook(_keep_refitted_head)
         self.eval()
@@ -136,7 +137,7 @@ class ClipClassifier(nn.Module):
         if present is None:
             present = {name: torch.ones(len(some), dtype=torch.bool) for name in self.modalities}
         present = {name: present[name] for name in self.modalities}
-        logits = self._logits(self._standardise(inputs), present)
+        logits = logits_with_refit(self.network, self.refitted_head, self._standardise(inputs), present)
         policy, tasks = self.trained.config.missing_in_training, self.trained.inputs.by_key
         counted = {name: head_mask(name, present, missing=policy).to(some.device) for name in logits}
         is_multilabel = {key: task.kind == "multi" for key, task in tasks.items()}
@@ -160,18 +161,6 @@ class ClipClassifier(nn.Module):
             probabilities = values.sigmoid() if is_multilabel[task_key_of(name)] else values.softmax(dim=1)
             predictions[name] = torch.where(counted[name][:, None], probabilities, torch.nan)
         return {name: predictions[name] for name in self.output_names}
-
-    def _logits(self, inputs: Mapping[str, Tensor], present: Mapping[str, Tensor]) -> dict[str, Tensor]:
-        """Return the logits of all heads.
-
-        The refitted head gets the same features as the fused head.
-        """
-        outputs = {}
-        for name, values in self.network.read(inputs, present):
-            outputs[name] = self.network.heads[name](values)
-            if name == FUSED and self.refitted_head is not None:
-                outputs[REFIT] = self.refitted_head(values)
-        return self.network.split_by_task(outputs)
 
     def _standardise(self, inputs: Mapping[str, Tensor]) -> dict[str, Tensor]:
         """Return the inputs of the model, channels first, as `gblend.data.inputs.to_inputs` makes them."""

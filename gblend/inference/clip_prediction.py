@@ -21,14 +21,13 @@ from gblend.data.text_column import TextColumn
 from gblend.embedding.clip_encoder import ClipEncoder
 from gblend.embedding.stored_encoder import load_stored_encoder
 from gblend.errors import InputError
-from gblend.networks.model import BlendModel
 from gblend.runs.evaluation import measure_views
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas.features import STORED_MODALITIES, FeatureSpec, StoredModality
 from gblend.schemas.heads import FUSED, branch_of, head_name
 from gblend.schemas.run import REFIT
 from gblend.scoring.combine_heads import MaskedLogProbs
-from gblend.scoring.head_outputs import HeadOutputs, average_groups
+from gblend.scoring.head_outputs import HeadOutputs, average_groups, split_refit
 from gblend.scoring.predictors import prediction_of_head, predictors
 
 MISSING_TEXT = {
@@ -144,17 +143,22 @@ def predict_windows(
     if not clips:
         return []
     windows, sizes = [window for of_clip in clips for window in of_clip], [len(of_clip) for of_clip in clips]
-    predictions, results = predict_clips(trained, windows, views=views, spec=spec, sizes=sizes), []
-    for at, of_clip in enumerate(clips):
-        predicted = {name: np.exp(by.log_probs[at]) for name, by in predictions.items() if by.has_prediction[at]}
-        probabilities = {name: values for name, values in predicted.items() if np.isfinite(values).all()}
-        missing = {
-            name: DIVERGED if name in predicted else why_missing(branch_of(name), of_clip[0], trained)
-            for name in predictions
-            if name not in probabilities
-        }
-        results.append(HeadProbabilities(probabilities=probabilities, missing=missing))
-    return results
+    predictions = predict_clips(trained, windows, views=views, spec=spec, sizes=sizes)
+    return [probabilities_of(predictions, at, of_clip[0], trained) for at, of_clip in enumerate(clips)]
+
+
+def probabilities_of(
+    predictions: Mapping[str, MaskedLogProbs], at: int, clip: StoredClip, trained: TrainedNetwork
+) -> HeadProbabilities:
+    """Return the probabilities of the clip at a position of `combine_predictions`, and why some are missing."""
+    predicted = {name: np.exp(by.log_probs[at]) for name, by in predictions.items() if by.has_prediction[at]}
+    probabilities = {name: values for name, values in predicted.items() if np.isfinite(values).all()}
+    missing = {
+        name: DIVERGED if name in predicted else why_missing(branch_of(name), clip, trained)
+        for name in predictions
+        if name not in probabilities
+    }
+    return HeadProbabilities(probabilities=probabilities, missing=missing)
 
 
 def predict_clips(
@@ -165,26 +169,28 @@ def predict_clips(
     ``spec`` says how their frames are encoded. With ``sizes``, groups of so many consecutive clips have one prediction.
     """
     has_windows = not {*trained.model.modalities} <= trained.inputs.columns.keys()  # Features are read as a whole.
-    data = _as_dataset(clips, trained, views if has_windows else CENTRAL, spec)
-
-    def outputs_of(model: BlendModel) -> dict[str, HeadOutputs]:
-        by_task = measure_views(model, data, spec=trained.spec, missing=trained.config.missing_in_training)
-        is_grouped = 0 < len(sizes) < len(clips)
-        return {key: average_groups(outputs, sizes) if is_grouped else outputs for key, outputs in by_task.items()}
-
-    refitted = {} if trained.refitted is None else outputs_of(trained.refitted)
-    predictions: dict[str, MaskedLogProbs] = {}
-    for key, outputs in outputs_of(trained.model).items():
-        predictions |= {head_name(key, head): prediction_of_head(outputs, head) for head in outputs.heads}
-        if key in trained.choices:
-            combined = predictors(outputs, trained.choices[key], refitted.get(key))
-            predictions |= {head_name(key, name): by for name, by in combined}
+    by_task = measure_views(trained, as_dataset(clips, trained, views if has_windows else CENTRAL, spec))
+    if 0 < len(sizes) < len(clips):
+        by_task = {key: average_groups(outputs, sizes) for key, outputs in by_task.items()}
+    predictions = combine_predictions(by_task, trained)
     if trained.predicts_alone and not has_windows and trained.model.branches == (FUSED,):
-        masking = replace(trained, config=replace(trained.config, missing="zero"), refitted=None, predicts_alone=False)
+        masking = replace(trained, config=replace(trained.config, missing="zero"), predicts_alone=False)
         for name in trained.model.modalities:
             alone = [replace(clip, columns={name: clip.columns[name]} if clip.has(name) else {}) for clip in clips]
             fused = predict_clips(masking, alone, views=views, spec=spec, sizes=sizes)
             predictions |= {head_name(key, name): fused[head_name(key, FUSED)] for key in trained.inputs.by_key}
+    return predictions
+
+
+def combine_predictions(by_task: Mapping[str, HeadOutputs], trained: TrainedNetwork) -> dict[str, MaskedLogProbs]:
+    """Return the predictions of every head and predictor, given the outputs of `measure_views`."""
+    (of_heads, refitted), choices = split_refit(by_task), trained.choices
+    predictions: dict[str, MaskedLogProbs] = {}
+    for key, outputs in of_heads.items():
+        predictions |= {head_name(key, head): prediction_of_head(outputs, head) for head in outputs.heads}
+        if key in choices:
+            combined = predictors(outputs, choices[key], refitted.get(key))
+            predictions |= {head_name(key, name): by for name, by in combined}
     return predictions
 
 
@@ -203,7 +209,7 @@ def _missing_text(modality: str, trained: TrainedNetwork) -> str:
     return f"no {modality}" if is_own else MISSING_TEXT[_computed_from(modality, trained)]
 
 
-def _as_dataset(
+def as_dataset(
     clips: Sequence[StoredClip], trained: TrainedNetwork, views: Views, spec: FeatureSpec
 ) -> StoredClipDataset:
     """Return clips that no dataset holds as a dataset. Their labels are arbitrary."""

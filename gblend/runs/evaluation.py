@@ -29,7 +29,6 @@ from gblend.data.wrong_color_notes import wrong_color_notes
 from gblend.errors import InputError
 from gblend.methods import find_method
 from gblend.networks import distributed
-from gblend.networks.model import BlendModel
 from gblend.process.durations import PROGRESS_INTERVAL_S, Report, Timer
 from gblend.runs.dataset_location import is_dataset_of
 from gblend.runs.evaluation_files import SplitScores, clip_scores_path, read_evaluation
@@ -37,16 +36,17 @@ from gblend.runs.finished_runs import FinishedRun, main_prediction, read_run
 from gblend.runs.leaks import evaluation_leaks
 from gblend.runs.run_scores import scores_of_first_worker
 from gblend.runs.trained_network import TrainedNetwork, load_trained
-from gblend.schemas import DatasetInfo, FeatureSpec
+from gblend.schemas import DatasetInfo
 from gblend.schemas.heads import tasks_by_key
 from gblend.schemas.run import RunResult
 from gblend.scoring.clip_scores import ClipScores, read_clip_scores, write_clip_scores
 from gblend.scoring.combine_heads import MaskedLogProbs
-from gblend.scoring.head_outputs import HeadOutputs, average_views, join_outputs
+from gblend.scoring.head_outputs import HeadOutputs, average_views, join_outputs, split_refit
 from gblend.scoring.predictors import choice_of, score_heads, score_predictors
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.shard_files import ShardFiles
 from gblend.training.measure import keep_on_first_worker, measure_outputs, pieces_of
+from gblend.training.mixed_precision import Precision
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -73,6 +73,7 @@ def open_evaluation(
     views: Views,
     loader: LoaderSettings | None = None,
     missing: Literal["auto", "drop", "zero"] = "auto",
+    precision: Precision = "fp32",
 ) -> tuple[TrainedNetwork, SplitData]:
     """Load a finished run and open a split for it. Its labels are matched with the run's classes by name.
 
@@ -81,7 +82,7 @@ def open_evaluation(
     clips as for the run's own scores, or all clips if none has every modality.
     """
     info = read_dataset_info(data)
-    trained = load_trained(run, info=info)
+    trained = replace(load_trained(run, info=info), precision=precision)
     inputs, config = trained.inputs, trained.config
     require_compatible(info, inputs, data=data)
     require_size(info.features, config.input, inputs.modalities)
@@ -114,7 +115,7 @@ def open_evaluation(
         notes += (f"{len(muted)} {split} clips are muted videos, which count as videos without audio.",)
     if unlabelled := int((~opened.clips.labelled()).sum()):
         notes += (f"{unlabelled} of {len(opened.clips)} {split} clips have no label: they are predicted, not scored.",)
-    notes += _embedding_notes(trained, info, views)
+    notes += (*trained.precision_notes, *_embedding_notes(trained, info, views))
     notes += tuple(wrong_color_notes(data, info, inputs.modalities))
     notes += unknown_class_notes(tasks_by_key(info.tasks), inputs.by_key)
     for key, count in trained.result.untrained_classes.items():
@@ -193,25 +194,18 @@ def evaluate(
     the scores of every clip.
     ``report`` is called about once a second on worker 0, with the finished share and the name of the split.
     """
-    total = len(data.clips.index) * (1 if trained.refitted is None else 2)
+    index, views = data.clips.index, data.clips.views
     done, timer = 0, Timer(every_s=PROGRESS_INTERVAL_S)
 
     def count(clips: int) -> None:
         nonlocal done
         done += clips
         if distributed.rank() == 0 and timer.is_due():
-            report(done / total, data.split)
+            report(done / len(index), data.split)
 
-    def outputs_of(model: BlendModel) -> dict[str, HeadOutputs]:
-        missing = trained.config.missing_in_training
-        return measure_views(model, data.clips, spec=trained.spec, missing=missing, without=without, after=count)
-
-    index, views = data.clips.index, data.clips.views
-    clips = ClipScores(
-        clip_ids=list(index.clip_ids), tasks=data.clips.tasks, labels=index.labels, outputs=outputs_of(trained.model)
-    )
-    outputs = clips.labelled(clips.outputs)
-    refitted = None if trained.refitted is None else clips.labelled(outputs_of(trained.refitted))
+    of_heads, of_refit = split_refit(measure_views(trained, data.clips, without=without, after=count))
+    clips = ClipScores(clip_ids=list(index.clip_ids), tasks=data.clips.tasks, labels=index.labels, outputs=of_heads)
+    outputs, refitted = clips.labelled(of_heads), clips.labelled(of_refit)
     if clips_out and distributed.rank() == 0:
         write_clip_scores(clips_out, clips, _main_predictions(trained.result, clips), left_out=data.left_out_ids)
     return SplitScores(
@@ -260,26 +254,22 @@ def _main_predictions(result: RunResult, clips: ClipScores) -> dict[str, MaskedL
 
 
 def measure_views(
-    model: BlendModel,
+    trained: TrainedNetwork,
     clips: StoredClipDataset,
     *,
-    spec: FeatureSpec,
-    missing: Literal["zero", "drop"] = "zero",
     without: Collection[str] = (),
     after: Callable[[int], object] = lambda _: None,
 ) -> dict[str, HeadOutputs]:
     """Return the outputs of all heads per task key, averaged over the windows of every clip; on worker 0 only.
 
-    ``missing`` and ``without`` are those of `measure_outputs`. Clips without a label count, too. ``after`` is called
-    with the number of clips of every finished piece, on every worker.
+    Those of a refitted head come last (`split_refit`). ``without`` is that of `measure_outputs`. Clips without a label
+    count, too. ``after`` is called with the number of clips of every finished piece, on every worker.
     """
-    views, world = clips.views.count, distributed.world_size()
+    model, views, world = trained.model, clips.views.count, distributed.world_size()
 
     def measure(piece: range) -> dict[str, HeadOutputs]:
         windows = shared_order(piece, views=views, world=world)
-        outputs = measure_outputs(
-            model, clips, windows, spec=spec, missing=missing, without=without, unlabelled="predict"
-        )
+        outputs = measure_outputs(model, clips, windows, without=without, **trained.measuring_options)
         after(len(piece))
         return {key: average_views(of_task, views) for key, of_task in outputs.items()}
 

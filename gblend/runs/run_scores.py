@@ -14,6 +14,7 @@ from functools import partial
 from typing import Literal
 
 import numpy as np
+from torch import nn
 
 from gblend.data.run_data import RunData
 from gblend.data.stored_clip_dataset import WindowDataset
@@ -33,7 +34,7 @@ from gblend.schemas.run import (
     read_scores,
 )
 from gblend.scoring.head_metrics import ACCURACY
-from gblend.scoring.head_outputs import HELDOUT, HeadOutputs, join_outputs, load_outputs
+from gblend.scoring.head_outputs import HELDOUT, HeadOutputs, join_outputs, load_outputs, split_refit
 from gblend.scoring.predictors import SplitOutputs, choice_of, fit_and_score, rank_heads, score_heads, score_predictors
 from gblend.training.measure import keep_on_first_worker, measure_outputs, pieces_of
 
@@ -69,28 +70,32 @@ def score_run(
     All workers compute outputs. Worker 0 alone keeps and scores them; the others return None.
     """
     several = model.modalities if len(model.modalities) > 1 else ()
+    refitted_head = None if refitted is None else refitted.heads[FUSED].eval()
 
-    def measure_passes() -> Iterator[dict[str, dict[str, HeadOutputs]]]:
-        """Yield the outputs of the model and of the refitted one: with all modalities, then without each."""
+    def measure_passes() -> Iterator[tuple[dict[str, dict[str, HeadOutputs]], dict[str, dict[str, HeadOutputs]]]]:
+        """Yield the outputs of the model and of the refitted head: with all modalities, then without each."""
         for hidden in ((), *((name,) for name in several if missing == "zero")):
             parts = data.splits if hidden else {HELDOUT: data.heldout, **data.splits}
-            yield _measure(model, data, parts, without=hidden, untrained=() if hidden else untrained)
-            if len(model.branches) > 1:
-                yield {} if refitted is None else _measure(refitted, data, data.splits, without=hidden)
+            measured = _measure(
+                model, data, parts, without=hidden, untrained=() if hidden else untrained, refitted_head=refitted_head
+            )
+            own, refit = {}, {}
+            for split, tasks in measured.items():
+                own[split], refit[split] = split_refit(tasks)
+            yield own, refit
 
     passes = measure_passes()
     if distributed.rank() != 0:
         deque(passes, maxlen=0)
         return None
-    outputs = next(passes)
+    outputs, refitted_outputs = next(passes)
     splits = {split: outputs[split] for split in data.splits}
     scores = {split: score_heads(tasks) for split, tasks in splits.items()}
     without: dict[str, ScoresBySplit] = {}
     if len(model.branches) == 1:
         for name in several if missing == "zero" else ():
-            without[name] = {split: score_heads(tasks) for split, tasks in next(passes).items()}
+            without[name] = {split: score_heads(tasks) for split, tasks in next(passes)[0].items()}
         return RunScores(outputs=outputs, scores=scores, predictions=None, without=without)
-    refitted_outputs = next(passes)
     predictions = fit_and_score(outputs[HELDOUT], splits, refitted_outputs, metric)
     choices = {key: choice_of(predictions, model.branches, key) for key in data.tasks}
 
@@ -103,7 +108,7 @@ def score_run(
             lacking_refitted = _without_heads(refitted_outputs, (FUSED,))
             without[name] = score_lacking(_without_heads(splits, (name, FUSED)), lacking_refitted)
         else:
-            without[name] = score_lacking(next(passes), next(passes))
+            without[name] = score_lacking(*next(passes))
     return RunScores(outputs=outputs, scores=scores, predictions=predictions, without=without)
 
 
@@ -136,6 +141,7 @@ def _measure(
     *,
     without: Collection[str] = (),
     untrained: Collection[str] = (),
+    refitted_head: nn.Module | None = None,
 ) -> dict[str, dict[str, HeadOutputs]]:
     """Return the outputs of all heads on some splits, with the names of those that were never trained.
 
@@ -143,7 +149,7 @@ def _measure(
     """
 
     def measure(clips: WindowDataset) -> dict[str, HeadOutputs]:
-        of_piece = partial(measure_outputs, model, clips, spec=data.spec, without=without)
+        of_piece = partial(measure_outputs, model, clips, spec=data.spec, without=without, refitted_head=refitted_head)
         return {
             key: replace(task, untrained=tuple(select_task(dict.fromkeys(untrained), key)))
             for key, task in keep_on_first_worker(map(of_piece, pieces_of(len(clips), model)), len(clips)).items()

@@ -4,6 +4,7 @@
 ``inputs.json`` its inputs and classes, and ``result.json`` what was chosen on V: the best head and the stack's weights.
 """
 
+import copy
 import logging
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
@@ -33,6 +34,7 @@ from gblend.scoring.predictors import Choice, choice_of
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import read_json, read_object
 from gblend.storage.files import exists
+from gblend.training.mixed_precision import Precision
 
 logger = logging.getLogger(__name__)
 
@@ -53,8 +55,10 @@ class TrainedNetwork:
     """Name of the dataset's annotation table that the run was trained on; empty if there was none."""
     model: BlendModel
     """The model in eval mode, on the CPU until `to` moves it."""
-    refitted: BlendModel | None
-    """The branch with the refitted fused head; None if there is none."""
+    refitted_head: torch.nn.Module | None
+    """The fused head that was trained again on the model's frozen encoders; None if there is none."""
+    precision: Precision = "fp32"
+    """Precision in which the model predicts."""
     predicts_alone: bool = False
     """Whether features without a head of their own also predict alone, through the fused head, for a report."""
 
@@ -80,11 +84,29 @@ class TrainedNetwork:
         """How the arrays of a window are stored (`gblend.data.inputs.window_spec`)."""
         return window_spec(self.inputs.features, self.config.input)
 
+    @property
+    def measuring_options(self) -> dict[str, Any]:
+        """The options of `gblend.training.measure.measure_batch` with which the model predicts."""
+        return {
+            "spec": self.spec,
+            "missing": self.config.missing_in_training,
+            "unlabelled": "predict",
+            "refitted_head": self.refitted_head,
+            "precision": self.precision,
+        }
+
+    @property
+    def precision_notes(self) -> list[str]:
+        """A note for scores that were not computed in fp32."""
+        if self.precision == "fp32":
+            return []
+        return [f"The model has computed in {self.precision}, so its scores may differ from those in fp32 by rounding."]
+
     def to(self, device: torch.device) -> None:
-        """Move the models to a device."""
-        for model in (self.model, self.refitted):
-            if model is not None:
-                model.to(device)
+        """Move the model and its refitted head to a device."""
+        self.model.to(device)
+        if self.refitted_head is not None:
+            self.refitted_head.to(device)
 
 
 def load_trained(directory: str, *, info: DatasetInfo | None = None) -> TrainedNetwork:
@@ -114,11 +136,10 @@ def load_trained(directory: str, *, info: DatasetInfo | None = None) -> TrainedN
     checkpoint = _read(f"{directory}/{CHECKPOINT_FILE}")
     model = _network(config, inputs, result, checkpoint)
     _load(model, checkpoint, f"{directory}/{CHECKPOINT_FILE}")
-    refitted = None
+    refitted_head = None
     if result.refit_epochs > 0:
-        refitted = model.branch(FUSED)
-        _load(refitted.heads[FUSED], _read(f"{directory}/{REFIT_FILE}"), f"{directory}/{REFIT_FILE}")
-        refitted.eval()
+        refitted_head = copy.deepcopy(model.heads[FUSED]).eval()
+        _load(refitted_head, _read(f"{directory}/{REFIT_FILE}"), f"{directory}/{REFIT_FILE}")
     return TrainedNetwork(
         directory=directory,
         config=config,
@@ -127,7 +148,7 @@ def load_trained(directory: str, *, info: DatasetInfo | None = None) -> TrainedN
         data=read_location(directory, settings).path,
         annotations_file=str(settings.get(ANNOTATIONS_FILE, "")),
         model=model.eval(),
-        refitted=refitted,
+        refitted_head=refitted_head,
     )
 
 

@@ -25,7 +25,8 @@ import numpy as np
 from jaxtyping import Bool, Float, Int
 
 from gblend.errors import InputError
-from gblend.schemas.heads import head_name
+from gblend.schemas.heads import FUSED, head_name
+from gblend.schemas.run import REFIT
 from gblend.scoring.combine_heads import log_sigmoid, logits_of, usable_outputs
 from gblend.scoring.metrics import chunks
 from gblend.storage.documents import reading
@@ -75,6 +76,20 @@ class HeadOutputs:
         heads, clips, classes = self.log_probs.shape
         parts = chunks(clips, heads * classes) or [slice(None)]
         return np.concatenate([usable_outputs(self.log_probs[:, at], self.counted[:, at]) for at in parts], axis=1)
+
+
+def split_refit(tasks: Mapping[str, HeadOutputs]) -> tuple[dict[str, HeadOutputs], dict[str, HeadOutputs]]:
+    """Divide the outputs of one pass, by task key, into those of the model and those of its refitted head.
+
+    That head follows the fused one, whose name it gets. If there is none, the second dictionary is empty.
+    """
+    own, refitted = dict(tasks), {}
+    for key, task in tasks.items():
+        if task.heads[-2:] == (FUSED, REFIT):
+            log_probs, counted = task.log_probs, task.counted
+            own[key] = replace(task, heads=task.heads[:-1], log_probs=log_probs[:-1], counted=counted[:-1])
+            refitted[key] = replace(task, heads=(FUSED,), log_probs=log_probs[-1:], counted=counted[-1:], untrained=())
+    return own, refitted
 
 
 def concatenate_outputs(pieces: Iterable[Mapping[str, HeadOutputs]], clips: int) -> dict[str, HeadOutputs]:

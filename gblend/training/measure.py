@@ -12,9 +12,10 @@ The outputs for a split of any size are kept by worker 0 alone (`keep_on_first_w
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, fields
+from contextlib import nullcontext
+from dataclasses import dataclass, fields, replace
 from functools import partial
-from typing import Literal
+from typing import Any, Literal
 
 import numpy as np
 import torch
@@ -25,16 +26,17 @@ from gblend.data.batches import Batch, measuring_loader, only_label
 from gblend.data.inputs import to_inputs
 from gblend.data.stored_clip_dataset import WindowDataset
 from gblend.networks import distributed
-from gblend.networks.model import BlendModel, eager
+from gblend.networks.model import BeforeFusion, BlendModel, eager
 from gblend.networks.tensor_encoders import PooledMlp, TemporalPooling, TensorEncoder
 from gblend.schemas import FeatureSpec, Task
-from gblend.schemas.heads import heads_by_task, task_key_of
-from gblend.schemas.run import HeadScore
+from gblend.schemas.heads import FUSED, head_names, heads_by_task, task_key_of
+from gblend.schemas.run import REFIT, HeadScore
 from gblend.scoring.combine_heads import head_mask, log_probs_of
 from gblend.scoring.head_metrics import ACCURACY, CLASSES_FOR_TOP5, TOP5, metrics_of, multi_label_metrics
 from gblend.scoring.head_outputs import HeadOutputs, concatenate_outputs
 from gblend.scoring.metrics import ClassRanking, label_ranking, rank_clips, summarise
 from gblend.training.loss import clip_losses, labelled
+from gblend.training.mixed_precision import Precision, bf16_autocast
 
 MEASURE_BATCH = 16
 """Clips per forward pass. In eval mode, it changes the use of memory but not the results."""
@@ -116,7 +118,7 @@ def measure(
     # For each head and clip: loss, correct, counted, correct among five. Adding zeros is exact in double precision.
     filled = torch.zeros(len(heads), 4, len(chosen), dtype=torch.float64, device=device)
     gathered_tasks = multilabel if metric == ACCURACY else data.tasks
-    outputs = _GatheredOutputs.empty(model, gathered_tasks, len(chosen))
+    outputs = _GatheredOutputs.empty(model, heads, gathered_tasks, len(chosen))
     for batch in _forward_clips(model, data, chosen, spec):
         outputs.add(batch)
         for index, head in enumerate(heads):
@@ -160,32 +162,63 @@ def measure_outputs(
     missing: Literal["zero", "drop"] = "zero",
     without: Collection[str] = (),
     unlabelled: Literal["skip", "predict"] = "skip",
+    refitted_head: nn.Module | None = None,
+    precision: Precision = "fp32",
 ) -> dict[str, HeadOutputs]:
     """Return the log-probabilities of every head for every clip, by task key, as `measure` gets them.
 
     ``missing`` matters only for clips that were not selected by the policy of the run
     (`gblend.scoring.combine_heads.head_mask`). ``without`` names modalities that all clips are taken to lack. With
-    ``unlabelled="predict"``, clips without a label count, too.
+    ``unlabelled="predict"``, clips without a label count, too. The outputs of a ``refitted_head`` come last
+    (`gblend.scoring.head_outputs.split_refit`).
     """
     chosen = list(range(len(data))) if positions is None else list(positions)
-    device = next(model.parameters()).device
-    gathered = _GatheredOutputs.empty(model, data.tasks, len(chosen))
-    counted = torch.zeros(len(model.head_names), len(chosen), dtype=torch.int64, device=device)
-    for batch in _forward_clips(model, data, chosen, spec, missing, without, unlabelled):
+    device, branches = next(model.parameters()).device, branches_with_refit(model, refitted_head)
+    all_heads = head_names(model.classes, branches)
+    gathered = _GatheredOutputs.empty(model, all_heads, data.tasks, len(chosen))
+    counted = torch.zeros(len(all_heads), len(chosen), dtype=torch.int64, device=device)
+    options = {"missing": missing, "without": without, "unlabelled": unlabelled}
+    for batch in _forward_clips(model, data, chosen, spec, refitted_head=refitted_head, precision=precision, **options):
         gathered.add(batch)
-        for index, head in enumerate(model.head_names):
+        for index, head in enumerate(all_heads):
             counted[index, batch.indices] = batch.counted[head].long()
-    counted_by_head = dict(zip(model.head_names, distributed.all_reduce_sum(counted).cpu().numpy() > 0, strict=True))
+    counted_by_head = dict(zip(all_heads, distributed.all_reduce_sum(counted).cpu().numpy() > 0, strict=True))
     return {
         key: HeadOutputs(
-            heads=model.branches,
+            heads=branches,
             log_probs=np.stack([gathered.log_probs(head) for head in heads]),
             counted=np.stack([counted_by_head[head] for head in heads]),
             labels=gathered.labels(key),
             positions=np.array(chosen, dtype=np.int64),
         )
-        for key, heads in heads_by_task(model.head_names).items()
+        for key, heads in heads_by_task(all_heads).items()
     }
+
+
+def branches_with_refit(model: BlendModel, refitted_head: nn.Module | None) -> tuple[str, ...]:
+    """Return the names of a model's branches, followed by that of a refitted head if there is one."""
+    return model.branches if refitted_head is None else (*model.branches, REFIT)
+
+
+def logits_with_refit(
+    model: BlendModel,
+    refitted_head: nn.Module | None,
+    inputs: Mapping[str, Tensor],
+    present: Mapping[str, Tensor],
+    before_fusion: BeforeFusion | None = None,
+) -> dict[str, Tensor]:
+    """Return the logits of all heads from one pass through the encoders.
+
+    A refitted head was trained on the frozen encoders and fusion of the model, so it has the input of the fused head.
+    """
+    if refitted_head is None:
+        return model(inputs, present, None, before_fusion)
+    outputs = {}
+    for name, values in model.read(inputs, present, None, before_fusion):
+        outputs[name] = model.heads[name](values)
+        if name == FUSED:
+            outputs[REFIT] = refitted_head(values)
+    return model.split_by_task(outputs)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -258,10 +291,10 @@ def keep_on_first_worker(pieces: Iterable[Mapping[str, HeadOutputs]], clips: int
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class _MeasuredBatch:
+class MeasuredBatch:
     """Outputs of the model for a batch of clips, on its device."""
 
-    indices: Tensor  # int64 (batch): indices among the chosen clips
+    indices: Tensor  # int64 (batch): `Batch.position`; in a measurement, indices among the chosen clips
     labels: dict[str, Tensor]  # by task key, int64 (batch) or multi-label float32 (batch, classes); -1: unlabelled
     present: dict[str, Tensor]  # by modality, bool (batch), on the CPU
     features: dict[str, Tensor]  # by modality
@@ -271,45 +304,56 @@ class _MeasuredBatch:
 
 
 def _forward_clips(
+    model: BlendModel, data: WindowDataset, chosen: list[int], spec: FeatureSpec, **options: Any
+) -> Iterator[MeasuredBatch]:
+    """Run the model on this worker's part of the chosen clips, in eval mode. Options are those of `measure_batch`."""
+    index_of = {position: index for index, position in enumerate(chosen)}
+    was_training = model.training
+    model.eval()
+    try:
+        for batch in fitting_gpu(_load_clips(model, data, chosen), next(model.parameters()).device):
+            indices = torch.tensor([index_of[position] for position in batch.position.tolist()])
+            yield measure_batch(model, replace(batch, position=indices), spec=spec, **options)
+    finally:
+        model.train(was_training)
+
+
+def measure_batch(
     model: BlendModel,
-    data: WindowDataset,
-    chosen: list[int],
+    batch: Batch,
+    *,
     spec: FeatureSpec,
     missing: Literal["zero", "drop"] = "zero",
     without: Collection[str] = (),
     unlabelled: Literal["skip", "predict"] = "skip",
-) -> Iterator[_MeasuredBatch]:
-    """Run the model on this worker's part of the chosen clips, in eval mode and without gradients."""
-    index_of = {position: index for index, position in enumerate(chosen)}
+    refitted_head: nn.Module | None = None,
+    precision: Precision = "fp32",
+) -> MeasuredBatch:
+    """Run a model in eval mode on a batch, without gradients, and without waiting for a GPU.
+
+    The options are those of `measure_outputs`.
+    """
     device = next(model.parameters()).device
-    was_training = model.training
-    model.eval()
-    try:
-        for batch in _fitting_gpu(_load_clips(model, data, chosen), device):
-            moved = batch.to(device)
-            inputs = to_inputs({name: moved.arrays[name] for name in model.modalities}, spec)
-            present = {name: moved.present[name] & (name not in without) for name in model.modalities}
-            features: dict[str, Tensor] = {}
-            with torch.no_grad(), eager(model):
-                logits = model(inputs, present, None, partial(_keep_features, features))
-            labels = {name: moved.labels[task_key_of(name)] for name in logits}
-            yield _MeasuredBatch(
-                indices=torch.tensor([index_of[p] for p in batch.position.tolist()]).to(device, non_blocking=True),
-                labels=moved.labels,
-                present=present,
-                features=features,
-                logits=logits,
-                log_probs={
-                    name: log_probs_of(values, multilabel=labels[name].dim() == 2) for name, values in logits.items()
-                },
-                counted={
-                    name: head_mask(name, present, missing=missing).to(device, non_blocking=True)
-                    & (labelled(label) | (unlabelled == "predict"))
-                    for name, label in labels.items()
-                },
-            )
-    finally:
-        model.train(was_training)
+    moved = batch.to(device)
+    inputs = to_inputs({name: moved.arrays[name] for name in model.modalities}, spec)
+    present = {name: moved.present[name] & (name not in without) for name in model.modalities}
+    features: dict[str, Tensor] = {}
+    with torch.no_grad(), eager(model), bf16_autocast(device) if precision == "bf16" else nullcontext():
+        logits = logits_with_refit(model, refitted_head, inputs, present, partial(_keep_features, features))
+    labels = {name: moved.labels[task_key_of(name)] for name in logits}
+    return MeasuredBatch(
+        indices=moved.position,
+        labels=moved.labels,
+        present=present,
+        features=features,
+        logits=logits,
+        log_probs={name: log_probs_of(values, multilabel=labels[name].dim() == 2) for name, values in logits.items()},
+        counted={
+            name: head_mask(name, present, missing=missing).to(device, non_blocking=True)
+            & (labelled(label) | (unlabelled == "predict"))
+            for name, label in labels.items()
+        },
+    )
 
 
 def clips_to_measure(*, input_bytes: int, gpu_bytes: int) -> int:
@@ -321,7 +365,8 @@ def clips_to_measure(*, input_bytes: int, gpu_bytes: int) -> int:
     return max(1, gpu_bytes // (MEMORY_PER_INPUT * input_bytes))
 
 
-def _fitting_gpu(batches: Iterator[Batch], device: torch.device) -> Iterator[Batch]:
+def fitting_gpu(batches: Iterable[Batch], device: torch.device) -> Iterator[Batch]:
+    """Yield the batches, divided where a forward pass would not fit the memory of a GPU."""
     if device.type != "cuda":
         yield from batches
         return
@@ -374,14 +419,14 @@ class _GatheredOutputs:
     filled_labels: dict[str, Tensor]  # by task key, int64 (clips) or multi-label int8 (clips, classes)
 
     @classmethod
-    def empty(cls, model: BlendModel, tasks: Mapping[str, Task], clips: int) -> "_GatheredOutputs":
+    def empty(
+        cls, model: BlendModel, heads: Sequence[str], tasks: Mapping[str, Task], clips: int
+    ) -> "_GatheredOutputs":
         """Allocate the values for some tasks. This comes before the first batch, because a worker may have no clip."""
         zeros = partial(torch.zeros, device=next(model.parameters()).device)
         return cls(
             filled_log_probs={
-                head: zeros(clips, model.classes[task_key_of(head)])
-                for head in model.head_names
-                if task_key_of(head) in tasks
+                head: zeros(clips, model.classes[task_key_of(head)]) for head in heads if task_key_of(head) in tasks
             },
             filled_labels={
                 key: zeros(clips, dtype=torch.int64)
@@ -391,7 +436,7 @@ class _GatheredOutputs:
             },
         )
 
-    def add(self, batch: _MeasuredBatch) -> None:
+    def add(self, batch: MeasuredBatch) -> None:
         """Fill in the clips of a batch. Log-probabilities are 0 where the clip does not count for the head."""
         for head, values in self.filled_log_probs.items():
             values[batch.indices] = torch.where(batch.counted[head][:, None], batch.log_probs[head], 0.0)

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 from functools import cache, partial
-from typing import Any
+from typing import Any, Literal
 
 import torch
 from torch import Tensor
@@ -24,6 +24,8 @@ from torch.autograd.graph import saved_tensors_hooks
 from torch.overrides import TorchFunctionMode
 
 logger = logging.getLogger(__name__)
+
+Precision = Literal["fp32", "bf16"]
 
 CONVOLUTIONS = (
     *(torch.conv1d, torch.conv2d, torch.conv3d),

@@ -17,6 +17,7 @@ from gblend.runs.evaluation import SplitData, evaluate, open_evaluation
 from gblend.runs.evaluation_files import SplitScores
 from gblend.runs.trained_network import TrainedNetwork, load_trained
 from gblend.storage.dataset_files import read_dataset_info
+from gblend.training.mixed_precision import Precision
 from gblend.workers.placement import require_accelerator
 from gblend.workers.session import connect
 from gblend.workers.task_inputs import TaskInputs
@@ -38,6 +39,7 @@ class EvaluationTask:
     """What to do with clips that lack a modality (`gblend.runs.evaluation.open_evaluation`)."""
     without: tuple[str, ...] = ()
     """Modalities to hide from the model."""
+    precision: Precision = "fp32"
     clips_out: str = ""
     """File for the scores of every clip; empty if they are not saved."""
 
@@ -61,7 +63,7 @@ class EvaluationTask:
 
     def open(self, loader: LoaderSettings | None) -> tuple[TrainedNetwork, SplitData]:
         """Load the run and open the split (`gblend.runs.evaluation.open_evaluation`)."""
-        return open_evaluation(self.run, self.data, self.split, self.views, loader, self.missing)
+        return open_evaluation(self.run, self.data, self.split, self.views, loader, self.missing, self.precision)
 
 
 def evaluate_on_cluster(task: EvaluationTask, compute: ComputeConfig, *, storage: str, report: Report) -> SplitScores:

@@ -39,6 +39,7 @@ from gblend.schemas import (
     manifest_schema,
     shard_name,
 )
+from gblend.scoring.head_outputs import split_refit
 from gblend.scoring.predictors import predictors
 from tests.support.media import gray_level, steady, tone, write_media
 from tests.support.noisy_dataset import ACTION, CONFIG, EVENT, train_on
@@ -103,14 +104,14 @@ def of_shards(run: str, data: str) -> list[dict[str, np.ndarray]]:
     """Per clip of test, what evaluation averages and joins."""
     trained, test = open_evaluation(run, data, "test", VIEWS)
     clips = [{} for _ in test.clips.index.clip_ids]
-    for key, outputs in measure_views(trained.model, test.clips, spec=trained.spec).items():
+    of_heads, refitted = split_refit(measure_views(trained, test.clips))
+    for key, outputs in of_heads.items():
         logged = {head: (outputs.log_probs[at], outputs.counted[at]) for at, head in enumerate(outputs.heads)}
         if trained.choices:
             joined = predictors(outputs, trained.choices[key])
             logged |= {way: (one.log_probs, one.has_prediction) for way, one in joined}
-        if trained.refitted is not None:
-            again = measure_views(trained.refitted, test.clips, spec=trained.spec)[key]
-            logged["refit"] = again.log_probs[0], again.counted[0]
+        if refitted:
+            logged["refit"] = refitted[key].log_probs[0], refitted[key].counted[0]
         for name, (log_probs, counted) in logged.items():
             for at in np.flatnonzero(counted):
                 clips[at][f"{key}/{name}"] = np.exp(log_probs[at])

@@ -48,7 +48,7 @@ def test_a_file_is_predicted_like_its_clip_in_the_dataset(made, run, capsys):
     files = [str(videos / f"test-{i}.mkv") for i in range(4)]
     assert main(["predict", "--run", run, "--clips", "1", *files]) == 0
     trained, test = open_evaluation(run, data, "test", Views(windows_in_time=1))
-    (outputs,) = measure_views(trained.model, test.clips, spec=trained.spec).values()
+    (outputs,) = measure_views(trained, test.clips).values()
     for clip, predicted in enumerate(predictions(capsys.readouterr().out)):
         assert ("look" in predicted) == (clip != 2)
         for head, log_probs, counted in zip(outputs.heads, outputs.log_probs, outputs.counted, strict=True):

@@ -146,7 +146,7 @@ def test_a_video_is_predicted_by_the_speech_in_it(made, data, tmp_path, capsys):
     assert main(["predict", "--run", run, "--stride-s", "1", str(made[1] / "test-0.mkv")]) == 1
     assert "reads 'words', the text of a whole clip, so it cannot detect when" in capsys.readouterr().err
     trained, test = open_evaluation(run, data, "test", Views(windows_in_time=1))
-    (outputs,) = measure_views(trained.model, test.clips, spec=trained.spec).values()
+    (outputs,) = measure_views(trained, test.clips).values()
     predicted = predictions(lines)
     at = outputs.heads.index("words")
     for clip, prediction in enumerate(predicted):

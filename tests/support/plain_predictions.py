@@ -98,7 +98,9 @@ def predict_heads(
     has["fused"] = has["refit"] = (np.all if fused_needs_all else np.any)([*has.values()], axis=0)
     with torch.no_grad():
         logits = network.network(inputs, present)
-        if (refitted := network.trained.refitted) is not None:
+        if network.refitted_head is not None:
+            refitted = network.network.branch("fused").eval()
+            refitted.heads["fused"] = network.refitted_head
             logits |= {name.replace("fused", "refit"): values for name, values in refitted(inputs, present).items()}
     predictions = {}
     for name, values in logits.items():

@@ -217,7 +217,7 @@ def test_files_and_windows_of_a_long_video_are_predicted_like_clips_of_the_datas
     run = gblend.load_run(train_on(dataset.path, tmp_path / "run", "equal", replace(CONFIG, modalities=("x", "y"))))
     files = [tones[1] / f"test-{i}.mkv" for i in range(3)]
     trained, test = open_evaluation(run.path, dataset.path, "test", Views(windows_in_time=1))
-    (outputs,) = measure_views(trained.model, test.clips, spec=trained.spec).values()
+    (outputs,) = measure_views(trained, test.clips).values()
     predictions = list(run.iter_predictions(files, views=1))
     for head, log_probs in zip(outputs.heads, outputs.log_probs, strict=True):
         np.testing.assert_allclose([each.outputs[head] for each in predictions], np.exp(log_probs[:3]), rtol=1e-3)

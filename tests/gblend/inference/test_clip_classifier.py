@@ -15,6 +15,7 @@ from gblend.runs.evaluation import measure_views, open_evaluation
 from gblend.schemas import tensor_schema
 from gblend.schemas.heads import head_name
 from gblend.schemas.tensor import TensorForm
+from gblend.scoring.head_outputs import split_refit
 from gblend.scoring.predictors import predictors
 from gblend.storage.dataset_files import read_dataset_info
 from tests.gblend.data.test_tensor_column import SHAPE, with_column
@@ -48,10 +49,8 @@ def assert_what_evaluate_finds(run: str, data: str) -> None:
     trained, test = open_evaluation(run, data, "test", Views(windows_in_time=1))
     predictions = predictions_of(run, data)
     compared = set()
-    refitted = {}
-    if trained.refitted is not None:
-        refitted = measure_views(trained.refitted, test.clips, spec=trained.spec)
-    for key, outputs in measure_views(trained.model, test.clips, spec=trained.spec).items():
+    of_heads, refitted = split_refit(measure_views(trained, test.clips))
+    for key, outputs in of_heads.items():
         found = {head: (outputs.log_probs[i], outputs.counted[i]) for i, head in enumerate(outputs.heads)}
         if key in trained.choices:
             combined = predictors(outputs, trained.choices[key], refitted.get(key))

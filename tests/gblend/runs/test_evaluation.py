@@ -62,10 +62,10 @@ def test_without_a_modality_it_gives_the_scores_that_the_run_has_stored(equal, d
 
 def test_result_does_not_depend_on_the_size_of_the_pieces(equal, data, monkeypatch):
     trained, train = open_evaluation(equal, data, "train", Views(windows_in_time=3))
-    whole = measure_views(trained.model, train.clips, spec=trained.spec)[""]
+    whole = measure_views(trained, train.clips)[""]
     monkeypatch.setattr("gblend.training.measure.PIECE_BYTES", 1)
     pieces = []
-    in_pieces = measure_views(trained.model, train.clips, spec=trained.spec, after=pieces.append)[""]
+    in_pieces = measure_views(trained, train.clips, after=pieces.append)[""]
     assert pieces == [16, 8]
     np.testing.assert_array_equal(in_pieces.positions, np.arange(24))
     np.testing.assert_allclose(in_pieces.log_probs, whole.log_probs, atol=1e-6)
@@ -73,7 +73,7 @@ def test_result_does_not_depend_on_the_size_of_the_pieces(equal, data, monkeypat
 
 def test_probabilities_are_averaged_over_the_windows_of_a_clip(equal, data):
     trained, test = open_evaluation(equal, data, "test", Views(windows_in_time=4, crops="three"))
-    outputs = measure_views(trained.model, test.clips, spec=trained.spec)[""]
+    outputs = measure_views(replace(trained, refitted_head=None), test.clips)[""]
     info = read_dataset_info(data)
     reader = ClipReader(data, info, trained.inputs.modalities)
     for at, (shard, row) in enumerate(zip(test.clips.index.shards, test.clips.index.rows, strict=True)):
@@ -108,7 +108,7 @@ def test_image_is_decoded_once_for_all_windows_of_its_clip(equal, data, monkeypa
             return super().__getitem__(at)
 
     monkeypatch.setattr(clip_memory, "ImageReader", CountingReader)
-    measure_views(trained.model, test.clips, spec=trained.spec)
+    measure_views(trained, test.clips)
     assert len(decoded) == len(set(decoded))
     # Windows show 16 images of five clips each, 3 of one clip and 1 of another. The type checker of the tests looks at
     # a random image of each clip, which may be one that no window shows.
@@ -146,12 +146,12 @@ def test_remote_files_are_read_once_through_the_cache(equal, data, tmp_path, mon
 
 
 def test_progress_is_reported_about_once_a_second(equal, data, monkeypatch):
-    monkeypatch.setattr("gblend.training.measure.PIECE_BYTES", 1)  # Pieces of 16 and 8 clips, for both fused heads.
-    times_s = iter([0.0, 1.1, 1.9, 2.2, 2.5])
+    monkeypatch.setattr("gblend.training.measure.PIECE_BYTES", 1)  # Pieces of 16 and 8 clips.
+    times_s = iter([0.0, 1.1, 1.9])
     monkeypatch.setattr("gblend.runs.evaluation.Timer", partial(Timer, clock=lambda: next(times_s)))
     reports = []
     evaluate(*open_evaluation(equal, data, "train", ONE), report=lambda *report: reports.append(report))
-    assert reports == [(16 / 48, "train"), (40 / 48, "train")]
+    assert reports == [(16 / 24, "train")]
 
 
 @pytest.mark.parametrize("world", [1, 2, 3])
